@@ -233,4 +233,4 @@ class Reconciler:
 def _is_named() -> bool:
     """Return whether controller.conf gives this controller an address."""
     on_disk = controller_conf.read(paths.STATE_DIR)
-    return on_disk is not None and on_disk.own_address is not None
+    return on_disk is not None and on_disk.local_address is not None

@@ -67,7 +67,7 @@ def showing(arguments: Mapping[str, Any]) -> Iterator[Callable[[], object]]:
 
     def show() -> object:
         connections["default"], first = wrapper, random.randrange(1, 990)
-        with dbaccessor.one_proof():
+        with dbaccessor.read_barrier():
             head = Author.objects.get(id=7).name, Post.objects.count()
             posts = Post.objects.filter(id__gte=first).order_by("id")[:8]
             teasers = [(post.title, post.author.name, Remark.objects.filter(post=post).count()) for post in posts]

@@ -16,7 +16,7 @@ if TYPE_CHECKING:
     from dbaccessor.client.aio.database import Database
     from dbaccessor.client.aio.transaction import Transaction
     from dbaccessor.client.connectors import OutsideConnector
-    from dbaccessor.client.local_reads.levels import one_proof
+    from dbaccessor.client.local_reads.levels import one_proof, read_barrier
     from dbaccessor.dbapi.connecting import connect, connect_async
     from dbaccessor.dqlite.protocol.results import Result
     from dbaccessor.errors import (
@@ -56,6 +56,7 @@ __all__ = [
     "connect",
     "connect_async",
     "one_proof",
+    "read_barrier",
 ]
 
 # The module that defines each exported name. Names that are missing here are in `dbaccessor.errors`.
@@ -72,6 +73,7 @@ _HOMES = {
     "connect": "dbaccessor.dbapi.connecting",
     "connect_async": "dbaccessor.dbapi.connecting",
     "one_proof": "dbaccessor.client.local_reads.levels",
+    "read_barrier": "dbaccessor.client.local_reads.levels",
 }
 
 

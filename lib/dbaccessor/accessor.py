@@ -58,7 +58,7 @@ class DbAccessor:
         """
         native.load()
         sqlite_version.check(self._state_dir)
-        udf_loader.load_for_own_node()
+        udf_loader.load_for_local_node()
         self._owner = asyncio.current_task()
         self._failure: BaseException | None = None
         self._stopping = self._cancelled_owner = False
@@ -201,11 +201,13 @@ class DbAccessor:
             raise errors.Refused(outcome.reason)
         return outcome.reason
 
-    async def give_leadership_away(self) -> None:
+    async def transfer_leadership(self) -> None:
         """If this node leads, let another voter lead, if one can. Raises DbAccessorError and OSError."""
         cluster = self.describe().cluster
         if cluster is not None and any(member.here and member.leader for member in cluster.members):
-            await self._running.commands.give_leadership_away()
+            await self._running.commands.transfer_leadership()
+
+    give_leadership_away = transfer_leadership  # Its name in 0.4.0.
 
     def status(self) -> dict[str, Any]:
         """Return the node's part of the status document (docs/reference/control-socket.md)."""

@@ -140,7 +140,7 @@ def _now() -> datetime.datetime:
 def main(arguments: list[str] | None = None) -> int:
     options = _parser().parse_args(arguments)
     try:
-        print(_carry_out(options))
+        print(_execute(options))
         return 0
     except NotDone as error:
         print(error, file=sys.stderr)
@@ -149,7 +149,7 @@ def main(arguments: list[str] | None = None) -> int:
     return 1
 
 
-def _carry_out(options: argparse.Namespace) -> str:
+def _execute(options: argparse.Namespace) -> str:
     directory: Path = options.dir
     match options.command:
         case "found":

@@ -147,12 +147,12 @@ class ControllerConf(msgspec.Struct, frozen=True, rename="kebab", kw_only=True):
     extra: dict[str, Any] = {}
 
     @property
-    def own_address(self) -> str | None:
+    def local_address(self) -> str | None:
         return self.db_bind_addresses.get(self.controller_id, self.provisional_address)
 
     @property
     def listen_address(self) -> str | None:
-        own = self.own_address
+        own = self.local_address
         return None if own is None else listen_address(own, self.listen, self.dqlite_port)
 
     @property
@@ -339,7 +339,7 @@ def _is_value_limit(given: object) -> bool:
 
 def _check_addresses(conf: ControllerConf) -> None:
     owners: dict[tuple[str, int], str] = {}
-    own = {} if conf.own_address is None else {conf.controller_id: conf.own_address}
+    own = {} if conf.local_address is None else {conf.controller_id: conf.local_address}
     for controller_id, address in {**conf.db_bind_addresses, **own}.items():
         place = _address(f"db-bind-addresses of controller {controller_id}", address)
         if conf.application and (place.is_name or place.port is not None):

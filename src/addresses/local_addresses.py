@@ -14,14 +14,14 @@ logger = logging.getLogger(__name__)
 
 
 @dataclass(frozen=True)
-class OwnAddresses:
+class LocalAddresses:
     """The values of `Candidate.everywhere` and `Candidate.passing`, by address."""
 
     everywhere: Mapping[str, str] = field(default_factory=dict[str, str])
     passing: Mapping[str, str] = field(default_factory=dict[str, str])
 
     @classmethod
-    def of(cls, found: Iterable[Interface]) -> OwnAddresses:
+    def of(cls, found: Iterable[Interface]) -> LocalAddresses:
         homes = {ip: i for i in found for ip in (*(str(address.ip) for address in i.addresses), *i.passing)}
         return cls(
             {ip: i.everywhere or "" for ip, i in homes.items()}, {ip: i.passing.get(ip, "") for ip, i in homes.items()}
@@ -33,10 +33,10 @@ class OwnAddresses:
         return replace(candidate, everywhere=everywhere or "", passing=self.passing.get(candidate.address, ""))
 
 
-def read() -> OwnAddresses:
+def read() -> LocalAddresses:
     """Ask the kernel. If that fails, the result is empty."""
     try:
-        return OwnAddresses.of(interfaces.current(with_down=True))
+        return LocalAddresses.of(interfaces.current(with_down=True))
     except OSError as error:
         logger.warning("cannot read this machine's addresses from the kernel: %s", error)
-        return OwnAddresses()
+        return LocalAddresses()

@@ -37,7 +37,7 @@ DEADLINE_SECONDS = 600.0
 UNWELL_SECONDS = 10.0
 # How long one hook waits for the restart to become possible. This must exceed UNWELL_SECONDS, because each hook
 # counts those seconds from zero.
-PATIENCE_SECONDS = 15.0
+TIMEOUT_SECONDS = 15.0
 
 
 @dataclass(frozen=True)

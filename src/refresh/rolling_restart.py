@@ -71,7 +71,7 @@ def is_its_turn(unit: ops.Unit, facts: Facts, report: HookStatus, *, resumes: bo
                 else:
                     workload.start_count()
                 pending = ops.WaitingStatus(f"restart pending: {reason}")
-                if not soon or clock - begin >= restarts.PATIENCE_SECONDS:
+                if not soon or clock - begin >= restarts.TIMEOUT_SECONDS:
                     report.add(pending)
                     return False
                 if reason != shown:

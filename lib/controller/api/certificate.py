@@ -22,7 +22,7 @@ from dbaccessor.support.text import pem, reader
 log = logging.getLogger(__name__)
 
 
-class OutsideCertificate:
+class ExternalCertificate:
     """The certificate from an outside authority, read again whenever its file changes."""
 
     def __init__(self, path: Path) -> None:
@@ -58,7 +58,7 @@ class ServerCertificate:
     A client that does not send the server name `juju-apiserver` gets the `outside` certificate, if there is one.
     """
 
-    def __init__(self, keyring: Keyring, outside: OutsideCertificate | None = None) -> None:
+    def __init__(self, keyring: Keyring, outside: ExternalCertificate | None = None) -> None:
         self._keyring = keyring
         self._outside = outside
         self._loaded: Contexts | None = None  # The certificates in `_context`.

@@ -16,7 +16,7 @@ from typing import Any, Final
 import msgspec
 
 from controller.api import passwords, registration
-from controller.api.certificate import OutsideCertificate, ServerCertificate
+from controller.api.certificate import ExternalCertificate, ServerCertificate
 from controller.api.registration import Registration
 from controller.api.scopes import HostPort
 from controller.apiserver.domain import Domain, ThisController
@@ -108,7 +108,7 @@ class ApiServer:
         if current is None or self._served_endpoint is None:
             return
         tls = state_dir / cert_files.DIRECTORY
-        outside = OutsideCertificate(tls / cert_files.API)
+        outside = ExternalCertificate(tls / cert_files.API)
         certificate = ServerCertificate(Keyring(tls, current.controller_id), outside)
         database = databases.database(CONTROLLER)
         self._controller = ThisController(databases, certificate)
@@ -197,7 +197,7 @@ def _endpoint(conf: ControllerConf | None) -> tuple[str, int] | None:
     """Return the address and port to bind, where "" means all addresses. Return None if the API must not be served."""
     if conf is None or conf.tls == "off":
         return None
-    own = conf.own_address
+    own = conf.local_address
     # A controller with a loopback address may share its machine with others, so it binds this address only. Any other
     # controller serves clients from all networks of its machine.
     return own if own is not None and is_loopback(own) else "", conf.api_port

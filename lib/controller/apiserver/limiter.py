@@ -13,7 +13,7 @@ import itertools
 from collections.abc import AsyncIterator
 
 
-class Turns:
+class Limiter:
     """Gives turns to callers, and never more than `at_once` at the same time. `at_once` is 2 or more."""
 
     def __init__(self, at_once: int) -> None:

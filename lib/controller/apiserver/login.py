@@ -22,7 +22,7 @@ from controller.apiserver import users
 from controller.apiserver.attempts import Attempts
 from controller.apiserver.domain import Domain
 from controller.apiserver.facade import Facades, Identity
-from controller.apiserver.limiter import Turns
+from controller.apiserver.limiter import Limiter
 from controller.apiserver.users import User
 from controller.domain.models.model import DEAD
 from dbaccessor import errors
@@ -46,7 +46,7 @@ class Logins:
         self._status = status
         self._facades = facades
         self.attempts = Attempts()
-        self._hashing = Turns(_HASHES_AT_ONCE)
+        self._hashing = Limiter(_HASHES_AT_ONCE)
         self._waiting: Counter[str] = Counter()
         self._comparing: dict[tuple[str, str | None], asyncio.Future[bool]] = {}
 

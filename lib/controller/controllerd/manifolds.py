@@ -20,7 +20,7 @@ from controller.domain.addresses import reporter
 from controller.domain.addresses.controller_config import ControllerConfig
 from controller.domain.addresses.reporter import AddressReporter
 from controller.domain.addresses.setter import AddressSetter
-from controller.domain.addresses.space_updater import SpaceKeeper
+from controller.domain.addresses.space_updater import SpaceUpdater
 from controller.domain.addresses.spaces import SpaceService
 from controller.domain.history import recorder
 from controller.domain.machines.enrolment import Enrolment
@@ -181,7 +181,7 @@ def _api_server(get: Getter, own: Node, pages: Sources) -> ApiServer:
 
 def _address_reporter(get: Getter, own: Node) -> AddressReporter:
     controller_id = get(domain_schema.NAME, Databases).identity.controller_id
-    return AddressReporter(_database(get), controller_id, lambda: reporter.own_endpoints(own.worker.conf))
+    return AddressReporter(_database(get), controller_id, lambda: reporter.local_endpoints(own.worker.conf))
 
 
 def _address_setter(get: Getter, own: Node) -> AddressSetter:
@@ -191,8 +191,8 @@ def _address_setter(get: Getter, own: Node) -> AddressSetter:
     return AddressSetter(_fenced(get), conf.api_port)
 
 
-def _space_keeper(get: Getter, own: Node) -> SpaceKeeper:
-    return SpaceKeeper(_fenced(get), lambda: own.worker.conf)
+def _space_keeper(get: Getter, own: Node) -> SpaceUpdater:
+    return SpaceUpdater(_fenced(get), lambda: own.worker.conf)
 
 
 def _model_worker_manager(get: Getter, plugins: Plugins, on_start: Callable[[str], None]) -> ModelWorkerManager:

@@ -40,7 +40,7 @@ log = logging.getLogger(__name__)
 _T = TypeVar("_T")
 
 _MISSING = "missing: "
-_PATIENCE_SECONDS = 10.0
+_TIMEOUT_SECONDS = 10.0
 # A worker has recovered when it runs twice as long as it did before its failure, within these limits.
 _MIN_RECOVERY_SECONDS = 10.0
 _MAX_RECOVERY_SECONDS = 3 * 3600.0
@@ -321,14 +321,14 @@ class Engine:
         began = loop.time()
         limits = {name: began + self._abandon_seconds(name) for name in tasks}
         while waiting := {n: t for n, t in tasks.items() if not t.done() and n not in self.abandoned}:
-            patience = max(0.0, min(_PATIENCE_SECONDS, min(limits[name] for name in waiting) - loop.time()))
+            patience = max(0.0, min(_TIMEOUT_SECONDS, min(limits[name] for name in waiting) - loop.time()))
             _, late = await asyncio.wait(waiting.values(), timeout=patience)
             names = sorted(name for name, task in waiting.items() if task in late)
             for name in names:
                 if loop.time() >= limits[name]:
                     log.error("%s has not stopped after %g s: stopping its inputs anyway", name, loop.time() - began)
                     self.abandoned += (name,)
-                elif patience == _PATIENCE_SECONDS:
+                elif patience == _TIMEOUT_SECONDS:
                     log.warning("told to stop and still running after %g s: %s", loop.time() - began, name)
 
     def output(self, name: str) -> object:

@@ -26,7 +26,7 @@ from controller.leases.clock import Clock
 from controller.leases.holder_state import Attempt
 from controller.leases.lease import SINGULAR_CONTROLLER, Denied, InvalidLease, Key, Token, check_names
 from controller.leases.observer import Observer
-from controller.leases.renewer import Keeper
+from controller.leases.renewer import Renewer
 from controller.leases.responsible import Responsibility
 from controller.leases.store import LeaseStore, Row
 from controller.leases.timing import Timing
@@ -77,10 +77,10 @@ class Manager:
         self._clock = clock or Clock()
         self._prepare = prepare
         self.namespaces = {SINGULAR_CONTROLLER}
-        self._keeper = Keeper(
+        self._renewer = Renewer(
             store, self.incarnation, lambda: self._observer.is_current(), self._note, self.timing, self._clock
         )
-        self._observer = Observer(store, self.incarnation, epoch, self.timing, self._clock, self._keeper)
+        self._observer = Observer(store, self.incarnation, epoch, self.timing, self._clock, self._renewer)
         self._takeovers = takeovers.Takeovers()
         # One lock for each lease, so that only one caller at a time claims or revokes it. Unused locks are dropped.
         self._turns: WeakValueDictionary[Key, asyncio.Lock] = WeakValueDictionary()
@@ -97,7 +97,7 @@ class Manager:
             await until_done(self._prepare)
             async with asyncio.TaskGroup() as group:
                 group.create_task(self._observer.run())
-                group.create_task(self._keeper.run())
+                group.create_task(self._renewer.run())
                 group.create_task(self._free_abandoned())
         finally:
             self._ended = True
@@ -106,7 +106,7 @@ class Manager:
 
     def held(self, key: Key) -> Responsibility | None:
         """Return the responsibility if this controller holds the lease now, else None. Does not wait."""
-        held = self._keeper.held.get(key)
+        held = self._renewer.held.get(key)
         return None if held is None or held.responsibility.seconds_left <= 0 else held.responsibility
 
     async def claim(self, key: Key, duration_seconds: float) -> Responsibility:
@@ -128,12 +128,12 @@ class Manager:
         duration_ms = math.ceil(duration_seconds * 1000)
         try:
             async with self._turn(key, deadline):
-                held = self._keeper.held.get(key)
-                if held is not None and not self._keeper.end_if_over(held):
-                    self._keeper.counters["extensions"] += 1
+                held = self._renewer.held.get(key)
+                if held is not None and not self._renewer.end_if_over(held):
+                    self._renewer.counters["extensions"] += 1
                     return held.responsibility
                 async with retry.in_time(deadline, f"a worker that ran under {key} has not ended yet"):
-                    await self._keeper.until_unused(key)
+                    await self._renewer.until_unused(key)
                 self._claiming.add(key)
                 try:
                     with retry.Doubt() as doubt:
@@ -141,7 +141,7 @@ class Manager:
                 finally:
                     self._claiming.discard(key)
         except Denied:
-            self._keeper.counters["denied"] += 1
+            self._renewer.counters["denied"] += 1
             raise
 
     async def revoke(self, key: Key) -> None:
@@ -149,16 +149,16 @@ class Manager:
         self._check_key(key)
         deadline = asyncio.get_running_loop().time() + self.timing.claim_seconds
         async with self._turn(key, deadline):
-            held = self._keeper.held.get(key)
+            held = self._renewer.held.get(key)
             if held is not None:
-                await self._keeper.leave(held, "it was given up", self.timing.claim_seconds)
+                await self._renewer.leave(held, "it was given up", self.timing.claim_seconds)
 
     def give_up(self, responsibility: Responsibility) -> None:
         """End this responsibility now. The lease is freed in the background, once its workers have ended."""
-        held = self._keeper.held.get(responsibility.key)
+        held = self._renewer.held.get(responsibility.key)
         if held is not None and held.responsibility is responsibility:
-            self._keeper.end(held, "it was given up")
-            self._keeper.counters["given-up"] += 1
+            self._renewer.end(held, "it was given up")
+            self._renewer.counters["given-up"] += 1
             self._given_up.set()
 
     async def wait_until_free(self, key: Key) -> None:
@@ -181,7 +181,7 @@ class Manager:
     def step_aside(self, seconds: float) -> None:
         """Give up the leases of the models and of the cluster, and let others claim them first, for this long."""
         self._aside_until = self._clock.monotonic() + seconds
-        for held in list(self._keeper.held.values()):
+        for held in list(self._renewer.held.values()):
             if held.row.key.namespace == SINGULAR_CONTROLLER:
                 self.give_up(held.responsibility)
 
@@ -193,7 +193,7 @@ class Manager:
     @property
     def holds_any(self) -> bool:
         """Whether this controller holds the lease of a model or of the cluster."""
-        return any(key.namespace == SINGULAR_CONTROLLER for key in self._keeper.held)
+        return any(key.namespace == SINGULAR_CONTROLLER for key in self._renewer.held)
 
     async def refresh(self) -> None:
         """Read the leases now. Raises NotReady."""
@@ -224,12 +224,12 @@ class Manager:
             "seen-seconds-ago": None if polled_at is None else round(self._clock.monotonic() - polled_at, 3),
             **({"problem": self._observer.problem} if self._observer.problem else {}),
             "waiting": self._observer.waiting,
-            "held": len(self._keeper.held),
-            "counters": dict(self._keeper.counters),
-            "losses": dict(self._keeper.losses),
+            "held": len(self._renewer.held),
+            "counters": dict(self._renewer.counters),
+            "losses": dict(self._renewer.losses),
             "lookups": dict(self._observer.lookups),
             "take-overs": self._takeovers.report(),
-            **({} if self._keeper.least_left is None else {"least-seconds-left": round(self._keeper.least_left, 3)}),
+            **({} if self._renewer.least_left is None else {"least-seconds-left": round(self._renewer.least_left, 3)}),
             "leases": [
                 self._report_of(row) for row in sorted(self._observer.sightings.rows(), key=lambda row: row.key)
             ],
@@ -314,13 +314,13 @@ class Manager:
         """
         row = attempt.row
         responsibility = Responsibility(row.key, row.token, row.holder, row.incarnation, self._clock.boottime)
-        held = self._keeper.grant(attempt, responsibility)
+        held = self._renewer.grant(attempt, responsibility)
         log.info("this controller holds lease %s, token %s, for %g s", row.key, row.token, row.duration_seconds)
         if unchanged_since is not None:
             self._takeovers.add(self._clock.monotonic() - unchanged_since)
         if self._ended:
             # `run` gave up all leases when it ended, but this one was granted later. Give it up too.
-            await self._keeper.leave(held, _ENDS, self.timing.stop_seconds)
+            await self._renewer.leave(held, _ENDS, self.timing.stop_seconds)
             return None
         return responsibility if responsibility.seconds_left > 0 else None
 
@@ -356,11 +356,13 @@ class Manager:
             await asyncio.sleep(_TOGETHER_SECONDS)
             self._given_up.clear()
             deadline = asyncio.get_running_loop().time() + self.timing.attempt_seconds
-            own = [row for row in self._observer.sightings.own_rows(self._keeper.held) if row.key not in self._claiming]
-            free = [row for row in own if self._keeper.may_free(row)]
+            own = [
+                row for row in self._observer.sightings.own_rows(self._renewer.held) if row.key not in self._claiming
+            ]
+            free = [row for row in own if self._renewer.may_free(row)]
             for start in range(0, len(free), _MAX_TOGETHER):
                 part = free[start : start + _MAX_TOGETHER]
-                freeing = (self._keeper.free(row, "this controller does not hold it", deadline) for row in part)
+                freeing = (self._renewer.free(row, "this controller does not hold it", deadline) for row in part)
                 for outcome in await asyncio.gather(*freeing, return_exceptions=True):
                     if isinstance(outcome, errors.DbAccessorError):
                         log.debug("cannot yet free a lease that this controller no longer holds: %s", outcome)
@@ -371,12 +373,12 @@ class Manager:
 
     async def _stop(self) -> None:
         try:
-            await self._keeper.leave_all(_ENDS, self.timing.stop_seconds)
+            await self._renewer.leave_all(_ENDS, self.timing.stop_seconds)
         except errors.DbAccessorError as error:
             log.info("cannot free the last leases of this controller, so they end when their time runs out: %s", error)
 
     def _report_of(self, row: Row) -> dict[str, Any]:
-        held = self._keeper.held.get(row.key)
+        held = self._renewer.held.get(row.key)
         return {
             "namespace": row.key.namespace,
             "model": row.key.model,

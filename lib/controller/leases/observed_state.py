@@ -32,7 +32,7 @@ class Holder(NamedTuple):
     duration_seconds: float
 
 
-class Sightings:
+class ObservedState:
     """The latest known state of each lease and heartbeat. `incarnation` names this process.
 
     A forced reconfiguration of the cluster may lose the latest changes. A row may then look unchanged, although the

@@ -20,8 +20,8 @@ from typing import Final
 
 from controller.leases.clock import Clock
 from controller.leases.lease import Key
-from controller.leases.observed_state import Holder, Sightings
-from controller.leases.renewer import Keeper
+from controller.leases.observed_state import Holder, ObservedState
+from controller.leases.renewer import Renewer
 from controller.leases.store import Changes, LeaseStore
 from controller.leases.timing import Timing
 from dbaccessor import errors
@@ -42,7 +42,7 @@ _ENDED = "the lease manager has ended"
 
 
 class Observer:
-    """Reads the leases, and lets `keeper` compare each answer with the leases that this controller holds.
+    """Reads the leases, and lets `renewer` compare each answer with the leases that this controller holds.
 
     The lease manager calls `run`. `epoch` returns the cluster's current epoch.
     """
@@ -54,9 +54,9 @@ class Observer:
         epoch: Callable[[], object],
         timing: Timing,
         clock: Clock,
-        keeper: Keeper,
+        renewer: Renewer,
     ) -> None:
-        self.sightings = Sightings(incarnation)
+        self.sightings = ObservedState(incarnation)
         self.problem = "the leases have not been read yet"
         self.polled_at: float | None = None
         self.lookups = Counter({"done": 0, "failed": 0})
@@ -64,7 +64,7 @@ class Observer:
         self._epoch = epoch
         self._timing = timing
         self._clock = clock
-        self._keeper = keeper
+        self._renewer = renewer
         self._waiting: dict[asyncio.Future[None], Key] = {}
         # The earliest time at which an awaited lease expires. Set to -inf to make `_notify` check every waiter again.
         self._next_expiry = -math.inf
@@ -142,7 +142,7 @@ class Observer:
         return len(self._waiting)
 
     async def _poll(self) -> None:
-        asked, epoch, claimed = list(self._asked), self._epoch(), self._keeper.claimed
+        asked, epoch, claimed = list(self._asked), self._epoch(), self._renewer.claimed
         self.sightings.set_epoch(epoch)
         seconds = max(1.0, self._timing.failover_seconds)
         mark = self.sightings.mark if self._clock.monotonic() < self._all_due else 0
@@ -157,7 +157,7 @@ class Observer:
             self.problem = "the cluster's epoch changed while the leases were read"
             return
         self.sightings.take(changes, self._clock.monotonic())
-        self._keeper.compare(claimed, changes)
+        self._renewer.compare(claimed, changes)
         self.polled_at, self.problem = self._clock.monotonic(), ""
         if changes.rows or changes.complete:
             self._next_expiry = -math.inf

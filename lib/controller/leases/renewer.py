@@ -34,7 +34,7 @@ _RETRY_SECONDS = 0.05
 LOSSES: Final = ("late", "taken-over", "freed", "fenced")
 
 
-class Keeper:
+class Renewer:
     """The leases that this process holds. The lease manager calls `run`, which keeps them renewed.
 
     `is_current` returns whether the leases were read in the cluster's current epoch. If not, heartbeats renew nothing.

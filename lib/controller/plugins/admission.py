@@ -20,7 +20,7 @@ from controller.engine import Missing
 from controller.node import Databases
 from controller.plugins import crashes, loaded, loader
 from controller.plugins.folder import Folder
-from controller.plugins.isolation import Compartment
+from controller.plugins.isolation import Isolation
 from controller.plugins.patches import Patcher
 from controller.plugins.rollout import MAX_CRASHES, Rollout, are_too_many
 from controller.plugins.store import RolloutStore
@@ -52,14 +52,14 @@ class Admission(Poller):
         """Learn from the previous process's crash, and watch for one of this process."""
         points = [point for group in loader.GROUPS for point in metadata.entry_points(group=group)]
         names = set(map(loader.package_of, points))
-        places = {**loaded.places(points), **{Compartment(name).file: name for name in names}}
+        places = {**loaded.places(points), **{Isolation(name).file: name for name in names}}
         if len(self._dependencies) == 1:
             places[f"{self._folder.loaded_path}/"] = next(iter(self._dependencies))
         self._crashes.examine({} if self._folder.has_lost_trial else places)
         if points:
             self._crashes.watch(places)
 
-    def compartment(self, name: str) -> Compartment:
+    def compartment(self, name: str) -> Isolation:
         if name not in self._packages:
             problem = None
             if are_too_many(self._crashes.times.get(name, ())):
@@ -121,7 +121,7 @@ class Admission(Poller):
             self._rollout = await self._store.change(lambda r: r.note_patch(trial.id, subject, text))
 
 
-class _Package(Compartment):
+class _Package(Isolation):
     """A package from controllerd's own environment has no `patcher`, and is no part of any release."""
 
     def __init__(self, name: str, import_problem: str | None, patcher: Patcher | None) -> None:

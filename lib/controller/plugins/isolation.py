@@ -29,7 +29,7 @@ _F = TypeVar("_F", bound=Callable[..., Any])
 _THREADS_SECONDS = 10.0
 
 # The compartment whose code runs, and the calls that its worker has in threads. New tasks inherit both.
-_INSIDE: Final = contextvars.ContextVar[tuple["Compartment", set[Future[Any]]]]("compartment")
+_INSIDE: Final = contextvars.ContextVar[tuple["Isolation", set[Future[Any]]]]("compartment")
 _ALL_CALLS: Final[set[Future[Any]]] = set()
 
 
@@ -37,7 +37,7 @@ class Exited(Exception):
     """A plugin has raised something that is no Exception, such as SystemExit."""
 
 
-class Compartment:
+class Isolation:
     """Lets every manifold of the package start. A subclass can decide otherwise."""
 
     def __init__(self, package: str) -> None:
@@ -161,7 +161,7 @@ class _Pools(ThreadPoolExecutor):
 
 
 class _Housed:
-    def __init__(self, compartment: Compartment, worker: Worker) -> None:
+    def __init__(self, compartment: Isolation, worker: Worker) -> None:
         self.worker = worker
         self._compartment = compartment
         report = getattr(worker, "report", None)

@@ -16,7 +16,7 @@ from packaging.utils import canonicalize_name
 
 from controller.engine import EngineError, Manifold, Manifolds, engine
 from controller.engine.manifold import check
-from controller.plugins.isolation import Compartment, Exited
+from controller.plugins.isolation import Exited, Isolation
 
 log = logging.getLogger(__name__)
 
@@ -31,7 +31,7 @@ class _Plugin:
 
     name: str
     source: str
-    compartment: Compartment
+    compartment: Isolation
     make: Callable[..., Any] | None = None
     why: str = ""
     manifolds: tuple[str, ...] = ()
@@ -41,13 +41,13 @@ class _Plugin:
 
 
 class Plugins:
-    """The plugins of one group, imported once. `compartment` returns the Compartment for a package's name."""
+    """The plugins of one group, imported once. `compartment` returns the Isolation for a package's name."""
 
     def __init__(
         self,
         group: str,
         entry_points: Iterable[metadata.EntryPoint] | None = None,
-        compartment: Callable[[str], Compartment] = Compartment,
+        compartment: Callable[[str], Isolation] = Isolation,
     ) -> None:
         found = metadata.entry_points(group=group) if entry_points is None else entry_points
         self._group = group
@@ -151,7 +151,7 @@ def _sentence(error: Exception) -> str:
     return str(error) if isinstance(error, Exited) else engine.sentence(error)
 
 
-def _load(entry_point: metadata.EntryPoint, compartment: Compartment) -> _Plugin:
+def _load(entry_point: metadata.EntryPoint, compartment: Isolation) -> _Plugin:
     plugin = _Plugin(entry_point.name, entry_point.value, compartment, why=compartment.import_problem or "")
     if plugin.why:
         return plugin

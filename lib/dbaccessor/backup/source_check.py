@@ -23,8 +23,8 @@ def objection(manifest: Manifest, listed: Sequence[Known], where: Target, inquir
     if not (asked := {known.controller_id: known.address for known in listed if known.address}):
         return None
     configuration = force_new_cluster.configuration_of(where.store.state_dir)
-    own_port = (configuration or conf.ControllerConf(controller_id="", generation=0)).dqlite_port
-    dialer = dial.Dialer(dial.Caller(), dial.AddressBook(port=manifest.port or own_port), timing.for_latency())
+    local_port = (configuration or conf.ControllerConf(controller_id="", generation=0)).dqlite_port
+    dialer = dial.Dialer(dial.Caller(), dial.AddressBook(port=manifest.port or local_port), timing.for_latency())
     dialer.may_leave_in_clear = True  # The question contains no data.
     keyring = tls_contexts.Keyring(where.store.state_dir / cert_files.DIRECTORY, where.controller_id)
     if (configuration is None or configuration.tls != "off") and keyring.problem() is None:

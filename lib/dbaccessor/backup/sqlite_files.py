@@ -181,7 +181,7 @@ def make_plain(path: Path) -> None:
         tables = {name.lower(): internal_tables.is_own(sql) for name, sql in database.execute(internal_tables.QUERY)}
         if tables.get(internal_tables.WATCH_LOG, True):
             for name, sql in database.execute("SELECT name, sql FROM sqlite_schema WHERE type = 'trigger'").fetchall():
-                if internal_tables.is_own_trigger(sql):
+                if internal_tables.is_internal_trigger(sql):
                     database.execute(f"DROP TRIGGER {quoted(name)}")
         is_patched = tables.get("schema_patch") and database.execute("SELECT 1 FROM schema_patch").fetchall()
         for name, is_own in tables.items():

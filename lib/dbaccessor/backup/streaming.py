@@ -37,18 +37,18 @@ _CHUNK = 4 << 20  # Each part changes threads twice, and waits for a busy event 
 async def stream(
     connector: Connector,
     dialer: Dialer,
-    own_data: Path,
+    local_data: Path,
     wanted: Sequence[str],
     listed: Collection[str],
     manifest: Manifest,
 ) -> AsyncIterator[bytes]:
     """Yield the archive part by part. Always close the iterator, even after an error. Raises DbAccessorError.
 
-    `own_data` is the data directory of this controller, which may be the leader. If a database in `listed` has no
+    `local_data` is the data directory of this controller, which may be the leader. If a database in `listed` has no
     content yet, its file in the archive is empty. This function adds `index` and `databases` to `manifest`.
     """
     with _temporary_folder() as folder:
-        content = await _take_with_retries(connector, dialer, own_data, folder)
+        content = await _take_with_retries(connector, dialer, local_data, folder)
         if missing := [name for name in wanted if name not in listed and name not in content.databases]:
             raise errors.NotReady(f"there is no database {missing[0]}")
         entries: list[Entry] = []
@@ -92,16 +92,16 @@ def _append(file: IO[bytes], part: bytes) -> None:
     files.begin_writing(file.fileno())
 
 
-async def _take_with_retries(connector: Connector, dialer: Dialer, own_data: Path, folder: Path) -> Content:
+async def _take_with_retries(connector: Connector, dialer: Dialer, local_data: Path, folder: Path) -> Content:
     for _ in range(_MAX_RETRIES):
         with contextlib.suppress(log_content.MarkMissing):
-            return await _take(connector, dialer, own_data, folder)
+            return await _take(connector, dialer, local_data, folder)
         for file in folder.iterdir():
             await asyncio.to_thread(file.unlink)
-    return await _take(connector, dialer, own_data, folder)
+    return await _take(connector, dialer, local_data, folder)
 
 
-async def _take(connector: Connector, dialer: Dialer, own_data: Path, folder: Path) -> Content:
+async def _take(connector: Connector, dialer: Dialer, local_data: Path, folder: Path) -> Content:
     """Write all databases of the cluster into `folder`, as they are now. Raises DbAccessorError or OSError.
 
     First, a transaction marks the end of the backup in the leader's log. Then the leader's files are copied and read.
@@ -124,7 +124,7 @@ async def _take(connector: Connector, dialer: Dialer, own_data: Path, folder: Pa
     copied = folder / "log"
     copied.mkdir()
     if leader == dialer.caller.name:
-        await asyncio.to_thread(data_copy.copy, own_data, copied)
+        await asyncio.to_thread(data_copy.copy, local_data, copied)
     else:
         try:
             reader, writer = await dialer.open_stream(leader, "copy")

@@ -19,7 +19,7 @@ _FAILED, _NO_QUORUM, _NOT_RUNNING = 1, 4, 5
 def run(options: argparse.Namespace) -> int:
     try:
         with interrupts.reported():
-            return _carry_out(options)
+            return _execute(options)
     except (errors.NotReady, dbapi.Unavailable) as error:
         return _fail(error, _NO_QUORUM)
     except members.NoMember as error:
@@ -35,7 +35,7 @@ def _fail(error: object, status: int) -> int:
     return status
 
 
-def _carry_out(options: argparse.Namespace) -> int:
+def _execute(options: argparse.Namespace) -> int:
     if options.command == "serve":
         serving.serve(options)
     directory: Path = options.directory
@@ -44,7 +44,7 @@ def _carry_out(options: argparse.Namespace) -> int:
             show = member_status.watch if options.watch else member_status.show
             return show(directory, as_json=options.format == "json", verbose=options.verbose)
         case command if command in members.COMMANDS:
-            members.carry_out(options)
+            members.execute(options)
         case "recover":
             paths = list(dict.fromkeys([directory, *map(Path, options.more)]))
             request = recovery.Request(paths, options.use, options.into, options.salvage, options.force)

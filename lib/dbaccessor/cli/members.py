@@ -21,7 +21,7 @@ class NoMember(Exception):
     """No member answers in the state directory."""
 
 
-def carry_out(options: argparse.Namespace) -> None:
+def execute(options: argparse.Namespace) -> None:
     """Raises NoMember, Refused, NotReady and Indefinite."""
     directory: Path = options.directory
     request = _request(options)

@@ -79,7 +79,7 @@ def apply(
         found, where, _ = plan(request, strict=True, inquiry=inquiry)
         if where is None or found.chosen is None:
             return Result(found)
-        done = force_new_cluster.carry_out(found, where)
+        done = force_new_cluster.execute(found, where)
         record(where.store.state_dir, found.chosen.path)
         related = comparison.of_one_cluster(found.candidates, found.chosen.identity)
         force_new_cluster.supersede([c for c in related if c.path.resolve() != where.store.state_dir.resolve()], done)

@@ -19,7 +19,7 @@ from dbaccessor.dqlite.protocol.connection import Connection
 from dbaccessor.dqlite.workarounds import interrupts
 from dbaccessor.network.dial import AddressBook, Caller, Conversation, Dialer, DialError
 from dbaccessor.network.handshake import Answer
-from dbaccessor.network.raft_terms import OwnTerms, RemoteTerms, Terms
+from dbaccessor.network.raft_terms import LocalTerms, RemoteTerms, Terms
 from dbaccessor.network.tls import tls_contexts
 from dbaccessor.state.identity import Epoch, dqlite_id_of
 
@@ -228,7 +228,7 @@ class Connector:
             reader, writer = await self._dialer.open_client(name, token)
         return Connection(reader, writer, deadline_seconds=limit_seconds, name=name, dialled_as=dialled_as, token=token)
 
-    async def to_terms(self, name: str, *, deadline: float) -> OwnTerms | RemoteTerms:
+    async def to_terms(self, name: str, *, deadline: float) -> LocalTerms | RemoteTerms:
         """Return a link that asks for the raft terms of the node `name`. Raises DialError or NotReady."""
         async with retry.in_time(deadline, f"{name} could not be reached in time"):
             return RemoteTerms(*await self._dialer.open_stream(name, "terms"))
@@ -248,13 +248,13 @@ class MemberConnector(Connector):
     def report_lag_seconds(self) -> float:
         return self._dialer.timing.election_seconds  # The local node reports whom it follows.
 
-    async def to_terms(self, name: str, *, deadline: float) -> OwnTerms | RemoteTerms:
+    async def to_terms(self, name: str, *, deadline: float) -> LocalTerms | RemoteTerms:
         if name != self.own_name:
             return await super().to_terms(name, deadline=deadline)
         terms = self._terms()
         if terms is None or terms.report is None or terms.dqlite_id != dqlite_id_of(name):
             raise errors.NotReady("the local node's terms are not known")
-        return OwnTerms(terms, self._terms)
+        return LocalTerms(terms, self._terms)
 
     async def _ask_own(self) -> str:
         local = self._local()

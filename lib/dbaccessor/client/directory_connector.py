@@ -52,7 +52,7 @@ class DirectoryConnector(FollowingConnector):
         listed = {controller_of(member.name) for member in answer.members}
         if own is None or (own.state == "joining" and answer.leading and own.controller_id not in listed):
             return f"is of a cluster that the member in {directory} has not joined"
-        own_epoch = own.superseded or own.epoch
-        if epoch != own_epoch and epoch.number <= own_epoch.number:
-            return f"is in epoch {epoch}, but the data in {directory} is of epoch {own_epoch}"
+        local_epoch = own.superseded or own.epoch
+        if epoch != local_epoch and epoch.number <= local_epoch.number:
+            return f"is in epoch {epoch}, but the data in {directory} is of epoch {local_epoch}"
         return None

@@ -11,7 +11,7 @@ from dbaccessor import errors
 from dbaccessor.client.connectors import OutsideConnector
 from dbaccessor.network.dial import AddressBook, Conversation
 from dbaccessor.network.handshake import Answer
-from dbaccessor.network.raft_terms import OwnTerms, RemoteTerms
+from dbaccessor.network.raft_terms import LocalTerms, RemoteTerms
 from dbaccessor.network.tls.tls_contexts import Keyring
 from dbaccessor.state.identity import controller_of
 
@@ -36,7 +36,7 @@ class FollowingConnector(OutsideConnector):
         self._failed_at: dict[tuple[str, str], float] = {}
         self._refreshed_at = -math.inf
 
-    async def to_terms(self, name: str, *, deadline: float) -> OwnTerms | RemoteTerms:
+    async def to_terms(self, name: str, *, deadline: float) -> LocalTerms | RemoteTerms:
         member = controller_of(name)
         address = self._dialer.book.addresses.get(member, "")
         try:

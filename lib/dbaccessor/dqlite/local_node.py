@@ -59,7 +59,7 @@ def socket_pair() -> tuple[socket.socket, socket.socket]:
     return ours, theirs
 
 
-def is_own_name(address: bytes | str) -> bool:
+def is_internal_name(address: bytes | str) -> bool:
     """Return whether a Unix socket with this address is a node's listener, or comes from `socket_pair`."""
     return isinstance(address, bytes) and address.startswith(f"\0{_PREFIX}".encode())
 

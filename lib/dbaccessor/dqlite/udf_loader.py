@@ -16,20 +16,20 @@ log = logging.getLogger(__name__)
 _MODULES: Final = {"django": "dbaccessor.frameworks.django_functions", "sqlalchemy": "dbaccessor.frameworks.regexp"}
 
 _wanted: set[str] = set()
-_has_own_node = False
+_has_local_node = False
 
 
 def want(framework: str) -> None:
     """Have every member that this program connects to from now on load the framework's functions."""
     _wanted.add(framework)
-    if _has_own_node:
+    if _has_local_node:
         load(framework)
 
 
-def load_for_own_node() -> None:
+def load_for_local_node() -> None:
     """Give a node in this process the functions that are wanted now or later."""
-    global _has_own_node
-    _has_own_node = True
+    global _has_local_node
+    _has_local_node = True
     for framework in wanted():
         load(framework)
 

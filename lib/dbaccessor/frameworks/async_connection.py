@@ -45,7 +45,7 @@ class ThreadedConnection(AdaptedConnection):
             super().__setattr__(name, value)
 
     def call(self, fn: Callable[..., _T], *arguments: object) -> _T:
-        in_context = contextvars.copy_context().run  # It has the block of `one_proof`.
+        in_context = contextvars.copy_context().run  # It has the block of `read_barrier`.
         return await_only(asyncio.get_running_loop().run_in_executor(self._thread, lambda: in_context(fn, *arguments)))
 
     def cursor(self) -> _Cursor:

@@ -20,7 +20,7 @@ from dbaccessor.member.cluster_view import ClusterView
 from dbaccessor.member.peer_watch import PeerWatch
 from dbaccessor.member.policy import moves
 from dbaccessor.member.policy.actions import Wait
-from dbaccessor.member.proxy.advertisement import Call, Presence
+from dbaccessor.member.proxy.advertisement import Advertisement, Call
 from dbaccessor.member.roster import Roster
 from dbaccessor.network.dial import AddressBook, DialError
 from dbaccessor.network.handshake import Answer, Sighting
@@ -39,7 +39,7 @@ class AddressWatch:
     """Use this on the worker's loop."""
 
     roster: Roster
-    presence: Presence
+    advertisement: Advertisement
     peers: PeerWatch
     cluster_view: Callable[[], ClusterView]
 
@@ -55,12 +55,14 @@ class AddressWatch:
             await self.round()
 
     async def round(self) -> None:
-        calls = self.presence.recent_calls()
+        calls = self.advertisement.recent_calls()
         if (conf := self._conf) is None:
             return
         answers = self._answers(conf)
         await self._bar_second_processes(answers, calls)
-        self.presence.tell(Sighting(i, a, answers[i].process if i in answers else "") for i, a in conf.others.items())
+        self.advertisement.tell(
+            Sighting(i, a, answers[i].process if i in answers else "") for i, a in conf.others.items()
+        )
         self._correct_ids(conf, answers)
         await self._follow(calls)
 
@@ -76,35 +78,37 @@ class AddressWatch:
         is_led = any(answer.leading for answer in self._answers(conf).values())
         if not (ids := self._ids_here(lambda answer: answer.leading if is_led else bool(answer.leader))):
             return None
-        real, address = min(ids), conf.own_address
+        real, address = min(ids), conf.local_address
         reason = f"the cluster knows {address} as member {real}, not as {conf.controller_id}"
         return Wait("id", reason, f"if this stays, restart this member with {real}={address} in `members`")
 
     def _ids_here(self, counts: Callable[[Answer], bool]) -> set[str]:
         conf = self._conf
-        if conf is None or conf.changes is None or self.presence.identity or self.roster.known.members.held:
+        if conf is None or conf.changes is None or self.advertisement.identity or self.roster.known.members.held:
             return set()
         answers = self._answers(conf)
         is_listed = any(seen.controller_id == conf.controller_id for a in answers.values() for seen in a.sightings)
-        if is_listed and conf.controller_id != conf.own_address:
+        if is_listed and conf.controller_id != conf.local_address:
             return set()  # The id was given. This member may have another's address now, or the leader an old list.
-        ids = (_id_at_own_address(conf, answer) for answer in answers.values() if counts(answer))
+        ids = (_id_at_local_address(conf, answer) for answer in answers.values() if counts(answer))
         return {i for i in ids if i is not None}
 
     def second_process(self) -> Wait | None:
         """Return a Wait if this process must not run the node now, because another process is or was this member."""
         if (conf := self._conf) is None:
             return None
-        me, process, answers = conf.controller_id, self.presence.dialer.process, self._answers(conf)
+        me, process, answers = conf.controller_id, self.advertisement.dialer.process, self._answers(conf)
         self._barred_by = self._barred_by or next((i for i, answer in answers.items() if process in answer.barred), "")
         if self._barred_by:
             reason = f"controller {self._barred_by} has accepted another process as controller {me}"
             return Wait("duplicate", reason, f"{_ONLY_ONE}; if this one is wanted, restart it afterwards")
-        if self.presence.proxy.facts.running:
+        if self.advertisement.proxy.facts.running:
             return None
         for witness, seen in _sightings(answers, me):
             # A process that had this very address has ended, because this one listens there.
-            had_it = conf.listen is None and self.presence.dialer.book.is_same(seen.address, conf.own_address or "")
+            had_it = conf.listen is None and self.advertisement.dialer.book.is_same(
+                seen.address, conf.local_address or ""
+            )
             if seen.process != process and not had_it:
                 reason = f"controller {witness} reaches another process of controller {me}, at {seen.address}"
                 return Wait("duplicate", reason, _ONLY_ONE)
@@ -132,9 +136,9 @@ class AddressWatch:
         return {i: answer for i, answer in self.peers.answers().items() if i in listed and self._is_ours(answer)}
 
     def _is_ours(self, answer: Answer) -> bool:
-        is_named_alike = answer.cluster_uuid in ("", self.presence.cluster.name)
-        is_barred = answer.process in self.presence.dialer.barred
-        return is_named_alike and not is_barred and not self.presence.is_foreign(answer)
+        is_named_alike = answer.cluster_uuid in ("", self.advertisement.cluster.name)
+        is_barred = answer.process in self.advertisement.dialer.barred
+        return is_named_alike and not is_barred and not self.advertisement.is_foreign(answer)
 
     async def _bar_second_processes(self, answers: Mapping[str, Answer], calls: Mapping[str, Call]) -> None:
         running = {i: answer.process for i, answer in answers.items() if answer.running and self._counts(answer)}
@@ -150,11 +154,11 @@ class AddressWatch:
         for member in running:
             await self._accept(answers[member])
         for process in second:
-            await self.presence.bar(process)
+            await self.advertisement.bar(process)
 
     def _counts(self, answer: Answer) -> bool:
         """Return whether the process is of this node's epoch. No other may be the reason to bar a member."""
-        own = self.presence.identity
+        own = self.advertisement.identity
         return bool(answer.process) and own is not None and answer.epoch == own.epoch
 
     async def _accept(self, answer: Answer) -> None:
@@ -162,7 +166,7 @@ class AddressWatch:
             before = self._processes.get(answer.controller_id, answer.process)
             self._processes[answer.controller_id] = answer.process
             if before != answer.process:
-                await self.presence.bar(before)
+                await self.advertisement.bar(before)
 
     def _correct_ids(self, conf: ControllerConf, answers: Mapping[str, Answer]) -> None:
         """Take the real id of each member that is listed only by its address, and knows itself by that address."""
@@ -175,7 +179,7 @@ class AddressWatch:
             is_rival = real in conf.others and not (
                 self._is_ours(answer) and answers.get(real, answer).process == answer.process
             )
-            if self.presence.dialer.book.is_same(answer.address, guess) and not is_rival:
+            if self.advertisement.dialer.book.is_same(answer.address, guess) and not is_rival:
                 log.info("the member at %s is controller %s", guess, real)
                 self.roster.remember_alias(guess, real)
                 self.peers.ask_now()
@@ -189,13 +193,15 @@ class AddressWatch:
         for member in self._silent_since:
             addresses = {call.address for call in calls.values() if call.controller_id == member}
             addresses |= {seen.address for _, seen in _sightings(answers, member)} | {self.roster.listed[member]}
-            places += [(member, a) for a in addresses if not self.presence.dialer.book.is_same(a, conf.others[member])]
+            places += [
+                (member, a) for a in addresses if not self.advertisement.dialer.book.is_same(a, conf.others[member])
+            ]
         asked = await asyncio.gather(*(self._ask(*place) for place in places))
         found = {member: (a, answer) for (member, a), answer in zip(places, asked, strict=True) if answer is not None}
         self._not_followed = {}
         if not found or conf is not self.roster.conf:
             return
-        evidence, hold_seconds = self._evidence(conf, found), self.presence.dialer.timing.hold_seconds
+        evidence, hold_seconds = self._evidence(conf, found), self.advertisement.dialer.timing.hold_seconds
         for member in found.keys() & self.peers.silent():
             address, answer = found[member]
             obstacle = moves.obstacle(member, evidence, is_long_silent=now - self._silent_since[member] >= hold_seconds)
@@ -209,7 +215,7 @@ class AddressWatch:
 
     async def _ask(self, member: str, address: str) -> Answer | None:
         try:
-            answer = await self.presence.dialer.ask(address)
+            answer = await self.advertisement.dialer.ask(address)
         except DialError:
             return None
         return answer if answer.controller_id == member and self._is_ours(answer) else None
@@ -229,9 +235,9 @@ class AddressWatch:
         )
 
 
-def _id_at_own_address(conf: ControllerConf, answer: Answer) -> str | None:
+def _id_at_local_address(conf: ControllerConf, answer: Answer) -> str | None:
     """Return the other id that the answering member has for this one's address, None if it has none."""
-    me, address, book = conf.controller_id, conf.own_address or "", AddressBook(conf.dqlite_port)
+    me, address, book = conf.controller_id, conf.local_address or "", AddressBook(conf.dqlite_port)
     nodes = {controller_of(member.name) for member in answer.members}
     for seen in answer.sightings:
         is_guess = seen.controller_id == seen.address and seen.controller_id not in nodes

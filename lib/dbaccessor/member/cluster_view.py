@@ -48,7 +48,7 @@ class ClusterView:
         """Return the leader's raft name, or "". A non-voter that knows none trusts a leader that lists this node."""
         if self.probe is None or self.identity is None:
             return ""
-        if self.probe.leader or self.own_role == "voter":
+        if self.probe.leader or self.local_role == "voter":
             return self.probe.leader
         answer = self.leader_answer
         return answer.name if answer is not None and self._is_in(answer) else ""
@@ -133,7 +133,7 @@ class ClusterView:
         return others.pop() if len(voters) == 2 and len(others) == 1 else ""
 
     @cached_property
-    def own_role(self) -> str:
+    def local_role(self) -> str:
         """Return this node's role. If `members` does not list this node, return its last known role, or ""."""
         if self.identity is None:
             return ""

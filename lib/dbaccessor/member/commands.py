@@ -27,12 +27,12 @@ from dbaccessor.dqlite.raft import disk_log
 from dbaccessor.member.cluster_view import ClusterView
 from dbaccessor.member.executor import Executor
 from dbaccessor.member.monitor import Monitor
-from dbaccessor.member.node_manager import OwnNode
+from dbaccessor.member.node_manager import NodeManager
 from dbaccessor.member.peer_watch import PeerWatch
 from dbaccessor.member.policy import forced_rebuild, remedies
 from dbaccessor.member.policy.actions import Reconfigure
 from dbaccessor.member.policy.decide import restart_problem
-from dbaccessor.member.proxy.advertisement import Presence
+from dbaccessor.member.proxy.advertisement import Advertisement
 from dbaccessor.member.roster import Roster
 from dbaccessor.member.waits import Departure, StatusRecord
 from dbaccessor.network.dial import Dialer, DialError
@@ -46,7 +46,7 @@ log = logging.getLogger(__name__)
 
 _LEAVE_SECONDS = 25.0
 _PAUSE_SECONDS = 0.1
-_PATIENCE_SECONDS = 2.0
+_TIMEOUT_SECONDS = 2.0
 # `finish` waits this long for a node that does not stop.
 _FINISH_SECONDS = 30.0
 
@@ -57,8 +57,8 @@ class Commands:
 
     store: Store
     roster: Roster
-    presence: Presence
-    own: OwnNode
+    advertisement: Advertisement
+    own: NodeManager
     peers: PeerWatch
     connector: Connector
     databases: Databases
@@ -77,7 +77,7 @@ class Commands:
         """Hand leadership and vote to other members, and stop the node. The caller then cancels `Worker.run`."""
         self.departure.stopping = True
         # Read the role first: the leader may replace a retiring voter before the announcement has ended.
-        was_voter = self.monitor.cluster_view().own_role == "voter"
+        was_voter = self.monitor.cluster_view().local_role == "voter"
         if self.own.running:
             self.monitor.publish()  # Until this node is `retiring`, the others would take its answers for its return.
             await self.peers.announce(absence)
@@ -85,10 +85,10 @@ class Commands:
             self.status_record.set_state("stopped", "it was told to stop")
             self.databases.close()
             cluster_view = self.monitor.cluster_view()
-            voter = was_voter or cluster_view.own_role == "voter"
+            voter = was_voter or cluster_view.local_role == "voter"
             if voter and cluster_view.leader and len(cluster_view.members) > 1:
                 await self._hand_over(cluster_view)
-            self.presence.raft_dialer.stop()  # Retries of failed connections would delay the node's stop.
+            self.advertisement.raft_dialer.stop()  # Retries of failed connections would delay the node's stop.
             ran = self.own.running
             await self.own.stop()
             if ran:
@@ -98,7 +98,7 @@ class Commands:
 
     async def finish(self) -> None:
         """Wait for a node that was stuck when `stop` returned. Call this if the process keeps running afterwards."""
-        self.presence.raft_dialer.stop()
+        self.advertisement.raft_dialer.stop()
         await self.own.finish(_FINISH_SECONDS)
 
     async def leave(self) -> Outcome:
@@ -115,7 +115,7 @@ class Commands:
         outcome = Outcome(False, "it was not done")
         try:
             self.status_record.set_state("leaving", "asking the leader to remove this node")
-            outcome = await request_removal(self.presence.dialer, self.monitor.cluster_view, identity, local)
+            outcome = await request_removal(self.advertisement.dialer, self.monitor.cluster_view, identity, local)
             async with self.acting:
                 identity = self.monitor.identity
                 if outcome.done and identity is not None:
@@ -197,7 +197,7 @@ class Commands:
         try:
             if target is not None:
                 return await self._switch_to(target)
-            successor = await self.give_leadership_away()
+            successor = await self.transfer_leadership()
         except (errors.DbAccessorError, OSError) as error:
             return Outcome(False, f"leadership was not handed over: {error}")
         return Outcome(
@@ -217,13 +217,13 @@ class Commands:
         if successor is None or successor not in fit.values():
             choices = ", ".join(units.get(i, i) for i in natural_order.sort(fit))
             return Outcome(False, f"{target} is no sound voter of this cluster; choose one of {choices}")
-        deadline = asyncio.get_running_loop().time() + _PATIENCE_SECONDS
+        deadline = asyncio.get_running_loop().time() + _TIMEOUT_SECONDS
         with closing(await self.connector.to_member(view.leader, deadline=deadline)) as connection:
             log.info("handing leadership to %s", successor.name)
             await connection.transfer(successor.dqlite_id)
         return Outcome(True, f"{successor.name} leads now")
 
-    async def give_leadership_away(self) -> str | None:
+    async def transfer_leadership(self) -> str | None:
         """Hand leadership over.
 
         Return the new leader, None if none could keep it. Raises DbAccessorError or OSError.
@@ -260,13 +260,13 @@ class Commands:
                 await hand_leadership_over(identity, local, cluster_view)
             except (errors.DbAccessorError, OSError) as error:
                 log.info("leadership could not be handed over: %s", error)  # Usual when all members stop together.
-        result = await self._await_replacement(began + self.presence.dialer.timing.handover_seconds)
+        result = await self._await_replacement(began + self.advertisement.dialer.timing.handover_seconds)
         log.info("handover: %s", result)
         self.status_record.handed_over(Handover(result, round(time.monotonic() - began, 3)))
 
     async def _await_replacement(self, deadline: float) -> str:
         """Wait until the leader has given this retiring node's vote to another member. Return a Handover's result."""
-        while (view := self.monitor.cluster_view()).own_role == "voter":
+        while (view := self.monitor.cluster_view()).local_role == "voter":
             if not _can_be_replaced(view):
                 return "kept-vote"
             if time.monotonic() >= deadline:
@@ -295,7 +295,7 @@ async def request_removal(
     request = MembershipRequest(
         operation="leave", controller_id=identity.controller_id, dqlite_id=identity.dqlite_id, name=identity.name
     )
-    patience_seconds = 0.0
+    timeout_seconds = 0.0
     async with asyncio.timeout(_LEAVE_SECONDS):
         while True:
             view = cluster_view()
@@ -308,8 +308,8 @@ async def request_removal(
             if leader == identity.name:
                 # The next leader may be leaving too, and hand leadership back to this node. So from the second time on,
                 # this node first keeps leadership for a random time. Meanwhile it can remove the other node.
-                await asyncio.sleep(random.uniform(0, patience_seconds))
-                patience_seconds = _PATIENCE_SECONDS
+                await asyncio.sleep(random.uniform(0, timeout_seconds))
+                timeout_seconds = _TIMEOUT_SECONDS
                 try:
                     await hand_leadership_over(identity, local, cluster_view())
                 except (errors.DbAccessorError, OSError) as error:

@@ -19,14 +19,14 @@ from dbaccessor.client.connectors import Connector
 from dbaccessor.dqlite.raft import log_comparison, membership
 from dbaccessor.member.cluster_view import ClusterView
 from dbaccessor.member.peer_watch import PeerWatch
-from dbaccessor.member.policy.cluster_identity import OwnCluster
+from dbaccessor.member.policy.cluster_identity import ClusterIdentity
 from dbaccessor.member.proxy import admission
 from dbaccessor.network.dial import Caller, Dialer, RefusedByPeer
 from dbaccessor.state.identity import Identity
 
 
 @dataclasses.dataclass(frozen=True)
-class LeaderProof:
+class CommitBarrier:
     """Use this only while the local node is stopped."""
 
     dialer: Dialer
@@ -61,7 +61,7 @@ class LeaderProof:
             # A leader that was replaced has an old log. After the proof its log is current, so compare once more.
             await self.require(leader.name)
             return await log_comparison.contradiction(directory, identity.name, ask)
-        hold_seconds, peers = self.dialer.timing.hold_seconds, self.peers.peers(OwnCluster(identity.cluster_uuid))
+        hold_seconds, peers = self.dialer.timing.hold_seconds, self.peers.peers(ClusterIdentity(identity.cluster_uuid))
         unclear = [p.controller_id for p in peers if not p.answers and (p.silent_seconds or 0.0) < hold_seconds]
         if unclear and await asyncio.to_thread(membership.voters, directory) == (identity.name,):
             # The node's log lists it as the only voter, so it would lead at once. But if its disk was rolled back, the

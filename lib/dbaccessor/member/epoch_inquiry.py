@@ -8,7 +8,7 @@ from dbaccessor import errors
 from dbaccessor.conf import ControllerConf
 from dbaccessor.member.policy import tentative_epoch
 from dbaccessor.member.policy.tentative_epoch import Other, Verdict
-from dbaccessor.member.proxy.advertisement import Presence
+from dbaccessor.member.proxy.advertisement import Advertisement
 from dbaccessor.member.waits import Departure
 from dbaccessor.network import inquiry
 from dbaccessor.network.handshake import Answer
@@ -17,14 +17,14 @@ from dbaccessor.state.identity import Identity
 _STOP_CHECK_SECONDS = 0.1
 
 
-async def ask(presence: Presence, conf: ControllerConf, identity: Identity, departure: Departure) -> Verdict:
+async def ask(advertisement: Advertisement, conf: ControllerConf, identity: Identity, departure: Departure) -> Verdict:
     """Return what becomes of the tentative epoch. Raises NotReady as soon as this member is told to stop."""
     if conf.application:
         return tentative_epoch.Announce("under the charm, restored data replaces that of the other units")
-    presence.use_latency(conf.network_latency_ms)
+    advertisement.use_latency(conf.network_latency_ms)
     is_forced = identity.tentative is not None and identity.tentative.is_forced
     ask_all = inquiry.ask_briefly if is_forced else inquiry.Inquiry().ask_across_failover
-    asking = asyncio.create_task(ask_all(presence.dialer, presence.targets()))
+    asking = asyncio.create_task(ask_all(advertisement.dialer, advertisement.targets()))
     try:
         while not asking.done():
             await asyncio.wait({asking}, timeout=_STOP_CHECK_SECONDS)
@@ -37,22 +37,26 @@ async def ask(presence: Presence, conf: ControllerConf, identity: Identity, depa
     others = [
         other
         for member, answer in findings.answers
-        if (other := _read(answer, presence)) is not None and (member in conf.others or not other.is_foreign)
+        if (other := _read(answer, advertisement)) is not None and (member in conf.others or not other.is_foreign)
     ]
     return tentative_epoch.judge(identity, others, findings.doubt(conf.others))
 
 
-def _read(answer: Answer, presence: Presence) -> Other | None:
+def _read(answer: Answer, advertisement: Advertisement) -> Other | None:
     """Return None if the answer shows no data of a cluster with this name, or is this member's own."""
     epoch = answer.tentative_epoch or answer.epoch
-    if epoch is None or answer.cluster_uuid != presence.cluster.name or answer.process == presence.dialer.process:
+    if (
+        epoch is None
+        or answer.cluster_uuid != advertisement.cluster.name
+        or answer.process == advertisement.dialer.process
+    ):
         return None
-    is_included = presence.cluster.includes(answer.cluster_uuid, epoch, answer.name, answer.dropped)
+    is_included = advertisement.cluster.includes(answer.cluster_uuid, epoch, answer.name, answer.dropped)
     return Other(
         answer.controller_id,
         epoch,
         is_tentative=answer.tentative_epoch is not None,
-        is_foreign=not is_included and answer.name not in presence.dialer.dropped,
+        is_foreign=not is_included and answer.name not in advertisement.dialer.dropped,
         has_leader=bool(answer.leader),
         backup=answer.backup,
     )

@@ -23,11 +23,11 @@ from dbaccessor.dqlite import node_dir
 from dbaccessor.dqlite.raft import disk_log
 from dbaccessor.dqlite.workarounds import data_copy, new_term
 from dbaccessor.member import epoch_inquiry
-from dbaccessor.member.commit_barrier import LeaderProof
+from dbaccessor.member.commit_barrier import CommitBarrier
 from dbaccessor.member.monitor import Monitor
-from dbaccessor.member.node_manager import OwnNode
+from dbaccessor.member.node_manager import NodeManager
 from dbaccessor.member.policy import actions, tentative_epoch
-from dbaccessor.member.proxy.advertisement import Presence
+from dbaccessor.member.proxy.advertisement import Advertisement
 from dbaccessor.member.records import MemberRecords
 from dbaccessor.member.roster import Roster
 from dbaccessor.member.waits import Departure, StatusRecord
@@ -55,10 +55,10 @@ class Executor:
     store: Store
     disk: Disk
     roster: Roster
-    presence: Presence
-    own: OwnNode
+    advertisement: Advertisement
+    own: NodeManager
     monitor: Monitor
-    proof: LeaderProof
+    proof: CommitBarrier
     records: MemberRecords
     status_record: StatusRecord
     departure: Departure
@@ -102,7 +102,7 @@ class Executor:
         assert conf is not None, "decide acts only with a configuration"
         return conf
 
-    async def carry_out(self, action: actions.Action) -> None:
+    async def execute(self, action: actions.Action) -> None:
         """Carry out the Action. If this raises DbAccessorError, OSError or TimeoutError, the worker decides again."""
         match action:
             case actions.Bootstrap():
@@ -134,7 +134,7 @@ class Executor:
         assert identity is not None
         wait = self._inquiry_wait or actions.Wait(tentative_epoch.TOPIC, action.reason)
         self.status_record.decided(wait, self.monitor.problems(), leader=False, running=False, announced=False)
-        verdict = await epoch_inquiry.ask(self.presence, self._conf, identity, self.departure)
+        verdict = await epoch_inquiry.ask(self.advertisement, self._conf, identity, self.departure)
         match verdict:
             case tentative_epoch.Announce():
                 log.info("announces epoch %s: %s", identity.epoch, verdict.reason)
@@ -151,7 +151,7 @@ class Executor:
                 self._inquiry_wait = verdict
                 raise errors.NotReady(f"{verdict.reason}; {verdict.remedy}")
             case _:
-                await self.carry_out(verdict)
+                await self.execute(verdict)
 
     async def _bootstrap(self, action: actions.Bootstrap) -> None:
         conf = self._conf
@@ -186,10 +186,10 @@ class Executor:
             controller_id=identity.controller_id,
             dqlite_id=identity.dqlite_id,
             name=identity.name,
-            address=conf.own_address or "",
+            address=conf.local_address or "",
             generation=conf.generation,
         )
-        dialer = self.presence.dialer
+        dialer = self.advertisement.dialer
         outcome = await dialer.membership(action.leader, request, dialer.timing.join_seconds)
         if not outcome.done:
             raise errors.NotReady(f"{action.leader} says: {outcome.reason}")
@@ -213,7 +213,7 @@ class Executor:
 
         staging = await _finish_in_thread(store.make_staging)
         try:
-            reader, writer = await self.presence.dialer.open_stream(leader, "copy")
+            reader, writer = await self.advertisement.dialer.open_stream(leader, "copy")
             try:
                 if not await data_copy.fetch(reader, staging, show, min_bytes=data_copy.MIN_BYTES):
                     return identity
@@ -258,7 +258,7 @@ class Executor:
             self.store.save_identity(marked)
         finally:
             self.monitor.become(marked)
-            await self.presence.proxy.drop_connections()
+            await self.advertisement.proxy.drop_connections()
             await self.stop_node()
 
     async def go_on_alone(self, action: actions.Reconfigure) -> None:
@@ -268,7 +268,7 @@ class Executor:
         self.status_record.set_state("reconfiguring", action.reason)
         log.warning("this node becomes the only member: %s", action.reason)
         await self.stop_node()
-        await self.presence.proxy.drop_connections()
+        await self.advertisement.proxy.drop_connections()
         # Save the members in case an earlier save failed, because `disk_changes.go_on_alone` reads them from disk.
         self.roster.known.save()
         try:
@@ -295,14 +295,14 @@ class Executor:
             self._wait_for_room()
         self.records.announce_again()
         latency_ms = self._conf.network_latency_ms
-        self.presence.use_latency(latency_ms)
+        self.advertisement.use_latency(latency_ms)
         if problem := await self.proof.log_problem(identity):
             self.damage = problem
             raise errors.Refused(problem)
         try:
             if missing := self.store.missing_entries():
                 raise errors.Refused(missing)
-            await self.own.start(identity, latency_ms, self.presence.raft_dialer.connect)
+            await self.own.start(identity, latency_ms, self.advertisement.raft_dialer.connect)
             self.damage = self._refused_without_room = ""
             await self._skip_terms()
         except errors.Refused as error:
@@ -321,7 +321,7 @@ class Executor:
         first, self._has_started = not self._has_started, True
         alone = not any(answer.running for answer in self.monitor.cluster_view().answers.values())
         if self.own.local is not None and first and alone:
-            await new_term.skip_terms(self.own.local, self.presence.dialer.timing)
+            await new_term.skip_terms(self.own.local, self.advertisement.dialer.timing)
 
     def _wait_for_room(self) -> None:
         """Raise NotReady while the disk is too full to retry a start: libdqlite leaks descriptors at each failure."""
@@ -339,11 +339,11 @@ class Executor:
     async def stop_node(self) -> None:
         """Stop the node if it runs. Its data stays as it is. Raises RuntimeError if only a new process can continue."""
         # Turn off the dialer's retries: a stopping node waits for its attempts to connect, which could take seconds.
-        self.presence.raft_dialer.stop()
+        self.advertisement.raft_dialer.stop()
         try:
             await self.own.stop()
         finally:
-            self.presence.raft_dialer.go_on()
+            self.advertisement.raft_dialer.go_on()
         self.monitor.publish()
         if self.own.stuck:
             raise RuntimeError("the node did not stop, so its data must not be changed: a new process has to continue")

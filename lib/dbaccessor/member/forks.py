@@ -66,7 +66,7 @@ def _belongs(entry: Path, paths: list[Path], port: int) -> bool:
     found = socket.socket(type=socket.SOCK_STREAM | socket.SOCK_NONBLOCK, fileno=fd)
     try:
         if found.family == socket.AF_UNIX:
-            return local_node.is_own_name(found.getsockname()) or local_node.is_own_name(found.getpeername())
+            return local_node.is_internal_name(found.getsockname()) or local_node.is_internal_name(found.getpeername())
         if found.family in (socket.AF_INET, socket.AF_INET6):
             return found.getsockname()[1] == port or _peer_port(found) == port
         return False

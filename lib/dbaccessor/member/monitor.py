@@ -11,10 +11,10 @@ from dbaccessor import __version__, timing
 from dbaccessor.dqlite.local_node import MemberFact
 from dbaccessor.dqlite.roles.manager import RoleManager
 from dbaccessor.member.cluster_view import ClusterView
-from dbaccessor.member.node_manager import OwnNode
+from dbaccessor.member.node_manager import NodeManager
 from dbaccessor.member.peer_watch import PeerWatch
 from dbaccessor.member.policy import remedies, situation
-from dbaccessor.member.proxy.advertisement import Presence
+from dbaccessor.member.proxy.advertisement import Advertisement
 from dbaccessor.member.raft_log_end import LogEnd
 from dbaccessor.member.roster import Roster
 from dbaccessor.member.waits import Departure, Problems
@@ -34,8 +34,8 @@ class Monitor:
     store: Store
     disk: Disk
     roster: Roster
-    presence: Presence
-    own: OwnNode
+    advertisement: Advertisement
+    own: NodeManager
     peers: PeerWatch
     roles: RoleManager
     departure: Departure
@@ -51,7 +51,7 @@ class Monitor:
 
     @property
     def identity(self) -> Identity | None:
-        return self.presence.identity
+        return self.advertisement.identity
 
     def load(self) -> None:
         """Read the identity and the members from the disk."""
@@ -60,7 +60,7 @@ class Monitor:
 
     def become(self, identity: Identity | None) -> None:
         """Use this identity from now on, and show it to all other controllers."""
-        self.presence.become(identity)
+        self.advertisement.become(identity)
         self.publish()
 
     def publish(self) -> None:
@@ -86,10 +86,10 @@ class Monitor:
             version=__version__,
             workers=self.workers(),
             copied=self._copied(),
-            gave_up_data=self.identity is None and self.presence.cluster.name in self.roster.known.members.held,
+            gave_up_data=self.identity is None and self.advertisement.cluster.name in self.roster.known.members.held,
             dropped=tuple(known.name for known in self.roster.known.dropped),
         )
-        self.presence.publish(state)
+        self.advertisement.publish(state)
 
     async def poll(self) -> ClusterView:
         """Check the disk, probe the local node, and update what peers are told. Return how the cluster looks now."""
@@ -103,9 +103,9 @@ class Monitor:
         self._removed_since = min(self._removed_since, time.monotonic()) if removed else math.inf
         await self._log_end.poll(
             self.identity,
-            cluster_view.own_role,
+            cluster_view.local_role,
             silent_seconds=self.own.silent_seconds if self.own.running else None,
-            hold_seconds=self.presence.dialer.timing.hold_seconds,
+            hold_seconds=self.advertisement.dialer.timing.hold_seconds,
             closed=self.roster.known.members.closed,
         )
         self.publish()
@@ -116,7 +116,7 @@ class Monitor:
         if own.local is not None and own.terms is not None:
             leader = None if answer is None else MemberFact(answer.dqlite_id, answer.name, "voter")
             await own.raft.poll(
-                own.local, own.terms, own.probe, cluster_view.own_role, leader, self.presence.dialer.timing
+                own.local, own.terms, own.probe, cluster_view.local_role, leader, self.advertisement.dialer.timing
             )
 
     def view(self, cluster_view: ClusterView, damage: str) -> situation.View:
@@ -126,9 +126,9 @@ class Monitor:
         end = self._log_end.of(self.identity, running=False)
         known = {k.name for k in members.known if not k.dropped} | {m.name for m in cluster_view.members}
         answer = cluster_view.leader_answer
-        is_removed = time.monotonic() - self._removed_since >= self.presence.dialer.timing.hold_seconds
+        is_removed = time.monotonic() - self._removed_since >= self.advertisement.dialer.timing.hold_seconds
         running = situation.Running(
-            cluster_view.own_role,
+            cluster_view.local_role,
             cluster_view.leader,
             self.own.silent_seconds,
             self._log_end.of(self.identity, running=True).last,
@@ -150,18 +150,18 @@ class Monitor:
                 held=members.held,
             ),
             running=running if self.own.running else None,
-            peers=self.peers.peers(self.presence.cluster),
+            peers=self.peers.peers(self.advertisement.cluster),
             members=tuple(natural_order.sort(known)),
-            strangers=self.presence.strangers,
+            strangers=self.advertisement.strangers,
             foreign=frozenset(members.foreign),
             unheard=frozenset(members.unheard),
-            heard_epoch=self.presence.heard_epoch,
+            heard_epoch=self.advertisement.heard_epoch,
             recorded_generation=members.recorded,
             recorded_by=members.recorded_by,
-            peers_asked=self.peers.asked(self.presence.targets()),
+            peers_asked=self.peers.asked(self.advertisement.targets()),
             may_start=self.start_permit.given,
             last_members=tuple(m.name for m in cluster_view.members) or self.start_permit.logged_members,
-            hold_seconds=self.presence.dialer.timing.hold_seconds,
+            hold_seconds=self.advertisement.dialer.timing.hold_seconds,
         )
 
     def _copied(self) -> bool:
@@ -170,13 +170,13 @@ class Monitor:
 
     def problems(self) -> Problems:
         """Return the problems of this controller that `decide` does not report."""
-        keyring = self.presence.dialer.keyring
+        keyring = self.advertisement.dialer.keyring
         return Problems(
-            self.presence.listen_problem,
+            self.advertisement.listen_problem,
             self.disk.fault,
             keyring.problem() if keyring is not None else None,
             self.peers.distrusted(),
-            unreachable=self.presence.unreachable,
+            unreachable=self.advertisement.unreachable,
             trust_remedy=remedies.of(self.roster.conf).trust,
             unparsed=self.own.terms.unparsed if self.own.terms is not None else None,
         )

@@ -34,7 +34,7 @@ _STOP_SECONDS = 10.0
 _ABANDONED: list[Node] = []
 
 
-class OwnNode:
+class NodeManager:
     """Runs at most one node. `probe` is the node's last answer, or None. Any thread may read `terms`."""
 
     def __init__(self, directory: Path) -> None:

@@ -14,7 +14,7 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 
 from dbaccessor.dqlite.raft.disk_log import LastEntry
-from dbaccessor.member.policy.cluster_identity import OwnCluster
+from dbaccessor.member.policy.cluster_identity import ClusterIdentity
 from dbaccessor.member.policy.situation import Peer
 from dbaccessor.network.dial import Barred, Conversation, Dialer, DialError, Distrusted
 from dbaccessor.network.handshake import Answer, Hello
@@ -116,7 +116,7 @@ class PeerWatch:
         """Return the ids of the controllers whose last answer was asked for before this monotonic time."""
         return frozenset(i for i, r in self._records.items() if r.asked_at < moment)
 
-    def peers(self, cluster: OwnCluster) -> tuple[Peer, ...]:
+    def peers(self, cluster: ClusterIdentity) -> tuple[Peer, ...]:
         now = time.monotonic()
         fresh = self.answers()
         return tuple(self._peer(i, r, fresh.get(i), cluster, now) for i, r in self._in_order())
@@ -168,7 +168,9 @@ class PeerWatch:
     def _in_order(self) -> list[tuple[str, _Record]]:
         return sorted(self._records.items(), key=lambda item: natural_order.key(item[0]))
 
-    def _peer(self, controller_id: str, record: _Record, answer: Answer | None, own: OwnCluster, now: float) -> Peer:
+    def _peer(
+        self, controller_id: str, record: _Record, answer: Answer | None, own: ClusterIdentity, now: float
+    ) -> Peer:
         if answer is None:
             silent = None if record.silent_since is None else now - record.silent_since
             if silent is not None and record.unanswered < _QUESTIONS:

@@ -81,7 +81,7 @@ class MemberRecords:
                 self.problem, self._failing_since = "", None
                 continue
             try:
-                if not self.announced or conf.own_address != self._announced_address:
+                if not self.announced or conf.local_address != self._announced_address:
                     await self._announce(identity, conf)
                 await self.remember(identity, cluster_view, conf)
                 failure = None
@@ -99,7 +99,7 @@ class MemberRecords:
             await node_rows.announce(
                 self.database,
                 identity,
-                conf.own_address or "",
+                conf.local_address or "",
                 self._founded_at_generation,
                 self.roster.known.dropped,
                 self.application,
@@ -110,7 +110,7 @@ class MemberRecords:
                 self.problem = f"its row cannot be written into the database: {error}"
             raise
         self.problem, self._failing_since = "", None
-        self._announced_as, self._announced_address = identity, conf.own_address
+        self._announced_as, self._announced_address = identity, conf.local_address
         self.on_announced()
 
     async def remember(self, identity: Identity, cluster_view: ClusterView, conf: ControllerConf) -> None:

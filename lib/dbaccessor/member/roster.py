@@ -10,7 +10,7 @@ import msgspec
 
 from dbaccessor.conf import ConfReader, ControllerConf
 from dbaccessor.member.known_members import KnownMembers
-from dbaccessor.member.proxy.advertisement import Presence
+from dbaccessor.member.proxy.advertisement import Advertisement
 from dbaccessor.network.handshake import Answer
 from dbaccessor.state import known_addresses
 from dbaccessor.state.identity import Move
@@ -19,12 +19,12 @@ log = logging.getLogger(__name__)
 
 
 class Roster:
-    """Gives `presence` the configuration and the addresses whenever they change."""
+    """Gives `advertisement` the configuration and the addresses whenever they change."""
 
-    def __init__(self, conf_file: Path, known: KnownMembers, presence: Presence) -> None:
+    def __init__(self, conf_file: Path, known: KnownMembers, advertisement: Advertisement) -> None:
         self.known = known
         self._reader = ConfReader(conf_file)
-        self._presence = presence
+        self._advertisement = advertisement
         self._conf: ControllerConf | None = None
 
     @property
@@ -45,7 +45,7 @@ class Roster:
     @property
     def addresses(self) -> Mapping[str, str]:
         """Return the newest known address of each controller, by id."""
-        return self._presence.dialer.book.addresses
+        return self._advertisement.dialer.book.addresses
 
     def load(self) -> None:
         """Read members.json, and forget the configuration until the next `read_conf`."""
@@ -64,7 +64,7 @@ class Roster:
         conf, listed = known_addresses.apply(self._reader.conf, self.known.members), self.listed
         log.info("configuration generation %d: %s", conf.generation, conf.db_bind_addresses)
         before = self.known.members
-        has_run = self._presence.identity is not None and before.generation > 0 and not conf.application
+        has_run = self._advertisement.identity is not None and before.generation > 0 and not conf.application
         # A command adds a member to this very cluster, so this node need not hear from it before it starts.
         known = {*before.addresses, *(conf.changes.members if conf.changes is not None else ())}
         added = [i for i in conf.others if has_run and i not in known]
@@ -80,7 +80,9 @@ class Roster:
         if corrected != self._conf:
             self._conf = corrected
         earlier = {k.controller_id: k.address for k in members.known if k.address}
-        self._presence.use_configuration(self.conf, {**earlier, **members.addresses}, (k.name for k in members.known))
+        self._advertisement.use_configuration(
+            self.conf, {**earlier, **members.addresses}, (k.name for k in members.known)
+        )
 
     def remember_answers(self, answers: Mapping[str, Answer]) -> None:
         """Record which listed controllers have answered, and which are of another cluster. Silence changes nothing.
@@ -91,7 +93,7 @@ class Roster:
             return
         marked = self.known.members.foreign
         foreign = tuple(
-            i for i in conf.others if (self._presence.is_foreign(answers[i]) if i in answers else i in marked)
+            i for i in conf.others if (self._advertisement.is_foreign(answers[i]) if i in answers else i in marked)
         )
         unheard = tuple(i for i in self.known.members.unheard if i not in answers)
         if (foreign, unheard) != (marked, self.known.members.unheard):

@@ -38,7 +38,7 @@ from dbaccessor.member import forks, watchdog
 from dbaccessor.member.address_watch import AddressWatch
 from dbaccessor.member.cluster_view import ClusterView
 from dbaccessor.member.commands import Commands
-from dbaccessor.member.commit_barrier import LeaderProof
+from dbaccessor.member.commit_barrier import CommitBarrier
 from dbaccessor.member.executor import Executor
 from dbaccessor.member.known_members import KnownMembers
 from dbaccessor.member.leader import local_leader
@@ -47,10 +47,10 @@ from dbaccessor.member.leader.duties import LeaderDuties
 from dbaccessor.member.leader.local_leader import LocalLeader
 from dbaccessor.member.leader.membership import Membership
 from dbaccessor.member.monitor import Monitor
-from dbaccessor.member.node_manager import OwnNode
+from dbaccessor.member.node_manager import NodeManager
 from dbaccessor.member.peer_watch import PeerWatch
 from dbaccessor.member.policy import actions, decide
-from dbaccessor.member.proxy.advertisement import Presence
+from dbaccessor.member.proxy.advertisement import Advertisement
 from dbaccessor.member.records import MemberRecords
 from dbaccessor.member.reporting import status_document
 from dbaccessor.member.reporting.charm_hooks import CharmHooks
@@ -98,13 +98,13 @@ class Worker:
         self._store = store = Store(state_dir)
         self._departure = departure = Departure()
         self._status_record = status_record = StatusRecord(state_dir)
-        self._own = own = OwnNode(store.data_dir)
+        self._own = own = NodeManager(store.data_dir)
         self.metrics = metrics = Metrics()
         disk, view = Disk(state_dir), self._cluster_view
         gate = ChangeGate(lambda: local_leader.connect(own))
 
         # The other controllers.
-        self._presence = presence = Presence(
+        self._advertisement = advertisement = Advertisement(
             self._on_request,
             self._on_call,
             wake.set,
@@ -114,10 +114,10 @@ class Worker:
             on_refused=metrics.refused,
             is_changing=gate.is_changing,
         )
-        dialer = presence.dialer
-        self._peers = peers = PeerWatch(dialer, presence.targets, wake.set)
-        self._roster = roster = Roster(state_dir / FILE_NAME, KnownMembers(store), presence)
-        self._addresses = AddressWatch(roster=roster, presence=presence, peers=peers, cluster_view=view)
+        dialer = advertisement.dialer
+        self._peers = peers = PeerWatch(dialer, advertisement.targets, wake.set)
+        self._roster = roster = Roster(state_dir / FILE_NAME, KnownMembers(store), advertisement)
+        self._addresses = AddressWatch(roster=roster, advertisement=advertisement, peers=peers, cluster_view=view)
 
         # The databases.
         self._connector = connector = MemberConnector(dialer, lambda: own.local, lambda: own.terms)
@@ -127,7 +127,7 @@ class Worker:
             self._confirmer,
             metrics.databases,
             application,
-            epoch=lambda: presence.identity and presence.identity.epoch,
+            epoch=lambda: advertisement.identity and advertisement.identity.epoch,
         )
         database = self.databases.database(CONTROLLER)
         self._records = records = MemberRecords(
@@ -151,7 +151,7 @@ class Worker:
             store=store,
             disk=disk,
             roster=roster,
-            presence=presence,
+            advertisement=advertisement,
             own=own,
             peers=peers,
             roles=roles,
@@ -164,10 +164,10 @@ class Worker:
             store=store,
             disk=disk,
             roster=roster,
-            presence=presence,
+            advertisement=advertisement,
             own=own,
             monitor=monitor,
-            proof=LeaderProof(dialer, peers, view, store.data_dir),
+            proof=CommitBarrier(dialer, peers, view, store.data_dir),
             records=records,
             status_record=status_record,
             departure=departure,
@@ -175,7 +175,7 @@ class Worker:
         self.commands = commands = Commands(
             store=store,
             roster=roster,
-            presence=presence,
+            advertisement=advertisement,
             own=own,
             peers=peers,
             connector=connector,
@@ -187,7 +187,7 @@ class Worker:
             wake=wake,
         )
         wal = WalWatch(
-            own.wal_indexes, own.leads, commands.give_leadership_away, commands.restart_node, metrics.relieved
+            own.wal_indexes, own.leads, commands.transfer_leadership, commands.restart_node, metrics.relieved
         )
 
         # What others are told.
@@ -217,10 +217,13 @@ class Worker:
 
     async def run(self) -> None:
         """Run the node until cancelled. Raises only errors that need an operator or a new process."""
-        presence, own_paths = self._presence, (self._store.state_dir / directory_lock.LOCK, self._store.data_dir)
-        with forks.withholding(lambda: forks.NodeResources(own_paths, presence.dialer.book.port)):
+        advertisement, own_paths = (
+            self._advertisement,
+            (self._store.state_dir / directory_lock.LOCK, self._store.data_dir),
+        )
+        with forks.withholding(lambda: forks.NodeResources(own_paths, advertisement.dialer.book.port)):
             self._monitor.load()
-            presence.proxy.start()
+            advertisement.proxy.start()
             try:
                 async with asyncio.TaskGroup() as group:
                     for part in self._beside:
@@ -229,18 +232,18 @@ class Worker:
             finally:
                 self.databases.close()
                 self._confirmer.close()
-                presence.raft_dialer.stop()
+                advertisement.raft_dialer.stop()
                 await self._own.stop()
-                await presence.proxy.stop()
+                await advertisement.proxy.stop()
 
     def _cluster_view(self) -> ClusterView:
-        presence, role = self._presence, self._roster.known.members.role
+        advertisement, role = self._advertisement, self._roster.known.members.role
         # The other members hear of a new leader within one heartbeat.
-        outdated = self._peers.asked_before(self._own.leader_since + presence.dialer.timing.heartbeat_seconds)
-        answers = {i: answer for i, answer in self._peers.answers().items() if not presence.is_foreign(answer)}
+        outdated = self._peers.asked_before(self._own.leader_since + advertisement.dialer.timing.heartbeat_seconds)
+        answers = {i: answer for i, answer in self._peers.answers().items() if not advertisement.is_foreign(answer)}
         last, absences = self._peers.last_answers(), self._peers.absences()
-        facts = presence.proxy.facts
-        return ClusterView(presence.identity, self._own.probe, answers, role, facts, outdated, last, absences)
+        facts = advertisement.proxy.facts
+        return ClusterView(advertisement.identity, self._own.probe, answers, role, facts, outdated, last, absences)
 
     async def _poll(self) -> ClusterView:
         cluster_view = await self._monitor.poll()
@@ -283,7 +286,7 @@ class Worker:
         if not self._own.running and self._store.journal() is not None:
             self._executor.complete_change()
         self._read_conf()
-        await self._presence.listen()
+        await self._advertisement.listen()
         cluster_view = await self._poll()
         if self._departure.leaving:
             return
@@ -294,7 +297,7 @@ class Worker:
             self._status_record.decided(mistaken, self._problems(), leader=False, running=False, announced=False)
             return
         view, kept_from_restart = self._monitor.view(cluster_view, self._executor.damage), None
-        if (why := self._own.restart_reason) and not self._presence.unreachable:
+        if (why := self._own.restart_reason) and not self._advertisement.unreachable:
             if problem := decide.restart_problem(view):
                 kept_from_restart = f"{why}; the node cannot restart: {problem}"
             else:
@@ -314,11 +317,11 @@ class Worker:
         )
         if isinstance(action, actions.Wait | actions.Serve):
             return
-        if self._presence.unreachable and not isinstance(action, actions.PutAside | actions.Supersede):
+        if self._advertisement.unreachable and not isinstance(action, actions.PutAside | actions.Supersede):
             return
         log.info("%s: %s", type(action).__name__.lower(), action.reason)
         with self.metrics.action(type(action).__name__):
-            await self._executor.carry_out(action)
+            await self._executor.execute(action)
         self._monitor.publish()
         self._wake.set()
 
@@ -362,9 +365,9 @@ class Worker:
             controller_id=identity.controller_id,
             cluster_uuid=identity.cluster_uuid,
             epoch=identity.epoch,
-            port=self._presence.dialer.book.port,
+            port=self._advertisement.dialer.book.port,
         )
-        dialer, data_dir = self._presence.dialer, self._store.data_dir
+        dialer, data_dir = self._advertisement.dialer, self._store.data_dir
         return streaming.stream(self._connector, dialer, data_dir, wanted, listed, manifest)
 
     @property
@@ -376,12 +379,12 @@ class Worker:
         return self._cluster_view()
 
     @property
-    def presence(self) -> Presence:
-        return self._presence
+    def advertisement(self) -> Advertisement:
+        return self._advertisement
 
     @property
     def identity(self) -> Identity | None:
-        return self._presence.identity
+        return self._advertisement.identity
 
     @property
     def id_in_cluster(self) -> str | None:

@@ -16,11 +16,11 @@ from dataclasses import dataclass, field
 from dbaccessor.dqlite.workarounds import draining
 
 # Any thread may copy this set without a lock, because Python copies a set in one step.
-writers: set[OwnWriter] = set()
+writers: set[LocalWriter] = set()
 
 
 @dataclass(eq=False)
-class OwnWriter:
+class LocalWriter:
     """One transaction. `descriptor` returns its socket, and is None unless it holds the local node's write lock."""
 
     heard: float = field(default_factory=time.monotonic)
@@ -43,9 +43,9 @@ class OwnWriter:
 
 
 @contextlib.contextmanager
-def writing() -> Iterator[OwnWriter]:
+def writing() -> Iterator[LocalWriter]:
     """List one transaction in `writers` while the block runs."""
-    writer = OwnWriter()
+    writer = LocalWriter()
     writers.add(writer)
     try:
         yield writer

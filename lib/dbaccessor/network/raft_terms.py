@@ -309,7 +309,7 @@ class RemoteTerms(asyncio.BufferedProtocol):
 
 
 @dataclass(frozen=True)
-class OwnTerms:
+class LocalTerms:
     """Reports the terms of the node in this process, like RemoteTerms. `ask` calls `on_answer` before it returns."""
 
     terms: Terms

@@ -42,7 +42,7 @@ def is_own(sql: str | None) -> bool:
     return _TABLE.match(sql or "") is not None
 
 
-def is_own_trigger(sql: str | None) -> bool:
+def is_internal_trigger(sql: str | None) -> bool:
     """Return whether this text defines a trigger of a watch. It can be one only if the log is not a user's table."""
     return _TRIGGER.match(sql or "") is not None
 

@@ -39,13 +39,13 @@ _ERRORS: Final[dict[str, type[errors.DbAccessorError]]] = {"NotReady": errors.No
 
 
 @contextlib.asynccontextmanager
-async def serving(state_dir: Path, carry_out: Callable[[Request], Awaitable[str]]) -> AsyncIterator[None]:
+async def serving(state_dir: Path, execute: Callable[[Request], Awaitable[str]]) -> AsyncIterator[None]:
     """Answer commands while the block runs. The caller must own the state directory. Raises OSError."""
 
     async def answer(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         with contextlib.closing(writer), contextlib.suppress(OSError, ValueError, asyncio.CancelledError):
             line = await asyncio.wait_for(reader.readline(), _REQUEST_SECONDS)
-            writer.write(msgspec.json.encode(await _reply(line, carry_out)))
+            writer.write(msgspec.json.encode(await _reply(line, execute)))
 
     with (
         unix_sockets.listening(state_dir, FILE_NAME) as listener,
@@ -54,9 +54,9 @@ async def serving(state_dir: Path, carry_out: Callable[[Request], Awaitable[str]
         yield
 
 
-async def _reply(line: bytes, carry_out: Callable[[Request], Awaitable[str]]) -> _Reply:
+async def _reply(line: bytes, execute: Callable[[Request], Awaitable[str]]) -> _Reply:
     try:
-        return _Reply(await carry_out(decoding.from_json(line, Request)))
+        return _Reply(await execute(decoding.from_json(line, Request)))
     except msgspec.DecodeError as error:
         return _Reply(f"the member does not know this command, and may have another version: {error}", "Refused")
     except errors.DbAccessorError as error:

@@ -41,13 +41,13 @@ def assign(
     state_dir: Path, listed_id: str, members: Mapping[str, str], departed: Iterable[str], nodeless: Collection[str] = ()
 ) -> Assigned:
     """Put the stored ids in place of addresses. `nodeless` are ids that a leader has just shown to have no node."""
-    own_id, remembered = own(state_dir, listed_id, members), StateReader(state_dir).members()
+    local_id, remembered = own(state_dir, listed_id, members), StateReader(state_dir).members()
     written = written_conf(state_dir)
     listed = written.db_bind_addresses if written else {}
     known = known_addresses.apply(written, remembered).db_bind_addresses if written else {}
     ids = remembered.aliases | {a: i for i, a in (*listed.items(), *known.items())}
     gone = [entry if entry in known else ids.get(entry, entry) for entry in departed]
-    assigned = {i: a for i, a in members.items() if i not in (a, listed_id)} | {own_id: members[listed_id]}
+    assigned = {i: a for i, a in members.items() if i not in (a, listed_id)} | {local_id: members[listed_id]}
     guessed = {}
     for address in (a for i, a in members.items() if i == a and i != listed_id):
         member = ids.get(address, address)
@@ -60,7 +60,7 @@ def assign(
     commanded = written.changes.members.keys() if written and written.changes else set()
     nodes = {node.controller_id for node in remembered.known}
     # No member joins a cluster of one without its knowledge. And that one may not start beside a silent entry.
-    is_alone = {node.controller_id for node in remembered.known if not node.dropped} == {own_id}
+    is_alone = {node.controller_id for node in remembered.known if not node.dropped} == {local_id}
     doubtful = omitted.keys() - nodes - commanded
     forgotten = {i for i in doubtful if is_alone or i in nodeless or omitted[i] in assigned.values()}
     # Each new address may be that of a missing member. The member stays listed until an answer shows where it is.

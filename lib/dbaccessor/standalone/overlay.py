@@ -21,7 +21,7 @@ class MemberList(NamedTuple):
 
 
 def of(
-    state_dir: Path, own_id: str, members: Mapping[str, str], departed: Collection[str], news: Changes | None = None
+    state_dir: Path, local_id: str, members: Mapping[str, str], departed: Collection[str], news: Changes | None = None
 ) -> MemberList:
     """Return what controller.conf is to contain. The changes are `news`, or else those in the present file."""
     old, store = _written(state_dir), Store(state_dir)
@@ -29,18 +29,18 @@ def of(
     if (identity := store.identity()) is not None:
         if changes.cluster_id != (identity.superseded or identity.epoch).cluster_id:
             changes = Changes()  # The directory has become another cluster's, as after `restore --new-cluster`.
-        own = changes.members.get(own_id)
+        own = changes.members.get(local_id)
         is_alone = [known.name for known in learned.known if not known.dropped] == [identity.name]
         if own is not None and own.removed and own.epoch < identity.epoch.number and is_alone:
             # An operator has recovered or restored the cluster on this member since. No other member has its data.
-            back = Change(own.number + 1, members[own_id], epoch=identity.epoch.number)
-            changes = Changes(changes.cluster_id, {**changes.members, own_id: back})
-    before = known_addresses.apply(old, learned) if old else ControllerConf(controller_id=own_id, generation=0)
-    return _lay_over(own_id, members, departed, changes, before, learned)
+            back = Change(own.number + 1, members[local_id], epoch=identity.epoch.number)
+            changes = Changes(changes.cluster_id, {**changes.members, local_id: back})
+    before = known_addresses.apply(old, learned) if old else ControllerConf(controller_id=local_id, generation=0)
+    return _lay_over(local_id, members, departed, changes, before, learned)
 
 
 def _lay_over(
-    own_id: str,
+    local_id: str,
     members: Mapping[str, str],
     departed: Collection[str],
     changes: Changes,
@@ -54,7 +54,7 @@ def _lay_over(
 
     applied = old.changes.members if old.changes is not None else {}
     removed = {member: change.address for member, change in changes.members.items() if change.removed}
-    nodes = {own_id, *(known.controller_id for known in learned.known)}
+    nodes = {local_id, *(known.controller_id for known in learned.known)}
     # A list without ids names a member by its address alone, which need not be that member's id.
     guesses = {i for i, address in members.items() if i == address} - nodes - changes.members.keys()
     vacated = {place(address) for address in removed.values() if address}
@@ -67,7 +67,9 @@ def _lay_over(
         if change.removed or member in (*addresses, *departed) or (is_applied and member in old.departed):
             continue
         address = old.db_bind_addresses.get(member, change.address) if is_applied else change.address
-        owner = next((i for i, a in {**addresses, own_id: members[own_id]}.items() if place(a) == place(address)), None)
+        owner = next(
+            (i for i, a in {**addresses, local_id: members[local_id]}.items() if place(a) == place(address)), None
+        )
         if owner is None or owner in guesses:
             addresses = {i: a for i, a in addresses.items() if i != owner} | {member: address}
         elif member in old.db_bind_addresses and member not in nodes:

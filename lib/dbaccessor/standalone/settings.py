@@ -76,7 +76,7 @@ class Settings:
         return next(member for member, address in self.members if address == self.address)
 
     @property
-    def own_id(self) -> str:
+    def local_id(self) -> str:
         """Return the id that the caller gave, or else the one that the directory has stored, or else the address."""
         assert self.directory is not None
         return member_ids.own(self.directory, self.listed_id, dict(self.members))
@@ -125,11 +125,11 @@ class Settings:
             return OutsideConnector(addresses, first.dqlite_port, first.cluster_uuid, keyring)
         return DirectoryConnector(self.directory, addresses, first.dqlite_port, first.cluster_uuid or None, keyring)
 
-    def with_own_id(self, own_id: str) -> Settings | None:
+    def with_local_id(self, local_id: str) -> Settings | None:
         """Return these settings with an id for this member. None if `members` gives it one, or has that id already."""
-        if self.listed_id != self.address or own_id in dict(self.members):
+        if self.listed_id != self.address or local_id in dict(self.members):
             return None
-        return replace(self, members=tuple(sorted((own_id if a == self.address else i, a) for i, a in self.members)))
+        return replace(self, members=tuple(sorted((local_id if a == self.address else i, a) for i, a in self.members)))
 
 
 def parse(directory: Location | None, address: str | None, members: Members, **options: Unpack[Options]) -> Settings:

@@ -178,7 +178,7 @@ def test_node_interrupts_queries_abandoned_by_a_remote_client(cluster):
 @pytest.mark.long
 @queries_on_threads
 def test_endless_write_does_not_block_the_stop(cluster):
-    cluster.constants["dbaccessor.member.node_manager.OwnNode.stop.limit_seconds"] = 1.0
+    cluster.constants["dbaccessor.member.node_manager.NodeManager.stop.limit_seconds"] = 1.0
     cluster.constants["dbaccessor.dqlite.workarounds.interrupts.WRITER_GRACE_REPEATS"] = 10**6
     cluster.form(1)
     insert(cluster, [0], [1])

@@ -25,7 +25,7 @@ from dbaccessor.dqlite.protocol import wire
 from dbaccessor.dqlite.protocol.connection import Connection, Member, Role
 from dbaccessor.dqlite.raft import disk_log, new_log
 from dbaccessor.dqlite.workarounds import wal_guard
-from dbaccessor.network.raft_terms import OwnTerms
+from dbaccessor.network.raft_terms import LocalTerms
 from injection import freezing
 from system import preloaded
 
@@ -189,7 +189,7 @@ class Cluster:
         streams = await self.streams(self.index_of(name))
         return Connection(*streams, deadline_seconds=5, name=name)
 
-    async def to_terms(self, name: str, *, deadline: float) -> OwnTerms:
+    async def to_terms(self, name: str, *, deadline: float) -> LocalTerms:
         raise errors.NotReady("nobody listens in front of these nodes")
 
 

@@ -24,7 +24,7 @@ import hook_facts
 import paths
 import workload
 from addresses import local_addresses
-from addresses.local_addresses import OwnAddresses
+from addresses.local_addresses import LocalAddresses
 from backup import schedule
 from controller.unit import confinement, unix_http
 from db_cluster import AppBag, UnitBag
@@ -215,7 +215,7 @@ class Machine:
         self.timer = FakeSystemd()
         self.controllerd = FakeControllerd(self.state_dir)
         self.goal: Goal | None = Goal(frozenset({f"{APP}/0"}))
-        self.own_addresses = OwnAddresses()
+        self.own_addresses = LocalAddresses()
         self.asked_for_hooks = 0
         self.charm_dir = root / "charm"
         self.keep_key(KEY, REQUEST)
@@ -240,7 +240,7 @@ class Machine:
         monkeypatch.setattr(control_socket, "SERVING_TIMEOUT_SECONDS", 0.0)
         monkeypatch.setattr(handover, "DEADLINE_SECONDS", 0.0)
         monkeypatch.setattr(restarts, "UNWELL_SECONDS", 0.0)
-        monkeypatch.setattr(restarts, "PATIENCE_SECONDS", 0.0)
+        monkeypatch.setattr(restarts, "TIMEOUT_SECONDS", 0.0)
 
     @property
     def conf(self) -> Path:

@@ -14,7 +14,7 @@ from dbaccessor import errors
 from dbaccessor.dqlite.protocol import wire
 from dbaccessor.dqlite.protocol.connection import Member, Question, Role
 from dbaccessor.dqlite.protocol.results import Result, Rows
-from dbaccessor.network.raft_terms import OwnTerms
+from dbaccessor.network.raft_terms import LocalTerms
 
 # What to do with the next batch: carry it out (None), or raise this before or after having carried it out.
 Trouble = tuple[str, errors.DbAccessorError] | None
@@ -50,7 +50,7 @@ class SqliteNode:
     async def to_member(self, name: str, *, deadline: float) -> SqliteConnection:
         raise errors.NotReady("there is one node only")
 
-    async def to_terms(self, name: str, *, deadline: float) -> OwnTerms:
+    async def to_terms(self, name: str, *, deadline: float) -> LocalTerms:
         raise errors.NotReady("there is one node only")
 
 

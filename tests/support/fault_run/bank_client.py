@@ -115,7 +115,7 @@ class Bank:
 
     def _in_requests(self, db: dbapi.Connection, floor: list[int]) -> None:
         began = time.monotonic()
-        with dbaccessor.one_proof():
+        with dbaccessor.read_barrier():
             for _ in range(5):
                 self._read(db, "request", floor, began)
                 self._write_sometimes(db, floor)

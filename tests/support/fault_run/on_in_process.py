@@ -17,7 +17,7 @@ from dbaccessor import authority
 from dbaccessor.dqlite.raft import disk_log
 from dbaccessor.state.store import Store
 from fault_run.clients import WITH_DBAPI, Clients
-from fault_run.in_process_cluster import OwnCluster
+from fault_run.in_process_cluster import ClusterIdentity
 from system import preloaded
 
 Disturbance = Callable[[random.Random, str], contextlib.AbstractContextManager[None]]
@@ -36,7 +36,7 @@ class OwnMembersStage:
             authority.found(root / "authority")
             authority.sign_client(root / "authority", root / "client")
             self._certificates, secret = str(root / "client"), root / "authority" / authority.FILE_NAME
-        self.cluster = OwnCluster(root, _BLOCK, secret)
+        self.cluster = ClusterIdentity(root, _BLOCK, secret)
         self._scratch = root / "scratch"
         self._paused: set[str] = set()
         self._next_id = 0
@@ -282,8 +282,8 @@ class OwnMembersStage:
         with self._mounted({victim: directory}):
             yield
 
-    def _elsewhere(self, members: list[str]) -> OwnCluster:
-        other = OwnCluster(self._scratch / "elsewhere", _OTHER_BLOCK, self.cluster.secret)
+    def _elsewhere(self, members: list[str]) -> ClusterIdentity:
+        other = ClusterIdentity(self._scratch / "elsewhere", _OTHER_BLOCK, self.cluster.secret)
         other.crashes = self.cluster.crashes
         other.add(members)
         return other

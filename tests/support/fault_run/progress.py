@@ -1,7 +1,7 @@
 """Overlapping faults that must not stop a majority: `python -m fault_run.progress FOLDER MEMBERS SEED SECONDS`.
 
 Run it in network and mount namespaces of its own. Faults begin and end independently of each other, so a member can
-return after another one has failed. After each step, a write must succeed within `_PATIENCE_SECONDS` if a majority is
+return after another one has failed. After each step, a write must succeed within `_TIMEOUT_SECONDS` if a majority is
 sound and connected. At the end, the clients' history is judged as in every fault run.
 """
 
@@ -30,7 +30,7 @@ from fault_run import client, verdict
 from fault_run.clients import OPS, WITH_DBAPI, Clients
 from fault_run.power_loss import Disks
 
-_PATIENCE_SECONDS = 15
+_TIMEOUT_SECONDS = 15
 _DISK_BYTES = 2 << 30
 # How long a state lasts: shorter than an election, long enough to replace a voter, or to find one that lags.
 _DWELL_SECONDS = (0.2, 0.5, 1, 1, 2, 5, 5, 12)
@@ -143,7 +143,7 @@ def seconds_to_write(cluster, count):
 
     async def attempts():
         with contextlib.closing(offline.database(cluster, range(count), "progress")) as database:
-            while time.monotonic() - began < _PATIENCE_SECONDS:
+            while time.monotonic() - began < _TIMEOUT_SECONDS:
                 with contextlib.suppress(errors.DbAccessorError):
                     await retry_transaction(database, write, seconds=3)
                     return time.monotonic() - began
@@ -207,7 +207,7 @@ def inject_faults(cluster, stage, count, rng, seconds):
                 counts["no majority of the voters"] += 1
             else:
                 states = "\n".join(f"{n}: {cluster.status(n)}" for n in sorted(majorities[0]))
-                raise AssertionError(f"no write in {_PATIENCE_SECONDS} s under {list(active)}\n{states}")
+                raise AssertionError(f"no write in {_TIMEOUT_SECONDS} s under {list(active)}\n{states}")
     finally:
         for force in active.values():
             force.close()

@@ -182,7 +182,7 @@ def read_locally(world: CopyWorld, own: Member, leader: Member) -> Iterator[bool
     lacking = len(voters) // 2 + 1 - len(changes[-1] & {own.number, leader.number})
     asked = [leader, own, *(world.members[number] for number in others[: max(lacking, 0)])]
     terms: dict[str, int] = {}
-    own_term = own.heard
+    local_term = own.heard
 
     def position() -> int:
         is_withdrawn = own.starts != starts or len(_changes(copy)) != len(changes)
@@ -198,7 +198,7 @@ def read_locally(world: CopyWorld, own: Member, leader: Member) -> Iterator[bool
             if member is leader:
                 answer = _weaken(leader, leader.indexes.report(leader.heard, leader.is_changing), leaves_out)
         if leaves_out == "the member's own term" and own is not leader:
-            terms[_name(own.number)] = own_term
+            terms[_name(own.number)] = local_term
         if not answer.term or not _is_confirmed(answer.term, terms, voters, leaves_out):
             return
         if position() < answer.needed <= _applied(answer, voters, position(), leaves_out):

@@ -21,7 +21,7 @@ import hook_facts
 import paths
 import workload
 from addresses import local_addresses
-from addresses.local_addresses import OwnAddresses
+from addresses.local_addresses import LocalAddresses
 from controller.unit import confinement, unix_http
 from db_cluster import AppBag, UnitBag
 from dbaccessor import conf
@@ -178,7 +178,7 @@ class Model:
         """Do what decide() does for a node without an identity: found the cluster, join it, or wait."""
         host = self.hosts[number]
         now = host.conf
-        if host.node.cluster or now is None or now.own_address is None:
+        if host.node.cluster or now is None or now.local_address is None:
             return
         if not now.cluster_uuid or not now.bootstrap_controller:
             return
@@ -229,7 +229,7 @@ class Model:
             return restart
 
         self.patch.setattr(hook_facts, "goal_state", self.goal)
-        self.patch.setattr(local_addresses, "read", OwnAddresses)
+        self.patch.setattr(local_addresses, "read", LocalAddresses)
         self.patch.setattr(unix_http, "reload", reload)
         self.patch.setattr(control_socket, "db_state", lambda _: self._db_state(running()))
         self.patch.setattr(control_socket, "status", lambda _: None)

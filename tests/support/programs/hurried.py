@@ -1,7 +1,7 @@
 """controllerd or hactl with other constants than its own: `-m programs.hurried controllerd|hactl JSON ARGUMENTS…`.
 
 `constants` names them as "controller.domain.pruner._EVERY_SECONDS", and the default of a parameter as
-"dbaccessor.member.node_manager.OwnNode.stop.limit_seconds": for tests that would only wait for them. `packages` are
+"dbaccessor.member.node_manager.NodeManager.stop.limit_seconds": for tests that would only wait for them. `packages` are
 folders with plugins, which are found as in site-packages.
 """
 

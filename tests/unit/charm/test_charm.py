@@ -166,7 +166,7 @@ def test_unit_unblocks_when_the_binding_is_narrowed(machine: Machine):
     second = machine.run(machine.context.on.update_status(), first)
 
     assert app_bag(first).addresses == {"0": "10.0.9.4"}
-    assert on_disk(machine).own_address == "10.0.9.4"
+    assert on_disk(machine).local_address == "10.0.9.4"
     assert not isinstance(second.unit_status, ops.BlockedStatus)
 
 
@@ -192,7 +192,7 @@ def test_failing_network_get_waits_and_keeps_the_shared_address(machine: Machine
 
     assert out.unit_status == ops.WaitingStatus("network-get failed: ERROR no network config found for binding")
     assert own_bag(out).address == "10.0.0.4"
-    assert on_disk(machine).own_address == "10.0.0.4"
+    assert on_disk(machine).local_address == "10.0.0.4"
 
 
 def test_a_second_network_card_does_not_block_a_unit_that_shares_its_address(machine: Machine):

@@ -136,14 +136,14 @@ def test_data_of_another_cluster_is_put_aside_and_not_shown(new: Machine):
 
 
 @pytest.mark.parametrize(
-    ("state_of_node", "names", "wanted", "own_id"),
+    ("state_of_node", "names", "wanted", "local_id"),
     [
         ("member", {"0": "data/90"}, "may be outdated: juju add-unit control --attach-storage data/90;", "1"),
         ("member", {}, "--attach-storage <that of controller 0>; if that is lost: juju run control/0 rebuild", "1"),
         ("left", {"0": "data/90", "1": f"data/{DATA.index}"}, "is outdated: juju add-unit control", "1000"),
     ],
 )
-def test_a_new_application_names_the_storage_that_it_waits_for(new: Machine, state_of_node, names, wanted, own_id):
+def test_a_new_application_names_the_storage_that_it_waits_for(new: Machine, state_of_node, names, wanted, local_id):
     leave_data(new, "1", state_of_node=state_of_node)
     (folder(new) / "storages.json").write_text(json.dumps(names))
     new.run(new.context.on.install(), with_storage(state(None)))
@@ -156,7 +156,7 @@ def test_a_new_application_names_the_storage_that_it_waits_for(new: Machine, sta
     assert isinstance(out.unit_status, ops.BlockedStatus)
     assert wanted in out.unit_status.message
     assert f"data/{DATA.index}" not in out.unit_status.message.replace("data/90", "")
-    assert on_disk(new).db_bind_addresses == {own_id: "10.0.0.9"}
+    assert on_disk(new).db_bind_addresses == {local_id: "10.0.0.9"}
     assert "0" in on_disk(new).db_unresolved, "an unresolved member keeps the node from going on alone"
 
 

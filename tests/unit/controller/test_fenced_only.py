@@ -52,7 +52,7 @@ def unfenced(tree: ast.AST) -> list[str]:
 def test_scan_finds_every_single_instance_worker():
     workers = {name for name in single_instance() if not name.startswith("_")}
 
-    assert workers == {"AddressSetter", "SpaceKeeper", "Pruner", "Undertaker", "ComputeProvisioner"}
+    assert workers == {"AddressSetter", "SpaceUpdater", "Pruner", "Undertaker", "ComputeProvisioner"}
 
 
 @pytest.mark.parametrize("name", sorted(single_instance()))

@@ -29,7 +29,7 @@ somebody-elses-key: {a: 1}
 def test_a_good_file_is_read_and_unknown_keys_pass_through():
     conf = parse(GOOD)
 
-    assert conf.own_address == "10.6.6.6"
+    assert conf.local_address == "10.6.6.6"
     assert conf.others == {"1": "10.6.6.7"}
     assert conf.extra == {"somebody-elses-key": {"a": 1}}
 

@@ -26,7 +26,7 @@ def test_written_configuration_is_read_back_and_private(tmp_path: Path):
 
     path = tmp_path / "state" / conf.FILE_NAME
     assert conf.parse(path.read_text()) == written
-    assert (written.own_address, written.others, written.tls) == ("127.0.0.1", {"1": "127.0.0.2"}, "off")
+    assert (written.local_address, written.others, written.tls) == ("127.0.0.1", {"1": "127.0.0.2"}, "off")
     assert (written.dqlite_port, written.network_latency_ms) == (17777, 25)
     assert path.stat().st_mode & 0o777 == 0o600
     assert path.parent.stat().st_mode & 0o777 == 0o700
@@ -150,7 +150,7 @@ def test_unlisted_controller_or_unnamed_cluster_raises_bad_conf(
 
 
 def test_departed_controller_needs_no_address(tmp_path: Path):
-    assert write(tmp_path, {"1": "127.0.0.2"}, departed=["0"]).own_address is None
+    assert write(tmp_path, {"1": "127.0.0.2"}, departed=["0"]).local_address is None
 
 
 def test_a_file_that_is_not_valid_is_kept(tmp_path: Path):

@@ -15,7 +15,7 @@ import msgspec
 from prometheus_client.metrics_core import Metric
 
 from controller.controllerd.control.routes import as_json, with_errors
-from controller.domain.addresses.reporter import own_endpoints
+from controller.domain.addresses.reporter import local_endpoints
 from controller.unit.unix_http import Handler, Response
 from dbaccessor.member.policy import headline
 from dbaccessor.member.reporting import metrics
@@ -90,7 +90,7 @@ class NodeRoutes:
         """Return the status document of docs/reference/control-socket.md."""
         status, endpoints = self._worker.status(), []
         with contextlib.suppress(OSError):  # If the network interfaces cannot be read, the list stays empty.
-            endpoints = list(own_endpoints(self._worker.conf)[0])
+            endpoints = list(local_endpoints(self._worker.conf)[0])
         notes = list(self._address_notes())
         whole = msgspec.structs.replace(
             status, **self._facts, headline=headline.of(status), address_notes=notes, api_addresses=endpoints
@@ -150,9 +150,9 @@ class NodeRoutes:
         return asyncio.run_coroutine_threadsafe(work, self._loop).result(timeout=limit_seconds)
 
 
-def _order(carry_out: Callable[[bytes], object]) -> Handler:
+def _order(execute: Callable[[bytes], object]) -> Handler:
     def handle(body: bytes) -> Response:
-        carry_out(body)
+        execute(body)
         return 204, "text/plain", b""
 
     return handle

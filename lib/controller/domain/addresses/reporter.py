@@ -26,15 +26,15 @@ _CONFIRM_SECONDS = 30.0
 Endpoints = tuple[tuple[str, ...], int]
 
 
-def own_endpoints(conf: ControllerConf | None) -> Endpoints:
+def local_endpoints(conf: ControllerConf | None) -> Endpoints:
     """Return this controller's addresses for other machines, and the API's port. Raises OSError.
 
     If the node binds a loopback address, all controllers share one machine, and that address is the only one.
     """
-    if conf is None or conf.own_address is None:
+    if conf is None or conf.local_address is None:
         return (), 0
-    if is_loopback(conf.own_address):
-        return (conf.own_address,), conf.api_port
+    if is_loopback(conf.local_address):
+        return (conf.local_address,), conf.api_port
     return interfaces.reachable_addresses(interfaces.current()), conf.api_port
 
 

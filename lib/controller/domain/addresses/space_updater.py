@@ -78,7 +78,7 @@ async def refuse_space(tx: Transaction, name: str, subnets: Iterable[str] = ()) 
         )
 
 
-class SpaceKeeper(Poller):
+class SpaceUpdater(Poller):
     """The worker. `conf` returns the current content of controller.conf."""
 
     without = "the charm's management space is not copied to the database"

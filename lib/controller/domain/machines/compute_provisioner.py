@@ -179,10 +179,10 @@ class ComputeProvisioner:
         """Start a task for `step`. Return False if one runs for this uuid already, or if too many run."""
         if uuid in self._busy or len(self._busy) >= self._pace.calls:
             return False
-        self._busy[uuid] = asyncio.get_running_loop().create_task(self._carry_out(uuid, step))
+        self._busy[uuid] = asyncio.get_running_loop().create_task(self._execute(uuid, step))
         return True
 
-    async def _carry_out(self, uuid: str, step: Callable[[], Coroutine[Any, Any, None]]) -> None:
+    async def _execute(self, uuid: str, step: Callable[[], Coroutine[Any, Any, None]]) -> None:
         try:
             await step()
         except (errors.DbAccessorError, ProviderError) as error:

@@ -111,7 +111,7 @@ def is_charm(into: Path) -> bool:
     return configuration is not None and bool(configuration.application)
 
 
-def carry_out(plan: Plan, where: Target) -> Identity:
+def execute(plan: Plan, where: Target) -> Identity:
     """Recover the chosen data into the target, which the caller has locked (`owning`). Returns the new identity."""
     chosen = plan.chosen
     assert chosen is not None and not plan.refusal
@@ -225,7 +225,7 @@ def ask_other_controllers(
     addresses |= {k.controller_id: k.address for k in comparison.members_known(candidates) if k.address}
     settings = configuration or ControllerConf(controller_id="", generation=0)
     addresses.update(settings.others)
-    own = settings.own_address
+    own = settings.local_address
     asked = {i: a for i, a in addresses.items() if i != where.controller_id and a and a != own}
     keyring = None
     certificates = where.store.state_dir / cert_files.DIRECTORY

@@ -199,7 +199,7 @@ class Database:
                 return await fn(transaction)
 
         try:
-            return await retry.until_done(attempt, deadline, lambda: self._is_closed() or work.is_hopeless)
+            return await retry.until_done(attempt, deadline, lambda: self._is_closed() or work.retries_exhausted)
         except errors.Refused as error:
             await self._name_patch(error)
             raise

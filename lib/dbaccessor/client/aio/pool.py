@@ -138,7 +138,7 @@ class Pool:
         self.measured.connections += 1
         return connection
 
-    def give_back(self, connection: Connection) -> None:
+    def release(self, connection: Connection) -> None:
         """Keep the connection for the next user, or drop it if an error has made it unusable."""
         if connection.usable and not self.closed:
             loop = asyncio.get_running_loop()
@@ -162,7 +162,7 @@ class Pool:
                 connection.close()
                 raise
             finally:
-                self.give_back(connection)
+                self.release(connection)
         finally:
             self.leave()
 

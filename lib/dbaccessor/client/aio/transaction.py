@@ -20,7 +20,7 @@ from dbaccessor.client.core.replay import Failover
 from dbaccessor.dqlite.protocol.calls import Call
 from dbaccessor.dqlite.protocol.connection import Connection
 from dbaccessor.dqlite.protocol.results import Result, Rows
-from dbaccessor.network.local_writers import OwnWriter
+from dbaccessor.network.local_writers import LocalWriter
 from dbaccessor.sql import statements
 from dbaccessor.sql.parameters import Parameters
 from dbaccessor.sql.statements import Kind
@@ -41,7 +41,7 @@ class PoolRoute:
         self.pool = pool
         self.proof = proof
         self.deadline = deadline
-        self.writer = OwnWriter()
+        self.writer = LocalWriter()
         self._own_name = own_name
 
     def wait_deadline(self) -> float:
@@ -64,9 +64,9 @@ class PoolRoute:
         if link.name == self._own_name():
             self.writer.descriptor = link.descriptor
 
-    def give_back(self, link: Connection) -> None:
+    def release(self, link: Connection) -> None:
         self.writer.descriptor = None
-        self.pool.give_back(link)
+        self.pool.release(link)
 
 
 class Transaction:

@@ -2,7 +2,7 @@
 
 A voter gets only one question at a time. The answer serves every reader that was waiting when the question was sent.
 For each read, a Round first asks only as many voters as must confirm the read. It asks all others as soon as one of the
-first voters does not confirm, cannot be reached, or takes longer than `_PATIENCE_SECONDS`.
+first voters does not confirm, cannot be reached, or takes longer than `_TIMEOUT_SECONDS`.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from dbaccessor import errors
 from dbaccessor.client.aio.shared_query import SharedQuery
 from dbaccessor.client.connectors import Connector
 from dbaccessor.dqlite.protocol.connection import Connection
-from dbaccessor.network.raft_terms import OwnTerms, RemoteTerms, TermReport
+from dbaccessor.network.raft_terms import LocalTerms, RemoteTerms, TermReport
 
 # Time limits for an answer and for a new connection. A running voter answers in less than a millisecond. A voter that
 # does not answer must not make readers wait long.
@@ -22,7 +22,7 @@ _QUESTION_SECONDS = 1.0
 _DIAL_SECONDS = 1.0
 _DIAL_PAUSE_SECONDS = 0.1
 # How long to wait for the voters that are asked first. Normally an answer takes a tenth of this.
-_PATIENCE_SECONDS = 0.002
+_TIMEOUT_SECONDS = 0.002
 # For this long, a voter that did not answer in time is asked after the others.
 _SHUN_SECONDS = 5.0
 # The pause between two attempts to open a "terms" connection. Each is costly, and voters of older versions refuse all.
@@ -99,7 +99,7 @@ class Round:
         if self._over.done():
             return
         timers = (
-            self._loop.call_at(self._began + _PATIENCE_SECONDS, self._lose_patience),
+            self._loop.call_at(self._began + _TIMEOUT_SECONDS, self._lose_patience),
             self._loop.call_later(limit_seconds, self._end),
         )
         try:
@@ -141,7 +141,7 @@ class Voter:
         self.name = name
         self.late_until = 0.0
         self._connector = connector
-        self._link: OwnTerms | RemoteTerms | None = None
+        self._link: LocalTerms | RemoteTerms | None = None
         self._opening: asyncio.Task[None] | None = None
         self._open_from = 0.0
         self._asked: list[Round] = []

@@ -85,9 +85,9 @@ async def _ask(route: Route[Any], mark: Mark, dialled_as: object, deadline: floa
         counts = await _look_for(route, link, mark, dialled_as, deadline)
     except BaseException:
         link.close()
-        route.give_back(link)
+        route.release(link)
         raise
-    route.give_back(link)
+    route.release(link)
     return counts
 
 

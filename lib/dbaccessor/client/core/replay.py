@@ -39,7 +39,8 @@ _T = TypeVar("_T")
 class Failover(Generic[_L]):
     """One transaction. After `release`, `begin` starts its next attempt.
 
-    Without `replays`, a lost transaction raises NotReady, and the caller repeats its own code, unless `is_hopeless`.
+    Without `replays`, a lost transaction raises NotReady, and the caller repeats its own code, unless
+    `retries_exhausted`.
     """
 
     def __init__(self, route: Route[_L], *, replays: bool, read_only: bool = False, foreign_keys: bool = True) -> None:
@@ -57,7 +58,7 @@ class Failover(Generic[_L]):
         self._has_sent_unmarked_commit = False
 
     @property
-    def is_hopeless(self) -> bool:
+    def retries_exhausted(self) -> bool:
         return self._lost_commits >= MAX_LOSSES
 
     async def begin(self, deadline: float) -> _L:
@@ -149,7 +150,7 @@ class Failover(Generic[_L]):
                 return await step(link)
             except _LOST as error:
                 losses += was_usable
-                is_suspect = error.code == errors.NOT_RESENT or losses >= MAX_LOSSES or self.is_hopeless
+                is_suspect = error.code == errors.NOT_RESENT or losses >= MAX_LOSSES or self.retries_exhausted
                 if not self.replays or link.is_late or is_suspect:
                     raise
                 await self._replay(error)
@@ -160,7 +161,7 @@ class Failover(Generic[_L]):
         if link is not None:
             if close or self._temporary:
                 link.close()
-            self._route.give_back(link)
+            self._route.release(link)
 
     def _note(self, call: Call) -> None:
         self._wrote |= call.statement.kind is Kind.WRITE
@@ -178,7 +179,7 @@ class Failover(Generic[_L]):
         except BaseException as error:
             if not (isinstance(error, errors.NotReady) and error.code & 0xFF == errors.BUSY):
                 link.close()
-            self._route.give_back(link)
+            self._route.release(link)
             if isinstance(error, (*_LOST, errors.Indefinite)) and not self._read_only:
                 raise errors.NotReady(f"{NO_LOCK}: {error}", code=error.code) from error
             if isinstance(error, errors.Indefinite):

@@ -31,7 +31,7 @@ class Route(Protocol[_L]):
     def hold(self, link: _L) -> None:
         """Keep the transaction alive that has just begun on `link`."""
 
-    def give_back(self, link: _L) -> None:
+    def release(self, link: _L) -> None:
         """Take back a link that is closed, or has no transaction."""
 
 

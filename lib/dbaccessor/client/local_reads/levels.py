@@ -12,12 +12,12 @@ from dbaccessor.client import last_write
 from dbaccessor.client.last_write import now as now
 
 # The start of the present block. A task that outlives the block inherits this list, and then finds it empty.
-_block: contextvars.ContextVar[list[float] | None] = contextvars.ContextVar("dbaccessor-one-proof", default=None)
+_block: contextvars.ContextVar[list[float] | None] = contextvars.ContextVar("dbaccessor-read-barrier", default=None)
 
 
 @contextlib.contextmanager
-def one_proof() -> Iterator[None]:
-    """Let the local reads in this block share one question to the leader. Put it around a web request.
+def read_barrier() -> Iterator[None]:
+    """Let the local reads in this block share one request to the leader. Put it around a web request.
 
     They see all that was committed before the block began, and what this process has written. They are no snapshot.
     """
@@ -28,6 +28,9 @@ def one_proof() -> Iterator[None]:
     finally:
         began.clear()
         _block.reset(token)
+
+
+one_proof = read_barrier  # Its name in 0.4.0.
 
 
 def moment(stale_seconds: float) -> float:

@@ -21,7 +21,7 @@ from dbaccessor import errors
 from dbaccessor.client.aio.namespaces import CONTROLLER
 from dbaccessor.client.local_reads import library, queries, shared_state
 from dbaccessor.client.local_reads.queries import CopyConnection, Definitions
-from dbaccessor.client.local_reads.replica_client import Attachment
+from dbaccessor.client.local_reads.replica_client import ReplicaClient
 from dbaccessor.client.sync import loop_thread
 from dbaccessor.client.sync.client import Client
 from dbaccessor.client.sync.session import Limits, Session
@@ -52,7 +52,7 @@ _TOO_COSTLY: Final = (sqlite3.SQLITE_TOOBIG, sqlite3.SQLITE_FULL)
 
 
 class _Idle(NamedTuple):
-    key: tuple[Attachment, str, Definitions, tuple[str, ...]]
+    key: tuple[ReplicaClient, str, Definitions, tuple[str, ...]]
     connection: CopyConnection
     path: str
     stamp: tuple[int, int] | None = None  # That of the file when the keeper last vouched for it.
@@ -66,10 +66,10 @@ class LocalReader:
         self._state_dir = state_dir
         self.client = client
         self._pid = os.getpid()
-        self._attachment: Attachment | None = None
+        self._attachment: ReplicaClient | None = None
         self._used_at = 0.0
         self._build = library.build()
-        self._like_the_leader: Attachment | None = None  # The last attachment whose leader has this build of SQLite.
+        self._like_the_leader: ReplicaClient | None = None  # The last attachment whose leader has this build of SQLite.
         self._idle: list[_Idle] = []
         self._results = queries.OpenResults()
         self._lock = threading.RLock()  # The garbage collector may end a result while this thread holds it.
@@ -112,7 +112,7 @@ class LocalReader:
             if (idle := self._take(attachment, database, definitions)) is None:
                 return None
             rows = idle.connection.run(
-                statement, values, seconds, is_given_up, lambda: self._give_back(idle), schema_version
+                statement, values, seconds, is_given_up, lambda: self._release(idle), schema_version
             )
             return self._results.add(rows)
         except queries.OtherSchema:
@@ -130,7 +130,7 @@ class LocalReader:
             log.debug("the leader answers %r: %s", statement.sql, error)
             return None
 
-    def attachment(self) -> Attachment | None:
+    def attachment(self) -> ReplicaClient | None:
         """Return the hold on the copy. Without one, let the thread attach for later reads."""
         if (attachment := self._attachment) is not None and not attachment.is_closed:
             return attachment
@@ -149,7 +149,7 @@ class LocalReader:
             while self._idle:
                 self._idle.pop().connection.close()
 
-    def _take(self, attachment: Attachment, database: str, definitions: Definitions) -> _Idle | None:
+    def _take(self, attachment: ReplicaClient, database: str, definitions: Definitions) -> _Idle | None:
         key = attachment, database, definitions, udf_loader.wanted()
         with self._lock:
             idle = self._find_idle(key)
@@ -174,7 +174,7 @@ class LocalReader:
                 return idle
         return None
 
-    def _give_back(self, idle: _Idle) -> None:
+    def _release(self, idle: _Idle) -> None:
         with self._lock:
             self._idle.insert(0, idle)
             if idle.key[0].is_closed or len(self._idle) > _MAX_IDLE:
@@ -211,7 +211,7 @@ class LocalReader:
             _warn_once(_FORKED)  # The member's status cannot show this.
             return LocalReads(False, _FORKED, lasting=True)
         try:
-            attachment = Attachment(self._state_dir, client.connector.dialer)
+            attachment = ReplicaClient(self._state_dir, client.connector.dialer)
         except OSError as error:
             return self._ask_member(error)
         with contextlib.ExitStack() as failure:

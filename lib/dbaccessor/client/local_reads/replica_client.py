@@ -16,7 +16,7 @@ from typing import Final
 import msgspec
 
 from dbaccessor.client.local_reads import levels, proof, shared_state
-from dbaccessor.client.local_reads.shared_state import Board, Offer
+from dbaccessor.client.local_reads.shared_state import Offer, SharedState
 from dbaccessor.client.sync import dialing
 from dbaccessor.client.sync.stream import Disconnected, Stream
 from dbaccessor.dqlite.raft import read_index
@@ -35,7 +35,7 @@ _LOOK_SECONDS: Final = 0.1
 _decode = functools.lru_cache(4)(ReadIndex.decode)
 
 
-class Attachment:
+class ReplicaClient:
     """Thread-safe. After any error, it is closed for good, because a late answer must never count for another read."""
 
     def __init__(self, state_dir: Path, dialer: Dialer) -> None:
@@ -117,12 +117,12 @@ class Attachment:
         self._leader.send_at_once(raft_terms.QUESTION)
         for witness in self._witnesses.values():
             witness.send_at_once(raft_terms.QUESTION)
-        own_term = self._board.newest_term
+        local_term = self._board.newest_term
         # The term counts only if the member's process still ran afterwards: another process would not update it.
-        if own_term < 0 or not self._keeper_runs():
+        if local_term < 0 or not self._keeper_runs():
             raise Disconnected("the copy is withdrawn")
-        answer = self._receive_answer(began + _LEADER_SECONDS, own_term)
-        terms = {self._leader_name: answer.term, offer.name: own_term}
+        answer = self._receive_answer(began + _LEADER_SECONDS, local_term)
+        terms = {self._leader_name: answer.term, offer.name: local_term}
         for name, witness in self._witnesses.items():
             report = witness.receive_exactly(raft_terms.ANSWER.size, self._dialer.timing.ask_seconds)
             terms[name] = raft_terms.ANSWER.unpack(report)[0]
@@ -136,11 +136,11 @@ class Attachment:
             self._fresh_at = began
         return position >= answer.needed
 
-    def _receive_answer(self, deadline: float, own_term: int) -> ReadIndex:
+    def _receive_answer(self, deadline: float, local_term: int) -> ReadIndex:
         data = b""
         while len(data) < read_index.ANSWER.size:
             more = self._leader.receive(read_index.ANSWER.size - len(data), _LOOK_SECONDS)
-            if not more and (levels.now() >= deadline or self._board.newest_term != own_term):
+            if not more and (levels.now() >= deadline or self._board.newest_term != local_term):
                 raise Disconnected("the leader does not answer")
             data += more
         return _decode(data)
@@ -177,10 +177,10 @@ class Attachment:
         self._opened.close()
 
 
-def _receive_offer(keeper: socket.socket) -> tuple[Offer, Board]:
+def _receive_offer(keeper: socket.socket) -> tuple[Offer, SharedState]:
     message, descriptors, _, _ = socket.recv_fds(keeper, shared_state.MAX_MESSAGE_BYTES, 1)
     try:
-        return decoding.from_json(message, Offer), Board(descriptors[0])
+        return decoding.from_json(message, Offer), SharedState(descriptors[0])
     except (msgspec.DecodeError, IndexError):
         raise ConnectionAbortedError("the copy is withdrawn") from None
     finally:

@@ -62,7 +62,7 @@ def new_descriptor() -> int:
     return descriptor
 
 
-class Board:
+class SharedState:
     """Only the member's process writes. Each word is read and written as a whole."""
 
     def __init__(self, descriptor: int) -> None:

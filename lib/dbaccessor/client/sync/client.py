@@ -116,7 +116,7 @@ class Client:
                 return idle.pop()
         return None
 
-    def give_back(self, link: Link, database: str, writes: bool) -> None:
+    def release(self, link: Link, database: str, writes: bool) -> None:
         """Keep a link that has no open transaction for the next caller."""
         with self._lock:
             self._writing.pop(link, None)
@@ -126,7 +126,7 @@ class Client:
                 self._idle[database, writes].append(link)
 
     def keep_alive(self, link: Link, idle_limit_seconds: float) -> None:
-        """Send heartbeats for the link's transaction until `give_back`, so that it may keep the write lock."""
+        """Send heartbeats for the link's transaction until `release`, so that it may keep the write lock."""
         with self._lock:
             self._writing[link] = idle_limit_seconds
 

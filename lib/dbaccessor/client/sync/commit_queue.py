@@ -29,7 +29,7 @@ class Turns:
         self._expects_others = False
 
     def commit(
-        self, call: Call, patience_seconds: float, begin: Callable[[], Failover[Link]], alone: Callable[[], Outcome]
+        self, call: Call, timeout_seconds: float, begin: Callable[[], Failover[Link]], alone: Callable[[], Outcome]
     ) -> Share | Outcome | None:
         """Commit the statement in a group, for which `begin` takes the write lock, and return its share.
 
@@ -38,11 +38,11 @@ class Turns:
 
         def take_turn(place: Place) -> Share | Outcome | None:
             with self._lock:
-                share = self._groups.join(call, time.monotonic(), math.inf, place.presence.locked)
+                share = self._groups.join(call, time.monotonic(), math.inf, place.advertisement.locked)
             if share is None:
                 return None
             group = share.group
-            has_turn = self._queue.wait(place, patience_seconds, group.is_done)
+            has_turn = self._queue.wait(place, timeout_seconds, group.is_done)
             with self._lock:
                 is_sent = group.is_sent
                 is_single = len(group.shares) == 1 and not self._expects_others

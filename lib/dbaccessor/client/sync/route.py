@@ -59,15 +59,15 @@ class SessionRoute:
     def hold(self, link: Link) -> None:
         self._client.keep_alive(link, self._limits.idle_seconds)
 
-    def give_back(self, link: Link) -> None:
+    def release(self, link: Link) -> None:
         if link.has_failed:
             self._client.distrust(link.name)
         # The link is forgotten first. Otherwise `close_borrowed` could close it while another thread uses it.
         if (writes := self._borrowed.pop(link, None)) is not None:
-            self._client.give_back(link, self._database, writes)
+            self._client.release(link, self._database, writes)
 
     def close_borrowed(self) -> None:
         """Close the links that were not given back. The leader rolls their transactions back."""
         for link in list(self._borrowed):
             link.close()
-            self.give_back(link)
+            self.release(link)

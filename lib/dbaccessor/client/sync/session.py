@@ -177,13 +177,13 @@ class Session:
         except (errors.NotReady, errors.NotLeader):
             self._client.distrust(link.name)
             raise
-        route.give_back(link)
+        route.release(link)
         return outcome
 
     def _write(self, call: Call) -> Outcome:
         """Commit one statement, if possible together with those of other threads."""
-        patience_seconds = min(_TURN_SECONDS, self._limits.wait_seconds, self._lock_seconds())
-        outcome = self._turns().commit(call, patience_seconds, self._begin_group, lambda: self._write_alone(call))
+        timeout_seconds = min(_TURN_SECONDS, self._limits.wait_seconds, self._lock_seconds())
+        outcome = self._turns().commit(call, timeout_seconds, self._begin_group, lambda: self._write_alone(call))
         if isinstance(outcome, Share):
             finish(outcome.settle(self._route))
             outcome = outcome.result()
@@ -218,7 +218,7 @@ class Session:
         if (link := self._route.borrow_recent(_RECENT_SECONDS)) is None:
             return None
         if self._is_claimed(link):
-            self._route.give_back(link)
+            self._route.release(link)
             return None
         result = finish(work.commit_at_once(link, call))
         work.release()
@@ -260,8 +260,8 @@ class Session:
         a second, and that one would then lose its place.
         """
         queue = self._client.lock_queues[self._database]
-        patience_seconds = min(self._limits.wait_seconds, self._lock_seconds()) - _LAST_ATTEMPT_SECONDS
-        last_attempt_at = time.monotonic() + patience_seconds
+        timeout_seconds = min(self._limits.wait_seconds, self._lock_seconds()) - _LAST_ATTEMPT_SECONDS
+        last_attempt_at = time.monotonic() + timeout_seconds
         retries = _Retries(self._limits.wait_seconds, self._lock_seconds())
 
         def lock(place: Place) -> Link:
@@ -275,7 +275,7 @@ class Session:
                 return step(link)
             except errors.LATER as error:
                 work.release(close=True)
-                if work.is_hopeless or not retries.pause_after(error):
+                if work.retries_exhausted or not retries.pause_after(error):
                     raise
 
     def _lock(self, work: Failover[Link], deadline: float) -> Link:

@@ -35,7 +35,7 @@ def run(work: Callable[[], _T]) -> _T:
     failures: list[BaseException] = []
     running = threading.Lock()
 
-    def carry_out() -> None:
+    def execute() -> None:
         try:
             results.append(work())
         except BaseException as error:  # noqa: BLE001
@@ -44,7 +44,7 @@ def run(work: Callable[[], _T]) -> _T:
             running.release()
 
     running.acquire()
-    if not start(carry_out):
+    if not start(execute):
         return work()
     running.acquire()
     if failures:

@@ -40,10 +40,10 @@ class _Voter:
 class Poll:
     """The questions for one read. `term` is one in which the leader was known to have led before the read began."""
 
-    def __init__(self, voters: Sequence[_Voter], term: int, give_back: list[_Voter]) -> None:
+    def __init__(self, voters: Sequence[_Voter], term: int, release: list[_Voter]) -> None:
         self._voters = list(voters)
         self._term = term
-        self._give_back = give_back
+        self._release = release
         self._asked = False
 
     def begin(self) -> None:
@@ -65,7 +65,7 @@ class Poll:
             except Disconnected:
                 voter.stream.close()  # Its late answer must never count for another read.
             else:
-                self._give_back.append(voter)
+                self._release.append(voter)
         return confirmed
 
     def close(self) -> None:

@@ -75,19 +75,19 @@ async def commit(
         if not channel.begins_apart:
             begun = wire.Request(RequestType.EXEC_SQL, (0, f"{one_schema.LOCK_SQL}; {write}"), (argument,))
             try:
-                return await _carry_out(channel, wire.encode(begun) + following)
+                return await _execute(channel, wire.encode(begun) + following)
             except errors.Refused as error:
                 if error.code != errors.RANGE or not channel.usable:
                     raise
         channel.send(_BEGIN)
         channel.expect(await channel.receive(), wire.Result, changes=False)
         after = wire.Request(RequestType.EXEC_SQL, (0, write), (argument,))
-        committed = await _carry_out(channel, wire.encode(after) + following)
+        committed = await _execute(channel, wire.encode(after) + following)
         channel.begins_apart = True
         return committed
 
 
-async def _carry_out(channel: Exchange, requests: bytes) -> tuple[Result, Rows]:
+async def _execute(channel: Exchange, requests: bytes) -> tuple[Result, Rows]:
     channel.send(requests)
     # The query `ask` is sent, and may run even after the deadline. `querying` makes the channel drain the answer when
     # it closes. Otherwise the node would keep the write lock for ever.

@@ -9,7 +9,7 @@ is forwarded, because the acknowledgement may be lost, and because the follower 
 
 A follower whose disk fails never acknowledges. The duplicates then grow with the log, until the library queues them
 faster than they can be dropped, and the queue keeps every new entry in the leader's memory. So the connection ends
-after `patience_seconds` of duplicates. The library then discards its queue, and connects again at once. Duplicates of
+after `timeout_seconds` of duplicates. The library then discards its queue, and connects again at once. Duplicates of
 acknowledged entries do not count: on a slow link, the entries that the follower needs next are queued behind them.
 
 Versions: seen with 1.18.7
@@ -39,7 +39,7 @@ class Repeats:
     def __init__(
         self,
         pause_seconds: float,
-        patience_seconds: float,
+        timeout_seconds: float,
         clock: Callable[[], float] = time.monotonic,
         on_message: Callable[[Message], None] = lambda _: None,
         stored: Callable[[], int] = lambda: 0,
@@ -47,7 +47,7 @@ class Repeats:
         self._stored = stored
         self._on_message = on_message
         self._pause_seconds = pause_seconds
-        self._patience_seconds = patience_seconds
+        self._timeout_seconds = timeout_seconds
         self._clock = clock
         self._messages = Messages()
         self._passes = True
@@ -87,5 +87,5 @@ class Repeats:
         now = self._clock()
         if self._repeated_since is None or self._stored() > message.words[1]:
             self._repeated_since = now
-        self._has_given_up = now >= self._repeated_since + self._patience_seconds
+        self._has_given_up = now >= self._repeated_since + self._timeout_seconds
         return not self._has_given_up and now >= self._passed_at + self._pause_seconds

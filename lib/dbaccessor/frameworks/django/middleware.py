@@ -1,4 +1,4 @@
-"""Django's middleware for local reads: `dbaccessor.frameworks.django.middleware.one_proof`."""
+"""Django's middleware for local reads: `dbaccessor.frameworks.django.middleware.read_barrier`."""
 
 from __future__ import annotations
 
@@ -12,11 +12,14 @@ from dbaccessor.client.local_reads import levels
 
 
 @sync_and_async_middleware
-def one_proof(get_response: Callable[[Any], Any]) -> Callable[[Any], Any]:
-    """Let the local reads of each request share one question to the leader."""
+def read_barrier(get_response: Callable[[Any], Any]) -> Callable[[Any], Any]:
+    """Let the local reads of each request share one request to the leader."""
 
     async def respond_async(request: object) -> object:
-        with levels.one_proof():
+        with levels.read_barrier():
             return await get_response(request)
 
-    return respond_async if iscoroutinefunction(get_response) else levels.one_proof()(get_response)
+    return respond_async if iscoroutinefunction(get_response) else levels.read_barrier()(get_response)
+
+
+one_proof = read_barrier  # Its name in 0.4.0, which stands in users' settings.

@@ -61,7 +61,7 @@ class LeaderDuties:
         """
         view, clock = self.cluster_view(), asyncio.get_running_loop().time()
         identity, conf = view.identity, self.roster.conf
-        if identity is None or conf is None or view.leader in ("", identity.name) or view.own_role != "voter":
+        if identity is None or conf is None or view.leader in ("", identity.name) or view.local_role != "voter":
             return
         answer, waiting = view.leader_answer, view.alive - {m.dqlite_id for m in view.members}
         behind = answer is not None and answer.generation < conf.generation

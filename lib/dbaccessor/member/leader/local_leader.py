@@ -11,7 +11,7 @@ from dbaccessor.dqlite.protocol.connection import Connection, Member
 from dbaccessor.dqlite.roles.health import Report, Survey
 from dbaccessor.member import cluster_view
 from dbaccessor.member.cluster_view import ClusterView
-from dbaccessor.member.node_manager import OwnNode
+from dbaccessor.member.node_manager import NodeManager
 from dbaccessor.member.peer_watch import PeerWatch
 from dbaccessor.member.roster import Roster
 from dbaccessor.member.waits import Departure
@@ -34,7 +34,7 @@ class Leading:
 
 @dataclass(frozen=True, kw_only=True)
 class LocalLeader:
-    own: OwnNode
+    own: NodeManager
     peers: PeerWatch
     dialer: Dialer
     roster: Roster
@@ -76,7 +76,7 @@ class LocalLeader:
         return await connect(self.own)
 
 
-async def connect(own: OwnNode) -> Connection:
+async def connect(own: NodeManager) -> Connection:
     """Return a new connection to the local node. Raises NotReady or OSError."""
     if own.local is None:
         raise errors.NotReady("the node has stopped")

@@ -46,7 +46,7 @@ class Membership:
         until = asyncio.get_running_loop().time() + limit
         try:
             async with asyncio.timeout_at(until), self.roles.lock:
-                outcome = await self._carry_out(request, until - _CHANGE_SECONDS)
+                outcome = await self._execute(request, until - _CHANGE_SECONDS)
         except TimeoutError:
             outcome = Outcome(False, f"this and earlier changes took more than {limit:g} s in total; ask again")
         except (errors.DbAccessorError, OSError) as error:
@@ -72,7 +72,7 @@ class Membership:
                     return
                 log.warning("departed member %s stays for now: %s", member.name, problem)
 
-    async def _carry_out(self, request: MembershipRequest, settled_by: float) -> Outcome:
+    async def _execute(self, request: MembershipRequest, settled_by: float) -> Outcome:
         if request.operation == "leave":
             left_seconds = settled_by - asyncio.get_running_loop().time()
             await self.roles.settle(min(left_seconds, self.leader.timing.settle_seconds))

@@ -23,15 +23,15 @@ _REMEDY = (
 
 
 @dataclass(frozen=True)
-class OwnCluster:
+class ClusterIdentity:
     """`epoch` is None if the name is enough: the charm draws it at random, or this node has joined no cluster.
 
-    `nodes` are the raft names of the members that this node remembers, and `own_node` is its own.
+    `nodes` are the raft names of the members that this node remembers, and `local_node` is its own.
     """
 
     name: str = ""
     epoch: Epoch | None = None
-    own_node: str = ""
+    local_node: str = ""
     nodes: frozenset[str] = frozenset()
 
     def includes(self, name: str, epoch: Epoch | None, node: str = "", dropped: Collection[str] = ()) -> bool:
@@ -45,14 +45,14 @@ class OwnCluster:
         if self.epoch is None or epoch is None or epoch.cluster_id == self.epoch.cluster_id:
             return True
         later = max(epoch, self.epoch, key=lambda each: each.number)
-        return self.own_node in dropped or (later.has_new_id and node in self.nodes)
+        return self.local_node in dropped or (later.has_new_id and node in self.nodes)
 
 
-def of(conf: ControllerConf | None, identity: Identity | None, nodes: Iterable[str] = ()) -> OwnCluster:
+def of(conf: ControllerConf | None, identity: Identity | None, nodes: Iterable[str] = ()) -> ClusterIdentity:
     if identity is None:
-        return OwnCluster("" if conf is None else conf.cluster_uuid)
+        return ClusterIdentity("" if conf is None else conf.cluster_uuid)
     epoch = None if conf is not None and conf.application else identity.epoch
-    return OwnCluster(identity.cluster_uuid, epoch, identity.name, frozenset(nodes))
+    return ClusterIdentity(identity.cluster_uuid, epoch, identity.name, frozenset(nodes))
 
 
 def notice(view: View) -> Wait | None:

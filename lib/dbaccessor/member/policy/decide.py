@@ -170,7 +170,7 @@ def _same_cluster(identity: Identity, conf: ControllerConf) -> bool:
 
 
 def _stopped(view: View, conf: ControllerConf, identity: Identity) -> Action:
-    if conf.own_address is None:
+    if conf.local_address is None:
         return Wait("bind-address", *remedies.no_address(conf))
     if identity.tentative is not None:
         objection = identity.tentative.objection
@@ -215,7 +215,7 @@ def _led_by_another(view: View, identity: Identity) -> list[Peer]:
 def _nothing_here(view: View, conf: ControllerConf) -> Action:
     """Decide for a controller that has neither identity nor data."""
     me = conf.controller_id
-    if conf.own_address is None:
+    if conf.local_address is None:
         return Wait("bind-address", *remedies.no_address(conf))
     if not conf.cluster_uuid or not conf.bootstrap_controller:
         return Wait("cluster-uuid", "the charm's leader has not committed yet which cluster this is and who founds it")
@@ -277,7 +277,7 @@ def _running(view: View, conf: ControllerConf, identity: Identity, running: Runn
     if identity.state == "joining":
         return _join(view, conf, resuming=True)
     if running.removed_by:
-        if conf.controller_id in conf.departed or conf.own_address is None:
+        if conf.controller_id in conf.departed or conf.local_address is None:
             return Wait("removed", f"{identity.name} was removed from the cluster", remedies.of(conf).after_removal)
         named = f"the configuration still names controller {conf.controller_id}"
         return PutAside(f"{identity.name} was removed from the cluster; {named}", running.removed_by)

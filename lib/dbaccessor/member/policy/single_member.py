@@ -48,7 +48,7 @@ def _why_only_this_node_votes(view: View, conf: ControllerConf, identity: Identi
     docs/explanation/failover.md describes the two cases, and says why no write is lost.
     """
     other = view.peer(controller_of(running.co_voter))
-    if conf.own_address is None or _leader_or_rival(view, identity) or _behind(conf, identity, running):
+    if conf.local_address is None or _leader_or_rival(view, identity) or _behind(conf, identity, running):
         return None
     if witnesses.has_no_entries(other, view):
         reason = f"controller {other.controller_id} no longer has the data of {running.co_voter}, the other voter"
@@ -100,7 +100,7 @@ def _configuration_names_others(view: View, conf: ControllerConf) -> Wait | None
 
     The file must give this controller an address, be newer than the last join, and name no peer that may have data.
     """
-    if conf.own_address is None:
+    if conf.local_address is None:
         remedy = remedies.no_address(conf)[1]
         return Wait("leader", "no leader, and the configuration gives this controller no address", remedy)
     named = {*conf.others, *conf.db_unresolved, *_not_known_to_have_left(view, conf)} - {conf.controller_id}

@@ -53,7 +53,7 @@ class Call(NamedTuple):
     last_at: float
 
 
-class Presence:
+class Advertisement:
     """Owns this controller's identity, dialers and proxy. Use it on the worker's loop, unless a method says otherwise.
 
     The proxy's loop calls `on_request` to carry out a membership request, and `on_member` with the Hello of each
@@ -75,7 +75,7 @@ class Presence:
         is_changing: Callable[[], bool] = lambda: False,
     ) -> None:
         self.identity: Identity | None = None
-        self.cluster = cluster_identity.OwnCluster()
+        self.cluster = cluster_identity.ClusterIdentity()
         self._nodes: tuple[str, ...] = ()
         # The newest epoch of this cluster that any controller has reported, if it is newer than this node's own.
         self.heard_epoch: Epoch | None = None
@@ -91,7 +91,7 @@ class Presence:
         self._calls: dict[str, Call] = {}
         early = fast_election.of_proven_library(self.dialer, native.load().version)
         self.proxy = Proxy(
-            on_request, self._hello, terms=terms, data_dir=data_dir, on_refused=on_refused, succession=early
+            on_request, self._hello, terms=terms, data_dir=data_dir, on_refused=on_refused, fast_election=early
         )
         self.raft_dialer = RaftDialer(
             self.dialer,
@@ -131,7 +131,7 @@ class Presence:
         self.cluster = cluster_identity.of(conf, self.identity, self._nodes)
         self.proxy.departed = frozenset(conf.departed if conf is not None else ())
         self.dialer.keyring = self.proxy.keyring = self._keyring(conf)
-        self.dialer.address = "" if conf is None or conf.application else conf.own_address or ""
+        self.dialer.address = "" if conf is None or conf.application else conf.local_address or ""
         if conf is None:
             self.dialer.book = dial.AddressBook(addresses=earlier)
         else:
@@ -176,7 +176,7 @@ class Presence:
                 generation=conf.generation,
                 failure_domain=conf.failure_domain,
                 changes=conf.changes,
-                address=conf.own_address or "",
+                address=conf.local_address or "",
             )
         dialer = self.dialer
         state = msgspec.structs.replace(state, process=dialer.process, sightings=self._sightings, barred=dialer.barred)
@@ -259,7 +259,7 @@ class Presence:
 
     async def _listen(self, address: str, conf: ControllerConf) -> None:
         try:
-            ips = listener.own_ips(address, local_only=conf.tls == "off")
+            ips = listener.local_ips(address, local_only=conf.tls == "off")
         except listener.UnusableName:
             if self.proxy.listening is None or address != self._listens_for:
                 raise

@@ -39,10 +39,10 @@ _LONG_SLEEP_STEPS = 4
 _TERMS = 10
 
 
-def of_proven_library(dialer: Dialer, version: str) -> Succession | None:
+def of_proven_library(dialer: Dialer, version: str) -> FastElection | None:
     """Return a Succession, or None for an untested libdqlite version, which may not understand our raft messages."""
     if version in native.PROVEN:
-        return Succession(dialer)
+        return FastElection(dialer)
     log.warning("libdqlite %s is not proven: a killed leader is replaced only after raft's election timeout", version)
     return None
 
@@ -61,7 +61,7 @@ def next_leader(ends: Mapping[int, LastEntry]) -> int:
 
 
 @dataclass(frozen=True)
-class Succession:
+class FastElection:
     """Chooses the next leader when the leader's process has ended or is silent. `dialer` reaches the other voters."""
 
     dialer: Dialer
@@ -117,13 +117,13 @@ class Succession:
         self, node: LocalNode, old_id: int, end: LastEntry, *, silent: bool
     ) -> tuple[MemberFact, MemberFact] | None:
         """If this node has to start the election, return the old leader and another voter; else None."""
-        own_id, probe = node.dqlite_id, await node.probe(self.dialer.timing.ask_seconds)
+        local_id, probe = node.dqlite_id, await node.probe(self.dialer.timing.ask_seconds)
         if probe is None:
             return None
         voters = {m.dqlite_id: m for m in probe.members if m.role == "voter"}
         majority = len(voters) // 2 + 1
         old = voters.pop(old_id, None)
-        if old is None or old.name != probe.leader or voters.pop(own_id, None) is None or not voters:
+        if old is None or old.name != probe.leader or voters.pop(local_id, None) is None or not voters:
             return None
         others = tuple(voters.values())
         _, has_ended = await asyncio.gather(_probe_connections(node, others), self._has_ended(old, silent=silent))
@@ -135,8 +135,8 @@ class Succession:
         await _probe_connections(node, others)
         # Ask where the other voters' logs end only now, so that the answers are still current when the election starts.
         ends = await asyncio.gather(*(self._log_end_of(other, old) for other in others))
-        known = {m.dqlite_id: e for m, e in zip(others, ends, strict=True) if e is not None} | {own_id: end}
-        return (old, others[0]) if len(known) >= majority and next_leader(known) == own_id else None
+        known = {m.dqlite_id: e for m, e in zip(others, ends, strict=True) if e is not None} | {local_id: end}
+        return (old, others[0]) if len(known) >= majority and next_leader(known) == local_id else None
 
     async def _ask_for_votes(self, node: LocalNode, old: MemberFact, timeout_now: bytes) -> None:
         """Send `timeout_now` to the local node in the name of `old`, until the node no longer follows that leader."""

@@ -38,7 +38,7 @@ class UnusableName(CannotListen):
         self.cause, self.remedy = cause, remedy
 
 
-def own_ips(address: str, *, local_only: bool) -> list[str]:
+def local_ips(address: str, *, local_only: bool) -> list[str]:
     """Return the IP addresses to listen on for this HOST:PORT, without waiting for DNS. Raises UnusableName."""
     place = host_port.parse(address)
     if not place.is_name:
@@ -76,7 +76,7 @@ async def try_out(address: str, *, local_only: bool) -> None:
     port = host_port.split(address, 0)[1]
     try:
         await lookup.resolve(address, port, _OWN_NAME_SECONDS, local_only=local_only)
-        ips = own_ips(address, local_only=local_only)
+        ips = local_ips(address, local_only=local_only)
     except lookup.NeedsTls as error:
         raise errors.Refused(f"{error}: give the members a `secret`") from error
     except (lookup.Unresolved, UnusableName):

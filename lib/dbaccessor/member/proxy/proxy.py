@@ -27,7 +27,7 @@ from dbaccessor.dqlite.workarounds import data_copy, interrupts, raft_aliases
 from dbaccessor.dqlite.workarounds.old_entries import OldEntries
 from dbaccessor.member.proxy import admission, fast_election, listener
 from dbaccessor.member.proxy.admission import Refusal
-from dbaccessor.member.proxy.fast_election import Succession
+from dbaccessor.member.proxy.fast_election import FastElection
 from dbaccessor.member.proxy.proxy_thread import ProxyThread
 from dbaccessor.member.proxy.pump import Filter, Pump
 from dbaccessor.member.proxy.revocation import Accepted, Admitted
@@ -67,9 +67,9 @@ class Proxy:
     - `on_hello` gets each Hello that agrees with the caller's certificate.
     - `terms` returns the local node's raft terms, or None while the node is stopped. `data_dir` is its data directory.
     - `on_refused` gets one word for each connection that is refused or cut off, on the proxy's thread.
-    - `succession` starts an election as soon as the leader is gone. Without it, raft waits for its election timeout.
+    - `fast_election` starts an election as soon as the leader is gone. Without it, raft waits for its election timeout.
 
-    `Presence` replaces these attributes, each as a whole:
+    `Advertisement` replaces these attributes, each as a whole:
     - `facts`: what this node answers about itself
     - `departed`: the ids of controllers that left for good
     - `keyring`: the certificates; None switches TLS off
@@ -84,14 +84,14 @@ class Proxy:
         terms: Callable[[], Terms | None] = lambda: None,
         data_dir: Path = Path(),
         on_refused: Callable[[str], None] = lambda _: None,
-        succession: Succession | None = None,
+        fast_election: FastElection | None = None,
     ) -> None:
         self.facts = Answer(accepted=True)
         self.departed: frozenset[str] = frozenset()
         self.keyring: tls_contexts.Keyring | None = None
         self.is_changing: Callable[[], bool] = lambda: True
         self.listening: tuple[str, int] | None = None
-        self._terms, self._data_dir, self._succession = terms, data_dir, succession
+        self._terms, self._data_dir, self._fast_election = terms, data_dir, fast_election
         self._on_refused = on_refused
         self._on_request = on_request
         self._on_hello = on_hello
@@ -261,8 +261,8 @@ class Proxy:
             await guest.pump.run()
         finally:
             interrupts.abandon(hello.token, self.thread.loop)
-        if terms is not None and hearing is not None and hearing.end() and self._succession is not None:
-            await self._succession.arrange(terms)
+        if terms is not None and hearing is not None and hearing.end() and self._fast_election is not None:
+            await self._fast_election.arrange(terms)
 
     def _encode_read_index(self, terms: Terms, report: TermReport) -> bytes:
         return terms.indexes.report(report.newest, self.is_changing).encode()
@@ -359,7 +359,7 @@ class Proxy:
         probe = await self._local.probe(_PROBE_SECONDS)
         if probe is None:
             return facts
-        terms = self._terms_of(facts.dqlite_id) if self._succession is not None else None
+        terms = self._terms_of(facts.dqlite_id) if self._fast_election is not None else None
         return msgspec.structs.replace(
             facts,
             leader=probe.leader or facts.leader,

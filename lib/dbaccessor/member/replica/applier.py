@@ -19,7 +19,7 @@ from typing import Final
 import msgspec
 
 from dbaccessor.client.local_reads import shared_state
-from dbaccessor.client.local_reads.shared_state import Board, Offer
+from dbaccessor.client.local_reads.shared_state import Offer, SharedState
 from dbaccessor.dqlite.raft import snapshot_file
 from dbaccessor.dqlite.raft.file_format import Listing
 from dbaccessor.member.replica.log_tail import Gap
@@ -49,7 +49,7 @@ class _Obstacle(Exception):
     """The copy must be given up for now. The message is the reason."""
 
 
-class CopyKeeper:
+class Applier:
     """Runs from now until `stop`. `reason` says why no copy is offered, and is "" while one is."""
 
     def __init__(self, state_dir: Path, identity: Identity, terms: Terms) -> None:
@@ -168,7 +168,7 @@ class _Desk:
         with contextlib.ExitStack() as opened:
             self._descriptor = shared_state.new_descriptor()
             opened.callback(os.close, self._descriptor)
-            self.board = Board(self._descriptor)
+            self.board = SharedState(self._descriptor)
             self._listener = opened.enter_context(
                 unix_sockets.listening(home, shared_state.SOCKET, socket.SOCK_SEQPACKET)
             )

@@ -17,7 +17,7 @@ from dbaccessor.dqlite import quorum
 from dbaccessor.dqlite.protocol.connection import Role
 from dbaccessor.dqlite.workarounds.wal_watch import WalWatch
 from dbaccessor.member.cluster_view import ClusterView
-from dbaccessor.member.node_manager import OwnNode
+from dbaccessor.member.node_manager import NodeManager
 from dbaccessor.member.policy import remedies
 from dbaccessor.member.roster import Roster
 from dbaccessor.member.waits import StatusRecord
@@ -34,7 +34,7 @@ from dbaccessor.support.text import host_port
 class StatusDocument:
     roster: Roster
     dialer: Dialer
-    own: OwnNode
+    own: NodeManager
     disk: Disk
     wal: WalWatch
     status_record: StatusRecord

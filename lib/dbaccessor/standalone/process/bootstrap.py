@@ -30,7 +30,7 @@ _PAUSE_SECONDS = 0.1
 _LISTEN_ROUNDS = 2
 
 
-async def may_found(settings: Settings, state_dir: Path, on_wait: Callable[[str], None]) -> bool:
+async def may_bootstrap(settings: Settings, state_dir: Path, on_wait: Callable[[str], None]) -> bool:
     """Return whether this member founds the cluster. Waits until that is certain, and tells `on_wait` for what."""
     members, store = dict(settings.members), Store(state_dir)
     has_data = store.identity() is not None or (store.data_dir.is_dir() and any(store.data_dir.iterdir()))
@@ -61,10 +61,10 @@ async def hear_cluster(settings: Settings, on_wait: Callable[[str], None]) -> Ch
     """
     if len(settings.members) > 1 or settings.secret is None:
         return None
-    loop, own_id, heard = asyncio.get_running_loop(), settings.own_id, asyncio.Queue[Changes]()
+    loop, local_id, heard = asyncio.get_running_loop(), settings.local_id, asyncio.Queue[Changes]()
 
     def on_hello(hello: Hello) -> None:
-        if hello.controller_id and hello.changes is not None and _counts(hello, settings, own_id):
+        if hello.controller_id and hello.changes is not None and _counts(hello, settings, local_id):
             loop.call_soon_threadsafe(heard.put_nowait, hello.changes)
 
     proxy, times = Proxy(_refuse, on_hello), timing.for_latency(settings.network_latency_ms)
@@ -80,18 +80,18 @@ async def hear_cluster(settings: Settings, on_wait: Callable[[str], None]) -> Ch
         await proxy.stop()
 
 
-def _counts(hello: Hello, settings: Settings, own_id: str) -> bool:
+def _counts(hello: Hello, settings: Settings, local_id: str) -> bool:
     """Return whether the caller's cluster has this member's name, and a member with its id or address."""
     if hello.cluster_uuid != settings.cluster or hello.changes is None:
         return False
     book, members = AddressBook(settings.port), hello.changes.members.items()
-    return any(not c.removed and (i == own_id or book.is_same(c.address, settings.address or "")) for i, c in members)
+    return any(not c.removed and (i == local_id or book.is_same(c.address, settings.address or "")) for i, c in members)
 
 
 async def _listen(proxy: Proxy, address: str, on_wait: Callable[[str], None]) -> None:
     while True:
         try:
-            first, *more = listener.own_ips(address, local_only=False)
+            first, *more = listener.local_ips(address, local_only=False)
             return await proxy.listen(first, host_port.split(address, 0)[1], *more)
         except listener.CannotListen as error:
             on_wait(f"{error} ({error.remedy})")

@@ -28,18 +28,18 @@ _MAX_KEPT_LOGS: Final = 100
 _CREDENTIALS: Final = struct.Struct("iII")
 
 
-class Users:
+class Clients:
     """Runs on the member's loop. `own` is the Hello that the member was started for, None under `dbaccessor serve`."""
 
     def __init__(
-        self, own: Hello | None, state: Callable[[], State], give_leadership_away: Callable[[], Awaitable[None]]
+        self, own: Hello | None, state: Callable[[], State], transfer_leadership: Callable[[], Awaitable[None]]
     ) -> None:
         self.must_stop = asyncio.Event()
         self.changed = asyncio.Event()
         """Set when a user has come or gone."""
         self._own = own
         self._state = state
-        self._give_leadership_away = give_leadership_away
+        self._transfer_leadership = transfer_leadership
         self._loop = asyncio.get_running_loop()
         self._hellos: dict[asyncio.StreamWriter, Hello] = {}  # The oldest user is first.
         self._told: dict[asyncio.StreamWriter, State] = {}
@@ -88,7 +88,7 @@ class Users:
         if self.is_unused and afterwards == "stop":
             self.must_stop.set()
         elif self.is_unused and afterwards == "yield":
-            await self._give_leadership_away()
+            await self._transfer_leadership()
         if not self.must_stop.is_set():
             self._connected.remove(writer)
             writer.close()
@@ -152,7 +152,7 @@ class Users:
 class LogSender(logging.Handler):
     """Passes the records of all threads to `users`."""
 
-    def __init__(self, users: Users) -> None:
+    def __init__(self, users: Clients) -> None:
         super().__init__()
         self._users = users
         self._loop = asyncio.get_running_loop()

@@ -22,7 +22,7 @@ from dbaccessor.member.proxy import listener
 from dbaccessor.standalone import messages, sockets
 from dbaccessor.standalone.messages import Ending, Hello, State
 from dbaccessor.standalone.process import bootstrap, member_conf, membership_service
-from dbaccessor.standalone.process.clients import LogSender, Users
+from dbaccessor.standalone.process.clients import Clients, LogSender
 from dbaccessor.standalone.process.replica_lifecycle import CopyingAccessor
 from dbaccessor.standalone.settings import Settings, unpack
 from dbaccessor.state.store import Store
@@ -66,7 +66,7 @@ class Member:
     """`own` is the first user's Hello, None under `dbaccessor serve`. Create this object on the event loop."""
 
     def __init__(self, settings: Settings, state_dir: Path, own: Hello | None) -> None:
-        self.users = Users(own, self.state, self._give_leadership_away)
+        self.users = Clients(own, self.state, self._transfer_leadership)
         self.also_waits_for = ""
         """If set, the member is not ready even if its node serves."""
         self._settings = settings
@@ -167,7 +167,7 @@ class Member:
         await self._check_port()
         self._sign()
         self._listens = True
-        found = await bootstrap.may_found(self._settings, self._state_dir, self._record_wait)
+        found = await bootstrap.may_bootstrap(self._settings, self._state_dir, self._record_wait)
         heard = await bootstrap.hear_cluster(self._settings, self._record_wait) if found else None
         member_conf.write(self._settings, self._state_dir, found=found and heard is None, news=heard)
         self._wait = ""
@@ -193,7 +193,7 @@ class Member:
             while not self.has_served:
                 await asyncio.sleep(_TICK_SECONDS)
                 real = accessor._worker.id_in_cluster if accessor._worker is not None else None
-                if real and (renamed := self._settings.with_own_id(real)) and Store(self._state_dir).is_blank():
+                if real and (renamed := self._settings.with_local_id(real)) and Store(self._state_dir).is_blank():
                     for task in tasks:
                         task.cancel()
                     return renamed
@@ -231,16 +231,16 @@ class Member:
             await asyncio.sleep(_TICK_SECONDS)
         self._wait = ""
 
-    async def _give_leadership_away(self) -> None:
+    async def _transfer_leadership(self) -> None:
         if self._accessor is not None:
             try:
-                await self._accessor.give_leadership_away()
+                await self._accessor.transfer_leadership()
             except (errors.DbAccessorError, OSError) as error:
                 log.info("leadership was not handed over: %s", error)
 
     def _sign(self) -> None:
         if self._settings.secret is not None:
-            authority.sign(self._settings.secret, self._settings.own_id, self._state_dir)
+            authority.sign(self._settings.secret, self._settings.local_id, self._state_dir)
 
     def _record_wait(self, reason: str) -> None:
         if reason != self._wait:

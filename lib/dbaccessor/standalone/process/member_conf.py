@@ -20,11 +20,11 @@ def write(
 ) -> None:
     """Raises BadConf, and then leaves the file as it is. `nodeless` is as in `member_ids.assign`."""
     assigned = member_ids.assign(state_dir, settings.listed_id, dict(settings.members), settings.departed, nodeless)
-    listed = overlay.of(state_dir, settings.own_id, assigned.addresses, assigned.departed, news)
+    listed = overlay.of(state_dir, settings.local_id, assigned.addresses, assigned.departed, news)
     _check_secret(settings, state_dir, listed)
     ownconf.write(
         state_dir,
-        settings.own_id,
+        settings.local_id,
         listed.addresses,
         cluster=settings.cluster or DEFAULT_CLUSTER,
         found=found,
@@ -48,8 +48,8 @@ def _check_secret(settings: Settings, state_dir: Path, listed: overlay.MemberLis
     if settings.secret is not None or written is None or written.tls == "off":
         return
     others = {a for i, a in written.others.items() if i not in listed.departed}
-    if others and not (settings.address == written.own_address and others <= {a for _, a in settings.members}):
+    if others and not (settings.address == written.local_address and others <= {a for _, a in settings.members}):
         raise conf.BadConf(
-            f"{state_dir} belongs to the member at {written.own_address} of a cluster with TLS, and these settings"
+            f"{state_dir} belongs to the member at {written.local_address} of a cluster with TLS, and these settings"
             " have no `secret`: give that member's settings; or start it, and give only `directory`"
         )

@@ -90,7 +90,7 @@ class _Service:
     async def run(self) -> None:
         async with contextlib.AsyncExitStack() as stack, asyncio.TaskGroup() as group:
             try:
-                await stack.enter_async_context(command_socket.serving(self._state_dir, self._carry_out))
+                await stack.enter_async_context(command_socket.serving(self._state_dir, self._execute))
             except OSError as error:  # A full disk must not keep the member from starting.
                 log.warning("the commands for members will not work in %s: %s", self._state_dir, error)
             group.create_task(self._watch_row())
@@ -119,10 +119,10 @@ class _Service:
         conf, identity = self._worker.conf, self._worker.identity
         if conf is None or conf.changes is None:
             return False
-        presence = self._worker.presence
+        advertisement = self._worker.advertisement
         # A removed member has no say, unless raft lists it: the cluster may have been recovered from its data.
         out = set(conf.departed) - {controller_of(member.name) for member in self._worker.view.members}
-        heard = [told for sender, told in presence.heard.copy().items() if sender not in out]
+        heard = [told for sender, told in advertisement.heard.copy().items() if sender not in out]
         if identity is not None:
             cluster_id = (identity.superseded or identity.epoch).cluster_id
         elif len(ids := {told.cluster_id for told in heard}) == 1:
@@ -152,7 +152,7 @@ class _Service:
         remembered = {known.controller_id for known in Store(self._state_dir).members().known}
         return (conf.others.keys() & conf.kept) - remembered - {controller_of(member.name) for member in view.members}
 
-    async def _carry_out(self, request: Request) -> str:
+    async def _execute(self, request: Request) -> str:
         if request.command == "rebuild":
             outcome = await self._worker.commands.rebuild(request.force)
             if not outcome.done:
@@ -176,7 +176,7 @@ class _Service:
 
     async def _check_newcomer(self, request: Request) -> Request:
         """Return the request with the address in its stored form, and with the id of the member that answers there."""
-        presence = self._worker.presence
+        advertisement = self._worker.advertisement
         try:
             place = host_port.parse(request.address)
         except host_port.BadAddress as error:
@@ -184,17 +184,17 @@ class _Service:
         if place.is_wildcard:
             raise errors.Refused(f"{place} names no machine: give the address at which the others reach the new one")
         request = msgspec.structs.replace(request, address=str(place))
-        if presence.dialer.keyring is None and place.is_remote:
+        if advertisement.dialer.keyring is None and place.is_remote:
             return request  # Send nothing unencrypted. `membership_plan` refuses this.
         try:
-            answer = await presence.dialer.ask(request.address)
+            answer = await advertisement.dialer.ask(request.address)
         except Distrusted as error:
             raise errors.Refused(f"{error}: correct the address, or give that member this `secret`") from error
         except DialError:
             return request
         if request.new_id not in ("", answer.controller_id):
             raise errors.Refused(f"{place} answers as member {answer.controller_id}: correct the id or the address")
-        if answer.holds_data and not presence.cluster.includes(answer.cluster_uuid, answer.epoch, answer.name):
+        if answer.holds_data and not advertisement.cluster.includes(answer.cluster_uuid, answer.epoch, answer.name):
             raise errors.Refused(
                 f"{place} has the data of another cluster: correct the address, or start that member with an empty"
                 " directory and this cluster's `members`"

@@ -16,7 +16,7 @@ from dbaccessor.accessor import DbAccessor
 from dbaccessor.client.core.leader_check import MIN_VOTERS
 from dbaccessor.client.local_reads import shared_state
 from dbaccessor.dqlite.protocol.wire import Member, Role
-from dbaccessor.member.replica.applier import BUILDING, CopyKeeper
+from dbaccessor.member.replica.applier import BUILDING, Applier
 from dbaccessor.status import Cluster, LocalReads, Status
 from dbaccessor.support import ticks
 
@@ -26,7 +26,7 @@ _LOOK_SECONDS: Final = 1.0
 _STOP_SECONDS: Final = 5.0
 
 
-def lasting_obstacle(is_wanted: bool, members: Sequence[Member], own_id: int | None) -> str | None:
+def lasting_obstacle(is_wanted: bool, members: Sequence[Member], local_id: int | None) -> str | None:
     """Return why this member keeps no copy, until its arguments or the members change."""
     if not is_wanted:
         return OFF
@@ -34,7 +34,7 @@ def lasting_obstacle(is_wanted: bool, members: Sequence[Member], own_id: int | N
         return f"they are not proven on the processor {platform.machine()}"
     if 0 < (voters := sum(member.role is Role.VOTER for member in members)) < MIN_VOTERS:
         return f"they need {MIN_VOTERS} voters, and the cluster has {voters}"
-    if any(member.dqlite_id == own_id and member.role is Role.SPARE for member in members):
+    if any(member.dqlite_id == local_id and member.role is Role.SPARE for member in members):
         return "this member is a spare, which has no data"
     return None
 
@@ -45,7 +45,7 @@ class CopyingAccessor(DbAccessor):
     def __init__(self, state_dir: Path, is_wanted: bool) -> None:
         super().__init__(state_dir, ready_seconds=math.inf)
         self._is_wanted = is_wanted
-        self._keeper: CopyKeeper | None = None
+        self._keeper: Applier | None = None
 
     def describe(self) -> Status:
         status = super().describe()
@@ -62,7 +62,7 @@ class CopyingAccessor(DbAccessor):
                 if self._keeper is not None and (node is None or self._keeper.terms is not node[1]):
                     await self._stop_keeper()
                 elif self._keeper is None and node is not None:
-                    self._keeper = CopyKeeper(self._state_dir, *node)
+                    self._keeper = Applier(self._state_dir, *node)
                 else:
                     await ticks.next_tick(_LOOK_SECONDS)
         finally:

@@ -14,7 +14,7 @@ from dbaccessor.client.local_reads.reader import LocalReader
 from dbaccessor.client.sync.client import Client
 from dbaccessor.standalone.messages import Afterwards
 from dbaccessor.standalone.program import creation, shutdown_policy
-from dbaccessor.standalone.program.supervisor import Keeper
+from dbaccessor.standalone.program.supervisor import Supervisor
 from dbaccessor.standalone.settings import Settings, check_database
 
 _PAUSE_SECONDS = 0.05
@@ -24,7 +24,9 @@ class Cluster:
     def __init__(self, settings: Settings) -> None:
         connector = settings.connector()
         self.settings = settings
-        self.keeper = keeper = Keeper(settings, settings.directory) if settings.directory and settings.address else None
+        self.keeper = keeper = (
+            Supervisor(settings, settings.directory) if settings.directory and settings.address else None
+        )
         self.client = Client(connector, lambda: keeper.trouble if keeper else "")
         directory = settings.directory if settings.local_reads else None
         self.reader = None if directory is None else LocalReader(directory, self.client)

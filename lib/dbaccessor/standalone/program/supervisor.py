@@ -37,7 +37,7 @@ _REAP_SECONDS: Final = 3.0
 _CODE: Final = f"{__version__} {Path(__file__).resolve().parents[2]}"
 
 
-class Keeper:
+class Supervisor:
     """Keeps a member running from now until `leave`. The constructor raises Refused if no process can be started."""
 
     def __init__(self, settings: Settings, state_dir: Path) -> None:

@@ -25,10 +25,10 @@ class Person:
     def __init__(self, data: Path) -> None:
         self.data = data
 
-    def run(self, *words: str, types: str = "", patience_seconds: float = 0) -> subprocess.CompletedProcess[str]:
-        """Run hactl; `types` is what stands on its stdin. `patience_seconds`: for the controllers, else its own."""
+    def run(self, *words: str, types: str = "", timeout_seconds: float = 0) -> subprocess.CompletedProcess[str]:
+        """Run hactl; `types` is what stands on its stdin. `timeout_seconds`: for the controllers, else its own."""
         environment = preloaded.environment(HA_CONTROLLER_DATA=str(self.data))
-        constants = {"controller.hactl.verbs.client.PACE.total": patience_seconds} if patience_seconds else {}
+        constants = {"controller.hactl.verbs.client.PACE.total": timeout_seconds} if timeout_seconds else {}
         told = ["hactl", json.dumps({"constants": constants, "packages": []})]
         return preloaded.Run("programs.hurried", [*told, *words], environment, types).end(60)
 
@@ -37,8 +37,8 @@ class Person:
         assert done.returncode == 0, done
         return done.stdout
 
-    def fails(self, code: int, *words: str, types: str = "", patience_seconds: float = 0) -> str:
-        done = self.run(*words, types=types, patience_seconds=patience_seconds)
+    def fails(self, code: int, *words: str, types: str = "", timeout_seconds: float = 0) -> str:
+        done = self.run(*words, types=types, timeout_seconds=timeout_seconds)
         assert done.returncode == code, done
         assert "Traceback" not in done.stderr
         return done.stderr
@@ -107,7 +107,7 @@ def test_hactl_registers_logs_in_and_out_and_fails_over(cluster: Cluster, tmp_pa
     person.says("show-controller")
 
     cluster.kill(*(n for n in range(3) if n != lost))
-    said = person.fails(5, "show-controller", patience_seconds=2.0)
+    said = person.fails(5, "show-controller", timeout_seconds=2.0)
     for n in range(3):
         assert f"{cluster.address(n)}:{PORT}: connection refused" in said
 

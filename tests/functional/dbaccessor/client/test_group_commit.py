@@ -146,7 +146,7 @@ def test_a_thread_that_is_stuck_in_a_signal_handler_keeps_no_other_from_its_resu
     def stick(queue, place, seconds, *is_over):
         deadline = time.monotonic() + 20
         shares = is_over[0].__self__.shares if is_over else []
-        if len(shares) > 1 and shares[1].is_awaited == place.presence.locked:
+        if len(shares) > 1 and shares[1].is_awaited == place.advertisement.locked:
             while len(shares) < 3 or shares[2].is_awaited():
                 assert time.monotonic() < deadline
                 time.sleep(0.01)

@@ -26,7 +26,7 @@ from dbaccessor.client.aio.batch_writer import Batch
 from dbaccessor.client.local_reads import levels, library, shared_state
 from dbaccessor.client.local_reads.callbacks import Guard
 from dbaccessor.client.local_reads.queries import CopyConnection
-from dbaccessor.client.local_reads.replica_client import Attachment
+from dbaccessor.client.local_reads.replica_client import ReplicaClient
 from dbaccessor.dqlite import native
 from dbaccessor.sql import statements
 from injection.interrupter import Interrupter
@@ -63,8 +63,8 @@ def answers(monkeypatch):
 
 @pytest.fixture
 def questions(monkeypatch):
-    asked, prove = [], Attachment._prove
-    monkeypatch.setattr(Attachment, "_prove", lambda self: (asked.append(self), prove(self)))
+    asked, prove = [], ReplicaClient._prove
+    monkeypatch.setattr(ReplicaClient, "_prove", lambda self: (asked.append(self), prove(self)))
     return asked
 
 
@@ -143,7 +143,7 @@ def test_a_transaction_reads_on_the_leader(pair, answers):
 
 def test_the_cheaper_levels_ask_once_and_read_the_writes_of_their_process(pair, questions):
     bounded, other = pair.connect(stale_seconds=3600), pair.connect()
-    with dbaccessor.one_proof():
+    with dbaccessor.read_barrier():
         pair.until_local(pair.value)
         questions.clear()
         assert [pair.value(), pair.value(), pair.value(bounded)] == [0, 0, 0]
@@ -175,7 +175,7 @@ def test_a_new_block_and_the_end_of_the_bound_ask_again(pair, monkeypatch):
     monkeypatch.setattr(last_write, "note", lambda: None)  # The writes are then like those of another process.
     bounded = pair.connect(stale_seconds=0.001)
     for n in range(1, 4):
-        with dbaccessor.one_proof():
+        with dbaccessor.read_barrier():
             assert pair.until_local(pair.value) == n - 1
         pair.remote.execute("UPDATE t SET a = ?", (n,))
     pair.until_local(lambda: pair.value(bounded))
@@ -459,7 +459,7 @@ default = {"ENGINE": "dbaccessor.frameworks.django", "NAME": options["database"]
 settings.configure(DATABASES={"default": default})
 django.setup()
 from django.db import connection
-from dbaccessor.frameworks.django.middleware import one_proof
+from dbaccessor.frameworks.django.middleware import read_barrier
 
 def view(request):
     cursor, moments = connection.cursor(), set()
@@ -471,7 +471,7 @@ def view(request):
 
 def until_one_proof():
     deadline = time.monotonic() + 60
-    while not one_proof(view)(None):
+    while not read_barrier(view)(None):
         assert time.monotonic() < deadline
     assert not view(None)
 

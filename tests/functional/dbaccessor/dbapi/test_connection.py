@@ -180,7 +180,7 @@ def test_threads_get_the_write_lock_in_the_order_in_which_they_ask(db, empty):
 
     def wait_for_queue(length):
         deadline = time.monotonic() + 20
-        while sum(place.presence.locked() for place in queue._places.copy()) < length:
+        while sum(place.advertisement.locked() for place in queue._places.copy()) < length:
             assert time.monotonic() < deadline
             time.sleep(0.002)
 

@@ -70,7 +70,7 @@ def in_clear_story(hosts, _):
 
     until(lambda: ips("there"))
     with pytest.raises(listener.UnusableName, match="which is not on this machine"):
-        listener.own_ips("there:1", local_only=False)
+        listener.local_ips("there:1", local_only=False)
     with pytest.raises(listener.UnusableName, match="the other members are on other machines"):
         listener.check_reachable("here:1", ips("here"), ["there"])
     listener.check_reachable("here:1", ips("here"), ["there", "db"])

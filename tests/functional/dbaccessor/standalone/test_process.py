@@ -193,7 +193,7 @@ def test_a_crash_during_another_programs_connect_is_no_failure_to_start(director
     dbaccessor.connect(directory, ADDRESS)
     os.kill(member := member_processes.only(directory), signal.SIGSTOP)
     until(lambda: "State:\tT" in Path(f"/proc/{member}/status").read_text())
-    other, failures = supervisor.Keeper(settings.parse(directory, ADDRESS, None), directory), set()
+    other, failures = supervisor.Supervisor(settings.parse(directory, ADDRESS, None), directory), set()
 
     os.kill(member, signal.SIGABRT)
     os.kill(member, signal.SIGCONT)

@@ -32,7 +32,7 @@ CHANGES = (
     ),
     Change(
         "large transactions lead to no snapshot, so that a start replays them all",
-        "dbaccessor.member.node_manager:OwnNode.pace_snapshots",
+        "dbaccessor.member.node_manager:NodeManager.pace_snapshots",
         "lambda self: None",
         "tests/functional/dbaccessor/member/test_catching_up.py::test_few_large_transactions_lead_to_snapshots_and_a_short_log",
     ),

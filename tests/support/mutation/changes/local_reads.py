@@ -8,7 +8,7 @@ _REAL = "tests/functional/dbaccessor/client/test_local_reads.py"
 CHANGES = (
     Change(
         "a local read runs without its proof",
-        "dbaccessor.client.local_reads.replica_client:Attachment.is_fresh",
+        "dbaccessor.client.local_reads.replica_client:ReplicaClient.is_fresh",
         "lambda self, since: True",
         f"{_REAL}::test_a_local_read_sees_each_write_of_another_machine",
     ),

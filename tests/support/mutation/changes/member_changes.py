@@ -13,7 +13,7 @@ CHANGES = (
     ),
     Change(
         "a leader wins another term between its commit and its change of members",
-        "dbaccessor.member.proxy.advertisement:Presence._sent",
+        "dbaccessor.member.proxy.advertisement:Advertisement._sent",
         "lambda self, terms, message: None if message.kind == REQUEST_VOTE else original(self, terms, message)",
         f"{_TESTS}::test_leader_cannot_win_another_term_between_its_commit_and_its_change",
     ),

@@ -17,13 +17,13 @@ CHANGES = (
     ),
     Change(
         "a lease is taken before its duration has passed",
-        "controller.leases.observed_state:Sightings.free_at",
+        "controller.leases.observed_state:ObservedState.free_at",
         "lambda self, key: self.unchanged_since(key) or 0.0",
         "tests/unit/controller/leases/test_observed_state.py::test_unchanged_row_is_free_after_its_duration",
     ),
     Change(
         "a heartbeat that is answered late extends a lease that is over",
-        "controller.leases.renewer:Keeper.end_if_over",
+        "controller.leases.renewer:Renewer.end_if_over",
         "lambda self, held: False",
         "tests/unit/controller/leases/test_manager.py::test_heartbeat_answer_read_after_a_pause_does_not_renew",
     ),
@@ -35,7 +35,7 @@ CHANGES = (
     ),
     Change(
         "a controller that stops keeps its leases",
-        "controller.leases.renewer:Keeper.leave_all",
+        "controller.leases.renewer:Renewer.leave_all",
         """
 async def changed(self, why, seconds):
     return None

@@ -10,7 +10,7 @@ import pytest
 
 from addresses import bind_address, local_addresses
 from addresses.bind_address import Ambiguous, Candidate, NoneLocal, Unique
-from addresses.local_addresses import OwnAddresses
+from addresses.local_addresses import LocalAddresses
 from controller.api import interfaces
 from db_cluster import UnitBag
 from fakes.charm_machine import FOUNDED, Machine, app_bag, own_bag, relation, state
@@ -38,7 +38,7 @@ def seen(candidate: Candidate, *links: dict, routes: str = "") -> Candidate:
         for n, one in enumerate(links, 1)
         for ip, _, flag in (text.partition(" ") for text in one["addresses"])
     ]
-    return OwnAddresses.of(interfaces.parse(messages, addresses, routes, with_down=True)).mark(candidate)
+    return LocalAddresses.of(interfaces.parse(messages, addresses, routes, with_down=True)).mark(candidate)
 
 
 # What the kernel says of an address.
@@ -98,12 +98,12 @@ def test_an_ordinary_address_is_left_as_it_is():
     "name", ["docker0", "lxdbr0", "virbr0", "br-0a1b2c3d4e5f", "cni0", "flannel.1", "fan-252", "kube-ipvs0"]
 )
 def test_well_known_bridge_name_decides_without_kernel_data(name: str):
-    assert OwnAddresses().mark(dataclasses.replace(CARD, interface=name)).everywhere
+    assert LocalAddresses().mark(dataclasses.replace(CARD, interface=name)).everywhere
 
 
 @pytest.mark.parametrize("name", ["eth0", "br0", "br-eth0", "bond0", "wg0"])
 def test_other_interface_names_are_not_marked_everywhere(name: str):
-    assert not OwnAddresses().mark(dataclasses.replace(CARD, interface=name)).everywhere
+    assert not LocalAddresses().mark(dataclasses.replace(CARD, interface=name)).everywhere
 
 
 def test_a_machine_without_netlink_goes_by_names_only(monkeypatch: pytest.MonkeyPatch):
@@ -112,7 +112,7 @@ def test_a_machine_without_netlink_goes_by_names_only(monkeypatch: pytest.Monkey
 
     monkeypatch.setattr(interfaces, "current", refuse)
 
-    assert local_addresses.read() == OwnAddresses()
+    assert local_addresses.read() == LocalAddresses()
 
 
 def test_the_real_kernel_s_answer_can_be_read(caplog: pytest.LogCaptureFixture):

@@ -152,7 +152,7 @@ def test_paused_refresh_continues_after_resume_refresh(machine: Machine):
 
 @pytest.mark.parametrize("pause", ["first", "none"])
 def test_unlimited_wait_does_not_consume_the_missing_voter_deadline(machine, monkeypatch, pause):
-    monkeypatch.setattr(restarts, "PATIENCE_SECONDS", 0.0)
+    monkeypatch.setattr(restarts, "TIMEOUT_SECONDS", 0.0)
     on = machine.context.on
     with machine.controllerd:
         _, out = refreshed(machine, 1)
@@ -248,7 +248,7 @@ def test_refresh_hook_waits_out_an_election_before_restarting(
     machine: Machine, monkeypatch: pytest.MonkeyPatch, answers: int, restarts_done: int
 ):
     monkeypatch.setattr(restarts, "UNWELL_SECONDS", 60.0)
-    monkeypatch.setattr(restarts, "PATIENCE_SECONDS", 30.0 if answers else 0.5)
+    monkeypatch.setattr(restarts, "TIMEOUT_SECONDS", 30.0 if answers else 0.5)
     monkeypatch.setattr("refresh.rolling_restart.POLL_SECONDS", 0.05)
     given = state(relation(FOUNDED, OWN), "10.0.0.4/24", leader=False)
     machine.run(machine.context.on.start(), given)

@@ -37,7 +37,7 @@ def test_the_unit_gives_itself_an_address_and_a_certificate(new: Machine):
     out = new.settle(new.context.on.config_changed(), follower())
 
     conf = on_disk(new)
-    assert (conf.own_address, conf.others, conf.generation) == ("10.0.0.6", FOUNDED.addresses, FOUNDED.generation)
+    assert (conf.local_address, conf.others, conf.generation) == ("10.0.0.6", FOUNDED.addresses, FOUNDED.generation)
     assert own_bag(out).digest == FOUNDED.digest(), "no leader unit finds an unpublished generation here"
     files = {path.name: path.read_bytes() for path in new.tls.iterdir()}
     cert_files.check(files, "2").at(datetime.datetime.now(datetime.UTC))
@@ -59,7 +59,7 @@ def test_the_unit_waits_for_the_leader_unit_while_no_member_is_leaving(new: Mach
 
     out = new.settle(new.context.on.config_changed(), follower())
 
-    assert (on_disk(new).own_address, certificate(new)) == (None, "")
+    assert (on_disk(new).local_address, certificate(new)) == (None, "")
     assert out.unit_status.name == "waiting"
 
 
@@ -70,7 +70,7 @@ def test_provisional_address_stays_until_a_new_map_is_published(new: Machine):
 
     new.run(new.context.on.update_status(), out)
 
-    assert (on_disk(new).own_address, certificate(new)) == ("10.0.0.6", before)
+    assert (on_disk(new).local_address, certificate(new)) == ("10.0.0.6", before)
 
 
 def test_published_address_and_certificate_replace_the_provisional_ones(new: Machine):
@@ -82,14 +82,14 @@ def test_published_address_and_certificate_replace_the_provisional_ones(new: Mac
 
     new.run(new.context.on.update_status(), changed(out, local_app_data=relation(app).local_app_data))
 
-    assert (on_disk(new).provisional_address, on_disk(new).own_address) == (None, "10.0.0.6")
+    assert (on_disk(new).provisional_address, on_disk(new).local_address) == (None, "10.0.0.6")
     assert certificate(new) == pki.issued["2"].certificate
 
 
 def test_the_unit_does_not_take_the_address_of_another_controller(new: Machine):
     out = new.settle(new.context.on.config_changed(), follower(address="10.0.0.5/24"))
 
-    assert on_disk(new).own_address is None
+    assert on_disk(new).local_address is None
     assert "10.0.0.5 is the address of controller 1, too" in out.unit_status.message
 
 

@@ -11,7 +11,7 @@ from cryptography import x509
 
 from charms.signer.src.companyca import DAY, CompanyCA
 from controller.api import external_ca
-from controller.api.certificate import OutsideCertificate, ServerCertificate
+from controller.api.certificate import ExternalCertificate, ServerCertificate
 from dbaccessor.network.tls import cert_files, signing
 from dbaccessor.network.tls.tls_contexts import Keyring
 from samples.certificate_authority import NOW, TestAuthority, put
@@ -28,7 +28,7 @@ def folder(tmp_path: Path) -> Path:
 
 @pytest.fixture
 def certificate(folder: Path) -> ServerCertificate:
-    return ServerCertificate(Keyring(folder, "0"), OutsideCertificate(folder / cert_files.API))
+    return ServerCertificate(Keyring(folder, "0"), ExternalCertificate(folder / cert_files.API))
 
 
 def write(folder: Path, begins: datetime.datetime = NOW - DAY, key: str = KEY) -> None:

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import asyncio
 
-from controller.apiserver.limiter import Turns
+from controller.apiserver.limiter import Limiter
 
 
 def test_lowest_rank_is_next_and_cancellation_loses_no_turn():
     async def play() -> None:
-        turns, had = Turns(2), []
+        turns, had = Limiter(2), []
         go = asyncio.Event()
 
         async def caller(name: str, rank: float) -> None:
@@ -45,7 +45,7 @@ def test_lowest_rank_is_next_and_cancellation_loses_no_turn():
 
 def test_callers_with_a_rank_above_0_leave_one_turn_to_the_others():
     async def play() -> None:
-        turns, go, had = Turns(2), asyncio.Event(), []
+        turns, go, had = Limiter(2), asyncio.Event(), []
 
         async def caller(rank: float) -> None:
             async with turns.turn(rank):

@@ -146,14 +146,14 @@ def test_lost_lease_is_forgotten_once_it_is_not_in_use():
     async def story(a: ManagerUnderTest) -> None:
         keys = [Key("singular-controller", str(n), str(n)) for n in range(20)]
         first, *_ = await asyncio.gather(*(a.manager.claim(key, DURATION) for key in keys))
-        keeper = a.manager._keeper
+        renewer = a.manager._renewer
         with first.in_use():
             a.store.cut = True
             await asyncio.sleep(2 * DURATION)
             assert not any(a.manager.held(key) for key in keys)
-            assert list(keeper._former) == [keys[0]]
+            assert list(renewer._former) == [keys[0]]
         await asyncio.sleep(1)
-        assert keeper._former == {}
+        assert renewer._former == {}
 
     play(1, story)
 

@@ -7,15 +7,15 @@ import dataclasses
 import pytest
 
 from controller.leases import Key, Token
-from controller.leases.observed_state import Sightings
+from controller.leases.observed_state import ObservedState
 from controller.leases.store import Changes, Heartbeat, Row
 
 KEY = Key("singular-controller", "m", "m")
 ROW = Row(KEY, "1", "theirs", Token(0, 4), 7, 5000, 0)
 
 
-def seen(*rows: Row, at: float = 10.0) -> Sightings:
-    made = Sightings("mine")
+def seen(*rows: Row, at: float = 10.0) -> ObservedState:
+    made = ObservedState("mine")
     made.set_epoch("epoch")
     made.take(Changes(rows, 1, complete=True), at)
     return made
@@ -36,7 +36,7 @@ def test_changed_row_restarts_the_expiry():
         assert sightings.free_at(KEY) == 17
 
 
-def heard(sightings: Sightings, beats: int, at: float, *, by: str = "theirs") -> None:
+def heard(sightings: ObservedState, beats: int, at: float, *, by: str = "theirs") -> None:
     heartbeats = (Heartbeat(by, beats, 0),) if beats else ()
     sightings.take(Changes((), 1, complete=False, heartbeats=heartbeats), at)
 

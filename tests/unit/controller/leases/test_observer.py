@@ -8,7 +8,7 @@ import random
 import pytest
 
 from controller.leases import Denied, Key, Token, observer
-from controller.leases.observed_state import Sightings
+from controller.leases.observed_state import ObservedState
 from controller.leases.observer import ALL_SECONDS
 from dbaccessor import errors
 from fakes.lease_managers import DURATION, KEY, TIMING, ManagerUnderTest, now, play
@@ -62,8 +62,8 @@ def test_awaited_leases_are_not_checked_one_by_one_while_their_holder_renews_the
         await asyncio.gather(*(a.manager.claim(key, DURATION) for key in keys))
         waiting = asyncio.gather(*(b.manager.wait_until_free(key) for key in keys))
         await asyncio.sleep(1)
-        checked, free_at = [], Sightings.free_at
-        monkeypatch.setattr(Sightings, "free_at", lambda self, key: checked.append(key) or free_at(self, key))
+        checked, free_at = [], ObservedState.free_at
+        monkeypatch.setattr(ObservedState, "free_at", lambda self, key: checked.append(key) or free_at(self, key))
 
         await asyncio.sleep(5 * DURATION)
         assert (checked, waiting.done()) == ([], False)

@@ -8,7 +8,7 @@ from controller.leases import Key, Token
 from controller.leases import timing as timings
 from controller.leases.clock import Clock
 from controller.leases.holder_state import Attempt
-from controller.leases.renewer import Keeper
+from controller.leases.renewer import Renewer
 from controller.leases.responsible import Responsibility
 from controller.leases.store import Row
 from fakes import jumping_loop
@@ -22,15 +22,15 @@ def test_a_claim_that_is_granted_late_is_not_renewed_by_an_earlier_heartbeat():
     async def run() -> None:
         loop = asyncio.get_running_loop()
         clock = Clock(loop.time, loop.time, loop.time)
-        keeper = Keeper(MemoryStore(Table(), 0.001), "i", lambda: True, lambda key, row: None, TIMING, clock)
+        renewer = Renewer(MemoryStore(Table(), 0.001), "i", lambda: True, lambda key, row: None, TIMING, clock)
 
         def grant(name: str, sent: float) -> Responsibility:
             row = Row(Key("n", name, name), "0", "i", Token(0, 1), 1, int(1000 * TIMING.duration_seconds), 0)
             mine = Responsibility(row.key, row.token, "0", "i", loop.time)
-            keeper.grant(Attempt(row, sent), mine)
+            renewer.grant(Attempt(row, sent), mine)
             return mine
 
-        task = loop.create_task(keeper.run())
+        task = loop.create_task(renewer.run())
         early = grant("early", loop.time())
         await asyncio.sleep(3 * TIMING.duration_seconds)
         assert early.seconds_left > 0
@@ -39,7 +39,7 @@ def test_a_claim_that_is_granted_late_is_not_renewed_by_an_earlier_heartbeat():
         assert late.deadline == sent + LASTS
         await late.lost()
         assert early.seconds_left > 0
-        assert keeper.losses["late"] == 1
+        assert renewer.losses["late"] == 1
         task.cancel()
 
     jumping_loop.run(run())

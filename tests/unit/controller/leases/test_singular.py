@@ -14,7 +14,7 @@ from controller.leases import FencedDatabase, Key, Manager, Responsibility, Sing
 from controller.leases import timing as timings
 from controller.leases.clock import Clock
 from controller.plugins import isolation
-from controller.plugins.isolation import Compartment
+from controller.plugins.isolation import Isolation
 from dbaccessor import errors
 from dbaccessor.client.aio.database import Database
 from dbaccessor.state.identity import Epoch
@@ -168,7 +168,7 @@ def test_a_plugins_thread_has_ended_before_the_lease_is_given_up():
         worker = is_responsible()(Manifold(lambda _: SimpleNamespace(run=lambda: asyncio.to_thread(work))))
         manager = Manifold(lambda _: Manager(MemoryStore(table, 0.001), holder, lambda: Epoch(0, ""), timing=TIMING))
         flag = singular("lease-manager", KEY, DURATION)
-        return Engine({"lease-manager": manager, "is-responsible": flag, "w": Compartment("p").house(worker)})
+        return Engine({"lease-manager": manager, "is-responsible": flag, "w": Isolation("p").house(worker)})
 
     async def story() -> None:
         engines = [engine("0"), engine("1")]

@@ -24,7 +24,7 @@ def crash_beside():
 async def run():
     {}
 
-isolation.run(isolation.Compartment("bad").run(types.SimpleNamespace(run=run)))
+isolation.run(isolation.Isolation("bad").run(types.SimpleNamespace(run=run)))
 """
 
 

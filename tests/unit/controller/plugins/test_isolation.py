@@ -10,7 +10,7 @@ import pytest
 
 from controller.engine import Engine, Manifold
 from controller.plugins import isolation
-from controller.plugins.isolation import Compartment
+from controller.plugins.isolation import Isolation
 
 
 def raising(error):
@@ -41,7 +41,7 @@ async def until(fact):
 
 def play(start, story):
     async def main():
-        engine = Engine({"w": Compartment("p").house(Manifold(start))})
+        engine = Engine({"w": Isolation("p").house(Manifold(start))})
         running = asyncio.create_task(engine.run())
         try:
             return await story(engine)

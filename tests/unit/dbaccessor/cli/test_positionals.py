@@ -18,7 +18,7 @@ def parse(monkeypatch, tmp_path):
     def parse(line, variable=""):
         found = []
         monkeypatch.setenv(positionals.VARIABLE, variable)
-        monkeypatch.setattr(dispatch, "_carry_out", found.append)
+        monkeypatch.setattr(dispatch, "_execute", found.append)
         entry_point.main(shlex.split(line))
         return {name: value if value is None else str(value) for name, value in vars(found[0]).items()}
 

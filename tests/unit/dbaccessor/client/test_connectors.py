@@ -64,7 +64,7 @@ def test_concurrent_leader_searches_share_requests_and_back_off(monkeypatch: pyt
     assert questions.count <= 300
 
 
-class OwnNode:
+class NodeManager:
     """Stands in for the node of this process; `follows` is what it says."""
 
     def __init__(self, follows: str = "") -> None:
@@ -77,7 +77,7 @@ class OwnNode:
         return Probe(self.follows, ())
 
 
-def member(own: OwnNode) -> MemberConnector:
+def member(own: NodeManager) -> MemberConnector:
     dialer = Dialer(Caller("uuid", None, "0", 1), AddressBook(addresses={"1": "127.0.0.1"}), timing.for_latency())
     return MemberConnector(dialer, lambda: own)  # type: ignore[arg-type,return-value]
 
@@ -87,7 +87,7 @@ def member(own: OwnNode) -> MemberConnector:
 def test_search_returns_the_first_answer_of_own_node_or_peer(
     own_knows: bool, connects: bool, monkeypatch: pytest.MonkeyPatch
 ):
-    own, questions = OwnNode(), Questions(60 if own_knows else 0.01)
+    own, questions = NodeManager(), Questions(60 if own_knows else 0.01)
     monkeypatch.setattr(Conversation, "ask", questions.ask)
 
     async def play() -> None:
@@ -106,7 +106,7 @@ def test_search_returns_the_first_answer_of_own_node_or_peer(
 
 
 def test_search_abandons_an_unreachable_leader_once_another_leads(monkeypatch: pytest.MonkeyPatch):
-    own = OwnNode("controller-1-1")
+    own = NodeManager("controller-1-1")
     monkeypatch.setattr(Conversation, "ask", Questions().ask)
 
     async def play() -> None:
@@ -133,7 +133,7 @@ def test_failed_search_raises_not_ready_with_the_dial_error(monkeypatch: pytest.
 
     async def play() -> None:
         with pytest.raises(errors.NotReady, match="controller 1 does not answer"):
-            await member(OwnNode()).to_leader(deadline=soon(0.1))
+            await member(NodeManager()).to_leader(deadline=soon(0.1))
 
     monkeypatch.setattr(Conversation, "ask", nobody)
     jumping_loop.run(play())
@@ -280,7 +280,7 @@ def test_slow_leader_is_asked_once_while_others_are_polled():
     [("controller-1-1", "takes no more clients"), ("controller-2-2", "controller-2-2 could not be reached in time")],
 )
 def test_the_deadline_does_not_hide_why_the_same_leader_refused(last_leader, reason, monkeypatch):
-    own = OwnNode("controller-1-1")
+    own = NodeManager("controller-1-1")
     monkeypatch.setattr(Conversation, "ask", Questions().ask)
 
     async def play() -> None:

@@ -10,7 +10,7 @@ from dbaccessor import conf, ownconf
 from dbaccessor.member.address_watch import AddressWatch
 from dbaccessor.member.known_members import KnownMembers
 from dbaccessor.member.peer_watch import PeerWatch
-from dbaccessor.member.proxy.advertisement import Presence
+from dbaccessor.member.proxy.advertisement import Advertisement
 from dbaccessor.member.roster import Roster
 from dbaccessor.network import dial
 from dbaccessor.network.handshake import Answer, Hello, Sighting
@@ -31,17 +31,21 @@ class Scene:
 
     def __init__(self, folder, says):
         self.says = says
-        self.presence = presence = Presence(None, lambda _: None, lambda: None, folder)
-        presence.become(Identity(controller_id="a", state="member", **OURS))
-        self.roster = Roster(folder / conf.FILE_NAME, KnownMembers(Store(folder)), presence)
-        self.peers = PeerWatch(presence.dialer, presence.targets, lambda: None)
+        self.advertisement = advertisement = Advertisement(None, lambda _: None, lambda: None, folder)
+        advertisement.become(Identity(controller_id="a", state="member", **OURS))
+        self.roster = Roster(folder / conf.FILE_NAME, KnownMembers(Store(folder)), advertisement)
+        self.peers = PeerWatch(advertisement.dialer, advertisement.targets, lambda: None)
         view = SimpleNamespace(members=())
-        self.watch = AddressWatch(roster=self.roster, presence=presence, peers=self.peers, cluster_view=lambda: view)
+        self.watch = AddressWatch(
+            roster=self.roster, advertisement=advertisement, peers=self.peers, cluster_view=lambda: view
+        )
         self.roster.load()
         self.roster.read_conf()
 
     def call(self, member, process, address):
-        self.presence._hello(Hello(purpose="identity", controller_id=member, process=process, address=address, **OURS))
+        self.advertisement._hello(
+            Hello(purpose="identity", controller_id=member, process=process, address=address, **OURS)
+        )
 
     async def look(self):
         await self.peers.round()
@@ -59,12 +63,12 @@ def play(tmp_path, monkeypatch):
 
     async def inside(story):
         scene = Scene(tmp_path, says)
-        scene.presence.proxy.start()
+        scene.advertisement.proxy.start()
         try:
             await scene.look()
             await story(scene)
         finally:
-            await scene.presence.proxy.stop()
+            await scene.advertisement.proxy.stop()
 
     monkeypatch.setattr(dial.Conversation, "ask", ask)
     ownconf.write(tmp_path, "a", {"a": A, "b": B, "c": C}, cluster="u", tls="off")
@@ -82,7 +86,7 @@ def test_a_member_is_followed_and_its_earlier_process_is_barred(play, tmp_path):
         move_b(scene, answer("b", "b2"))
         await scene.look()
 
-        assert scene.presence.dialer.barred == ("b1",)
+        assert scene.advertisement.dialer.barred == ("b1",)
         assert scene.roster.addresses["b"] == Scene(tmp_path, {}).roster.addresses["b"] == NEW
 
     play(story)
@@ -96,7 +100,7 @@ def test_an_address_of_another_member_or_cluster_is_not_followed(play, there):
         move_b(scene, there)
         await scene.look()
 
-        assert (scene.roster.addresses["b"], scene.presence.dialer.barred) == (B, ())
+        assert (scene.roster.addresses["b"], scene.advertisement.dialer.barred) == (B, ())
 
     play(story)
 
@@ -117,17 +121,17 @@ def test_a_copy_that_calls_while_the_member_answers_is_barred(play):
     async def story(scene):
         scene.call("b", "copy", NEW)
         await scene.watch.round()
-        assert scene.presence.dialer.barred == (), "the last answer may be from before a restart"
+        assert scene.advertisement.dialer.barred == (), "the last answer may be from before a restart"
 
         await scene.look()
-        assert scene.presence.dialer.barred == ("copy",)
+        assert scene.advertisement.dialer.barred == ("copy",)
 
     play(story)
 
 
 def test_a_member_that_restarts_while_a_process_is_being_barred_is_not_taken_for_a_copy(play):
     async def story(scene):
-        bar = scene.presence.bar
+        bar = scene.advertisement.bar
 
         async def bar_slowly(process):
             scene.says[B] = answer("b", "b2")
@@ -137,10 +141,10 @@ def test_a_member_that_restarts_while_a_process_is_being_barred_is_not_taken_for
         scene.says[C] = answer("c", "c2")
         await scene.peers.round()
         scene.call("b", "b2", B)
-        scene.presence.bar = bar_slowly
+        scene.advertisement.bar = bar_slowly
         await scene.watch.round()
 
-        assert scene.presence.dialer.barred == ("c1",)
+        assert scene.advertisement.dialer.barred == ("c1",)
 
     play(story)
 
@@ -150,7 +154,7 @@ def test_a_process_without_the_epoch_does_not_displace_the_member(play):
         scene.says[B] = answer("b", "other", cluster_uuid="", epoch=None)
         await scene.look()
 
-        assert scene.presence.dialer.barred == ()
+        assert scene.advertisement.dialer.barred == ()
 
     play(story)
 
@@ -166,7 +170,7 @@ def test_a_process_waits_while_its_member_runs_elsewhere_and_for_good_once_barre
 
         assert await wait_after(sightings=(Sighting("a", NEW, "another"),))
         assert await wait_after(sightings=(Sighting("a", A, "before the restart"),)) is None
-        assert await wait_after(barred=(scene.presence.dialer.process,))
+        assert await wait_after(barred=(scene.advertisement.dialer.process,))
         assert await wait_after()
 
     play(story)
@@ -175,10 +179,10 @@ def test_a_process_waits_while_its_member_runs_elsewhere_and_for_good_once_barre
 def test_under_the_charm_nothing_is_followed_or_barred(play, tmp_path):
     async def story(scene):
         move_b(scene, answer("b", "b2"))
-        scene.says[C] = answer("c", "c2", barred=(scene.presence.dialer.process,))
+        scene.says[C] = answer("c", "c2", barred=(scene.advertisement.dialer.process,))
         await scene.look()
 
-        assert (scene.roster.addresses["b"], scene.presence.dialer.barred) == (B, ())
+        assert (scene.roster.addresses["b"], scene.advertisement.dialer.barred) == (B, ())
         assert scene.watch.second_process() is None
 
     path = tmp_path / conf.FILE_NAME
@@ -207,7 +211,7 @@ def test_a_member_without_data_joins_only_under_the_id_of_its_address(play, tmp_
         new = Scene(tmp_path / "new", scene.says)
         await new.peers.round()
         assert new.watch.wrong_id() is new.watch.id_in_cluster() is None
-        new.presence.become(None)
+        new.advertisement.become(None)
 
         wait = new.watch.wrong_id()
 

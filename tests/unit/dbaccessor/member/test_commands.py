@@ -50,7 +50,9 @@ def commands(store: Store) -> Commands:
         executor=SimpleNamespace(stop_node=never, go_on_alone=never, damage=""),
         departure=Departure(),
         wake=asyncio.Event(),
-        **{unused: Mock() for unused in ("roster", "presence", "peers", "connector", "databases", "status_record")},
+        **{
+            unused: Mock() for unused in ("roster", "advertisement", "peers", "connector", "databases", "status_record")
+        },
     )
 
 
@@ -145,17 +147,17 @@ def test_give_leadership_away_needs_a_quorum_without_this_node(
     members = tuple(Member(i, f"controller-{i - 1}-{i}", Role.VOTER) for i in (1, 2, 3))
     made.monitor.cluster_view = lambda: SimpleNamespace(members=members, alive=frozenset(alive), ailing=ailing)
 
-    assert asyncio.run(made.give_leadership_away()) == (heir or None)
+    assert asyncio.run(made.transfer_leadership()) == (heir or None)
 
 
 @pytest.mark.parametrize(("role", "result"), [("voter", "done"), ("stand-by", None)])
 def test_stop_records_the_handover_of_a_voter_replaced_during_the_announcement(tmp_path: Path, role, result):
     made = commands(Store(tmp_path))
-    view = SimpleNamespace(own_role=role, leader="controller-1-2", leading=False, members=range(4))
+    view = SimpleNamespace(local_role=role, leader="controller-1-2", leading=False, members=range(4))
     made.monitor.cluster_view = lambda: view
     made.own = SimpleNamespace(local=None, running=True, stop=AsyncMock())
-    made.peers.announce = AsyncMock(side_effect=lambda _: setattr(view, "own_role", "stand-by"))
-    made.presence.dialer.timing.handover_seconds = 5
+    made.peers.announce = AsyncMock(side_effect=lambda _: setattr(view, "local_role", "stand-by"))
+    made.advertisement.dialer.timing.handover_seconds = 5
     made.status_record = StatusRecord(tmp_path)
     Store(tmp_path).data_dir.mkdir(parents=True)
 

@@ -28,7 +28,7 @@ def log_problem(monkeypatch: pytest.MonkeyPatch, comparisons: list[str], proof: 
     dialer = Dialer(Caller(), AddressBook(addresses={"1": "127.0.0.1"}), timing.for_latency())
     peers: Any = SimpleNamespace(answers=lambda: {"1": leader})
     view: Any = SimpleNamespace(leader_answer=leader)
-    return asyncio.run(commit_barrier.LeaderProof(dialer, peers, lambda: view, Path()).log_problem(ME))
+    return asyncio.run(commit_barrier.CommitBarrier(dialer, peers, lambda: view, Path()).log_problem(ME))
 
 
 def test_a_node_whose_log_agrees_starts_without_a_proof(monkeypatch: pytest.MonkeyPatch):

@@ -65,7 +65,7 @@ def executor(tmp_path: Path, disk: DiskOf, own: RefusedNode, monkeypatch: pytest
         disk=disk,
         own=own,
         roster=SimpleNamespace(conf=SimpleNamespace(network_latency_ms=10)),
-        presence=Mock(),
+        advertisement=Mock(),
         monitor=SimpleNamespace(identity=ME, publish=lambda: None, cluster_view=ClusterView),
         proof=SimpleNamespace(log_problem=AsyncMock(return_value="")),
         records=Mock(),
@@ -77,11 +77,11 @@ def executor(tmp_path: Path, disk: DiskOf, own: RefusedNode, monkeypatch: pytest
 def test_data_that_the_library_refuses_is_damaged_until_it_starts(executor, own):
     own.error = errors.Refused("load closed segment: bad checksum")
     with pytest.raises(errors.Refused):
-        asyncio.run(executor.carry_out(START))
+        asyncio.run(executor.execute(START))
     assert executor.damage == "load closed segment: bad checksum"
 
     own.error = None
-    asyncio.run(executor.carry_out(START))
+    asyncio.run(executor.execute(START))
     assert executor.damage == ""
 
 
@@ -90,24 +90,24 @@ def test_refused_start_on_a_full_disk_is_not_damage(executor, disk, own):
 
     for _ in range(3):
         with pytest.raises(errors.NotReady, match="no space.*0 MiB are free"):
-            asyncio.run(executor.carry_out(START))
+            asyncio.run(executor.execute(START))
 
     assert executor.damage == ""
     assert own.starts == 1, "no second start before there is free space"
 
     disk.free, own.error = "", None
-    asyncio.run(executor.carry_out(START))
+    asyncio.run(executor.execute(START))
     assert (executor.damage, own.starts) == ("", 2)
 
 
 def test_start_refused_again_with_free_space_is_damage(executor, disk, own):
     disk.free, own.error = "0 MiB are free", errors.Refused("bad checksum")
     with pytest.raises(errors.NotReady):
-        asyncio.run(executor.carry_out(START))
+        asyncio.run(executor.execute(START))
 
     disk.free = ""
     with pytest.raises(errors.Refused):
-        asyncio.run(executor.carry_out(START))
+        asyncio.run(executor.execute(START))
 
     assert executor.damage == "bad checksum"
 
@@ -117,7 +117,7 @@ def test_start_that_raises_not_ready_is_not_damage(executor, own):
 
     for _ in range(2):
         with pytest.raises(errors.NotReady):
-            asyncio.run(executor.carry_out(START))
+            asyncio.run(executor.execute(START))
 
     assert (executor.damage, own.starts) == ("", 2)
 
@@ -126,8 +126,8 @@ def test_start_that_raises_not_ready_is_not_damage(executor, own):
 def test_only_the_first_start_without_running_peers_skips_terms(executor, running, skips):
     executor.monitor.cluster_view = lambda: ClusterView(answers={"1": Answer(accepted=True, running=running)})
 
-    asyncio.run(executor.carry_out(START))
-    asyncio.run(executor.carry_out(START))
+    asyncio.run(executor.execute(START))
+    asyncio.run(executor.execute(START))
 
     assert new_term.skip_terms.await_count == skips
 
@@ -149,7 +149,7 @@ def test_repair_changes_nothing_without_the_leader_proof(executor, own, repair):
     store.save_identity(ME)
 
     with pytest.raises(errors.NotReady, match="no commit"):
-        asyncio.run(executor.carry_out(repair))
+        asyncio.run(executor.execute(repair))
 
     assert [name for name, _, _ in steps.mock_calls] == ["stop"] * (not isinstance(repair, actions.Forget)) + ["prove"]
     assert (store.identity(), store.marked_id()) == (ME, ME.dqlite_id)

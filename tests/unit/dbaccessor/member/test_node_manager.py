@@ -1,4 +1,4 @@
-"""`OwnNode`: a stop that succeeds, fails or hangs."""
+"""`NodeManager`: a stop that succeeds, fails or hangs."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ import threading
 import pytest
 
 from dbaccessor import errors
-from dbaccessor.member.node_manager import OwnNode
+from dbaccessor.member.node_manager import NodeManager
 
 
 class NodeThatStops:
@@ -21,15 +21,15 @@ class NodeThatStops:
         self.running = False
 
 
-def own_node(tmp_path, how) -> OwnNode:
-    own = OwnNode(tmp_path)
+def local_node(tmp_path, how) -> NodeManager:
+    own = NodeManager(tmp_path)
     own._node = NodeThatStops(how)
     return own
 
 
 def test_node_that_never_stops_is_stuck_at_the_limit(tmp_path, caplog):
     let_go = threading.Event()
-    own = own_node(tmp_path, let_go.wait)
+    own = local_node(tmp_path, let_go.wait)
 
     async def story() -> None:
         await own.stop(limit_seconds=0.05)
@@ -45,7 +45,7 @@ def test_node_that_never_stops_is_stuck_at_the_limit(tmp_path, caplog):
 
 
 def test_a_node_that_stops_is_not_stuck(tmp_path):
-    own = own_node(tmp_path, lambda: None)
+    own = local_node(tmp_path, lambda: None)
 
     asyncio.run(own.stop())
 
@@ -56,7 +56,7 @@ def test_failed_stop_raises_and_is_not_stuck(tmp_path):
     def fail() -> None:
         raise errors.Refused("it says no")
 
-    own = own_node(tmp_path, fail)
+    own = local_node(tmp_path, fail)
 
     with pytest.raises(errors.Refused, match="it says no"):
         asyncio.run(own.stop())

@@ -32,7 +32,7 @@ ME = Identity(cluster_uuid="u", controller_id="0", dqlite_id=1, epoch=Epoch(1, "
 
 def records_of(store: Store | None = None, addresses: AddressBook | None = None) -> Any:
     roster = SimpleNamespace(
-        conf=SimpleNamespace(own_address="10.0.0.10"),
+        conf=SimpleNamespace(local_address="10.0.0.10"),
         known=SimpleNamespace(dropped=()) if store is None else KnownMembers(store),
         addresses=addresses and addresses.addresses,
         update_addresses=lambda: None,

@@ -39,7 +39,7 @@ def play(state_dir: Path, poll: Callable[[Worker], Any], steps: Callable[[Worker
             done.set()
 
         worker._monitor.poll = fake_poll  # type: ignore[method-assign,assignment]
-        worker._presence.listen = listen  # type: ignore[method-assign]
+        worker._advertisement.listen = listen  # type: ignore[method-assign]
         worker._keep_deciding = loop  # type: ignore[method-assign]
         task = asyncio.create_task(worker.run())
         async with asyncio.timeout(10):
@@ -114,7 +114,7 @@ def test_bootstrap_whose_last_sync_fails_goes_on_to_start(tmp_path: Path, monkey
         save(store, identity)
         refuse()
 
-    async def carry_out(action: actions.Action) -> None:
+    async def execute(action: actions.Action) -> None:
         done.append(type(action))
 
     async def steps(worker: Worker) -> None:
@@ -123,7 +123,7 @@ def test_bootstrap_whose_last_sync_fails_goes_on_to_start(tmp_path: Path, monkey
             refusing.setattr(Store, "save_identity", save_and_refuse)
             await worker._step_guarded()
         assert "Input/output error" in worker._status_record.section().waits[0].reason
-        worker._retry_at, worker._executor.carry_out = 0.0, carry_out  # type: ignore[method-assign]
+        worker._retry_at, worker._executor.execute = 0.0, execute  # type: ignore[method-assign]
         await worker._step_guarded()
 
     play(tmp_path, lambda worker: worker._cluster_view(), steps)
@@ -152,7 +152,7 @@ class NodeThatRuns:
 
     def stop(self) -> None:
         """Record the worker's state during the stop, and whether it still retries dials to its peers."""
-        hurried = self._worker._presence.raft_dialer._closing.is_set()
+        hurried = self._worker._advertisement.raft_dialer._closing.is_set()
         self._stops.append(f"{self._worker._status_record.state}{', hurried' if hurried else ''}")
 
 
@@ -190,11 +190,11 @@ def test_faulty_node_is_stopped_only_if_it_would_start_again(
     done: list[type] = []
     waits: list[dict[str, str]] = []
 
-    async def carry_out(action: actions.Action) -> None:
+    async def execute(action: actions.Action) -> None:
         done.append(type(action))
 
     async def steps(worker: Worker) -> None:
-        worker._executor.carry_out = carry_out  # type: ignore[method-assign]
+        worker._executor.execute = execute  # type: ignore[method-assign]
         worker._peers.asked = lambda _: True  # type: ignore[method-assign]
         worker._own._node = NodeThatRuns(stops, worker)  # type: ignore[assignment]
         worker._own.raft._is_present = True
@@ -204,7 +204,7 @@ def test_faulty_node_is_stopped_only_if_it_would_start_again(
             await worker._step()
         waits.extend(worker._status_record.section().waits)
         assert stops == ([] if kept_by else ["starting, hurried"])  # Before the worker's own end stops it.
-        assert not worker._presence.raft_dialer._closing.is_set()
+        assert not worker._advertisement.raft_dialer._closing.is_set()
 
     play(tmp_path, lambda worker: worker._cluster_view(), steps)
 
@@ -227,7 +227,7 @@ def test_restart_node_stops_only_if_the_node_would_start_again(
     async def steps(worker: Worker) -> None:
         worker._peers.asked = lambda _: True  # type: ignore[method-assign]
         worker._own._node = NodeThatRuns(stops, worker)  # type: ignore[assignment]
-        worker._presence.listen_problem = listen_problem
+        worker._advertisement.listen_problem = listen_problem
         worker._read_conf()
         if kept_by:
             with pytest.raises(errors.NotReady, match=f"would not be started again: .*{kept_by}"):
@@ -275,9 +275,9 @@ def test_connection_problem_names_listen_failure_and_missing_certificate(tmp_pat
 
     async def steps(worker: Worker) -> None:
         said.append(worker._monitor.connection_problem())
-        worker._presence.listen_problem = IN_USE
+        worker._advertisement.listen_problem = IN_USE
         said.append(worker._monitor.connection_problem())
-        worker._presence.use_configuration(ControllerConf(controller_id="0", generation=1), {})
+        worker._advertisement.use_configuration(ControllerConf(controller_id="0", generation=1), {})
         said.append(worker._monitor.connection_problem())
 
     play(tmp_path, lambda _: None, steps)

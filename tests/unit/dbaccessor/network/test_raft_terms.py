@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from dbaccessor.network.raft_terms import Listener, OwnTerms, TermReport, Terms
+from dbaccessor.network.raft_terms import Listener, LocalTerms, TermReport, Terms
 from samples.raft_messages import append_entries, append_entries_result, install_snapshot, opening, request_vote
 
 
@@ -68,7 +68,7 @@ def test_unknown_stored_term_gives_no_term_report():
 def test_own_terms_answers_at_once_until_the_node_restarts():
     terms = started(1)
     runs = [terms]
-    own = OwnTerms(terms, lambda: runs[0])
+    own = LocalTerms(terms, lambda: runs[0])
     said: list[TermReport | None] = []
     assert own.ask(said.append, deadline_seconds=1)
     assert said == [TermReport(1)]

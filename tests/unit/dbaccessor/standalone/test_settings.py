@@ -76,7 +76,7 @@ def test_a_member_listens_on_its_own_port_unless_listen_has_one(tmp_path, addres
 
 
 def test_the_own_address_is_found_in_another_spelling(tmp_path):
-    assert settings.parse(tmp_path, "DB1", "a=db1:17666,b=db1:17667").own_id == "a"
+    assert settings.parse(tmp_path, "DB1", "a=db1:17666,b=db1:17667").local_id == "a"
 
 
 def test_the_stored_id_holds_at_a_new_address(tmp_path):
@@ -108,8 +108,8 @@ def test_the_id_can_change_until_the_directory_has_had_data(tmp_path):
 def test_the_clusters_id_replaces_only_an_address_and_takes_no_other_entry(tmp_path):
     plain = settings.parse(tmp_path, A, [A, B])
 
-    assert plain.with_own_id("a") == settings.parse(tmp_path, A, [f"a={A}", B])
-    assert plain.with_own_id(B) is plain.with_own_id("a").with_own_id("b") is None
+    assert plain.with_local_id("a") == settings.parse(tmp_path, A, [f"a={A}", B])
+    assert plain.with_local_id(B) is plain.with_local_id("a").with_local_id("b") is None
 
 
 def test_ids_that_the_member_has_learned_hold_for_members_and_departed(tmp_path):

@@ -42,9 +42,9 @@ class CompanyCA:
         ca: bool = False,
     ) -> x509.Certificate:
         builder = x509.CertificateBuilder(self.name, owner, key, x509.random_serial_number(), begins, begins + lifetime)
-        own_id = x509.SubjectKeyIdentifier.from_public_key(key)
+        local_id = x509.SubjectKeyIdentifier.from_public_key(key)
         signer_id = x509.AuthorityKeyIdentifier.from_issuer_public_key(self.key.public_key())
-        extensions = [own_id, signer_id, *([names] if names is not None else [])]
+        extensions = [local_id, signer_id, *([names] if names is not None else [])]
         for extension in extensions:
             builder = builder.add_extension(extension, critical=False)
         builder = builder.add_extension(x509.BasicConstraints(ca=ca, path_length=None), critical=True)

@@ -11,7 +11,7 @@ import pytest
 
 from controller.domain.addresses import space_updater, tables
 from controller.domain.addresses.controller_config import ControllerConfig
-from controller.domain.addresses.space_updater import SpaceKeeper
+from controller.domain.addresses.space_updater import SpaceUpdater
 from controller.domain.addresses.spaces import SpaceService
 from dbaccessor import errors
 from dbaccessor.conf import ControllerConf, ManagementSpace
@@ -31,7 +31,7 @@ class Rows:
         self.database = SqliteDatabase(*PATCHES)
         self.conf: ControllerConf | None = None
         self.application = "ctl"
-        self.keeper = SpaceKeeper(self.database, lambda: self.conf)
+        self.keeper = SpaceUpdater(self.database, lambda: self.conf)
         self.config = ControllerConfig(self.database)
         self.spaces = SpaceService(self.database)
 

@@ -73,7 +73,7 @@ def test_recovery_exceeds_db_epoch_of_every_given_directory(tmp_path: Path, monk
     write_conf(stores[1].state_dir, **{"db-epoch": 4})
     chosen, other = (Candidate(s.state_dir, s.data_dir, s.state_dir, ME) for s in stores)
 
-    done = force_new_cluster.carry_out(
+    done = force_new_cluster.execute(
         Plan((chosen, other), chosen, epoch_number=2), force_new_cluster.target(chosen.path, ME)
     )
 

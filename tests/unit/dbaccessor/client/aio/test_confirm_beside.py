@@ -29,7 +29,7 @@ AFTER = ["voter", "still?"]
 @pytest.fixture(autouse=True)
 def _patient(monkeypatch: pytest.MonkeyPatch) -> None:
     """Keep a slow first voter from causing a request to another voter, even on a slow machine."""
-    monkeypatch.setattr(voter_poll, "_PATIENCE_SECONDS", 1.0)
+    monkeypatch.setattr(voter_poll, "_TIMEOUT_SECONDS", 1.0)
 
 
 def hold(play: Play, voters: int = 3) -> None:
@@ -489,7 +489,7 @@ def test_a_voter_that_was_late_is_asked_last_for_a_while(monkeypatch: pytest.Mon
         first = confirmer._term_servers[rest[0].name]
         first._link = Slow()
         node.own_name = first.name
-        monkeypatch.setattr(voter_poll, "_PATIENCE_SECONDS", 0.001)
+        monkeypatch.setattr(voter_poll, "_TIMEOUT_SECONDS", 0.001)
         round_ = await asked(confirmer, connection)
         await round_.outcome(5)
         assert round_.confirmed_by == {rest[1].name}

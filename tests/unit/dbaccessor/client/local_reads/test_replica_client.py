@@ -14,7 +14,7 @@ import pytest
 
 from dbaccessor import timing
 from dbaccessor.client.local_reads import levels, replica_client, shared_state
-from dbaccessor.client.local_reads.replica_client import Attachment
+from dbaccessor.client.local_reads.replica_client import ReplicaClient
 from dbaccessor.client.sync import dialing
 from dbaccessor.dqlite.raft.read_index import ReadIndex
 from dbaccessor.epoch import Epoch
@@ -50,7 +50,7 @@ class Machine:
         patch.setattr(dialing, "open_socket", open_socket)
         patch.setattr(replica_client, "_KEEPER_SECONDS", 0.001)
         (accepting := threading.Thread(target=self.desk.receive, args=(30,))).start()
-        self.attachment = ending.enter_context(contextlib.closing(Attachment(state_dir, self.dialer)))
+        self.attachment = ending.enter_context(contextlib.closing(ReplicaClient(state_dir, self.dialer)))
         accepting.join()
         self.callers = [ending.enter_context(key.data) for key in self.desk._events.get_map().values()]
 
@@ -145,6 +145,6 @@ def test_a_late_answer_of_the_leader_confirms_no_later_read(machine: Machine, mo
 def test_a_python_without_memfd_create_has_a_board_too(monkeypatch):
     monkeypatch.delattr(os, "memfd_create", raising=False)
     with open(shared_state.new_descriptor(), "rb") as file:
-        shared_state.Board(file.fileno()).position = 7
+        shared_state.SharedState(file.fileno()).position = 7
 
-        assert shared_state.Board(file.fileno()).position == 7
+        assert shared_state.SharedState(file.fileno()).position == 7

@@ -111,7 +111,7 @@ def test_connection_stays_usable_until_a_response_leaves_doubt(story: list[tuple
             connection = await node.connect()
             for name, deed in story:
                 question = QUESTIONS[name]
-                node.script = lambda asked, question=question, deed=deed: _carry_out(question, deed)
+                node.script = lambda asked, question=question, deed=deed: _execute(question, deed)
                 expected = _expected(question, deed)
                 if expected is None:
                     await question.ask(connection)
@@ -129,7 +129,7 @@ def test_connection_stays_usable_until_a_response_leaves_doubt(story: list[tuple
     asyncio.run(play())
 
 
-def _carry_out(question: Question, deed: object) -> object:
+def _execute(question: Question, deed: object) -> object:
     match deed:
         case "answer":
             return question.answer

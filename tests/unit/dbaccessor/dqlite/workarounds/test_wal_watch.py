@@ -36,7 +36,7 @@ def watched(
     """Return the actions of a watch that saw these lengths, and then one more frame at each look."""
     done: list[str] = []
 
-    async def give_leadership_away() -> str:
+    async def transfer_leadership() -> str:
         if heir == "refused":
             done.append("refused")
             raise errors.NotLeader("no")
@@ -45,7 +45,7 @@ def watched(
     async def restart_node() -> None:
         done.append("stopped")
 
-    watch = WalWatch(Told(*lengths), leads, give_leadership_away, restart_node, done.append)
+    watch = WalWatch(Told(*lengths), leads, transfer_leadership, restart_node, done.append)
 
     async def story() -> None:
         for _ in range(looks):

@@ -27,7 +27,7 @@ class Follower:
         self.view = SimpleNamespace(
             identity=identity,
             leader=leader,
-            own_role=role,
+            local_role=role,
             leader_answer=Answer(accepted=True, generation=8),
             members=(named(1), named(2)),
             alive={101, 102, 103},

@@ -441,7 +441,7 @@ def test_irreversible_actions_need_all_their_conditions_in_every_combination():
         seen.add(type(action))
         assert action.reason
         if isinstance(action, Bootstrap):
-            assert c is not None and not c.bootstrapped and c.bootstrap_controller == "0" and c.own_address
+            assert c is not None and not c.bootstrapped and c.bootstrap_controller == "0" and c.local_address
             assert disk == Disk() and run is None and asked
             assert not any(p.answers and p.holds_data for p in view.peers)
         if isinstance(action, Reconfigure):

@@ -147,7 +147,7 @@ TABLE: tuple[tuple[type, str, str, Callable[[View], bool]], ...] = (
         Wait,
         "bind-address",
         r"the configuration \(generation 5\) gives controller 0 no address",
-        lambda v: own(v).own_address is None and v.running is None,
+        lambda v: own(v).local_address is None and v.running is None,
     ),
     (Wait, "bind-address", "controller 0 was removed from the cluster", lambda v: "0" in own(v).departed),
     (
@@ -167,7 +167,7 @@ TABLE: tuple[tuple[type, str, str, Callable[[View], bool]], ...] = (
             and not holders(v)
             and own(v).cluster_uuid not in v.disk.held
             and v.peers_asked
-            and own(v).own_address is not None
+            and own(v).local_address is not None
         ),
     ),
     (
@@ -260,7 +260,7 @@ TABLE: tuple[tuple[type, str, str, Callable[[View], bool]], ...] = (
         PutAside,
         "",
         "controller-0-100 was removed from the cluster; the configuration still names controller 0",
-        lambda v: v.running is not None and v.running.removed_by and own(v).own_address is not None,
+        lambda v: v.running is not None and v.running.removed_by and own(v).local_address is not None,
     ),
     (
         Wait,
@@ -325,7 +325,7 @@ TABLE: tuple[tuple[type, str, str, Callable[[View], bool]], ...] = (
         Wait,
         "leader",
         "no leader, and the configuration gives this controller no address",
-        lambda v: leaderless(v) and own(v).own_address is None,
+        lambda v: leaderless(v) and own(v).local_address is None,
     ),
     (
         Wait,
@@ -423,7 +423,7 @@ TABLE: tuple[tuple[type, str, str, Callable[[View], bool]], ...] = (
             v.running == RUNS[-1]
             and UNAWARE in v.peers
             and not any(p.leader for p in v.peers)
-            and bool(own(v).own_address)
+            and bool(own(v).local_address)
             and own(v).db_voters == ()
             and own(v).db_last_index <= 50
             and own(v).db_epoch < 2
@@ -437,7 +437,7 @@ TABLE: tuple[tuple[type, str, str, Callable[[View], bool]], ...] = (
             v.running == RUNS[-1]
             and ONE[3] in v.peers
             and not any(p.leader for p in v.peers)
-            and bool(own(v).own_address)
+            and bool(own(v).local_address)
             and own(v).db_voters == ()
             and own(v).db_last_index <= 50
             and own(v).db_epoch < 2

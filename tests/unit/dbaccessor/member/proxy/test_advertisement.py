@@ -1,4 +1,4 @@
-"""`Presence`: calls and answers of peers wake the worker's loop only if they bring a newer epoch."""
+"""`Advertisement`: calls and answers of peers wake the worker's loop only if they bring a newer epoch."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ import msgspec
 import pytest
 
 from dbaccessor.conf import ControllerConf
-from dbaccessor.member.proxy.advertisement import Presence
+from dbaccessor.member.proxy.advertisement import Advertisement
 from dbaccessor.network.handshake import Answer, Hello
 from dbaccessor.state.identity import Epoch, Identity
 
@@ -29,10 +29,10 @@ class Heard:
         self.members: list[str] = []
         self.woken = self.hops = 0
         self._loop = asyncio.get_running_loop()
-        self.presence = Presence(self._request, self.members.append, self._wake, tmp_path)
-        self.presence._loop = self  # type: ignore[assignment]
-        self.presence.become(ME)
-        self.presence.use_configuration(CONF, {})
+        self.advertisement = Advertisement(self._request, self.members.append, self._wake, tmp_path)
+        self.advertisement._loop = self  # type: ignore[assignment]
+        self.advertisement.become(ME)
+        self.advertisement.use_configuration(CONF, {})
 
     async def _request(self, _: object) -> Any:
         raise AssertionError
@@ -45,13 +45,13 @@ class Heard:
         self._loop.call_soon_threadsafe(call, *arguments)
 
 
-def play(tmp_path: Path, work: Callable[[Presence], None]) -> Heard:
+def play(tmp_path: Path, work: Callable[[Advertisement], None]) -> Heard:
     async def inside() -> Heard:
         made = Heard(tmp_path)
-        made.presence.proxy.start()
-        await asyncio.to_thread(work, made.presence)
+        made.advertisement.proxy.start()
+        await asyncio.to_thread(work, made.advertisement)
         await asyncio.sleep(0)
-        await made.presence.proxy.stop()
+        await made.advertisement.proxy.stop()
         return made
 
     return asyncio.run(inside())
@@ -66,17 +66,17 @@ def answer(epoch: Epoch, *, superseded: Epoch | None = None, cluster_uuid: str =
 
 
 def test_hello_of_a_member_is_recorded_without_waking_the_worker(tmp_path: Path):
-    made = play(tmp_path, lambda presence: presence._hello(hello(EPOCH)))
+    made = play(tmp_path, lambda advertisement: advertisement._hello(hello(EPOCH)))
 
     assert made.members == [hello(EPOCH)]
-    assert "1" in made.presence.dialer._seen
+    assert "1" in made.advertisement.dialer._seen
     assert (made.hops, made.woken) == (0, 0)
 
 
 def test_answer_without_a_newer_epoch_does_not_wake_the_worker(tmp_path: Path):
-    def work(presence: Presence) -> None:
+    def work(advertisement: Advertisement) -> None:
         for said in (answer(EPOCH), answer(OLDER), answer(OLDER, superseded=EPOCH), answer(NEWER, cluster_uuid="v")):
-            presence._on_answer(said)
+            advertisement._on_answer(said)
 
     assert play(tmp_path, work).hops == 0
 
@@ -84,57 +84,57 @@ def test_answer_without_a_newer_epoch_does_not_wake_the_worker(tmp_path: Path):
 @pytest.mark.parametrize(
     "work",
     [
-        lambda presence: presence._on_answer(answer(NEWER)),
-        lambda presence: presence._on_answer(answer(EPOCH, superseded=NEWER)),
-        lambda presence: presence._hello(hello(NEWER)),
-        lambda presence: presence._hello(hello(NEWER, controller_id="9")),
+        lambda advertisement: advertisement._on_answer(answer(NEWER)),
+        lambda advertisement: advertisement._on_answer(answer(EPOCH, superseded=NEWER)),
+        lambda advertisement: advertisement._hello(hello(NEWER)),
+        lambda advertisement: advertisement._hello(hello(NEWER, controller_id="9")),
     ],
 )
-def test_a_newer_epoch_wakes_the_worker_at_once(tmp_path: Path, work: Callable[[Presence], None]):
+def test_a_newer_epoch_wakes_the_worker_at_once(tmp_path: Path, work: Callable[[Advertisement], None]):
     made = play(tmp_path, work)
 
-    assert made.presence.heard_epoch == NEWER
+    assert made.advertisement.heard_epoch == NEWER
     assert made.woken == 1
     assert made.members == [], "a caller of another epoch is no member of this epoch"
 
 
 def test_hello_from_another_cluster_is_ignored(tmp_path: Path):
-    made = play(tmp_path, lambda presence: presence._hello(hello(NEWER, cluster_uuid="v")))
+    made = play(tmp_path, lambda advertisement: advertisement._hello(hello(NEWER, cluster_uuid="v")))
 
     assert (made.members, made.hops) == ([], 0)
-    assert "1" not in made.presence.dialer._seen
+    assert "1" not in made.advertisement.dialer._seen
 
 
 def test_a_caller_that_an_earlier_version_restored_is_known_by_the_members_that_it_dropped(tmp_path: Path):
     call = msgspec.structs.replace(hello(Epoch(7, "z"), controller_id="9"), dropped=(ME.name,))
 
-    assert play(tmp_path, lambda presence: presence._hello(call)).presence.heard_epoch == call.epoch
+    assert play(tmp_path, lambda advertisement: advertisement._hello(call)).advertisement.heard_epoch == call.epoch
 
 
 def test_a_newer_epoch_of_another_cluster_with_the_same_name_is_ignored(tmp_path: Path):
-    def work(presence: Presence) -> None:
+    def work(advertisement: Advertisement) -> None:
         for foreign in (Epoch(7, "x-y"), Epoch(7, "z")):
-            presence._hello(hello(foreign))
-            presence._on_answer(answer(foreign))
-            presence._on_answer(answer(Epoch(1, "x"), superseded=foreign))
+            advertisement._hello(hello(foreign))
+            advertisement._on_answer(answer(foreign))
+            advertisement._on_answer(answer(Epoch(1, "x"), superseded=foreign))
 
-    assert play(tmp_path, work).presence.heard_epoch is None
+    assert play(tmp_path, work).advertisement.heard_epoch is None
 
 
 @pytest.mark.parametrize(("address", "lost"), [("127.0.0.1", False), ("192.0.2.1", True)])
 def test_a_controller_whose_address_is_gone_knows_that_it_is_unreachable(tmp_path: Path, address: str, lost: bool):
     """It could still call its peers, and would blame them for their silence."""
 
-    async def inside() -> Presence:
-        presence = Heard(tmp_path).presence
-        presence.use_configuration(msgspec.structs.replace(CONF, db_bind_addresses={"0": address}), {})
-        presence.proxy.start()
-        presence.proxy.listening = (address, CONF.dqlite_port)
-        await presence.listen()
-        await presence.proxy.stop()
-        return presence
+    async def inside() -> Advertisement:
+        advertisement = Heard(tmp_path).advertisement
+        advertisement.use_configuration(msgspec.structs.replace(CONF, db_bind_addresses={"0": address}), {})
+        advertisement.proxy.start()
+        advertisement.proxy.listening = (address, CONF.dqlite_port)
+        await advertisement.listen()
+        await advertisement.proxy.stop()
+        return advertisement
 
-    presence = asyncio.run(inside())
+    advertisement = asyncio.run(inside())
 
-    assert presence.unreachable is lost
-    assert str(presence.listen_problem) == (f"the address {address} is not on this machine" if lost else "None")
+    assert advertisement.unreachable is lost
+    assert str(advertisement.listen_problem) == (f"the address {address} is not on this machine" if lost else "None")

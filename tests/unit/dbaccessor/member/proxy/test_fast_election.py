@@ -1,4 +1,4 @@
-"""`Succession`: when a node is told to start an election because its leader has ended, and when raft decides."""
+"""`FastElection`: when a node is told to start an election because its leader has ended, and when raft decides."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ from dbaccessor.dqlite.raft.disk_log import LastEntry
 from dbaccessor.dqlite.raft.log_comparison import TERMS_OF_A_START
 from dbaccessor.dqlite.workarounds import new_term
 from dbaccessor.member.proxy import fast_election
-from dbaccessor.member.proxy.fast_election import Succession, next_leader
+from dbaccessor.member.proxy.fast_election import FastElection, next_leader
 from dbaccessor.network import handshake
 from dbaccessor.network.dial import DialError
 from dbaccessor.network.handshake import Answer
@@ -142,7 +142,7 @@ def told(node: Node, late: Answering, other: Answering) -> list[tuple[int, int]]
         dialer: Any = SimpleNamespace(timing=timing.for_latency(), ask=ask, address_of=controller_of)
         path = "\0" + local_node.bind_address(node.dqlite_id)[1:]
         async with await asyncio.start_unix_server(node.serve, path):
-            await Succession(dialer).arrange(terms)
+            await FastElection(dialer).arrange(terms)
             await asyncio.gather(*(task for task in node.serving if task is not None))
 
     asyncio.run(run())
@@ -175,7 +175,7 @@ def test_silent_leader_starts_a_succession_before_the_election_timeout():
     class Heard(Exception):
         """The succession has begun."""
 
-    class Watching(Succession):
+    class Watching(FastElection):
         async def arrange(self, terms: Terms) -> None:
             assert fast_election.log_end(terms) == END
             raise Heard
@@ -203,7 +203,7 @@ def silence_until_succession(monkeypatch, heartbeats, paused_seconds=0.0):
         monkeypatch.setattr(time, "monotonic", loop.time)
         begun = loop.create_future()
 
-        class Watching(Succession):
+        class Watching(FastElection):
             async def arrange(self, terms):
                 begun.set_result(loop.time())
 

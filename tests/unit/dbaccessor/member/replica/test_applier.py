@@ -16,7 +16,7 @@ from dbaccessor.client.local_reads import shared_state
 from dbaccessor.dqlite.raft import file_format
 from dbaccessor.epoch import Epoch
 from dbaccessor.member.replica import applier
-from dbaccessor.member.replica.applier import CopyKeeper
+from dbaccessor.member.replica.applier import Applier
 from dbaccessor.network.raft_terms import Terms
 from dbaccessor.state import store
 from dbaccessor.state.identity import Identity
@@ -51,13 +51,13 @@ def running(tmp_path: Path, monkeypatch):
     terms.indexes.committed = 1, 2
     with contextlib.ExitStack() as ending:
         identity = Identity(cluster_uuid="u", controller_id="0", dqlite_id=1, epoch=Epoch(1, "a"))
-        running = CopyKeeper(tmp_path, identity, terms)
+        running = Applier(tmp_path, identity, terms)
         ending.callback(running.stop, 30)
         until(lambda: not running.reason)
         yield running
 
 
-def test_a_full_disk_loses_the_copy_until_there_is_room(running: CopyKeeper, tmp_path: Path):
+def test_a_full_disk_loses_the_copy_until_there_is_room(running: Applier, tmp_path: Path):
     with pytest.MonkeyPatch.context() as full:
         full.setattr(applier, "MIN_FREE_BYTES", 1 << 60)
         until(lambda: "MiB free" in running.reason and not (tmp_path / shared_state.FOLDER).exists())
@@ -76,7 +76,7 @@ def test_too_many_databases_lose_the_copy_before_they_take_the_nodes_descriptors
 
 
 @pytest.mark.parametrize("novelty", [{"kind": 4}, {"version": 2}, {"command": 5}, {"is_commit": 0}, {"more": bytes(8)}])
-def test_an_entry_of_a_later_libdqlite_ends_the_copy(running: CopyKeeper, tmp_path: Path, novelty):
+def test_an_entry_of_a_later_libdqlite_ends_the_copy(running: Applier, tmp_path: Path, novelty):
     with (tmp_path / store.DATA / "open-1").open("ab") as log:
         log.write(creation("known") + creation("later", **novelty))
     running.terms.indexes.committed = 1, 4
@@ -84,7 +84,7 @@ def test_an_entry_of_a_later_libdqlite_ends_the_copy(running: CopyKeeper, tmp_pa
     until(lambda: "entry 4 has an unknown format" in running.reason and not (tmp_path / shared_state.FOLDER).exists())
 
 
-def test_a_segment_of_a_later_libdqlite_ends_the_copy(running: CopyKeeper, tmp_path: Path):
+def test_a_segment_of_a_later_libdqlite_ends_the_copy(running: Applier, tmp_path: Path):
     (tmp_path / store.DATA / f"{3:016}-{3:016}").write_bytes(struct.pack("<Q", 2) + creation("later"))
     (tmp_path / store.DATA / "open-1").rename(tmp_path / store.DATA / f"{1:016}-{2:016}")
     running.terms.indexes.committed = 1, 3
@@ -92,13 +92,13 @@ def test_a_segment_of_a_later_libdqlite_ends_the_copy(running: CopyKeeper, tmp_p
     until(lambda: "0003 has an unknown format" in running.reason)
 
 
-def test_the_copy_ends_with_its_node(running: CopyKeeper, tmp_path: Path):
+def test_the_copy_ends_with_its_node(running: Applier, tmp_path: Path):
     running.terms.end()
 
     until(lambda: "the node has stopped" in running.reason and not (tmp_path / shared_state.FOLDER).exists())
 
 
-def test_a_damaged_snapshot_is_named(running: CopyKeeper, tmp_path: Path):
+def test_a_damaged_snapshot_is_named(running: Applier, tmp_path: Path):
     raft_logs.snapshot(tmp_path / store.DATA, 1, 9)
     raft_logs.flip(tmp_path / store.DATA / "snapshot-1-9-77.meta", 20)
     running.terms.indexes.committed = 1, 9

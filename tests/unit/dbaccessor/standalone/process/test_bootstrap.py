@@ -54,7 +54,7 @@ def test_member_founds_nothing_beside_an_empty_one_that_knows_of_added_members(t
         other.start()
         try:
             await other.listen(ADDRESS, 17667)
-            return await asyncio.wait_for(bootstrap.may_found(given, tmp_path, lambda _: None), 30)
+            return await asyncio.wait_for(bootstrap.may_bootstrap(given, tmp_path, lambda _: None), 30)
         finally:
             await other.stop()
 
