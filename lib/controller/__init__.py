@@ -1,5 +1,26 @@
-"""The programs that run on top of the database: controllerd on each controller, agentd on each machine, and hactl."""
+"""The programs that run on top of the database: controllerd on each controller, agentd on each machine, and hactl.
 
-from dbaccessor import __version__
+The public API is the `__all__` of this package, and of `jobs`, `engine`, `leases` and `api`.
+"""
 
-__all__ = ["__version__"]
+from __future__ import annotations
+
+import importlib
+from typing import TYPE_CHECKING
+
+from dbaccessor import __version__, compatibility
+
+if TYPE_CHECKING:
+    from controller.domain.models.model import Model
+    from controller.node import Databases
+
+__all__ = ["Databases", "Model", "__version__"]
+
+_HOMES = {"Databases": "controller.node", "Model": "controller.domain.models.model"}
+
+
+def __getattr__(name: str) -> object:
+    """Load each name on its first use, because hooks, agents and jobs import this package too."""
+    if name not in _HOMES:
+        return compatibility.moved_module(__name__, name)
+    return getattr(importlib.import_module(_HOMES[name]), name)

@@ -1,9 +1,7 @@
 """An embedded, replicated SQLite that heals itself: one Dqlite node on each machine, owned by one worker.
 
-Programs import what they need from here; docs/how-to/use-from-python.md begins with five lines.
-
-To read the code, begin with `dbaccessor.member.policy.decide`: it decides what the node does, and
-`dbaccessor.member.worker` does it. CONTRIBUTING.md says what each folder is about, and which others it may import.
+`__all__` is the public API, with that of `dbapi`, `schema`, `ownconf` and `process`. docs/how-to/use-from-python.md
+begins with five lines, and ARCHITECTURE.md leads through the code.
 """
 
 from __future__ import annotations
@@ -11,10 +9,14 @@ from __future__ import annotations
 import importlib
 from typing import TYPE_CHECKING
 
+from dbaccessor import compatibility
+
 if TYPE_CHECKING:
     from dbaccessor.accessor import DbAccessor
+    from dbaccessor.client.aio.batch_writer import Batch
     from dbaccessor.client.aio.database import Database
     from dbaccessor.client.aio.transaction import Transaction
+    from dbaccessor.client.aio.watch import Watch
     from dbaccessor.client.connectors import OutsideConnector
     from dbaccessor.client.local_reads.levels import one_proof, read_barrier
     from dbaccessor.dbapi.connecting import connect, connect_async
@@ -32,10 +34,12 @@ if TYPE_CHECKING:
     from dbaccessor.network.tls.tls_contexts import Keyring
     from dbaccessor.sql.rows import Row, Rows
     from dbaccessor.standalone.program.clusters import close_all
+    from dbaccessor.standalone.settings import Options
 
 __version__ = "0.5.0"
 
 __all__ = [
+    "Batch",
     "ChangesMissed",
     "ConstraintFailed",
     "Database",
@@ -45,6 +49,7 @@ __all__ = [
     "Keyring",
     "NotLeader",
     "NotReady",
+    "Options",
     "OutsideConnector",
     "Overloaded",
     "Refused",
@@ -52,6 +57,7 @@ __all__ = [
     "Row",
     "Rows",
     "Transaction",
+    "Watch",
     "close_all",
     "connect",
     "connect_async",
@@ -61,14 +67,17 @@ __all__ = [
 
 # The module that defines each exported name. Names that are missing here are in `dbaccessor.errors`.
 _HOMES = {
+    "Batch": "dbaccessor.client.aio.batch_writer",
     "Database": "dbaccessor.client.aio.database",
     "DbAccessor": "dbaccessor.accessor",
     "Keyring": "dbaccessor.network.tls.tls_contexts",
+    "Options": "dbaccessor.standalone.settings",
     "OutsideConnector": "dbaccessor.client.connectors",
     "Result": "dbaccessor.dqlite.protocol.results",
     "Row": "dbaccessor.sql.rows",
     "Rows": "dbaccessor.sql.rows",
     "Transaction": "dbaccessor.client.aio.transaction",
+    "Watch": "dbaccessor.client.aio.watch",
     "close_all": "dbaccessor.standalone.program.clusters",
     "connect": "dbaccessor.dbapi.connecting",
     "connect_async": "dbaccessor.dbapi.connecting",
@@ -76,9 +85,16 @@ _HOMES = {
     "read_barrier": "dbaccessor.client.local_reads.levels",
 }
 
+# A program may use these documented modules without importing them, because earlier releases loaded them anyway.
+_MODULES = ("accessor", "authority", "conf", "dbapi", "errors", "ownconf", "process", "schema")
+
+compatibility.install()
+
 
 def __getattr__(name: str) -> object:
     """Load each name on its first use, so that importing this package loads neither the C library nor asyncio."""
+    if name in _MODULES:
+        return importlib.import_module(f"{__name__}.{name}")
     if name not in __all__:
-        raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
+        return compatibility.moved_module(__name__, name)
     return getattr(importlib.import_module(_HOMES.get(name, "dbaccessor.errors")), name)

@@ -27,6 +27,7 @@ _RUNTIME: Final = (
     "controller/__init__.py",
     "controller/jobs/*.py",
     "dbaccessor/__init__.py",
+    "dbaccessor/compatibility.py",
     "dbaccessor/errors.py",
     "dbaccessor/support/**/*.py",
     "dbaccessor/sql/*.py",

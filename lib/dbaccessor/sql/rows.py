@@ -14,6 +14,7 @@ class Row(tuple[Any, ...]):
     Names ignore case, as in SQL. If two columns have the same name, it means the first.
     """
 
+    __module__ = "dbaccessor"  # Pickles store this path, which programs of earlier releases can import too.
     _columns: tuple[str, ...]
 
     @classmethod
