@@ -13,14 +13,14 @@ import asyncio
 import logging
 import secrets
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 from pathlib import Path
-from typing import Final
+from typing import Final, Protocol
 
 from msgspec.structs import replace
 
-from controller.controllerd.health import Health
 from controller.domain.history import events
+from controller.leases import Manager
 from controller.plugins import import_check
 from controller.plugins.admission import Admission
 from controller.plugins.folder import Folder
@@ -45,6 +45,19 @@ _RETRY_SECONDS = 60.0
 _REJECTION_SHOWN_SECONDS = 24 * 3600.0
 _BUSY_POLL_SECONDS = 0.25
 _IDLE_POLL_SECONDS = 1.0
+
+
+class Health(Protocol):
+    """What the trial of a release needs to know about this controller's workers."""
+
+    ready: bool
+
+    @property
+    def leases(self) -> Manager | None: ...
+
+    def import_problem(self, packages: Collection[str]) -> str | None: ...
+
+    def plugin_problem(self, packages: Collection[str]) -> str | None: ...
 
 
 class Installer(Poller):

@@ -17,8 +17,6 @@ from dataclasses import dataclass, field, replace
 from typing import Final
 
 from dbaccessor import errors
-from dbaccessor.dqlite.protocol import one_schema
-from dbaccessor.dqlite.workarounds import interrupts
 from dbaccessor.sql import column_types, counters, internal_tables, nul_text, parameters, wide_rows
 from dbaccessor.sql.parameters import Parameters
 from dbaccessor.sql.tokens import Token, split, split_script, target
@@ -147,7 +145,10 @@ _PRAGMA_TABLE: Final = re.compile(
     |wal_autocheckpoint|wal_checkpoint|writable_schema)""",
     re.IGNORECASE | re.VERBOSE,
 )
-_OWN_FUNCTIONS: Final = (interrupts.FUNCTION, interrupts.WRITER_FUNCTION, wide_rows.FUNCTION, counters.FUNCTION)
+# A client registers its connection through these, so that `dqlite.workarounds.interrupts` can find it.
+TOKEN_FUNCTION: Final = "ha_controller_token"
+WRITER_TOKEN_FUNCTION: Final = "ha_controller_writer_token"
+_OWN_FUNCTIONS: Final = (TOKEN_FUNCTION, WRITER_TOKEN_FUNCTION, wide_rows.FUNCTION, counters.FUNCTION)
 # FTS3's optimize() writes, and fts3_tokenizer() takes an address in the node's memory.
 _FUNCTIONS: Final = frozenset(map(str.upper, ("optimize", "fts3_tokenizer", *_OWN_FUNCTIONS)))
 _AFTER_WITH = frozenset({"SELECT", "VALUES", "INSERT", "REPLACE", "UPDATE", "DELETE"})
@@ -237,7 +238,7 @@ def _read(sql: str) -> Statement:
         temporary=_is_temporary(verb, tokens),
         width=wide_rows.estimate(sql, "RETURNING" if returning else verb, tokens) if has_columns else Width.FITS,
         searches=any(word.text == "MATCH" for word in words),
-        uses_schema=one_schema.is_needed(verb, tokens),
+        uses_schema=_uses_schema(verb, tokens),
         may_yield_nul=may_yield_nul,
         called_counters=counters.called_by(tokens),
     )
@@ -326,3 +327,10 @@ def _check_common_tables(tokens: Sequence[Token]) -> None:
             f"the statement's common table expressions have {sum(depths)} levels of subqueries together, and at most"
             f" {MAX_SUBQUERY_LEVELS} are possible; {remedy}"
         )
+
+
+def _uses_schema(verb: str, tokens: Sequence[Token]) -> bool:
+    """Return whether the statement may name something in the schema."""
+    if verb in ("SELECT", "VALUES"):
+        return any(token.is_word("FROM", "IN") for token in tokens)
+    return verb not in ("SAVEPOINT", "RELEASE", "ROLLBACK")

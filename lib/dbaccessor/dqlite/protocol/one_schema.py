@@ -14,11 +14,9 @@ Outside a transaction, a query whose columns depend on the schema runs between H
 
 from __future__ import annotations
 
-from collections.abc import Sequence
 from typing import Final
 
 from dbaccessor.dqlite.protocol import wire
-from dbaccessor.sql.tokens import Token
 
 Requests = tuple[bytes, ...]
 
@@ -35,10 +33,3 @@ LOCK: Final = wire.encode(wire.Request(wire.RequestType.EXEC_SQL, (0, LOCK_SQL),
 # Unlike BEGIN, a savepoint also works within a transaction.
 HOLD: Final = _requests("SAVEPOINT one_schema", REFRESH_SQL)
 RELEASE: Final = _requests("RELEASE one_schema")[0]
-
-
-def is_needed(verb: str, tokens: Sequence[Token]) -> bool:
-    """Return whether the statement may name something in the schema."""
-    if verb in ("SELECT", "VALUES"):
-        return any(token.is_word("FROM", "IN") for token in tokens)
-    return verb not in ("SAVEPOINT", "RELEASE", "ROLLBACK")

@@ -2,11 +2,12 @@
 
 libdqlite notices a closed connection only between requests, so the query would keep a core and one of the node's
 threads until it ends. The node does not say which SQLite connection serves which client. So the client names its
-connection with a random token: to SQLite by calling FUNCTION, and to the proxy in its Hello.
+connection with a random token: to SQLite by calling TOKEN_FUNCTION, and to the proxy in its Hello.
 
-A connection that writes calls WRITER_FUNCTION instead. An endless statement there would block all writers, or fill the
-memory. But libdqlite runs a checkpoint on this connection after its COMMIT, and aborts the process if the checkpoint is
-interrupted. So `sqlite_hooks` first forbids the connection to commit, and then interrupts only an open transaction.
+A connection that writes calls WRITER_TOKEN_FUNCTION instead. An endless statement there would block all writers, or
+fill the memory. But libdqlite runs a checkpoint on this connection after its COMMIT, and aborts the process if the
+checkpoint is interrupted. So `sqlite_hooks` first forbids the connection to commit, and then interrupts only an open
+transaction.
 
 Versions: seen with 1.18.7
 Test: tests/functional/dbaccessor/dqlite/test_sqlite_hooks.py
@@ -21,10 +22,10 @@ import threading
 from collections.abc import Callable
 from typing import Final
 
-FUNCTION: Final = "ha_controller_token"
-WRITER_FUNCTION: Final = "ha_controller_writer_token"
+from dbaccessor.sql.statements import TOKEN_FUNCTION, WRITER_TOKEN_FUNCTION
+
 # SQLite has one error for all interrupts. This query then fails with READER_ENDED if `wal_watch` has caused it.
-ASK_CAUSE: Final = f"SELECT {FUNCTION}(0)"
+ASK_CAUSE: Final = f"SELECT {TOKEN_FUNCTION}(0)"
 # The node ends most closed connections at once. Leave a writer alone for this many repeats, so that these need no help.
 WRITER_GRACE_REPEATS: Final = 3
 # SQLite forgets an interrupt if the query has not begun yet. So repeat it, for up to five minutes.
@@ -44,7 +45,7 @@ def new_token() -> int:
 
 def query(*, writes: bool) -> str:
     """Return the query that tells the node a connection's token, which is its parameter."""
-    return f"SELECT {WRITER_FUNCTION if writes else FUNCTION}(?)"
+    return f"SELECT {WRITER_TOKEN_FUNCTION if writes else TOKEN_FUNCTION}(?)"
 
 
 def add(token: int, interrupt: Callable[[], None]) -> None:

@@ -31,7 +31,7 @@ from dbaccessor.dqlite.protocol import batch
 from dbaccessor.dqlite.udf_bindings import FUNCTIONS
 from dbaccessor.dqlite.workarounds import autocommit_flag, commit_limit, interrupts, runaway, size_limit
 from dbaccessor.dqlite.workarounds.client_connections import CONNECTIONS
-from dbaccessor.sql import counters, wide_rows
+from dbaccessor.sql import counters, statements, wide_rows
 
 _PRAGMAS: Final = (
     # Keep all changed pages in memory until COMMIT. If SQLite writes some of them to the log earlier, and a failed
@@ -112,8 +112,8 @@ class Hooks:
         self._autovacuum_pages(db, self._on_autovacuum, None, None)
         self._db_config(db, _DBCONFIG_FP_DIGITS, _REAL_DIGITS, None)
         for name, count, function in (
-            (interrupts.FUNCTION, 1, self._on_token),
-            (interrupts.WRITER_FUNCTION, 1, self._on_writer_token),
+            (statements.TOKEN_FUNCTION, 1, self._on_token),
+            (statements.WRITER_TOKEN_FUNCTION, 1, self._on_writer_token),
             (wide_rows.FUNCTION, 1, self._on_describe),
             (wide_rows.FUNCTION, 2, self._on_describe),
             (batch.CHECK_FUNCTION, 0, self._on_check),

@@ -20,7 +20,7 @@ def changed(channel, before, call, after, *more):
     ),
     Change(
         "a pooled connection answers from a view that was replaced",
-        "dbaccessor.dqlite.protocol.one_schema:is_needed",
+        "dbaccessor.sql.statements:_uses_schema",
         "lambda verb, tokens: verb != 'SELECT'",
         f"{_MIGRATIONS}::test_a_view_without_a_table_is_never_stale",
     ),
