@@ -1,4 +1,7 @@
-"""Imports run one way; this file is the rule, read from the source with ast."""
+"""The rules for imports that .importlinter cannot state.
+
+import-linter reads only packages, which src/ is not. It also does not count the `__init__.py` of a module's parents.
+"""
 
 from __future__ import annotations
 
@@ -132,59 +135,18 @@ def test_the_charm_takes_from_lib_only_the_formats_of_files_and_the_socket():
     assert taken <= allowed
 
 
-def test_dbaccessor_imports_no_higher_layer():
-    assert offenders(below("dbaccessor"), "controller", "src", "ops", "localjuju", "demo", "bench") == []
+def test_neither_the_libraries_nor_localjuju_import_the_charm():
+    assert offenders([*below("dbaccessor"), *below("controller"), *below("localjuju")], "src") == []
 
 
-def test_nothing_imports_the_modules_that_need_sqlalchemy_or_django():
-    others = [name for name in modules() if not name.startswith("dbaccessor.frameworks")]
-
-    assert offenders(others, "dbaccessor.frameworks") == []
-
-
-def test_controller_imports_neither_charm_nor_localjuju():
-    assert offenders(below("controller"), "src", "ops", "localjuju", "demo", "bench") == []
-
-
-def test_localjuju_imports_neither_charm_nor_libraries():
-    assert offenders(below("localjuju"), "src", "dbaccessor", "controller", "demo", "bench", "ops") == []
-
-
-# Each folder of lib/dbaccessor imports only modules on top and folders before it in this list.
-FOLDERS = ["dqlite", "state", "tls", "policy", "network", "database", "schema", "recover", "backup", "member"]
-FOLDERS += ["blocking", "accessor", "localreads", "authority", "ownconf", "process", "memberlist"]
-FOLDERS += ["embedded", "dbapi", "frameworks", "shell"]
-# On top: what every folder may import. The other modules on top are what programs import, and import the folders.
-FOUNDATION = ["errors", "epoch", "status", "decoding", "timing", "ticks"]
-FOUNDATION += ["conf", "files", "interruptions", "natural_order", "sanitize", "text", "transports"]
-
-
-def test_imports_between_the_folders_of_dbaccessor_go_one_way():
-    rank = dict.fromkeys(FOUNDATION, 0) | {name: n for n, name in enumerate(FOLDERS, 1)}
-
-    def place(module: str) -> int:
-        return rank.get(module.split(".")[1] if "." in module else "", 0 if module == "dbaccessor" else len(rank))
-
-    backwards = {
-        f"{importer} imports {name}"
-        for importer in below("dbaccessor")
-        for name in imports(importer)
-        if name.split(".")[0] == "dbaccessor" and place(name) > place(importer) and importer != "dbaccessor"
-    }
-
-    assert backwards == set()
-
-
-@pytest.mark.parametrize("package", ["controller", "src", "localjuju"])
-def test_no_two_parts_of_a_package_import_each_other(package: str):
+def test_no_two_parts_of_the_charm_import_each_other():
     """A part is a folder, or a module on top. A circle through several parts counts too."""
     needs = collections.defaultdict(set)
-    for importer in below(package):
-        for name in imports(importer):
-            if name.startswith(f"{package}.") and importer != package:
-                needs[importer.split(".")[1]] |= {name.split(".")[1]} - {importer.split(".")[1]}
+    for importer in below("src"):
+        part = importer.split(".")[1]
+        needs[part] |= {name.split(".")[1] for name in imports(importer) if name.startswith("src.")} - {part}
 
-    assert len(list(graphlib.TopologicalSorter(needs).static_order())) > 10
+    assert "reconcile" in list(graphlib.TopologicalSorter(needs).static_order())
 
 
 def test_no_circle_of_imports_goes_through_two_modules_not_even_for_type_checkers():
@@ -197,43 +159,12 @@ def test_no_circle_of_imports_goes_through_two_modules_not_even_for_type_checker
     assert len(list(graphlib.TopologicalSorter(needs).static_order())) == len(modules())
 
 
-def test_models_addresses_and_machines_build_on_each_other_in_this_order():
-    assert (
-        offenders(below("controller.domain.models"), "controller.domain.addresses", "controller.domain.machines") == []
-    )
-    assert offenders(below("controller.domain.addresses"), "controller.domain.machines") == []
-
-
-def test_the_demo_does_not_import_the_benchmark():
-    assert offenders(below("demo"), "bench") == []
-
-
-def test_c_is_declared_where_the_library_is_loaded_and_guarded_only():
-    declaring = {m for m in modules() if {"cffi", "ctypes"} & set(imports(m))} - {*below("localjuju"), *below("bench")}
-    elsewhere = {
-        "controller.jobs.processes",
-        "dbaccessor.member.cpu_timer",
-        "dbaccessor.client.local_reads.engine_sqlite",
-        "dbaccessor.member.replica.wal_checksum",
-    }
-
-    assert declaring - elsewhere == {
-        f"dbaccessor.dqlite.{name}"
-        for name in (
-            "native",
-            "functions",
-            "growth.runaway",
-            "workarounds.client_connections",
-            "workarounds.wal_guard",
-            "workarounds.sqlite_hooks",
-            "workarounds.autocommit_flag",
-            "workarounds.snapshot_check",
-        )
-    }
-
-
 def test_each_workaround_names_its_versions_its_test_and_its_end():
-    for name in below("dbaccessor.dqlite.workarounds")[1:]:
+    for name in [
+        *below("dbaccessor.dqlite.workarounds")[1:],
+        "dbaccessor.sql.column_types",
+        "dbaccessor.sql.wide_rows",
+    ]:
         *_, versions, test, end = ast.get_docstring(ast.parse(modules()[name].read_text())).splitlines()
 
         assert versions.startswith("Versions: ") and end.startswith("Remove when: "), name
