@@ -18,7 +18,7 @@ from dbaccessor.backup.recover.force_new_cluster import CannotRecover, Target
 from dbaccessor.client.aio.namespaces import CONTROLLER
 from dbaccessor.dqlite import local_node, node
 from dbaccessor.dqlite.raft import new_log
-from dbaccessor.dqlite.workarounds import size_limit
+from dbaccessor.dqlite.workarounds import size_limits
 from dbaccessor.network.inquiry import Inquiry
 from dbaccessor.state.identity import Identity, Known
 
@@ -75,7 +75,7 @@ def restore(
             progress(f"{name}: added to the list of databases, because the backup's list has no correct row for it")
         compacted = {name: sqlite_files.compact(name, path) for name, path in content.databases.items()}
         for name, path in compacted.items():
-            too_large = size_limit.warning(name, path.stat().st_size)
+            too_large = size_limits.database_warning(name, path.stat().st_size)
             for warning in filter(None, (too_large, *sqlite_files.collation_warnings(name, path))):
                 warnings.append(warning)
                 progress(warning)

@@ -19,7 +19,7 @@ from dbaccessor.backup import archive, sqlite_header
 from dbaccessor.backup.archive import Entry, Manifest
 from dbaccessor.client.aio.namespaces import CREATE_FENCE, FENCE
 from dbaccessor.client.aio.schema import LEDGER_TABLES
-from dbaccessor.dqlite.workarounds import size_limit
+from dbaccessor.dqlite.workarounds import size_limits
 from dbaccessor.sql import column_types, internal_tables, nul_text, statements
 from dbaccessor.sql.tokens import quoted, split
 
@@ -120,7 +120,7 @@ def compact(name: str, path: Path) -> Path:
 
 def _is_large_and_dense(path: Path) -> bool:
     """Return whether a VACUUM would take long, and gain less than a tenth. Above the size limit, any gain counts."""
-    if _LARGE_BYTES <= (size := path.stat().st_size) < size_limit.MAX_BYTES:
+    if _LARGE_BYTES <= (size := path.stat().st_size) < size_limits.MAX_DATABASE_BYTES:
         # Not every SQLite has dbstat.
         with suppress(sqlite3.OperationalError), closing(archive.open_database(path)) as database:
             (used,) = database.execute("SELECT total(pgsize - unused) FROM dbstat WHERE aggregate = TRUE").fetchone()

@@ -14,7 +14,7 @@ from django.db.backends.sqlite3 import _functions
 
 from dbaccessor import errors
 from dbaccessor.dqlite.udf_bindings import FUNCTIONS
-from dbaccessor.dqlite.workarounds import value_limit
+from dbaccessor.dqlite.workarounds import size_limits
 from dbaccessor.frameworks.matching import search
 
 
@@ -28,7 +28,7 @@ def _with_length_limit(fn: Callable[..., object], repeated: int) -> Callable[...
     def limited(*arguments: object) -> object:
         match arguments[repeated], arguments[1]:
             case (str(part) | bytes(part), int(times)) | (int(times), str(part) | bytes(part)):
-                if len(part) * times > value_limit.choose(0):
+                if len(part) * times > size_limits.for_value(0):
                     raise errors.from_failure(errors.TOO_BIG, "string or blob too big", changes=False)
         return fn(*arguments)
 

@@ -16,7 +16,7 @@ from dbaccessor import timing
 from dbaccessor.dqlite import local_node
 from dbaccessor.dqlite.local_node import LocalNode, Probe
 from dbaccessor.dqlite.node import Node
-from dbaccessor.dqlite.workarounds import commit_limit
+from dbaccessor.dqlite.workarounds import size_limits
 from dbaccessor.dqlite.workarounds.client_connections import CONNECTIONS
 from dbaccessor.dqlite.workarounds.wal_length import WalIndexes
 from dbaccessor.member import watchdog
@@ -129,7 +129,7 @@ class NodeManager:
             return
         if before is None or before.leader != self.probe.leader:
             self.leader_since = time.monotonic()
-        commit_limit.limit_bytes = commit_limit.choose(self._latency_ms, alone=len(self.probe.members) == 1)
+        size_limits.commit_bytes = size_limits.for_commit(self._latency_ms, alone=len(self.probe.members) == 1)
         CONNECTIONS.raise_limits()
 
     def pace_snapshots(self) -> None:

@@ -30,7 +30,7 @@ from dbaccessor.client.connectors import MemberConnector
 from dbaccessor.conf import FILE_NAME, ControllerConf
 from dbaccessor.dqlite.protocol.wire import Member
 from dbaccessor.dqlite.roles.manager import RoleManager
-from dbaccessor.dqlite.workarounds import value_limit
+from dbaccessor.dqlite.workarounds import size_limits
 from dbaccessor.dqlite.workarounds.blocked_loop import BlockedLoopWatch
 from dbaccessor.dqlite.workarounds.snapshot_writing import SnapshotWriting
 from dbaccessor.dqlite.workarounds.wal_watch import WalWatch
@@ -331,7 +331,7 @@ class Worker:
             self._conf_due = now + _CONF_SECONDS
             if self._roster.read_conf():
                 self._peers.ask_now()
-            value_limit.setting_mib = None if self.conf is None else self.conf.max_value_mib
+            size_limits.max_value_mib = None if self.conf is None else self.conf.max_value_mib
 
     def _on_call(self, hello: Hello) -> None:
         self._peers.record_call(hello)

@@ -17,7 +17,7 @@ from dbaccessor import errors, schema
 from dbaccessor.accessor import DbAccessor
 from dbaccessor.dqlite import native
 from dbaccessor.dqlite.node import Node
-from dbaccessor.dqlite.workarounds import commit_limit
+from dbaccessor.dqlite.workarounds import size_limits
 from dbaccessor.dqlite.workarounds.wal_watch import WalWatch
 from dbaccessor.member.commands import Commands
 from dbaccessor.member.worker import Worker
@@ -61,8 +61,8 @@ def test_embedded_follower_creates_and_uses_databases(cluster: Cluster):
 
 @pytest.mark.long
 def test_a_transaction_may_have_any_size_until_a_second_member_joins(cluster: Cluster, monkeypatch: pytest.MonkeyPatch):
-    monkeypatch.setattr(commit_limit, "MAX_BYTES", 4 << 20)
-    monkeypatch.setattr(commit_limit, "limit_bytes", commit_limit.MAX_BYTES)
+    monkeypatch.setattr(size_limits, "MAX_COMMIT_BYTES", 4 << 20)
+    monkeypatch.setattr(size_limits, "commit_bytes", size_limits.MAX_COMMIT_BYTES)
 
     async def write_much(accessor: DbAccessor) -> None:
         await accessor.database("m").run(lambda tx: tx.execute("INSERT INTO t VALUES (zeroblob(5000000))"))

@@ -24,7 +24,7 @@ from dataclasses import dataclass
 from typing import Any, Final, NamedTuple
 
 from dbaccessor import errors
-from dbaccessor.dqlite.workarounds import size_limit, value_limit
+from dbaccessor.dqlite.workarounds import size_limits
 
 _LIMIT_LENGTH: Final = 0
 _FCNTL_FILE_POINTER: Final = 7
@@ -32,7 +32,7 @@ _FCNTL_VFS_POINTER: Final = 27
 _FCNTL_JOURNAL_POINTER: Final = 28
 _FIRST_READ_LOCK: Final = 3
 _TAKE_SHARED: Final = 2 | 4  # SQLITE_SHM_LOCK and SQLITE_SHM_SHARED.
-_FRAME_BYTES: Final = size_limit.PAGE_BYTES + 24
+_FRAME_BYTES: Final = size_limits.PAGE_BYTES + 24
 _SHM_LOCK: Final = (c_int, c_void_p, c_int, c_int, c_int)
 _FILE_SIZE: Final = CFUNCTYPE(c_int, c_void_p, c_void_p)
 _ON_ROW: Final = CFUNCTYPE(c_int, c_void_p, c_int, POINTER(c_char_p), c_void_p)
@@ -112,7 +112,7 @@ class ClientConnections:
 
     def add(self, db: int, token: int, *, writes: bool) -> None:
         """Take a client's connection, and limit its values. The node's own connections must read any stored value."""
-        limit_bytes = value_limit.choose(self._database_bytes(db))
+        limit_bytes = size_limits.for_value(self._database_bytes(db))
         self._limit(db, _LIMIT_LENGTH, limit_bytes)
         if mutex := self._mutex_of(db):
             file = self._pointer(db, _FCNTL_FILE_POINTER)
@@ -132,7 +132,7 @@ class ClientConnections:
 
     def raise_limits(self) -> None:
         """Let open connections follow a limit that has risen, so that they can read what newer connections store."""
-        limit_bytes = value_limit.choose(0)
+        limit_bytes = size_limits.for_value(0)
         with self._lock:
             for connection in self._open.values():
                 if connection.limit_bytes < limit_bytes:
@@ -226,11 +226,11 @@ class ClientConnections:
 
     def _database_bytes(self, db: int) -> int:
         """Return the size with the write-ahead log's new pages, or the largest possible size if SQLite fails."""
-        size_bytes = size_limit.MAX_BYTES
+        size_bytes = size_limits.MAX_DATABASE_BYTES
 
         def take(_context: int, _count: int, values: Any, _names: int) -> int:
             nonlocal size_bytes
-            size_bytes = int(values[0]) * size_limit.PAGE_BYTES
+            size_bytes = int(values[0]) * size_limits.PAGE_BYTES
             return 0
 
         self._exec(db, b"PRAGMA page_count", _ON_ROW(take), None, None)

@@ -1,4 +1,4 @@
-"""Ends a transaction as soon as it outgrows `commit_limit`, before it fills the memory. `sqlite_hooks` calls `Guard`.
+"""Ends a transaction as soon as it outgrows `size_limits`, before it fills the memory. `sqlite_hooks` calls `Guard`.
 
 libdqlite removes a progress handler before each statement. But SQLite reports a full cache in another way: it spills a
 changed page into the write-ahead log. So we let it spill at the limit, and fail that write. SQLite then rolls the whole
@@ -20,7 +20,7 @@ from ctypes import CFUNCTYPE, PYFUNCTYPE, byref, c_char_p, c_int, c_int64, c_voi
 from typing import Any, Final
 
 from dbaccessor import errors
-from dbaccessor.dqlite.workarounds import size_limit
+from dbaccessor.dqlite.workarounds import size_limits
 
 _FCNTL_JOURNAL_POINTER: Final = 28
 _DBSTATUS_CACHE_SPILL: Final = 12
@@ -66,7 +66,7 @@ class Guard:
             self._connections[log.value] = db
             self._intercept(log.value)
             # An odd number, because SQLite takes a multiple of 256 for OFF.
-            pages = limit_bytes // size_limit.PAGE_BYTES | 1
+            pages = limit_bytes // size_limits.PAGE_BYTES | 1
             self._exec(db, b"PRAGMA cache_spill = %d" % pages, None, None, None)
 
     def take_spills(self, db: int) -> int:

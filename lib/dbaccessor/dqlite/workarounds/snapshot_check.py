@@ -21,7 +21,7 @@ from collections.abc import Callable
 from ctypes import POINTER, byref, c_char_p, c_int, c_void_p
 from typing import Any, Final
 
-from dbaccessor.dqlite.workarounds import size_limit
+from dbaccessor.dqlite.workarounds import size_limits
 from dbaccessor.sql import page_check
 
 log = logging.getLogger(__name__)
@@ -87,7 +87,7 @@ class Check:
         try:
             if code := self._open(name, byref(db), _READWRITE, vfs):
                 raise _Failed(code, self._message(db))
-            self._run(db, size_limit.LIFT)
+            self._run(db, size_limits.UNLIMITED_PRAGMA)
             return page_check.damage(lambda sql: self._run(db, sql))
         finally:
             self._close(db)

@@ -29,7 +29,7 @@ from typing import Any, Final
 from dbaccessor import errors
 from dbaccessor.dqlite.protocol import batch
 from dbaccessor.dqlite.udf_bindings import FUNCTIONS
-from dbaccessor.dqlite.workarounds import autocommit_flag, commit_limit, interrupts, runaway, size_limit
+from dbaccessor.dqlite.workarounds import autocommit_flag, interrupts, runaway, size_limits
 from dbaccessor.dqlite.workarounds.client_connections import CONNECTIONS
 from dbaccessor.sql import counters, statements, wide_rows
 
@@ -62,7 +62,7 @@ class Hooks:
 
         FUNCTIONS.load(declare)
         CONNECTIONS.load(library, declare)
-        FUNCTIONS.create_function(commit_limit.FUNCTION, 0, lambda: commit_limit.limit_bytes)
+        FUNCTIONS.create_function(size_limits.COMMIT_FUNCTION, 0, lambda: size_limits.commit_bytes)
         self._runaway = runaway.Guard(declare, self._is_too_large)
         self._exec = declare("exec", c_int, c_char_p, c_void_p, c_void_p, c_void_p)
         self._commit_hook = declare("commit_hook", c_void_p, c_void_p, c_void_p)
@@ -121,7 +121,7 @@ class Hooks:
         ):
             if code := self._create_function(db, name.encode(), count, _FUNCTION_FLAGS, None, function, None, None):
                 return int(code)
-        return int(FUNCTIONS.attach(db) or self._exec(db, _PRAGMAS + size_limit.pragma(), None, None, None))
+        return int(FUNCTIONS.attach(db) or self._exec(db, _PRAGMAS + size_limits.database_pragma(), None, None, None))
 
     def _describe(self, context: int, count: int, arguments: Any) -> None:
         describe = self._column_name if count == 1 else self._column_type
@@ -162,7 +162,7 @@ class Hooks:
         # The cache has all changed pages. SQLite drops the unchanged ones when the cache is larger than 2 MB.
         used, highest = c_uint(), c_int()
         self._db_status(db, _DBSTATUS_CACHE_USED, ctypes.byref(used), ctypes.byref(highest), False)
-        return used.value > commit_limit.limit_bytes
+        return used.value > size_limits.commit_bytes
 
     def _take_reader_token(self, context: int, _count: int, arguments: Any) -> None:
         db = self._db_of(context)
@@ -183,7 +183,7 @@ class Hooks:
                 self._interrupt(db)
 
         self._take_token(db, self._integer(arguments[0]), interrupt, writes=True)
-        self._runaway.attach(db, commit_limit.limit_bytes)
+        self._runaway.attach(db, size_limits.commit_bytes)
 
     def _take_token(self, db: int, token: int, interrupt: Callable[[], None], *, writes: bool) -> None:
         if token and db not in self._tokens:

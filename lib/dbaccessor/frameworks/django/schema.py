@@ -9,7 +9,7 @@ from django.db.backends.base.schema import BaseDatabaseSchemaEditor
 from django.db.backends.sqlite3 import schema
 
 from dbaccessor import dbapi
-from dbaccessor.dqlite.workarounds import commit_limit
+from dbaccessor.dqlite.workarounds import size_limits
 
 # A smaller table is copied as on SQLite, so that no default stays in its definition.
 LARGE_TABLE_BYTES = 8 << 20
@@ -65,7 +65,7 @@ class SchemaEditor(schema.DatabaseSchemaEditor):
     def _require_room(self, model: Any, without: Any, *, indexes: bool) -> None:
         if self.collect_sql or (size := self._measure(model, indexes=indexes)) < LARGE_TABLE_BYTES:
             return
-        table, limit = model._meta.db_table, self._ask(f"SELECT {commit_limit.FUNCTION}()")
+        table, limit = model._meta.db_table, self._ask(f"SELECT {size_limits.COMMIT_FUNCTION}()")
         if 0 < limit < size and without is not None:
             column = self.quote_name(without.column)
             size -= self._ask(f"SELECT total(length(CAST({column} AS BLOB))) FROM {self.quote_name(table)}")

@@ -13,7 +13,7 @@ import dbaccessor
 from clusters.embedded_members import Members
 from dbaccessor import dbapi
 from dbaccessor.cli import entry_point
-from dbaccessor.dqlite.workarounds import size_limit
+from dbaccessor.dqlite.workarounds import size_limits
 from dbaccessor.embedded import launcher
 from samples import awkward_content
 
@@ -21,9 +21,9 @@ from samples import awkward_content
 SMALL_LAUNCHER = f"""
 import pathlib, sys
 sys.path.insert(0, {str(Path(dbaccessor.__file__).parents[1])!r})
-from dbaccessor.dqlite.workarounds import size_limit
+from dbaccessor.dqlite.workarounds import size_limits
 from dbaccessor.embedded import launcher
-size_limit.MAX_BYTES = 1 << 20
+size_limits.MAX_DATABASE_BYTES = 1 << 20
 launcher._import_package = len
 launcher._main(pathlib.Path(sys.argv[1]))
 """
@@ -133,7 +133,7 @@ def test_a_file_with_a_custom_collation_is_imported_with_a_warning(run, tmp_path
 
 
 def test_a_file_above_the_size_limit_is_imported_with_a_warning(run, tmp_path, monkeypatch):
-    monkeypatch.setattr(size_limit, "MAX_BYTES", 1 << 20)
+    monkeypatch.setattr(size_limits, "MAX_DATABASE_BYTES", 1 << 20)
     with contextlib.closing(sqlite3.connect(tmp_path / "large")) as local:
         local.execute("CREATE TABLE t AS SELECT zeroblob(2200000) AS b")
 

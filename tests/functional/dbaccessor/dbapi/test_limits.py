@@ -243,8 +243,8 @@ def test_a_search_has_up_to_50000_negations(member):
 @contextlib.contextmanager
 def member_with_small_transactions(directory, address):
     program = (
-        "import runpy; from dbaccessor.dqlite.workarounds import commit_limit;"
-        f"commit_limit.MAX_ALONE_BYTES = commit_limit.limit_bytes = {4 * MIB};"
+        "import runpy; from dbaccessor.dqlite.workarounds import size_limits;"
+        f"size_limits.MAX_LONE_COMMIT_BYTES = size_limits.commit_bytes = {4 * MIB};"
         "runpy.run_module('dbaccessor', run_name='__main__')"
     )
     line = [sys.executable, "-c", program, "serve", directory, "--address", address, "--members", address]

@@ -14,7 +14,7 @@ from dbaccessor import errors
 from dbaccessor.client.aio.database import Database
 from dbaccessor.dqlite import native
 from dbaccessor.dqlite.protocol.connection import Connection
-from dbaccessor.dqlite.workarounds import commit_limit, interrupts, value_limit, wal_length, wal_watch
+from dbaccessor.dqlite.workarounds import interrupts, size_limits, wal_length, wal_watch
 from dbaccessor.dqlite.workarounds.blocked_loop import BlockedLoopWatch
 from dbaccessor.dqlite.workarounds.client_connections import CONNECTIONS
 
@@ -65,18 +65,18 @@ async def running(statement) -> AsyncIterator[asyncio.Task]:
 
 
 def test_the_default_length_covers_every_stored_value_and_no_more(nodes: InProcess, monkeypatch):
-    monkeypatch.setattr(value_limit, "MIN_DEFAULT_BYTES", MIB)
-    monkeypatch.setattr(commit_limit, "limit_bytes", MIB)
+    monkeypatch.setattr(size_limits, "MIN_DEFAULT_VALUE_BYTES", MIB)
+    monkeypatch.setattr(size_limits, "commit_bytes", MIB)
     nodes.found()
 
     async def story() -> None:
         async with client(nodes) as early:
-            commit_limit.limit_bytes = 8 * MIB
+            size_limits.commit_bytes = 8 * MIB
             CONNECTIONS.raise_limits()
             async with client(nodes, writes=True) as writer:
                 await writer.execute("INSERT INTO t VALUES (zeroblob(?))", (3 * MIB,))
             assert (await early.query("SELECT b FROM t")).scalar() == bytes(3 * MIB)
-        commit_limit.limit_bytes = MIB
+        size_limits.commit_bytes = MIB
         async with client(nodes) as late:
             assert (await late.query("SELECT b FROM t")).scalar() == bytes(3 * MIB)
             with pytest.raises(errors.Refused, match=r"too big.*max-value-mib"):

@@ -16,7 +16,7 @@ from dbaccessor.client.aio.batch_writer import Batch
 from dbaccessor.client.aio.database import Database, Transaction
 from dbaccessor.dqlite.protocol.connection import Connection
 from dbaccessor.dqlite.raft import disk_log
-from dbaccessor.dqlite.workarounds import commit_limit, interrupts, size_limit
+from dbaccessor.dqlite.workarounds import interrupts, size_limits
 
 TABLE = "CREATE TABLE t (n INTEGER NOT NULL PRIMARY KEY, b BLOB)"
 # Each request is the number of a row, and its size in bytes.
@@ -88,7 +88,7 @@ def test_a_commit_after_a_large_partial_rollback_is_in_the_log(one: Processes):
 def limited(nodes: InProcess, monkeypatch: pytest.MonkeyPatch) -> InProcess:
     """A node in this process, on which a transaction may change 8 MiB. Its clients have tokens, as real ones do."""
     monkeypatch.setattr(dqlite_nodes, "Connection", lambda *a, **k: Connection(*a, **k, token=interrupts.new_token()))
-    monkeypatch.setattr(commit_limit, "limit_bytes", 8 * MIB)
+    monkeypatch.setattr(size_limits, "commit_bytes", 8 * MIB)
     nodes.found()
     return nodes
 
@@ -152,7 +152,7 @@ def test_a_runaway_write_is_rolled_back_as_soon_as_it_is_too_large(limited: InPr
 
 def test_an_open_connection_follows_a_limit_that_rises(limited: InProcess, monkeypatch: pytest.MonkeyPatch):
     async def story(database: Database) -> None:
-        monkeypatch.setattr(commit_limit, "limit_bytes", 16 * MIB)
+        monkeypatch.setattr(size_limits, "commit_bytes", 16 * MIB)
 
         async with database.transaction() as tx:
             await tx.execute("INSERT INTO t VALUES (1, zeroblob(?))", [9 * MIB])
@@ -180,7 +180,7 @@ def test_a_temporary_table_goes_to_disk_and_does_not_count(limited: InProcess):
 
 
 def test_a_full_database_refuses_to_grow(nodes: InProcess, monkeypatch: pytest.MonkeyPatch):
-    monkeypatch.setattr(size_limit, "MAX_BYTES", 16 * 4096)
+    monkeypatch.setattr(size_limits, "MAX_DATABASE_BYTES", 16 * 4096)
 
     async def story(database: Database) -> None:
         with pytest.raises(errors.Refused, match="not possible"):
@@ -220,7 +220,7 @@ def test_emptying_a_table_is_a_small_transaction(limited: InProcess, statement: 
         await database.run(lambda tx: tx.execute(statement))
 
         ((free_pages,),) = (await database.read("PRAGMA freelist_count")).rows
-        assert int(free_pages) * 4096 > commit_limit.limit_bytes
+        assert int(free_pages) * 4096 > size_limits.commit_bytes
 
     play(limited, story)
 

@@ -41,7 +41,7 @@ if not (child := os.fork()):
 assert os.waitpid(child, 0)[1] == 0 and ask("SELECT a FROM t") == [("child",)]
 """
 LARGE_TABLE = """
-from dbaccessor.dqlite.workarounds import commit_limit
+from dbaccessor.dqlite.workarounds import size_limits
 from dbaccessor.frameworks.django import schema
 
 class Note(models.Model):
@@ -57,8 +57,8 @@ def add(name, field):
 with connection.schema_editor() as editor:
     editor.create_model(Note)
 ask("INSERT INTO app_note (text) VALUES (hex(zeroblob(1100000)))")
-assert ask(f"SELECT {commit_limit.FUNCTION}()") == [(commit_limit.MAX_ALONE_BYTES,)]
-schema.LARGE_TABLE_BYTES, commit_limit.FUNCTION = 1 << 20, "(1 << 20) + 0 * random"
+assert ask(f"SELECT {size_limits.COMMIT_FUNCTION}()") == [(size_limits.MAX_LONE_COMMIT_BYTES,)]
+schema.LARGE_TABLE_BYTES, size_limits.COMMIT_FUNCTION = 1 << 20, "(1 << 20) + 0 * random"
 
 add("done", models.BooleanField(default=True))
 add("share", models.CharField(max_length=9, null=True, default="5%"))

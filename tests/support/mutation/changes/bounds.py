@@ -13,8 +13,8 @@ CHANGES = (
     ),
     Change(
         "one value of 1 GB fills the leader's memory",
-        "dbaccessor.dqlite.workarounds.value_limit:choose",
-        "lambda database_bytes: MAX_BYTES",
+        "dbaccessor.dqlite.workarounds.size_limits:for_value",
+        "lambda database_bytes: MAX_VALUE_BYTES",
         f"{_CLIENTS}::test_the_default_length_covers_every_stored_value_and_no_more",
     ),
     Change(

@@ -20,19 +20,19 @@ CHANGES = (
     ),
     Change(
         "a database grows to the size at which libdqlite loses a page",
-        f"{_WORKAROUNDS}.size_limit:pragma",
+        f"{_WORKAROUNDS}.size_limits:database_pragma",
         'lambda: b""',
         f"{_HOOKS}::test_a_full_database_refuses_to_grow",
     ),
     Change(
         "a full database fails the check of its snapshot, so no member starts",
-        f"{_WORKAROUNDS}.size_limit:LIFT",
+        f"{_WORKAROUNDS}.size_limits:UNLIMITED_PRAGMA",
         '"SELECT 1"',
         "tests/functional/dbaccessor/cli/test_commands.py::test_a_file_above_the_size_limit_is_imported_with_a_warning",
     ),
     Change(
         "an import says nothing about a database that cannot grow",
-        f"{_WORKAROUNDS}.size_limit:warning",
+        f"{_WORKAROUNDS}.size_limits:database_warning",
         "lambda name, size_bytes: None",
         "tests/functional/dbaccessor/cli/test_commands.py::test_a_file_above_the_size_limit_is_imported_with_a_warning",
     ),

@@ -7,7 +7,7 @@ import pytest
 
 from dbaccessor import errors
 from dbaccessor.backup import archive, checking, sqlite_files
-from dbaccessor.dqlite.workarounds import size_limit
+from dbaccessor.dqlite.workarounds import size_limits
 from dbaccessor.epoch import Epoch
 from dbaccessor.sql import column_types
 from samples import awkward_content
@@ -130,7 +130,7 @@ def test_restore_rewrites_a_large_database_only_if_that_gains_room(
     script = f"""CREATE TABLE t AS SELECT zeroblob(390) FROM json_each('{[0] * 2000}'); DELETE FROM t WHERE {deleted}"""
     size = (path := awkward_content.write(tmp_path / "main", script)).stat().st_size
     monkeypatch.setattr(sqlite_files, "_LARGE_BYTES", size)
-    monkeypatch.setattr(size_limit, "MAX_BYTES", size if is_full else 2 * size)
+    monkeypatch.setattr(size_limits, "MAX_DATABASE_BYTES", size if is_full else 2 * size)
 
     assert (sqlite_files.compact("main", path).stat().st_size < size) == is_rewritten
 
