@@ -10,6 +10,7 @@ import pytest
 from deployment import APP, Deployment, until
 from machines import ON_LOCALJUJU
 
+from dbaccessor import __version__
 from samples import wheel_files
 
 pytestmark = pytest.mark.long
@@ -17,6 +18,16 @@ pytestmark = pytest.mark.long
 FIRST = f"{APP}/0"
 BEFORE_SANDBOXES = "20f16146"
 NEEDS_ROOT = "open('/etc/census', 'w').close()"
+# Each run prints all versions that have run the job.
+TALLY = """
+from controller import __version__
+from controller.jobs import job
+
+@job(every=2, schema="CREATE TABLE runs (version TEXT)")
+def tally(run):
+    run.db.execute("INSERT INTO runs VALUES (?)", (__version__,))
+    print("tally of", *[row[0] for row in run.db.execute("SELECT DISTINCT version FROM runs ORDER BY 1")])
+"""
 
 
 def install(app: Deployment, wheel: Path) -> dict:
@@ -86,7 +97,10 @@ def wait_for_sandboxes(app: Deployment, units: int, *, are_on: bool) -> None:
 def test_a_manifold_keeps_root_after_a_refresh_a_restore_and_on_a_new_unit(deployment: Deployment, tmp_path: Path):
     app = deployment
     app.deploy(3, charm_files.released(app.charm, tmp_path, BEFORE_SANDBOXES))
-    install(app, wheel_files.census(tmp_path, at_import=NEEDS_ROOT, at_start=NEEDS_ROOT))
+    install(
+        app,
+        wheel_files.census(tmp_path, at_import=NEEDS_ROOT, at_start=NEEDS_ROOT, page_file=wheel_files.RELEASED_PAGE),
+    )
     before = app.started_at()
 
     app.juju.refresh(APP, path=app.charm)
@@ -106,3 +120,29 @@ def test_a_manifold_keeps_root_after_a_refresh_a_restore_and_on_a_new_unit(deplo
     wait_for_sandboxes(app, 4, are_on=False)
     next_row(app)
     assert all("census:manifolds  in use" in app.hactl(unit, "engine") for unit in app.units())
+
+
+def wait_for_job_line(app: Deployment, line: str) -> None:
+    journal = ("journalctl", "--no-pager", "--lines", "100", "-t", "ha-controller-job")
+    until(line, lambda: any(line in app.on(unit, *journal) for unit in app.units()))
+
+
+def test_a_job_and_a_manifold_of_0_4_0_go_on_after_a_refresh(deployment: Deployment, tmp_path: Path):
+    app = deployment
+    app.deploy(3, charm_files.released(app.charm, tmp_path, "bd6b14e0"))
+    job = {"tally.py": TALLY, "tally-1.dist-info/entry_points.txt": "[ha_controller.jobs]\ntally = tally:tally\n"}
+    install(app, wheel_files.census(tmp_path, page_file=wheel_files.RELEASED_PAGE))
+    install(app, wheel_files.wheel(tmp_path, "tally", "1", job))
+    wait_for_job_line(app, "tally of 0.4.0")
+    next_row(app)
+    rows_before = census(app)
+    started_at = app.started_at()
+
+    app.juju.refresh(APP, path=app.charm)
+    app.wait_for_restarts(started_at)
+
+    wait_for_job_line(app, f"tally of 0.4.0 {__version__}")
+    next_row(app)
+    assert census(app)[: len(rows_before)] == rows_before
+    assert all("census:manifolds  in use" in app.hactl(unit, "engine") for unit in app.units())
+    app.check_rows()

@@ -1,16 +1,15 @@
-"""Processes that each call `dbaccessor.connect` and then wait. Run as a program, this is one of them."""
+"""Processes that each call `dbaccessor.connect` and then wait."""
 
 import json
 import os
 import select
 import signal
-import sys
 import time
 import types
 from pathlib import Path
 
 import dbaccessor
-from dbaccessor import authority, dbapi
+from dbaccessor import authority
 from dbaccessor.state import status_socket
 from injection import freezing
 from plugins import member_processes
@@ -48,7 +47,7 @@ class Members:
         for n in numbers:
             self._directories[n] = Path(options.get("directory", self.root / str(n)))
             words = [json.dumps({**self.arguments(n), **options}), *imports]
-            self.processes[n] = preloaded.converse("clusters.embedded_members", words, environment)
+            self.processes[n] = preloaded.converse("programs.connecting_member", words, environment)
 
     def status(self, n):
         """Return the member's status document, {} if it does not answer."""
@@ -111,18 +110,3 @@ class Members:
             member_processes.kill(self._directories[n])
             process.stdin.close()
             process.stdout.close()
-
-
-if __name__ == "__main__":
-    member_processes.abort_at_a_crash()
-    for module in sys.argv[2:]:
-        __import__(module)
-    while True:
-        try:
-            dbaccessor.connect(**json.loads(sys.argv[1]))
-        except dbapi.Error as error:
-            print(error, flush=True)
-        else:
-            print("ready", flush=True)
-        if not sys.stdin.readline():
-            break

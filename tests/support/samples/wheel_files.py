@@ -8,6 +8,8 @@ import zipfile
 from pathlib import Path
 
 _PAGE = Path(__file__).parents[3] / "docs" / "how-to" / "write-a-manifold.md"
+# Its program runs on 0.3.0 too.
+RELEASED_PAGE = Path(__file__).parents[2] / "golden" / "released-docs" / "bd6b14e0" / "write-a-manifold.md"
 _RUN = "    async def run(self) -> None:\n"
 _PLUGIN = """
 import asyncio, os, pathlib, sys
@@ -30,9 +32,11 @@ def manifolds():
 """
 
 
-def census(folder: Path, version: str = "1", *, at_import: str = "", at_start: str = "") -> Path:
+def census(
+    folder: Path, version: str = "1", *, at_import: str = "", at_start: str = "", page_file: Path = _PAGE
+) -> Path:
     """`at_import` and `at_start` are statements that the module or the worker runs first."""
-    page = _PAGE.read_text()
+    page = page_file.read_text()
     program = re.findall(r"```python\n(.*?)```", page, re.DOTALL)[0]
     project = tomllib.loads(re.findall(r"```toml\n(.*?)```", page, re.DOTALL)[0])["project"]
     ((group, points),) = project["entry-points"].items()
