@@ -24,6 +24,7 @@ from xml.etree import ElementTree
 
 from mutation.change import Change
 from mutation.changes import CHANGES
+from samples.releases import ENGINE
 
 ROOT = Path(__file__).parents[3]
 TREES = ("lib", "src", ".")
@@ -74,9 +75,9 @@ def verdict(status: int, report: str) -> Verdict:
 
 
 def copy_tree(to: Path) -> Path:
-    """Copy what git knows, as it is on the disk now."""
+    """Copy what git knows, as it is on the disk now, and the built engine."""
     listed = subprocess.run(["git", "ls-files", "-z"], cwd=ROOT, capture_output=True, text=True, check=True).stdout
-    for name in filter(None, listed.split("\0")):
+    for name in [ENGINE, *filter(None, listed.split("\0"))]:
         if (ROOT / name).is_file():
             (to / name).parent.mkdir(parents=True, exist_ok=True)
             shutil.copy2(ROOT / name, to / name)
@@ -140,7 +141,7 @@ def try_all(changes: Sequence[Change], folder: Path) -> dict[Change, Verdict]:
     unchanged, _ = run_tests(tree, sorted({change.test for change in changes}), "-n", str(AT_ONCE))
     if unchanged.returncode != 0:
         print(unchanged.stdout)
-        sys.exit("These tests fail without any change: mend them first, since a red test proves nothing.")
+        sys.exit("These tests fail without any change: fix them first, since a red test proves nothing.")
     free: queue.SimpleQueue[Path] = queue.SimpleQueue()
     free.put(tree)
     for number in range(1, AT_ONCE):

@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import builtins
 import re
 import shutil
+import symtable
 from pathlib import Path
 
 import pytest
@@ -26,6 +28,22 @@ def test_a_known_bad_change_names_what_exists(change: Change):
         rf"(def|class) {name}\b|^{name}\b.* = ", mutation.module_file(ROOT, change.where).read_text(), re.M
     )
     assert f"def {test}(" in (ROOT / file).read_text()
+
+
+def test_a_known_bad_change_uses_only_names_of_its_module():
+    """A NameError in another process would fail the test, and so count as a caught bug."""
+    for change in CHANGES:
+        code = mutation.module_file(ROOT, change.where).read_text() + mutation.changed_end(change)
+        table = symtable.symtable(code, change.where, "exec")
+        defined = {symbol.get_name() for symbol in table.get_symbols() if symbol.is_local()}
+
+        assert set(global_names(table)) - defined - {"__file__", *dir(builtins)} == set(), change.breaks
+
+
+def global_names(table):
+    yield from (symbol.get_name() for symbol in table.get_symbols() if symbol.is_global())
+    for child in table.get_children():
+        yield from global_names(child)
 
 
 @pytest.mark.parametrize(
