@@ -8,21 +8,17 @@ from __future__ import annotations
 import functools
 import json
 import time
-from collections.abc import Callable
 
 from demo import event_log, history, machine_log
 from demo.report import Findings
 from demo.stage import APP, Failed, Stage
 from demo.telling import Check, Teller
+from demo.waits import HOOKS_SECONDS, RECOVER_SECONDS, Waits, controllers_of, describe_roles
 
 _KILLS = 5
 _MACHINES = 12
 _AGENTS = 4
 _MAX_AGENTS = 12
-
-# Deadlines. They are generous, because they only end a failed wait.
-_HOOKS_SECONDS = 600.0
-_RECOVER_SECONDS = 120.0
 
 
 class Story:
@@ -30,6 +26,7 @@ class Story:
 
     def __init__(self, stage: Stage, teller: Teller, findings: Findings) -> None:
         self._stage = stage
+        self._waits = Waits(stage)
         self._teller = teller
         self._findings = findings
         self._writes = False
@@ -66,27 +63,27 @@ class Story:
 
     def _grow_to_three(self) -> tuple[str, str]:
         self._stage.juju("add-unit", APP, "-n", "2")
-        self._until_active(3)
-        self._until_roles("three voters", {"voter": 3})
-        leader = self._settled_leader()
+        self._waits.until_active(3)
+        self._waits.until_roles("three voters", {"voter": 3})
+        leader = self._waits.settled_leader()
         follower = next(u for u in sorted(self._stage.units(), key=_number) if u != leader)
-        self._until_whole(follower)
+        self._waits.until_healthy(follower)
         return leader, follower
 
     def _one_unit(self) -> None:
         self._teller.chapter("One unit")
         self._stage.juju("deploy", ".", APP)
-        self._until_active(1)
+        self._waits.until_active(1)
         self._write()
-        self._until_written_after(time.monotonic())
+        self._waits.until_written_after(time.monotonic())
         self._holds("a lone unit is active and writable", "the writer outside has its first row acknowledged")
 
     def _three_units(self) -> None:
         self._teller.chapter("Two more: three voters")
         self._stage.juju("add-unit", APP, "-n", "2")
-        self._until_roles("three voters", {"voter": 3})
-        reached = self._roles_since({"voter": 3})
-        self._until_active(3)
+        self._waits.until_roles("three voters", {"voter": 3})
+        reached = self._waits.roles_since({"voter": 3})
+        self._waits.until_active(3)
         started = max(self._stage.service_started(unit) for unit in self._stage.units())
         took = self._findings.to_three_voters_s = round(reached - started, 2)
         self._holds("three units are three voters", f"{took:.1f} s after the third controllerd was started")
@@ -96,11 +93,11 @@ class Story:
         self._teller.chapter("kill -9 of the leader's controllerd" + (f", {kills} times" if kills > 1 else ""))
         gaps: list[float] = []
         for count in range(1, kills + 1):
-            leader = self._settled_leader()
+            leader = self._waits.settled_leader()
             begun = time.monotonic()
             self._stage.juju("kill", leader)
-            self._until_written_after(time.monotonic())
-            self._until_whole(leader)
+            self._waits.until_written_after(time.monotonic())
+            self._waits.until_healthy(leader)
             gap = history.gap_ms(self._stage.attempts(), history.Outage(begun, time.monotonic()))
             if gap is None:
                 raise Failed("no row was acknowledged after the kill")
@@ -114,18 +111,18 @@ class Story:
         unit = min(self._stage.units(), key=_number)
         self._hactl(unit, "controller-config", f"local-provider={self._stage.cloud()}")
         self._hactl(unit, "add-machine", "-n", str(_MACHINES))
-        self._stage.until("the first machines", lambda: self._started(unit, 2), _RECOVER_SECONDS)
+        self._stage.until("the first machines", lambda: self._waits.started(unit, 2), RECOVER_SECONDS)
         first = machine_log.askers(self._stage.cloud_log())[-1]
         victim = self._stage.unit_of(_controller(first))
         self._teller.say(f"{first} makes them, which is {victim}")
         begun = time.monotonic()
         self._stage.juju("kill", victim)
-        successor = self._until_taken_over(begun)
+        successor = self._waits.until_taken_over(begun)
         took = self._findings.takeover_s = round(successor.at - begun, 2)
         self._holds("another controller takes over", f"{successor.who} spoke to the cloud {took:.1f} s after the kill")
         asked = next(u for u in sorted(self._stage.units(), key=_number) if u != victim)
         self._stage.until(
-            f"{_MACHINES} machines", lambda: self._started(asked, _MACHINES), _RECOVER_SECONDS + _MACHINES
+            f"{_MACHINES} machines", lambda: self._waits.started(asked, _MACHINES), RECOVER_SECONDS + _MACHINES
         )
         lives = machine_log.lives(self._stage.cloud_log())
         doubled = machine_log.doubled(lives)
@@ -136,28 +133,28 @@ class Story:
             "; ".join(doubled) or f"{len(lives)} were made, {there} are there",
         )
         self._hactl(asked, "remove-machine", *map(str, range(_MACHINES)))
-        self._stage.until("them to be gone", self._no_instance, _RECOVER_SECONDS + _MACHINES)
-        self._until_whole(victim)
+        self._stage.until("them to be gone", self._waits.no_instance, RECOVER_SECONDS + _MACHINES)
+        self._waits.until_healthy(victim)
 
     def _agents_and_a_client(self) -> None:
         self._teller.chapter("Agents and a client lose the controller they talk to")
         unit = min(self._stage.units(), key=_number)
         visitors = self._stage.visitors
         self._stage.register_client(unit)
-        hers = self._until_logged_in()
+        hers = self._waits.until_logged_in()
         machines: list[int] = []
         # Agents choose controllers at random. Add more until one is connected to the client's controller.
-        while len(machines) < _AGENTS or hers not in _talk_to(visitors.agents()):
+        while len(machines) < _AGENTS or hers not in controllers_of(visitors.agents()):
             if len(machines) == _MAX_AGENTS:
                 raise Failed(f"none of {_MAX_AGENTS} agents came to controller {hers}")
             machines.append(self._stage.add_agent(unit))
-            self._stage.until("the agent to be connected", self._all_connected, _RECOVER_SECONDS)
+            self._stage.until("the agent to be connected", self._waits.all_connected, RECOVER_SECONDS)
         before = visitors.agents()
         cut = [n for n, (controller, _) in enumerate(before) if controller == hers]
         self._teller.say(f"the client and {len(cut)} of {len(before)} agents talk to controller {hers}")
         begun = time.monotonic()
         self._stage.juju("kill", self._stage.unit_of(hers))
-        let_in = self._until_logged_in()
+        let_in = self._waits.until_logged_in()
         self._holds(
             "the client logs in again", f"at controller {let_in}, {time.monotonic() - begun:.1f} s after the kill"
         )
@@ -167,46 +164,11 @@ class Story:
             back = [n for n in cut if now[n][0] and now[n][1] > before[n][1]]
             return len(back) == len(cut) and all(c for c, _ in now), f"{len(back)} of {len(cut)} are connected again"
 
-        self._stage.until("the agents to be connected again", all_again, _RECOVER_SECONDS)
+        self._stage.until("the agents to be connected again", all_again, RECOVER_SECONDS)
         self._holds("its agents are connected again", f"{len(cut)} after {time.monotonic() - begun:.1f} s")
         visitors.end()
         self._hactl(self._stage.unit_of(let_in), "remove-machine", *map(str, machines))
-        self._until_whole(self._stage.unit_of(hers))
-
-    def _until_logged_in(self) -> str:
-        """Wait until the client can log in. Return the id of the controller that accepted it."""
-        accepted: list[str] = []
-
-        def fact() -> tuple[bool, str]:
-            accepted.append(self._stage.visitors.client())
-            return bool(accepted[-1]), "no controller accepts it"
-
-        self._stage.until("the client to log in", fact, _RECOVER_SECONDS)
-        return accepted[-1]
-
-    def _all_connected(self) -> tuple[bool, str]:
-        there = _talk_to(self._stage.visitors.agents())
-        return all(there), f"{sum(map(bool, there))} of {len(there)} agents are connected"
-
-    def _until_taken_over(self, moment: float) -> machine_log.Takeover:
-        """Wait until another controller sends a request to the cloud."""
-        found: list[machine_log.Takeover] = []
-
-        def fact() -> tuple[bool, str]:
-            if (taken := machine_log.takeover(self._stage.cloud_log(), moment)) is not None:
-                found.append(taken)
-            return bool(found), "nobody asked the cloud for anything yet"
-
-        self._stage.until("somebody else to go on", fact, _RECOVER_SECONDS)
-        return found[-1]
-
-    def _started(self, unit: str, count: int) -> tuple[bool, str]:
-        states = [machine["state"] for machine in self._stage.machines(unit)]
-        return states.count("started") >= count, f"{states.count('started')} of {len(states)} machines started"
-
-    def _no_instance(self) -> tuple[bool, str]:
-        there = sum(life.ended is None for life in machine_log.lives(self._stage.cloud_log()))
-        return there == 0, f"{there} are still there"
+        self._waits.until_healthy(self._stage.unit_of(hers))
 
     def _hactl(self, unit: str, *words: str) -> None:
         self._stage.juju("exec", "--unit", unit, "--", "hactl", *words)
@@ -216,9 +178,9 @@ class Story:
         cut = time.monotonic()
         self._stage.juju("restart-all")
         dark = time.monotonic()
-        back = self._until_written_after(dark)
-        self._until_active(3)
-        self._until_whole(f"{APP}/0")
+        back = self._waits.until_written_after(dark)
+        self._waits.until_active(3)
+        self._waits.until_healthy(f"{APP}/0")
         self._findings.power_cut_s = round(back - cut, 2)
         self._holds("the cluster comes back from a power cut", f"the next row {back - cut:.1f} s after the cut")
 
@@ -227,20 +189,22 @@ class Story:
         before = set(self._stage.units())
         self._stage.juju("add-unit", APP, "--extra-address", "10.99.0.14/24")
         (new,) = set(self._stage.units()) - before
-        self._stage.until(f"{new} to say which address it cannot choose", self._is(new, "blocked"), _HOOKS_SECONDS)
-        message = self._message(new)
+        self._stage.until(
+            f"{new} to say which address it cannot choose", self._waits.has_status(new, "blocked"), HOOKS_SECONDS
+        )
+        message = self._waits.message(new)
         self._check("blocked names the remedy", "juju bind" in message and "db-cluster" in message, message)
         self._stage.juju("add-space", "database", "10.77.0.0/24")
         self._stage.juju("bind", APP, "db-cluster=database")
-        self._until_active(4)
+        self._waits.until_active(4)
         self._holds("it unblocks by itself once bound", f"{new} is active")
 
     def _five_units(self) -> None:
         self._teller.chapter("Five units: Dqlite gives the roles")
         self._stage.juju("add-unit", APP)
-        self._until_active(5)
-        self._until_roles("3 voters and 2 stand-bys", {"voter": 3, "stand-by": 2})
-        self._holds("five units are 3 voters and 2 stand-bys", _spoken(self._stage.roles()))
+        self._waits.until_active(5)
+        self._waits.until_roles("3 voters and 2 stand-bys", {"voter": 3, "stand-by": 2})
+        self._holds("five units are 3 voters and 2 stand-bys", describe_roles(self._stage.roles()))
 
     def _shrink_in_order(self) -> None:
         self._teller.chapter("Down to one, in order")
@@ -249,16 +213,16 @@ class Story:
             begun = time.monotonic()
             left = len(self._stage.units()) - 1
             self._stage.juju("remove-unit", unit)
-            self._stage.until(f"{unit} to be gone", self._gone(unit), _HOOKS_SECONDS)
+            self._stage.until(f"{unit} to be gone", self._waits.gone(unit), HOOKS_SECONDS)
             self._stage.until(
-                f"Dqlite to have {left} members", functools.partial(self._members, left), _RECOVER_SECONDS
+                f"Dqlite to have {left} members", functools.partial(self._waits.members, left), RECOVER_SECONDS
             )
-            self._until_written_after(time.monotonic())
+            self._waits.until_written_after(time.monotonic())
             gap = history.gap_ms(self._stage.attempts(), history.Outage(begun, time.monotonic())) or 0.0
             self._teller.say(f"{unit} left; at most {gap:.0f} ms without a committed row")
-        self._until_active(1)
-        self._until_roles("one voter", {"voter": 1})
-        self._holds("an orderly shrink ends in one writable voter", _spoken(self._stage.roles()))
+        self._waits.until_active(1)
+        self._waits.until_roles("one voter", {"voter": 1})
+        self._holds("an orderly shrink ends in one writable voter", describe_roles(self._stage.roles()))
 
     def _lose_two_at_once(self) -> None:
         self._teller.chapter("Three again, then two are lost at once")
@@ -269,23 +233,23 @@ class Story:
         end = self._stage.last_index(leader)
         self._stage.until(
             f"{survivor} to have everything that {leader} has",
-            self._reaches(survivor, end),
-            _RECOVER_SECONDS,
+            self._waits.reaches(survivor, end),
+            RECOVER_SECONDS,
         )
         self._teller.say(f"{survivor}, no leader, has the log up to index {end}; the writer rests")
         begun = time.monotonic()
         self._stage.juju("remove-unit", "--force", *victims)
         self._write()
-        back = self._until_written_after(begun)
+        back = self._waits.until_written_after(begun)
         self._findings.scale_to_one_s = round(back - begun, 2)
         self._holds("the survivor reconfigures itself and is writable", f"{back - begun:.1f} s after the loss")
-        self._until_active(1)
+        self._waits.until_active(1)
         self._check(
             "the epoch rose by one",
             self._epoch(survivor) == epoch + 1,
             f"from {epoch} to {self._epoch(survivor)}",
         )
-        self._until_roles("one voter", {"voter": 1})
+        self._waits.until_roles("one voter", {"voter": 1})
         self._show_hactl()
 
     def _history(self) -> None:
@@ -313,7 +277,7 @@ class Story:
         self._stage.until(
             "the rows to be read back",
             lambda: (bool(self._stage.events("rows")), "the outsider reads"),
-            _RECOVER_SECONDS,
+            RECOVER_SECONDS,
         )
         told = self._stage.events("rows")[-1]
         if "error" in told:
@@ -338,105 +302,6 @@ class Story:
         """Record a check that a wait has already confirmed."""
         self._check(name, True, detail)
 
-    def _until_active(self, count: int) -> None:
-        def fact() -> tuple[bool, str]:
-            units = self._stage.units()
-            states = {name: unit["workload-status"]["current"] for name, unit in units.items()}
-            active = [s for s in states.values() if s == "active"]
-            return len(units) == len(active) == count, ", ".join(f"{n} {s}" for n, s in sorted(states.items()))
-
-        plural = "unit" if count == 1 else "units"
-        self._stage.until(f"{count} active {plural}", fact, _HOOKS_SECONDS)
-
-    def _until_roles(self, what: str, wanted: dict[str, int]) -> None:
-        self._stage.until(
-            what,
-            lambda: (
-                bool(self._stage.units()) and _counted(self._stage.roles()) == wanted,
-                _spoken(self._stage.roles()),
-            ),
-            _HOOKS_SECONDS,
-        )
-
-    def _roles_since(self, wanted: dict[str, int]) -> float:
-        """Return when the outsider first saw these roles, after it had last seen others."""
-        since = time.monotonic()
-        for event in reversed(self._stage.events("members")):
-            if _counted(event["roles"]) != wanted:
-                break
-            since = event["at"]
-        return since
-
-    def _until_written_after(self, moment: float) -> float:
-        """Wait until a row that was sent after `moment` is acknowledged. Return the time of the acknowledgement."""
-        written: list[float] = []
-
-        def fact() -> tuple[bool, str]:
-            self._stage.units()  # This also keeps the outsider's addresses up to date.
-            attempts = self._stage.attempts()
-            first = history.first_acknowledged(attempts, moment)
-            if first is not None:
-                written.append(first)
-            return first is not None, attempts[-1].reason if attempts else "nothing tried yet"
-
-        self._stage.until("a row to be acknowledged", fact, _RECOVER_SECONDS)
-        return written[-1]
-
-    def _settled_leader(self) -> str:
-        """Wait until the outsider sees a leader. Return the name of that unit."""
-        leaders: list[str] = []
-
-        def fact() -> tuple[bool, str]:
-            leader = self._stage.leader()
-            if leader is None:
-                return False, "no controller is the leader"
-            leaders.append(self._stage.unit_of(leader))
-            return True, ""
-
-        self._stage.until("a leader", fact, _RECOVER_SECONDS)
-        return leaders[-1]
-
-    def _until_whole(self, unit: str) -> None:
-        """Wait until `unit` is back, and itself reports a healthy cluster."""
-
-        def fact() -> tuple[bool, str]:
-            status = self._stage.hactl(unit)
-            if status is None:
-                return False, f"controllerd of {unit} does not answer yet"
-            if status.cluster is None or status.cluster.health != "healthy" or status.state != "serving":
-                return False, f"{unit} is {status.state}: {status.cluster.advice if status.cluster else status.reason}"
-            return True, ""
-
-        self._stage.until(f"{unit} to be back in a healthy cluster", fact, _RECOVER_SECONDS)
-
-    def _is(self, unit: str, wanted: str) -> Callable[[], tuple[bool, str]]:
-        def fact() -> tuple[bool, str]:
-            workload = self._stage.units()[unit]["workload-status"]
-            return workload["current"] == wanted, f"{workload['current']}: {workload.get('message', '')}"
-
-        return fact
-
-    def _message(self, unit: str) -> str:
-        return str(self._stage.units()[unit]["workload-status"].get("message", ""))
-
-    def _gone(self, unit: str) -> Callable[[], tuple[bool, str]]:
-        def fact() -> tuple[bool, str]:
-            units = self._stage.units()
-            return unit not in units, f"{unit} is still there"
-
-        return fact
-
-    def _reaches(self, unit: str, index: int) -> Callable[[], tuple[bool, str]]:
-        def fact() -> tuple[bool, str]:
-            have = self._stage.last_index(unit)
-            return have >= index, f"index {have} of {index}"
-
-        return fact
-
-    def _members(self, count: int) -> tuple[bool, str]:
-        roles = self._stage.roles()
-        return len(roles) == count and self._stage.leader() is not None, _spoken(roles)
-
     def _rest(self) -> None:
         """Let the writer finish its current row, and then pause."""
         if not self._writes:
@@ -447,7 +312,7 @@ class Story:
         self._stage.until(
             "the writer to finish its row",
             lambda: (len(self._stage.events("resting")) > rests, "still writing"),
-            _RECOVER_SECONDS,
+            RECOVER_SECONDS,
         )
 
     def _write(self) -> None:
@@ -463,24 +328,9 @@ class Story:
 
     def _show_hactl(self) -> None:
         unit = min(self._stage.units(), key=_number)
-        self._until_whole(unit)  # `hactl status` fails on a cluster that is not healthy.
+        self._waits.until_healthy(unit)  # `hactl status` fails on a cluster that is not healthy.
         for line in self._stage.juju("exec", "--unit", unit, "--", "hactl", "status").splitlines():
             self._teller.say(line)
-
-
-def _talk_to(agents: list[tuple[str, int]]) -> list[str]:
-    return [controller for controller, _ in agents]
-
-
-def _counted(roles: dict[str, str]) -> dict[str, int]:
-    counts: dict[str, int] = {}
-    for role in roles.values():
-        counts[role] = counts.get(role, 0) + 1
-    return counts
-
-
-def _spoken(roles: dict[str, str]) -> str:
-    return ", ".join(f"controller {i} {role}" for i, role in roles.items()) or "no roles seen yet"
 
 
 def _controller(asker: str) -> str:
