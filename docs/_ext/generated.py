@@ -20,6 +20,18 @@ from controller.hactl import app as hactl
 
 _ROOT = Path(__file__).parents[2]
 _MARKER = re.compile(r"^<!-- generated: (\w+) ?(.*) -->$", re.MULTILINE)
+# Classes whose objects a program gets from us, with their public members. The site hides their constructors and their
+# other members, because a release promises all that it shows.
+_HANDED_OUT = {
+    "Transaction": "execute executemany executescript query savepoint",
+    "Watch": "start",
+    "Job": "",
+    "Run": "db async_db connect",
+    "Responsibility": "check fenced lost seconds_left",
+    "FencedDatabase": "run read peek",
+    "Singular": "check",
+    "Databases": "",
+}
 
 
 def options(_: str) -> Iterator[str]:
@@ -55,13 +67,17 @@ def verbs(_: str) -> Iterator[str]:
 
 
 def python(names: str) -> Iterator[str]:
-    """Document the members that follow a module's name, or else its `__all__`. automodule misses lazy names."""
+    """Document the names that follow a module's name, or else its `__all__`. automodule misses lazy names."""
     name, *members = names.split()
     module = importlib.import_module(name)
     for member in members or module.__all__:
         found = getattr(module, member)
         kind = "class" if isinstance(found, type) else "function" if inspect.isfunction(found) else "data"
-        yield f"```{{eval-rst}}\n.. currentmodule:: {name}\n\n.. auto{kind}:: {member}\n```"
+        directive = f".. auto{kind}:: {member}"
+        if member in _HANDED_OUT:
+            public = ", ".join(_HANDED_OUT[member].split())
+            directive += f"()\n   :members: {public}" if public else "()\n   :no-members:"
+        yield f"```{{eval-rst}}\n.. currentmodule:: {name}\n\n{directive}\n```"
 
 
 def contents(_: str) -> Iterator[str]:

@@ -109,15 +109,17 @@ def as_fatal(error: Exception) -> Exception:
 class Databases:
     """What the node offers to other workers: the cluster's databases, and the node's identity and membership.
 
-    `database`, `permanent`, `names`, `create`, `delete` and `forget` are the methods of
-    `dbaccessor.client.aio.namespaces.Databases`.
+    `database(name)` returns a `Database`. `create(name, patches)`, `delete(name)` and `names()` are coroutines.
     """
 
     def __init__(self, worker: dbworker.Worker) -> None:
         self._worker = worker
-        all_ = worker.databases
-        self.database, self.permanent, self.names = all_.database, all_.permanent, all_.names
-        self.create, self.delete, self.forget = all_.create, all_.delete, all_.forget
+        self.database = worker.databases.database
+        self.permanent = worker.databases.permanent
+        self.names = worker.databases.names
+        self.create = worker.databases.create
+        self.delete = worker.databases.delete
+        self.forget = worker.databases.forget
 
     @property
     def identity(self) -> Identity:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import importlib
 import re
 from pathlib import Path
 
@@ -101,3 +102,11 @@ def test_the_pages_that_code_and_messages_name_exist():
     )
 
     assert missing({name for text in texts for name in re.findall(r"docs/[\w/-]+\.md", text)}) == []
+
+
+@pytest.mark.parametrize("package", ["dbaccessor", "controller", "controller.engine", "controller.jobs"])
+def test_the_site_shows_each_name_that_a_package_exports(package):
+    page = (ROOT / "docs/reference/python.md").read_text()
+    shown = " ".join(re.findall(rf"<!-- generated: python {package} (.*)-->", page)).split()
+
+    assert set(shown) == set(importlib.import_module(package).__all__) - {"__version__", "one_proof"}
