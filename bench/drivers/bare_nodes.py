@@ -18,7 +18,7 @@ import cffi
 
 from bench.cluster import ROOT, BenchError
 from dbaccessor import errors, timing
-from dbaccessor.client.sync.link import Link, finish
+from dbaccessor.client.sync.connection import Link, finish
 from dbaccessor.dqlite import native
 from dbaccessor.dqlite.protocol import wire
 from dbaccessor.dqlite.protocol.wire import Request, RequestType, Role

@@ -13,7 +13,7 @@ import psycopg
 import sqlalchemy
 
 import dbaccessor
-from dbaccessor.client.sync.link import Link, finish
+from dbaccessor.client.sync.connection import Link, finish
 from dbaccessor.dqlite.protocol import calls, wire
 from dbaccessor.dqlite.protocol.wire import Request, RequestType
 

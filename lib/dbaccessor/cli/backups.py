@@ -24,7 +24,7 @@ from dbaccessor.backup.archive import Manifest
 from dbaccessor.backup.recover import force_new_cluster
 from dbaccessor.cli import interrupts, recovery, table
 from dbaccessor.client.aio import namespaces
-from dbaccessor.client.aio.confirm import Confirmer
+from dbaccessor.client.aio.leader_check import Confirmer
 from dbaccessor.client.aio.namespaces import Databases
 from dbaccessor.client.instruments import Namespace
 from dbaccessor.dqlite import native

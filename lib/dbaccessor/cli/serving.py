@@ -19,7 +19,7 @@ from typing import Final, NoReturn
 from dbaccessor import errors
 from dbaccessor.cli.grammar import PREFIX, SERVE_OPTIONS
 from dbaccessor.client.aio import namespaces
-from dbaccessor.client.aio.confirm import Confirmer
+from dbaccessor.client.aio.leader_check import Confirmer
 from dbaccessor.client.aio.namespaces import Databases
 from dbaccessor.client.instruments import Namespace
 from dbaccessor.dqlite import udf_loader

@@ -24,7 +24,7 @@ from typing import Any
 from dbaccessor import errors
 from dbaccessor.backup import streaming
 from dbaccessor.backup.archive import Manifest
-from dbaccessor.client.aio.confirm import Confirmer
+from dbaccessor.client.aio.leader_check import Confirmer
 from dbaccessor.client.aio.namespaces import CONTROLLER, Databases
 from dbaccessor.client.connectors import MemberConnector
 from dbaccessor.conf import FILE_NAME, ControllerConf

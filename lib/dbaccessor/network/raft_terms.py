@@ -3,7 +3,7 @@
 All raft messages from other nodes pass the proxy, which reads them. The limit is the newest term in these messages and
 in the files that the node had when it started. In a later term, the node has acknowledged nothing, and has committed
 nothing that needs another node's acknowledgement. libdqlite itself does not report its term. To confirm a read,
-`dbaccessor.client.aio.confirm` uses this limit instead of asking the voter's node, which saves two of three thread
+`dbaccessor.client.aio.leader_check` uses this limit instead of asking the voter's node, which saves two of three thread
 wake-ups.
 
 Another process asks for the limit over a connection with the purpose "terms". Each byte from the client is a question.

@@ -18,8 +18,8 @@ from dbaccessor import dbapi, errors
 from dbaccessor.backup import archive, restoring, sqlite_files, streaming
 from dbaccessor.backup.recover import force_new_cluster
 from dbaccessor.cli import entry_point
-from dbaccessor.client.aio.confirm import Confirmer
 from dbaccessor.client.aio.database import Database
+from dbaccessor.client.aio.leader_check import Confirmer
 from dbaccessor.dqlite.raft import disk_log
 from dbaccessor.dqlite.raft.file_format import Listing
 from dbaccessor.epoch import Epoch

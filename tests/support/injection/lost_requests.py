@@ -2,7 +2,7 @@
 
 import pytest
 
-from dbaccessor.client.sync.link import Link
+from dbaccessor.client.sync.connection import Link
 from dbaccessor.client.sync.stream import Disconnected
 from dbaccessor.dqlite.protocol.connection import Connection
 

@@ -25,7 +25,7 @@ import msgspec
 
 from dbaccessor import errors
 from dbaccessor.client import last_write, retry
-from dbaccessor.client.aio.confirm import Confirmer
+from dbaccessor.client.aio.leader_check import Confirmer
 from dbaccessor.client.aio.pool import Pool
 from dbaccessor.client.instruments import Request
 from dbaccessor.dqlite.protocol.connection import Connection

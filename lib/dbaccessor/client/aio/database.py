@@ -5,7 +5,7 @@ repeated until the deadline (`dbaccessor.client.retry`). If no leader says in ti
 call raises Indefinite. Without a leader or a quorum, every call raises NotReady at its deadline.
 
 Reads are linearizable: each returned value was current at some moment after the call began. Other voters confirm each
-read (`dbaccessor.client.aio.confirm`). `consistency="leader"` skips this confirmation, and saves one round of
+read (`dbaccessor.client.aio.leader_check`). `consistency="leader"` skips this confirmation, and saves one round of
 questions. But a leader that was paused and replaced then returns old data, until it notices the new leader.
 
 Each Database has its own connections and queues, so a stuck database does not block the others.
@@ -24,7 +24,7 @@ from dbaccessor.client.aio import pool
 from dbaccessor.client.aio.batch_writer import Batch, GroupCommit
 from dbaccessor.client.aio.budget import ConnectionBudget
 from dbaccessor.client.aio.commit_queue import Turns
-from dbaccessor.client.aio.confirm import Confirmer
+from dbaccessor.client.aio.leader_check import Confirmer
 from dbaccessor.client.aio.spool import Spool
 from dbaccessor.client.aio.task_counters import TaskCounters
 from dbaccessor.client.aio.transaction import PoolRoute, Transaction

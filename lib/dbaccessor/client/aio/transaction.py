@@ -1,6 +1,6 @@
 """One transaction, from the statement after BEGIN to COMMIT or ROLLBACK.
 
-Before COMMIT, other voters confirm that the node still leads (`dbaccessor.client.aio.confirm`). Otherwise the
+Before COMMIT, other voters confirm that the node still leads (`dbaccessor.client.aio.leader_check`). Otherwise the
 transaction may have read old data from a leader that was paused and replaced. Writers need this too: a COMMIT that
 changes no page succeeds without a quorum. `dbaccessor.client.core` carries the transaction across a change of leader.
 """
@@ -13,7 +13,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Iterable
 
 from dbaccessor import errors
 from dbaccessor.client import retry
-from dbaccessor.client.aio import confirm
+from dbaccessor.client.aio.leader_check import Confirmer
 from dbaccessor.client.aio.pool import Pool
 from dbaccessor.client.aio.task_counters import Counters
 from dbaccessor.client.core.replay import Failover
@@ -37,7 +37,7 @@ _PAUSE_SECONDS = 2 * PULSE_SECONDS
 class PoolRoute:
     """The `failover.route.Route` of one call, whose waits end at `deadline`. `own_name` names the local node."""
 
-    def __init__(self, pool: Pool, proof: confirm.Confirmer, deadline: float, own_name: Callable[[], str]) -> None:
+    def __init__(self, pool: Pool, proof: Confirmer, deadline: float, own_name: Callable[[], str]) -> None:
         self.pool = pool
         self.proof = proof
         self.deadline = deadline

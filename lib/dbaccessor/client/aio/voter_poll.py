@@ -1,4 +1,4 @@
-"""Sends the questions of `client.aio.confirm` to other voters, over one open connection to each.
+"""Sends the questions of `client.aio.leader_check` to other voters, over one open connection to each.
 
 A voter gets only one question at a time. The answer serves every reader that was waiting when the question was sent.
 For each read, a Round first asks only as many voters as must confirm the read. It asks all others as soon as one of the

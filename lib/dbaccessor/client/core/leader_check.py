@@ -11,8 +11,8 @@ itself, and enough *other* voters. docs/explanation/consistency.md explains both
   they follow. Then one more request on the same connection must succeed: it would fail if the node had stepped down
   since the read. In a transaction, COMMIT is that request (`confirm`).
 
-An answer counts only if the voter was asked after the read had begun. No I/O: `dbaccessor.client.aio.confirm` asks
-the voters on an event loop, and `dbaccessor.client.sync.voters` over blocking sockets.
+An answer counts only if the voter was asked after the read had begun. No I/O: `dbaccessor.client.aio.leader_check` asks
+the voters on an event loop, and `dbaccessor.client.sync.leader_check` over blocking sockets.
 """
 
 from __future__ import annotations
@@ -22,8 +22,8 @@ from typing import Generic, NamedTuple, Protocol, TypeVar
 
 from dbaccessor import errors
 from dbaccessor.client.connectors import Connector
+from dbaccessor.dqlite.protocol.base_connection import Exchange
 from dbaccessor.dqlite.protocol.calls import Call
-from dbaccessor.dqlite.protocol.exchange import Exchange
 from dbaccessor.dqlite.protocol.results import Result
 from dbaccessor.dqlite.protocol.wire import Member, Role
 from dbaccessor.network.raft_terms import TermReport

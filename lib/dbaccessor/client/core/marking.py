@@ -12,8 +12,8 @@ from typing import Any
 from dbaccessor import errors
 from dbaccessor.client.core.route import Route, until_done
 from dbaccessor.dqlite.protocol import wire
+from dbaccessor.dqlite.protocol.base_connection import Exchange
 from dbaccessor.dqlite.protocol.calls import Call
-from dbaccessor.dqlite.protocol.exchange import Exchange
 from dbaccessor.dqlite.protocol.wire import Request, RequestType
 from dbaccessor.sql import marks
 from dbaccessor.sql.marks import Anchor, Mark

@@ -12,8 +12,8 @@ from dbaccessor.client.core import journal, marking
 from dbaccessor.client.core.journal import Journal, Outcome
 from dbaccessor.client.core.route import Route, until_done
 from dbaccessor.dqlite.protocol import batch, wire
+from dbaccessor.dqlite.protocol.base_connection import Exchange
 from dbaccessor.dqlite.protocol.calls import Call
-from dbaccessor.dqlite.protocol.exchange import Exchange
 from dbaccessor.dqlite.protocol.results import Result
 from dbaccessor.sql.marks import Mark
 from dbaccessor.sql.statements import Kind

@@ -8,7 +8,7 @@ from typing import Any, Protocol, TypeVar
 from dbaccessor import errors
 from dbaccessor.client import retry
 from dbaccessor.client.core.leader_check import ReadProof
-from dbaccessor.dqlite.protocol.exchange import Exchange
+from dbaccessor.dqlite.protocol.base_connection import Exchange
 
 _L = TypeVar("_L", bound=Exchange)
 _T = TypeVar("_T")

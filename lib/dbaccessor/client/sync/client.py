@@ -16,17 +16,18 @@ from concurrent.futures import CancelledError, Future
 from typing import TypeVar
 
 from dbaccessor import errors
-from dbaccessor.client.aio import confirm, pool
+from dbaccessor.client.aio import pool
+from dbaccessor.client.aio.leader_check import Confirmer
 from dbaccessor.client.aio.namespaces import Databases
 from dbaccessor.client.aio.transaction import PULSE_SECONDS
 from dbaccessor.client.connectors import OutsideConnector
 from dbaccessor.client.instruments import Namespace
 from dbaccessor.client.sync import dialing, loop_thread, shield
 from dbaccessor.client.sync.commit_queue import Turns
-from dbaccessor.client.sync.link import Link, finish
-from dbaccessor.client.sync.voters import BlockingProof, Voters
+from dbaccessor.client.sync.connection import Link, finish
+from dbaccessor.client.sync.leader_check import BlockingProof, Voters
 from dbaccessor.client.sync.wait_queue import WaitQueue
-from dbaccessor.dqlite.protocol.exchange import Exchange
+from dbaccessor.dqlite.protocol.base_connection import Exchange
 from dbaccessor.dqlite.protocol.wire import Member
 from dbaccessor.dqlite.workarounds import interrupts
 from dbaccessor.network.dial import DialError
@@ -47,7 +48,7 @@ class Client:
         self.connector = connector
         self._trouble = trouble
         self._pid = os.getpid()
-        self._confirmer = confirm.Confirmer(connector)
+        self._confirmer = Confirmer(connector)
         self.databases = Databases(connector, self._confirmer, defaultdict(Namespace))
         self.turns: defaultdict[Hashable, Turns] = defaultdict(Turns)
         # For each database, the threads that wait for its write lock.

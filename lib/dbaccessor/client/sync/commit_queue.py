@@ -13,7 +13,7 @@ from collections.abc import Callable
 from dbaccessor.client.core.group_commit import Group, Groups, Share
 from dbaccessor.client.core.journal import Outcome
 from dbaccessor.client.core.replay import Failover
-from dbaccessor.client.sync.link import Link, finish
+from dbaccessor.client.sync.connection import Link, finish
 from dbaccessor.client.sync.wait_queue import Place, WaitQueue
 from dbaccessor.dqlite.protocol.calls import Call
 

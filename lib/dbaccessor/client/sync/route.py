@@ -6,7 +6,7 @@ import time
 from dataclasses import dataclass
 
 from dbaccessor.client.sync.client import Client
-from dbaccessor.client.sync.link import Link
+from dbaccessor.client.sync.connection import Link
 
 
 @dataclass(frozen=True)

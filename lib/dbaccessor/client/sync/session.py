@@ -20,7 +20,7 @@ from dbaccessor.client.core.journal import Outcome
 from dbaccessor.client.core.replay import NO_LOCK, Failover
 from dbaccessor.client.sync.client import Client
 from dbaccessor.client.sync.commit_queue import Turns
-from dbaccessor.client.sync.link import Link, finish
+from dbaccessor.client.sync.connection import Link, finish
 from dbaccessor.client.sync.route import Limits as Limits
 from dbaccessor.client.sync.route import SessionRoute
 from dbaccessor.client.sync.wait_queue import Place

@@ -8,8 +8,8 @@ from typing import Final
 
 from dbaccessor import errors
 from dbaccessor.dqlite.protocol import one_schema, wire
+from dbaccessor.dqlite.protocol.base_connection import Exchange
 from dbaccessor.dqlite.protocol.calls import Call
-from dbaccessor.dqlite.protocol.exchange import Exchange
 from dbaccessor.dqlite.protocol.results import Result, Rows
 from dbaccessor.dqlite.protocol.wire import RequestType
 

@@ -1,4 +1,4 @@
-"""A connection to one node, for asyncio. It carries the requests of `dbaccessor.dqlite.protocol.exchange`."""
+"""A connection to one node, for asyncio. It carries the requests of `dbaccessor.dqlite.protocol.base_connection`."""
 
 from __future__ import annotations
 
@@ -9,8 +9,8 @@ from typing import cast
 
 from dbaccessor import errors
 from dbaccessor.dqlite.protocol import batch, results, wire
+from dbaccessor.dqlite.protocol.base_connection import Exchange
 from dbaccessor.dqlite.protocol.calls import Question
-from dbaccessor.dqlite.protocol.exchange import Exchange
 from dbaccessor.dqlite.protocol.wire import Member, Role, Value
 from dbaccessor.dqlite.workarounds import draining, interrupts
 from dbaccessor.support import transports

@@ -8,10 +8,10 @@ from typing import NamedTuple
 from dbaccessor import errors
 from dbaccessor.dqlite.protocol import wire
 from dbaccessor.dqlite.protocol.calls import MEMBERS, Call, encode_query
-from dbaccessor.dqlite.protocol.channel import Channel
 from dbaccessor.dqlite.protocol.one_schema import Requests
 from dbaccessor.dqlite.protocol.results import Result, Rows, Sink, TypedResult
 from dbaccessor.dqlite.protocol.wire import Member
+from dbaccessor.dqlite.protocol.wire_connection import Channel
 from dbaccessor.sql import nul_text, wide_rows
 from dbaccessor.sql.statements import Statement
 from dbaccessor.sql.wide_rows import Width

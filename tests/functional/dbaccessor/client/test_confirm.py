@@ -8,7 +8,7 @@ import pytest
 
 from clusters.dqlite_nodes import Processes
 from dbaccessor import errors
-from dbaccessor.client.aio.confirm import Confirmer
+from dbaccessor.client.aio.leader_check import Confirmer
 
 
 def test_voters_vouch_for_the_leader_they_follow_and_for_no_other(three: Processes):

@@ -10,8 +10,8 @@ import pytest
 
 from clusters.dqlite_nodes import InProcess, Processes
 from dbaccessor import errors
-from dbaccessor.client.aio.confirm import Confirmer
 from dbaccessor.client.aio.database import Database, Transaction
+from dbaccessor.client.aio.leader_check import Confirmer
 from dbaccessor.dqlite.protocol.connection import Connection
 from dbaccessor.dqlite.protocol.results import Rows
 

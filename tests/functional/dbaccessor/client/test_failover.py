@@ -9,8 +9,8 @@ import dbaccessor
 from dbaccessor import dbapi, errors
 from dbaccessor.client.core import journal, marking, replay
 from dbaccessor.client.sync import session
-from dbaccessor.client.sync.link import finish
-from dbaccessor.dqlite.protocol import channel
+from dbaccessor.client.sync.connection import finish
+from dbaccessor.dqlite.protocol import wire_connection
 from dbaccessor.sql import marks
 from injection.lost_requests import MARK
 from injection.lost_requests import lose as lose
@@ -217,7 +217,7 @@ def test_a_statement_is_not_sent_to_one_leader_after_another(db, lose):
 
 
 def after_a_long_run(link):
-    link.led_at = link.asked_at + 2 * channel.SLOW_STATEMENT_SECONDS
+    link.led_at = link.asked_at + 2 * wire_connection.SLOW_STATEMENT_SECONDS
 
 
 @pytest.mark.parametrize("recent_seconds", [0, 60])

@@ -320,7 +320,7 @@ def interrupt(three, monkeypatch):
     monkeypatch.setattr(session, "_TURN_SECONDS", 60)
     monkeypatch.setattr(group_commit, "REST_SECONDS", 0)
     monkeypatch.setattr("dbaccessor.client.local_reads.reader._PAUSE_SECONDS", 0)
-    monkeypatch.setattr("dbaccessor.client.sync.voters._DIAL_PAUSE_SECONDS", 0)
+    monkeypatch.setattr("dbaccessor.client.sync.leader_check._DIAL_PAUSE_SECONDS", 0)
 
     def play(story_class, choose, kinds=(Anything, Exit)):
         with ThreadPoolExecutor(4) as threads:
@@ -359,7 +359,7 @@ def test_an_exception_at_a_sample_of_points(interrupt, story):
     [
         (WriteInTransaction, "client/sync/stream.py"),
         (Block, "dbapi/block.py"),
-        (SharedCommit, "dqlite/protocol/channel.py"),
+        (SharedCommit, "dqlite/protocol/wire_connection.py"),
     ],
 )
 def test_an_exception_at_the_last_points_of_a_file(interrupt, story, file):

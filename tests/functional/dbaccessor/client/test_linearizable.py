@@ -13,8 +13,8 @@ import pytest
 from clusters.loopback import Cluster
 from clusters.rows import retry_transaction
 from dbaccessor import errors
-from dbaccessor.client.aio.confirm import Confirmer
 from dbaccessor.client.aio.database import Consistency, Database, Transaction
+from dbaccessor.client.aio.leader_check import Confirmer
 from dbaccessor.client.aio.voter_poll import Round
 from dbaccessor.client.connectors import OutsideConnector
 from dbaccessor.dqlite.protocol import wire

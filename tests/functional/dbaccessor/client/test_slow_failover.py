@@ -8,8 +8,8 @@ import pytest
 
 import dbaccessor
 from clusters.embedded_members import Members
-from dbaccessor.client.sync.link import Link
-from dbaccessor.dqlite.protocol import channel
+from dbaccessor.client.sync.connection import Link
+from dbaccessor.dqlite.protocol import wire_connection
 from dbaccessor.dqlite.protocol.connection import Connection
 
 pytestmark = pytest.mark.long
@@ -41,7 +41,7 @@ def test_slow_queries_end_with_their_leader(three, monkeypatch):
         queries = [threads.submit(three.connect(statement_seconds=60).execute, ENDLESS)]
         queries.append(threads.submit(asyncio.run, read()))
         deadline = time.monotonic() + 30
-        while sum(link.led_at - link.asked_at > channel.SLOW_STATEMENT_SECONDS for link in links) < 2:
+        while sum(link.led_at - link.asked_at > wire_connection.SLOW_STATEMENT_SECONDS for link in links) < 2:
             assert time.monotonic() < deadline
             time.sleep(0.05)
         three.kill(leader)
@@ -51,7 +51,7 @@ def test_slow_queries_end_with_their_leader(three, monkeypatch):
 
 
 def test_a_short_query_fails_over_however_long_it_has_waited_for_a_frozen_leader(three, monkeypatch):
-    monkeypatch.setattr(channel, "SLOW_STATEMENT_SECONDS", 0.1)
+    monkeypatch.setattr(wire_connection, "SLOW_STATEMENT_SECONDS", 0.1)
     db = three.connect()
 
     three.freeze(three.leader())

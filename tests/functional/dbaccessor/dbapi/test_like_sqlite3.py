@@ -14,7 +14,7 @@ import pytest
 import dbaccessor
 from dbaccessor import dbapi
 from dbaccessor.client.sync import session
-from dbaccessor.client.sync.link import Link
+from dbaccessor.client.sync.connection import Link
 
 TABLE = "CREATE TABLE t (id INTEGER PRIMARY KEY, name TEXT UNIQUE)"
 INSERT = "INSERT INTO t (name) VALUES (?)"

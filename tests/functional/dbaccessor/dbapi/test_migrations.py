@@ -9,7 +9,7 @@ import pytest
 
 import dbaccessor
 from dbaccessor import dbapi
-from dbaccessor.client.sync.link import Link
+from dbaccessor.client.sync.connection import Link
 from dbaccessor.dqlite.protocol.connection import Connection
 
 WIDE = [f"{'w' * 200}{n}" for n in range(30)]

@@ -29,13 +29,13 @@ async def changed(self, round_, connection, members):
     ),
     Change(
         "a blocking read is believed though the voters say nothing",
-        "dbaccessor.client.sync.voters:Poll.confirmed_by",
+        "dbaccessor.client.sync.leader_check:Poll.confirmed_by",
         "lambda self: {voter.name for voter in self._voters} | original(self)",
         "tests/unit/dbaccessor/client/sync/test_voters.py::test_late_answer_does_not_confirm_the_next_read",
     ),
     Change(
         "after SQLite has rolled back, the next statements commit one by one",
-        "dbaccessor.dqlite.protocol.exchange:Exchange.is_in_transaction",
+        "dbaccessor.dqlite.protocol.base_connection:Exchange.is_in_transaction",
         """
 async def changed(self, **options):
     return True
@@ -99,7 +99,7 @@ async def changed(dialer, member, address):
     ),
     Change(
         "queries that their callers have given up run on, until the node has no thread left",
-        "dbaccessor.dqlite.protocol.exchange:Exchange.allow_interrupts",
+        "dbaccessor.dqlite.protocol.base_connection:Exchange.allow_interrupts",
         """
 async def changed(self, **options):
     return None

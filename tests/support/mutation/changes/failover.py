@@ -37,7 +37,7 @@ async def changed(route, mark, dialled_as, deadline):
     ),
     Change(
         "a slow statement that has lost its leader is sent to the next one",
-        "dbaccessor.dqlite.protocol.channel:Channel.conversation",
+        "dbaccessor.dqlite.protocol.wire_connection:Channel.conversation",
         "lambda self, *arguments, is_statement=False: original(self, *arguments)",
         f"{_TESTS}::test_a_slow_statement_is_not_sent_to_the_next_leader",
     ),

@@ -9,8 +9,8 @@ from demo import pace
 
 from dbaccessor import errors
 from dbaccessor.client.aio import voter_poll
-from dbaccessor.client.aio.confirm import Confirmer
 from dbaccessor.client.aio.database import Database, Transaction
+from dbaccessor.client.aio.leader_check import Confirmer
 from fakes.fake_node import END, SILENCE, FakeNode, failure, leader, result, rows
 from fakes.fake_voters import (
     SPARE,

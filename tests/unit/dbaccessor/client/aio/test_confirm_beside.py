@@ -10,8 +10,8 @@ import pytest
 
 from dbaccessor import errors
 from dbaccessor.client.aio import voter_poll
-from dbaccessor.client.aio.confirm import Confirmer
 from dbaccessor.client.aio.database import Database
+from dbaccessor.client.aio.leader_check import Confirmer
 from dbaccessor.client.aio.voter_poll import Round
 from dbaccessor.dqlite.protocol.connection import Connection, Member, Question, Role
 from dbaccessor.dqlite.protocol.results import Rows

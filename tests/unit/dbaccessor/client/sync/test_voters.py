@@ -7,7 +7,7 @@ from types import SimpleNamespace
 import pytest
 
 from dbaccessor.client.core.leader_check import Known
-from dbaccessor.client.sync import voters
+from dbaccessor.client.sync import leader_check
 from dbaccessor.client.sync.stream import Stream
 from dbaccessor.network import raft_terms
 
@@ -18,10 +18,10 @@ KNOWN = Known("epoch 1", "leader", 7, frozenset({"leader", "b", "c"}))
 @pytest.fixture
 def pool(monkeypatch):
     """Voters with one connection, to b. `pool.far` is its other end."""
-    monkeypatch.setattr(voters.Voters, "_dial", lambda *_: None)
+    monkeypatch.setattr(leader_check.Voters, "_dial", lambda *_: None)
     near, far = socket.socketpair()
-    made = voters.Voters(None)
-    made._idle.append(voters._Voter("b", "epoch 1", Stream(near)))
+    made = leader_check.Voters(None)
+    made._idle.append(leader_check._Voter("b", "epoch 1", Stream(near)))
     made.far = far
     with near, far:
         yield made
@@ -57,9 +57,9 @@ def test_a_connection_of_another_epoch_confirms_nothing(pool):
 
 
 def test_connection_that_is_dialled_during_close_is_closed(monkeypatch):
-    pool = voters.Voters(SimpleNamespace(caller="epoch 1"))
+    pool = leader_check.Voters(SimpleNamespace(caller="epoch 1"))
     near, far = socket.socketpair()
-    monkeypatch.setattr(voters.dialing, "open_socket", lambda *_: pool.close() or near)
+    monkeypatch.setattr(leader_check.dialing, "open_socket", lambda *_: pool.close() or near)
 
     with near, far:
         pool._dial("b")

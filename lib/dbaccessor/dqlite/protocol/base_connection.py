@@ -1,7 +1,7 @@
 """Every request to a node, and the meaning of every answer. No I/O: a driver carries the bytes.
 
 The requests are coroutines that wait only in the driver's methods. The driver for asyncio is
-`dbaccessor.dqlite.protocol.connection`. `dbaccessor.client.sync.link` blocks instead, so there they need no event loop.
+`dbaccessor.dqlite.protocol.connection`. `dbaccessor.client.sync.connection` blocks instead, so there they need no event loop.
 
 Only `dbaccessor.member.leader.change_gate` changes members and roles.
 """
@@ -14,9 +14,9 @@ from collections.abc import Callable
 from dbaccessor import errors
 from dbaccessor.dqlite.protocol import one_schema, pipeline, wire
 from dbaccessor.dqlite.protocol.calls import LEADER, MEMBERS, STILL_LEADS, Call, Question, encode, encode_query
-from dbaccessor.dqlite.protocol.channel import Channel
 from dbaccessor.dqlite.protocol.results import Result, Rows, Sink
 from dbaccessor.dqlite.protocol.wire import Member, RequestType, Value
+from dbaccessor.dqlite.protocol.wire_connection import Channel
 from dbaccessor.dqlite.workarounds import interrupts
 from dbaccessor.sql import counters, statements, wide_rows
 from dbaccessor.sql.marks import Anchor

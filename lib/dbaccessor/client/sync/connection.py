@@ -1,4 +1,4 @@
-"""Carries the requests of `dbaccessor.dqlite.protocol.exchange` over a blocking socket. `finish` runs one.
+"""Carries the requests of `dbaccessor.dqlite.protocol.base_connection` over a blocking socket. `finish` runs one.
 
 A link always passes the leader's proxy, which reads the rest of an answer if the link closes in the middle of one.
 """
@@ -14,8 +14,8 @@ from typing import Any, TypeVar, cast
 from dbaccessor.client.aio import pool
 from dbaccessor.client.sync.stream import Disconnected, Stream
 from dbaccessor.dqlite.protocol import calls, wire
+from dbaccessor.dqlite.protocol.base_connection import Exchange
 from dbaccessor.dqlite.protocol.connection import SLOW_SECONDS
-from dbaccessor.dqlite.protocol.exchange import Exchange
 from dbaccessor.dqlite.protocol.large_result import Collector
 from dbaccessor.dqlite.protocol.results import Rows, Sink
 

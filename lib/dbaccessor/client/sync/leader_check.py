@@ -11,13 +11,13 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 
 from dbaccessor import errors
-from dbaccessor.client.aio import confirm
+from dbaccessor.client.aio.leader_check import Confirmer
 from dbaccessor.client.connectors import Connector
 from dbaccessor.client.core import leader_check
 from dbaccessor.client.sync import dialing, shield
 from dbaccessor.client.sync.stream import Disconnected, Stream
+from dbaccessor.dqlite.protocol.base_connection import Exchange
 from dbaccessor.dqlite.protocol.calls import Call
-from dbaccessor.dqlite.protocol.exchange import Exchange
 from dbaccessor.dqlite.protocol.results import Result
 from dbaccessor.dqlite.protocol.wire import Member
 from dbaccessor.network import raft_terms
@@ -130,7 +130,7 @@ class BlockingProof(leader_check.ReadProof[Poll]):
         self,
         connector: Connector,
         voters: Voters,
-        confirmer: confirm.Confirmer,
+        confirmer: Confirmer,
         ask_afterwards: Callable[[Exchange, tuple[Member, ...], float], None],
     ) -> None:
         super().__init__(connector)

@@ -18,7 +18,7 @@ from dbaccessor.client.core.leader_check import (
     voters_among,
     voters_needed,
 )
-from dbaccessor.dqlite.protocol.exchange import Exchange
+from dbaccessor.dqlite.protocol.base_connection import Exchange
 from dbaccessor.dqlite.protocol.wire import Member
 from dbaccessor.network.raft_terms import TermReport
 from dbaccessor.state.identity import dqlite_id_of
