@@ -18,7 +18,7 @@ import cffi
 
 from bench.cluster import ROOT, BenchError
 from dbaccessor import errors, timing
-from dbaccessor.client.sync.connection import Link, finish
+from dbaccessor.client.sync.connection import SyncConnection, finish
 from dbaccessor.dqlite import native
 from dbaccessor.dqlite.protocol import wire
 from dbaccessor.dqlite.protocol.wire import Request, RequestType, Role
@@ -34,7 +34,7 @@ int dqlite_node_start(void *node);
 
 
 @contextlib.contextmanager
-def running(folder: Path) -> Iterator[Link]:
+def running(folder: Path) -> Iterator[SyncConnection]:
     """Yield a connection to the leader of three voters, with a database open."""
     hosts = {number: f"127.87.{os.getpid() % 250}.{10 + number}" for number in (1, 2, 3)}
     with contextlib.ExitStack() as started:
@@ -49,7 +49,7 @@ def running(folder: Path) -> Iterator[Link]:
         # The node with id 1 founds the cluster, and leads it at once.
         stream = socket.create_connection((hosts[1], _PORT), _START_SECONDS)
         stream.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-        link = started.enter_context(contextlib.closing(Link(stream, hosts[1], None, lambda: hosts[1])))
+        link = started.enter_context(contextlib.closing(SyncConnection(stream, hosts[1], None, lambda: hosts[1])))
         try:
             for number in (2, 3):
                 finish(

@@ -13,7 +13,7 @@ import psycopg
 import sqlalchemy
 
 import dbaccessor
-from dbaccessor.client.sync.connection import Link, finish
+from dbaccessor.client.sync.connection import SyncConnection, finish
 from dbaccessor.dqlite.protocol import calls, wire
 from dbaccessor.dqlite.protocol.wire import Request, RequestType
 
@@ -75,7 +75,7 @@ def alchemy(url: str, **arguments: Any) -> Iterator[Caller]:
     engine.dispose()
 
 
-def bare(link: Link) -> Caller:
+def bare(link: SyncConnection) -> Caller:
     def execute(sql: str, *values: int) -> None:
         finish(link.ask(Request(RequestType.EXEC_SQL, (0, sql), values), wire.Result, _STATEMENT_SECONDS))
 

@@ -24,7 +24,7 @@ from dbaccessor.backup.archive import Manifest
 from dbaccessor.backup.recover import force_new_cluster
 from dbaccessor.cli import interrupts, recovery, table
 from dbaccessor.client.aio import namespaces
-from dbaccessor.client.aio.leader_check import Confirmer
+from dbaccessor.client.aio.leader_check import AsyncLeaderCheck
 from dbaccessor.client.aio.namespaces import Databases
 from dbaccessor.client.instruments import Namespace
 from dbaccessor.dqlite import native
@@ -156,7 +156,7 @@ async def _back_up(directory: Path, file: Path, only: str | None) -> Manifest:
     own = force_new_cluster.configuration_of(directory)
     assert own is not None
     with (
-        contextlib.closing(Confirmer(connector)) as confirmer,
+        contextlib.closing(AsyncLeaderCheck(connector)) as confirmer,
         contextlib.closing(Databases(connector, confirmer, defaultdict(Namespace))) as databases,
     ):
         listed = await databases.names()

@@ -19,7 +19,7 @@ from typing import Final, NoReturn
 from dbaccessor import errors
 from dbaccessor.cli.grammar import PREFIX, SERVE_OPTIONS
 from dbaccessor.client.aio import namespaces
-from dbaccessor.client.aio.leader_check import Confirmer
+from dbaccessor.client.aio.leader_check import AsyncLeaderCheck
 from dbaccessor.client.aio.namespaces import Databases
 from dbaccessor.client.instruments import Namespace
 from dbaccessor.dqlite import udf_loader
@@ -117,7 +117,7 @@ async def _create(member: Member, parsed: Settings, names: list[str]) -> None:
         await asyncio.sleep(_PAUSE_SECONDS)
     connector, loop = parsed.connector(), asyncio.get_running_loop()
     with (
-        contextlib.closing(Confirmer(connector)) as confirmer,
+        contextlib.closing(AsyncLeaderCheck(connector)) as confirmer,
         contextlib.closing(Databases(connector, confirmer, defaultdict(Namespace))) as databases,
     ):
         while names:

@@ -358,7 +358,9 @@ class Connection(Extensions):
         self._check_statement(statement)
         is_case_sensitive = self._transactions.settings.values["case_sensitive_like"]
         if statement.verb not in ("CREATE", "ALTER"):
-            edits += rewriting.counters(sql, self._transactions.counters, is_on_link=self._transactions.has_inserted)
+            edits += rewriting.counters(
+                sql, self._transactions.counters, is_known_to_leader=self._transactions.has_inserted
+            )
             edits += rewriting.case_sensitive_like(sql) if is_case_sensitive else ()
             edits += dumps.without_unistr(sql)
         elif is_case_sensitive and rewriting.has_like(sql):

@@ -72,5 +72,5 @@ def _create_virtual_table(name: str, create: str, run: Callable[[str], Rows]) ->
         run(f"{'DROP TABLE' if table in loaded else 'DELETE FROM'} {quoted(table)}")
     for table in loaded:
         run(f"ALTER TABLE {quoted(f'{table} loading')} RENAME TO {quoted(table)}")
-    # The link remembers the empty table. With a temporary table, it is closed when the transaction ends.
+    # The leader's connection remembers the empty table. With a temporary table, it is closed when the transaction ends.
     run("CREATE TEMP TABLE IF NOT EXISTS schema_loaded (unused)")

@@ -1,4 +1,4 @@
-"""The pragmas that belong to one connection. Its statements go over changing links, so the connection answers them.
+"""The pragmas that belong to one connection. It answers them itself, because the leader's connections are pooled.
 
 `dbaccessor.sql.statements` judges every other pragma, and every one that is sent from here.
 """
@@ -16,7 +16,7 @@ from dbaccessor.sql.rows import Rows
 NO_ROWS: Final = Rows((), ())
 # The connection itself gives these their effect.
 _SWITCHES: Final = ("case_sensitive_like", "foreign_keys", "query_only", "writable_schema")
-# These act on the link that runs a transaction. Each transaction begins with those that are on.
+# These act on the leader's connection that runs a transaction. Each transaction begins with those that are on.
 _FOR_TRANSACTIONS: Final = ("defer_foreign_keys", "recursive_triggers", "secure_delete")
 # No value of these changes a result. As SQLite does when it cannot change a setting, they report the one that holds.
 _TUNING: Final[dict[str, int | str]] = {

@@ -1,4 +1,4 @@
-"""Writes into a statement's text what SQLite would keep in the connection, because the leader's links are shared.
+"""Writes into a statement's text what SQLite would keep in the connection, because the leader's are pooled.
 
 The new text is checked like any other, so nothing here can get past `dbaccessor.sql.statements`.
 """
@@ -51,14 +51,14 @@ def original_name(column: str, sql: str, edits: Iterable[Edit]) -> str:
     return column
 
 
-def counters(sql: str, read: Callable[[], Mapping[str, int | None]], *, is_on_link: bool) -> Iterator[Edit]:
+def counters(sql: str, read: Callable[[], Mapping[str, int | None]], *, is_known_to_leader: bool) -> Iterator[Edit]:
     """Replace the calls of these functions. If a value is None, only the transaction that has set it knows it."""
     found, values = (tokens.split(sql), read()) if _COUNTER.search(sql) else ([], {})
     for name, opening, closing in zip(found, found[1:], found[2:], strict=False):
         if name.is_word(*values) and _is(opening, "(") and _is(closing, ")"):
             if (value := values[name.text]) is not None:
                 yield Edit(name.start, closing.end, f"(/*{name.text}*/0 + {value})")
-            elif not is_on_link:
+            elif not is_known_to_leader:
                 raise NotSupportedError(f"{name.text.lower()}() is not known after this write: use RETURNING")
 
 

@@ -24,7 +24,7 @@ from typing import Any
 from dbaccessor import errors
 from dbaccessor.backup import streaming
 from dbaccessor.backup.archive import Manifest
-from dbaccessor.client.aio.leader_check import Confirmer
+from dbaccessor.client.aio.leader_check import AsyncLeaderCheck
 from dbaccessor.client.aio.namespaces import CONTROLLER, Databases
 from dbaccessor.client.connectors import MemberConnector
 from dbaccessor.conf import FILE_NAME, ControllerConf
@@ -121,7 +121,7 @@ class Worker:
 
         # The databases.
         self._connector = connector = MemberConnector(dialer, lambda: own.local, lambda: own.terms)
-        self._confirmer = Confirmer(connector, metrics.confirmed)
+        self._confirmer = AsyncLeaderCheck(connector, metrics.confirmed)
         self.databases = Databases(
             connector,
             self._confirmer,

@@ -19,7 +19,7 @@ from dbaccessor.backup import archive, restoring, sqlite_files, streaming
 from dbaccessor.backup.recover import force_new_cluster
 from dbaccessor.cli import entry_point
 from dbaccessor.client.aio.database import Database
-from dbaccessor.client.aio.leader_check import Confirmer
+from dbaccessor.client.aio.leader_check import AsyncLeaderCheck
 from dbaccessor.dqlite.raft import disk_log
 from dbaccessor.dqlite.raft.file_format import Listing
 from dbaccessor.epoch import Epoch
@@ -65,7 +65,7 @@ class Nodes:
 
     def _start(self) -> None:
         self._nodes.start(0, latency_ms=_LATENCY_MS)
-        confirmer = self._open.enter_context(contextlib.closing(Confirmer(self._nodes)))
+        confirmer = self._open.enter_context(contextlib.closing(AsyncLeaderCheck(self._nodes)))
         self._database = self._open.enter_context(contextlib.closing(Database(self._nodes, "main", confirmer)))
 
     def write(self, sql: str, values: Any = ()) -> Rows | None:

@@ -12,7 +12,7 @@ from collections.abc import Callable, Iterator
 
 from dbaccessor import errors
 from dbaccessor.dqlite.protocol import wire
-from dbaccessor.dqlite.protocol.connection import Member, Question, Role
+from dbaccessor.dqlite.protocol.connection import Member, Query, Role
 from dbaccessor.dqlite.protocol.results import Result, Rows
 from dbaccessor.network.raft_terms import LocalTerms
 
@@ -92,15 +92,15 @@ class SqliteConnection:
             raise errors.Refused(str(error), code=1) from error
         return Rows(tuple(c[0] for c in cursor.description), tuple(cursor.fetchall()))
 
-    async def answer(self, question: Question, *, deadline_seconds: float | None = None) -> Rows:
-        return await self.query(question.sql, tuple(question.params))
+    async def answer(self, query: Query, *, deadline_seconds: float | None = None) -> Rows:
+        return await self.query(query.sql, tuple(query.params))
 
     async def answer_as_leader(
-        self, question: Question, sent: Callable[[], None], **_: object
+        self, query: Query, sent: Callable[[], None], **_: object
     ) -> tuple[Result | errors.Refused, tuple[Member, ...]]:
         sent()
         try:
-            return Result(None, 0, await self.answer(question)), await self.cluster()
+            return Result(None, 0, await self.answer(query)), await self.cluster()
         except errors.Refused as error:
             return error, await self.cluster()
 

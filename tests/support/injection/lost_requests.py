@@ -2,7 +2,7 @@
 
 import pytest
 
-from dbaccessor.client.sync.connection import Link
+from dbaccessor.client.sync.connection import SyncConnection
 from dbaccessor.client.sync.stream import Disconnected
 from dbaccessor.dqlite.protocol.connection import Connection
 
@@ -13,24 +13,24 @@ MARK = b"INSERT INTO schema_commit_mark"
 def lose(monkeypatch):
     """Lose the next request that contains `text`, or only its answer, and then call `then`. Returns the requests."""
 
-    def arrange(text, *, arrives, then=lambda link: None, times=1):
+    def arrange(text, *, arrives, then=lambda connection: None, times=1):
         lost, doomed = [], set()
-        for driver in (Link, Connection):
+        for driver in (SyncConnection, Connection):
 
-            def send(link, data, send=driver.send):
+            def send(connection, data, send=driver.send):
                 if text in data and len(lost) < times:
                     lost.append(data)
-                    doomed.add(link)
-                if arrives or link not in doomed:
-                    send(link, data)
+                    doomed.add(connection)
+                if arrives or connection not in doomed:
+                    send(connection, data)
 
-            async def receive(link, receive=driver.receive):
-                if link not in doomed:
-                    return await receive(link)
+            async def receive(connection, receive=driver.receive):
+                if connection not in doomed:
+                    return await receive(connection)
                 if arrives:
-                    await receive(link)
-                link.close()
-                then(link)
+                    await receive(connection)
+                connection.close()
+                then(connection)
                 raise Disconnected("lost")
 
             monkeypatch.setattr(driver, "send", send)

@@ -2,7 +2,7 @@
 
 Dqlite allows one writer at a time, and the next writer waits until raft has replicated the transaction. So a
 GroupCommit puts all waiting requests into one batch, which it sends as JSON. The whole batch needs only two statements
-and one round of replication. Each controller has its own GroupCommit, and these take turns with the write lock.
+and one round of replication. Each controller has its own GroupCommit, and these compete for the write lock.
 
 A `Batch` has the two statements for one table. In this example, a request must name a lease's current counter:
 
@@ -25,7 +25,7 @@ import msgspec
 
 from dbaccessor import errors
 from dbaccessor.client import last_write, retry
-from dbaccessor.client.aio.leader_check import Confirmer
+from dbaccessor.client.aio.leader_check import AsyncLeaderCheck
 from dbaccessor.client.aio.pool import Pool
 from dbaccessor.client.instruments import Request
 from dbaccessor.dqlite.protocol.connection import Connection
@@ -82,9 +82,9 @@ class _Request:
 class GroupCommit:
     """Commits the requests for one table on this controller. `Database.group_commit` creates it."""
 
-    def __init__(self, connections: Pool, confirmer: Confirmer, batch: Batch) -> None:
+    def __init__(self, connections: Pool, leader_check: AsyncLeaderCheck, batch: Batch) -> None:
         self._connections = connections
-        self._confirmer = confirmer
+        self._leader_check = leader_check
         self._batch = batch
         self._waiting: deque[_Request] = deque()
         self._taken: list[_Request] = []
@@ -228,11 +228,11 @@ class GroupCommit:
                 )
             except errors.Refused:
                 # A deposed leader may have refused the request because of old data. So first confirm the leader.
-                await self._confirmer.confirm_read(connection, deadline=deadline)
+                await self._leader_check.confirm_read(connection, deadline=deadline)
                 raise
             if not (self._batch.rising and result.rows_affected):
                 try:
-                    await self._confirmer.confirm_read(connection, deadline=deadline)
+                    await self._leader_check.confirm_read(connection, deadline=deadline)
                 except (errors.NotReady, errors.NotLeader) as error:
                     if not result.rows_affected:
                         raise

@@ -1,4 +1,4 @@
-"""Lets the calls of `Database.execute` that wait for their turn share it (`dbaccessor.client.core.group_commit`)."""
+"""Lets the calls of `Database.execute` that wait together share a commit (`dbaccessor.client.core.group_commit`)."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from dbaccessor import errors
 from dbaccessor.client import retry
 from dbaccessor.client.aio.transaction import PoolRoute, Transaction
 from dbaccessor.client.core.group_commit import Group, Groups
-from dbaccessor.client.core.replay import Failover
+from dbaccessor.client.core.replay import ReplayableTransaction
 from dbaccessor.client.core.route import until_done
 from dbaccessor.dqlite.protocol.calls import Call
 from dbaccessor.dqlite.protocol.results import Result
@@ -19,17 +19,17 @@ _GRACE_SECONDS = 0.05
 _TOO_LATE = "nothing was committed: the statement did not end in time"
 
 
-class Turns:
+class CommitQueue:
     """Each caller waits in the pool's queue. The first one of a group commits it, and the others find their outcome."""
 
     def __init__(self) -> None:
         self.groups = Groups()
-        # The group's task holds the pool's turn. It is not the caller's task, whose cancellation would hit the others.
+        # The group's task holds the pool's slot. It is not the caller's task, whose cancellation would hit the others.
         self._task: asyncio.Task[errors.DbAccessorError | None] | None = None
 
     async def commit(self, call: Call, route: PoolRoute) -> Result | None:
         """Return None if nothing was done, and the caller must run the statement alone."""
-        if (share := self.groups.join(call, route.proof.now(), route.deadline)) is None:
+        if (share := self.groups.join(call, route.leader_check.now(), route.deadline)) is None:
             return None
         try:
             await route.pool.enter(share.deadline)
@@ -49,7 +49,7 @@ class Turns:
 
     async def _commit(self, group: Group, route: PoolRoute) -> errors.DbAccessorError | None:
         """Return the error if the write lock was not granted."""
-        work = Failover(route, replays=False)
+        work = ReplayableTransaction(route, replays=False)
         try:
             with local_writers.writing() as route.writer:
                 await until_done(route, work.begin)
@@ -57,7 +57,7 @@ class Turns:
                 route.deadline = max([route.deadline, *(share.deadline for share in group.shares)])
                 heartbeat = Transaction(work, route)
                 try:
-                    await self.groups.commit(work, group.shares, route.proof.now())
+                    await self.groups.commit(work, group.shares, route.leader_check.now())
                 finally:
                     heartbeat.end()
         except errors.DbAccessorError as error:

@@ -6,7 +6,7 @@ call raises Indefinite. Without a leader or a quorum, every call raises NotReady
 
 Reads are linearizable: each returned value was current at some moment after the call began. Other voters confirm each
 read (`dbaccessor.client.aio.leader_check`). `consistency="leader"` skips this confirmation, and saves one round of
-questions. But a leader that was paused and replaced then returns old data, until it notices the new leader.
+requests. But a leader that was paused and replaced then returns old data, until it notices the new leader.
 
 Each Database has its own connections and queues, so a stuck database does not block the others.
 """
@@ -23,17 +23,17 @@ from dbaccessor.client import last_write, retry
 from dbaccessor.client.aio import pool
 from dbaccessor.client.aio.batch_writer import Batch, GroupCommit
 from dbaccessor.client.aio.budget import ConnectionBudget
-from dbaccessor.client.aio.commit_queue import Turns
-from dbaccessor.client.aio.leader_check import Confirmer
+from dbaccessor.client.aio.commit_queue import CommitQueue
+from dbaccessor.client.aio.leader_check import AsyncLeaderCheck
 from dbaccessor.client.aio.spool import Spool
 from dbaccessor.client.aio.task_counters import TaskCounters
 from dbaccessor.client.aio.transaction import PoolRoute, Transaction
 from dbaccessor.client.aio.watch import Watch
 from dbaccessor.client.connectors import Connector
-from dbaccessor.client.core.replay import Failover
+from dbaccessor.client.core.replay import ReplayableTransaction
 from dbaccessor.client.instruments import Namespace, Request
 from dbaccessor.dqlite.protocol.calls import Call
-from dbaccessor.dqlite.protocol.connection import Connection, Question
+from dbaccessor.dqlite.protocol.connection import Connection, Query
 from dbaccessor.dqlite.protocol.results import Result
 from dbaccessor.network import local_writers
 from dbaccessor.sql import statements
@@ -64,20 +64,20 @@ class Database:
         self,
         connector: Connector,
         name: str,
-        confirmer: Confirmer | None = None,
+        confirmer: AsyncLeaderCheck | None = None,
         gate: pool.Gate | None = None,
         budget: ConnectionBudget | None = None,
     ) -> None:
         self.name = name
-        self._confirmer = Confirmer(connector) if confirmer is None else confirmer
-        self._owns_confirmer = confirmer is None
+        self._leader_check = AsyncLeaderCheck(connector) if confirmer is None else confirmer
+        self._owns_leader_check = confirmer is None
         self._writers = pool.Pool(connector, name, _WRITERS, "transactions", gate, budget)
         self._readers = pool.Pool(connector, name, _READERS, "reads", gate, budget, read_only=True)
         self._connector = connector
         self._gate = gate
         self._budget = budget
         self._committers: list[GroupCommit] = []
-        self._turns = Turns()
+        self._commit_queue = CommitQueue()
         self._counters = TaskCounters()
         self._measured = self._writers.measured
         self.waiting_patches: dict[int, str] = {}
@@ -115,7 +115,7 @@ class Database:
         with Request(self._measured) as request:
             try:
                 route = self._route(read_only, deadline)
-                work = Failover(route, replays=True, read_only=read_only)
+                work = ReplayableTransaction(route, replays=True, read_only=read_only)
                 async with self._transact(work, route, request, read_only) as transaction:
                     yield transaction
             except errors.Refused as error:
@@ -124,12 +124,17 @@ class Database:
 
     def _route(self, read_only: bool, deadline: float) -> PoolRoute:
         if read_only:
-            return PoolRoute(self._readers, self._confirmer, deadline, str)
-        return PoolRoute(self._writers, self._confirmer, deadline, lambda: self._connector.own_name)
+            return PoolRoute(self._readers, self._leader_check, deadline, str)
+        return PoolRoute(self._writers, self._leader_check, deadline, lambda: self._connector.own_name)
 
     @contextlib.asynccontextmanager
     async def _transact(
-        self, work: Failover[Connection], route: PoolRoute, request: Request, read_only: bool, foreign_keys: bool = True
+        self,
+        work: ReplayableTransaction[Connection],
+        route: PoolRoute,
+        request: Request,
+        read_only: bool,
+        foreign_keys: bool = True,
     ) -> AsyncIterator[Transaction]:
         async def begin() -> None:
             request.attempt()
@@ -137,7 +142,7 @@ class Database:
             request.answered()
 
         if not read_only:
-            self._turns.groups.cut()
+            self._commit_queue.groups.cut()
         await route.pool.enter(route.deadline)
         try:
             with local_writers.writing() as route.writer:
@@ -191,7 +196,7 @@ class Database:
         foreign_keys: bool = True,
     ) -> _T:
         route = self._route(read_only, deadline)
-        work = Failover(route, replays=False, read_only=read_only, foreign_keys=foreign_keys)
+        work = ReplayableTransaction(route, replays=False, read_only=read_only, foreign_keys=foreign_keys)
 
         async def attempt() -> _T:
             work.replays = False
@@ -211,7 +216,7 @@ class Database:
             if self._writers.is_busy and not (statement := statements.read(sql)).called_counters:
                 call = Call(statement, statement.bind(params))
                 try:
-                    result = await self._turns.commit(call, self._route(False, deadline))
+                    result = await self._commit_queue.commit(call, self._route(False, deadline))
                 finally:
                     last_write.note()
                 if result:
@@ -245,20 +250,20 @@ class Database:
 
         The deadline does not count the time in which you take the rows.
         """
-        deadline, question = self._writers.deadline(deadline_seconds), Question(sql, params)
+        deadline, query = self._writers.deadline(deadline_seconds), Query(sql, params)
 
         async def fetch(connection: Connection) -> tuple[str, ...]:
             request.attempt()
             spool.clear()
             try:
-                columns = await connection.stream(question, spool.add, deadline_seconds=retry.left(deadline))
+                columns = await connection.stream(query, spool.add, deadline_seconds=retry.left(deadline))
             except errors.Refused:
                 if connection.usable:
-                    await self._confirmer.confirm_read(connection, deadline=deadline)
+                    await self._leader_check.confirm_read(connection, deadline=deadline)
                 raise
-            await self._confirmer.confirm_read(connection, deadline=deadline)
+            await self._leader_check.confirm_read(connection, deadline=deadline)
             request.answered()
-            if question.statement.changes_setting:
+            if query.statement.changes_setting:
                 connection.close()
             return columns
 
@@ -283,14 +288,14 @@ class Database:
 
         async def answer(connection: Connection) -> Rows:
             if consistency == "leader":
-                rows = await connection.answer(question, deadline_seconds=retry.left(deadline))
+                rows = await connection.answer(query, deadline_seconds=retry.left(deadline))
             else:
-                said = await self._confirmer.run(connection, question, deadline, deadline_seconds)
+                said = await self._leader_check.run(connection, query, deadline, deadline_seconds)
                 if isinstance(said, errors.Refused):
                     raise said
                 rows = said.returned
             request.answered()
-            if question.statement.changes_setting:
+            if query.statement.changes_setting:
                 connection.close()
             return rows
 
@@ -299,7 +304,7 @@ class Database:
             return await self._readers.use(deadline, answer)
 
         with Request(self._measured) as request:
-            question = Question(sql, params)
+            query = Query(sql, params)
             try:
                 return await retry.until_done(attempt, deadline, self._is_closed)
             except errors.Refused as error:
@@ -333,7 +338,7 @@ class Database:
         """Return a committer that combines many small writes in one transaction (`batch_writer`)."""
         connections = pool.Pool(self._connector, self.name, 1, "batches", self._gate, self._budget)
         connections.measured = self._measured
-        self._committers.append(GroupCommit(connections, self._confirmer, batch))
+        self._committers.append(GroupCommit(connections, self._leader_check, batch))
         return self._committers[-1]
 
     def close(self) -> None:
@@ -342,8 +347,8 @@ class Database:
             committer.close()
         self._writers.close()
         self._readers.close()
-        if self._owns_confirmer:
-            self._confirmer.close()
+        if self._owns_leader_check:
+            self._leader_check.close()
 
     def _is_closed(self) -> bool:
         return self._writers.closed

@@ -13,23 +13,23 @@ from dbaccessor.client.core.leader_check import (
     BESIDE_SECONDS,
     MIN_VOTERS,
     Known,
-    ReadProof,
+    LeaderCheck,
     confirms,
     voters_among,
     voters_needed,
 )
-from dbaccessor.dqlite.protocol.base_connection import Exchange
+from dbaccessor.dqlite.protocol.base_connection import BaseConnection
 from dbaccessor.dqlite.protocol.wire import Member
 from dbaccessor.network.raft_terms import TermReport
 from dbaccessor.state.identity import dqlite_id_of
 from dbaccessor.support import natural_order
 
 
-class Confirmer(ReadProof[Round]):
+class AsyncLeaderCheck(LeaderCheck[Round]):
     """Asks voters to confirm reads.
 
-    All databases of a process share one Confirmer. So they share its connections to the voters, and one answer of a
-    voter can confirm reads of several databases.
+    All databases of a process share one AsyncLeaderCheck. So they share its connections to the voters, and one answer
+    of a voter can confirm reads of several databases.
     """
 
     def __init__(self, connector: Connector, on_round: Callable[[str], None] = lambda _: None) -> None:
@@ -46,7 +46,7 @@ class Confirmer(ReadProof[Round]):
         self._followers: dict[str, Follower] = {}
         self._term_servers: dict[str, Voter] = {}
 
-    def ask_beside(self, connection: Exchange) -> Round | None:
+    def ask_beside(self, connection: BaseConnection) -> Round | None:
         """Return a Round that polls the voters while a read runs, or None if the read must be confirmed afterwards."""
         self._check_identity()
         term = self.known.term_for(connection)
@@ -71,14 +71,14 @@ class Confirmer(ReadProof[Round]):
             await round_.outcome(BESIDE_SECONDS)
         return round_.confirmed_by
 
-    async def ask_voters(self, connection: Exchange, members: tuple[Member, ...], deadline: float) -> None:
+    async def ask_voters(self, connection: BaseConnection, members: tuple[Member, ...], deadline: float) -> None:
         """Do the part of `confirm` that sends nothing on `connection`. Raises NotReady."""
         if (round_ := self.ask_beside(connection)) is not None:
             round_.begin()
         if not await self._is_majority(round_, connection, members):
             await self._ask_followers(connection, voters_among(members), deadline)
 
-    async def _ask_followers(self, connection: Exchange, voters: frozenset[str], deadline: float) -> None:
+    async def _ask_followers(self, connection: BaseConnection, voters: frozenset[str], deadline: float) -> None:
         leader = connection.name
         if connection.dialled_as != self._check_identity():
             raise errors.NotReady("the cluster's epoch changed while this was read")

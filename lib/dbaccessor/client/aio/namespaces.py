@@ -24,7 +24,7 @@ from dbaccessor.client import retry
 from dbaccessor.client.aio import schema
 from dbaccessor.client.aio.budget import ConnectionBudget
 from dbaccessor.client.aio.database import Connector, Database, Transaction
-from dbaccessor.client.aio.leader_check import Confirmer
+from dbaccessor.client.aio.leader_check import AsyncLeaderCheck
 from dbaccessor.client.aio.pool import Gate
 from dbaccessor.client.aio.schema import Patch
 from dbaccessor.client.aio.shared_query import SharedQuery
@@ -61,7 +61,7 @@ class Databases:
     def __init__(
         self,
         connector: Connector,
-        confirmer: Confirmer,
+        leader_check: AsyncLeaderCheck,
         counts: MutableMapping[str, Namespace],
         version: int = 0,
         epoch: Callable[[], object] = lambda: None,
@@ -69,7 +69,7 @@ class Databases:
         self._version = version
         self._epoch = epoch
         self._connector = connector
-        self._confirmer = confirmer
+        self._leader_check = leader_check
         self._counts = counts
         self._budget = ConnectionBudget(lambda: connector.known_controllers)
         self._handles: dict[str, Database] = {}
@@ -106,7 +106,7 @@ class Databases:
 
     def _open(self, name: str, gate: Gate | None = None) -> Database:
         budget = None if gate is None else self._budget
-        return Database(self._connector, name, self._confirmer, gate, budget).measure(self._counts[name])
+        return Database(self._connector, name, self._leader_check, gate, budget).measure(self._counts[name])
 
     async def names(self, *, deadline_seconds: float = 10) -> tuple[str, ...]:
         """Return the names of all databases, the controller's own first."""

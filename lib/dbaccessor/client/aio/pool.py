@@ -23,7 +23,7 @@ MAX_WAITING = 256
 IDLE_SECONDS = 5.0
 
 # If a node does not answer a request, the pool asks other controllers again and again whether this node still leads.
-# These are the pause between two questions, and the time limit for one.
+# These are the pause between two requests, and the time limit for one.
 _ASK_PAUSE_SECONDS = 0.1
 _ASK_SECONDS = 0.5
 # A statement may run for minutes. But its node must keep saying that it leads, or it is frozen or cut off.
@@ -65,7 +65,7 @@ class Pool:
         self._name = name
         self._what = what
         self._read_only = read_only
-        self._turns = asyncio.Semaphore(size)
+        self._slots = asyncio.Semaphore(size)
         self._waiting = 0
         self._idle: list[tuple[Connection, float]] = []  # Each with the time when it became idle, oldest first.
         self._ageing: asyncio.TimerHandle | None = None
@@ -91,12 +91,12 @@ class Pool:
 
     @property
     def is_busy(self) -> bool:
-        return self._turns.locked()
+        return self._slots.locked()
 
     async def enter(self, deadline: float) -> None:
         """Wait until fewer than `size` callers are between `enter` and `leave`. Raises NotReady or Overloaded."""
-        if not self._turns.locked():
-            await self._turns.acquire()
+        if not self._slots.locked():
+            await self._slots.acquire()
             return
         if self._waiting >= MAX_WAITING:
             raise errors.Overloaded(f"{self._waiting} {self._what} wait for {self._name} already")
@@ -104,15 +104,15 @@ class Pool:
         self.measured.queue += 1
         try:
             async with retry.in_time(deadline, f"other {self._what} on {self._name} did not end in time"):
-                await self._turns.acquire()
+                await self._slots.acquire()
         finally:
             self._waiting -= 1
             self.measured.queue -= 1
 
     def leave(self) -> None:
-        self._turns.release()
+        self._slots.release()
 
-    async def take(self, deadline: float) -> Connection:
+    async def acquire(self, deadline: float) -> Connection:
         """Return an idle connection, or a new one with the database open. Raises NotReady or NotLeader."""
         while self._idle:
             connection, since = self._idle.pop()
@@ -153,7 +153,7 @@ class Pool:
         """Return the result of `action` on a connection. After any error except Refused, close the connection."""
         await self.enter(deadline)
         try:
-            connection = await self.take(deadline)
+            connection = await self.acquire(deadline)
             try:
                 return await action(connection)
             except errors.Refused:

@@ -13,10 +13,10 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Iterable
 
 from dbaccessor import errors
 from dbaccessor.client import retry
-from dbaccessor.client.aio.leader_check import Confirmer
+from dbaccessor.client.aio.leader_check import AsyncLeaderCheck
 from dbaccessor.client.aio.pool import Pool
 from dbaccessor.client.aio.task_counters import Counters
-from dbaccessor.client.core.replay import Failover
+from dbaccessor.client.core.replay import ReplayableTransaction
 from dbaccessor.dqlite.protocol.calls import Call
 from dbaccessor.dqlite.protocol.connection import Connection
 from dbaccessor.dqlite.protocol.results import Result, Rows
@@ -35,11 +35,13 @@ _PAUSE_SECONDS = 2 * PULSE_SECONDS
 
 
 class PoolRoute:
-    """The `failover.route.Route` of one call, whose waits end at `deadline`. `own_name` names the local node."""
+    """The `core.route.Route` of one call, whose waits end at `deadline`. `own_name` names the local node."""
 
-    def __init__(self, pool: Pool, proof: Confirmer, deadline: float, own_name: Callable[[], str]) -> None:
+    def __init__(
+        self, pool: Pool, leader_check: AsyncLeaderCheck, deadline: float, own_name: Callable[[], str]
+    ) -> None:
         self.pool = pool
-        self.proof = proof
+        self.leader_check = leader_check
         self.deadline = deadline
         self.writer = LocalWriter()
         self._own_name = own_name
@@ -56,17 +58,17 @@ class PoolRoute:
     async def pause(self, seconds: float) -> None:
         await asyncio.sleep(seconds)
 
-    async def take(self, deadline: float) -> Connection:
-        return await self.pool.take(deadline)
+    async def acquire(self, deadline: float) -> Connection:
+        return await self.pool.acquire(deadline)
 
-    def hold(self, link: Connection) -> None:
+    def hold(self, connection: Connection) -> None:
         self.writer.beat()
-        if link.name == self._own_name():
-            self.writer.descriptor = link.descriptor
+        if connection.name == self._own_name():
+            self.writer.descriptor = connection.descriptor
 
-    def release(self, link: Connection) -> None:
+    def release(self, connection: Connection) -> None:
         self.writer.descriptor = None
-        self.pool.release(link)
+        self.pool.release(connection)
 
 
 class Transaction:
@@ -80,7 +82,7 @@ class Transaction:
 
     def __init__(
         self,
-        work: Failover[Connection],
+        work: ReplayableTransaction[Connection],
         route: PoolRoute,
         *,
         read_only: bool = False,
@@ -89,7 +91,7 @@ class Transaction:
     ) -> None:
         self._counters = counters or Counters()
         self._work = work
-        self._confirmer = route.proof
+        self._leader_check = route.leader_check
         self._deadline = route.deadline
         self._writer = route.writer
         self._read_only = read_only
@@ -99,7 +101,7 @@ class Transaction:
         self._late = False
         self._asked = False  # Whether a statement was sent. If so, its result must be confirmed by the voters.
         # No statement may be sent between another one's error and the check that the transaction still exists.
-        self._turn = asyncio.Lock()
+        self._lock = asyncio.Lock()
         self._still_seconds = 0.0  # The longest time for which the event loop was blocked.
         self._loop = asyncio.get_running_loop()
         self._writer.beat()
@@ -107,7 +109,7 @@ class Transaction:
 
     async def execute(self, sql: str, params: Parameters = ()) -> Result:
         """Run one statement that writes, or a savepoint's statement."""
-        async with self._turn:
+        async with self._lock:
             statement = self._check(sql, params)
             if statement.kind is Kind.READ:
                 raise errors.Refused(f"run {statement.verb} with query()")
@@ -145,7 +147,7 @@ class Transaction:
         """Run a query, or a write with RETURNING. It sees what this transaction has written."""
         if statements.read(sql).returning:
             return (await self.execute(sql, params)).returned
-        async with self._turn:
+        async with self._lock:
             statement = self._check(sql, params)
             if statement.kind is not Kind.READ:
                 raise errors.Refused(f"run {statement.verb} with execute()")
@@ -153,8 +155,10 @@ class Transaction:
 
     async def confirm(self) -> None:
         """Confirm now that the node leads, so that the caller may act on what it reads in this transaction."""
-        async with self._turn, self._statement():
-            await self._work.persist(lambda link: self._confirmer.confirm_read(link, deadline=self._deadline))
+        async with self._lock, self._statement():
+            await self._work.persist(
+                lambda connection: self._leader_check.confirm_read(connection, deadline=self._deadline)
+            )
 
     @contextlib.asynccontextmanager
     async def savepoint(self) -> AsyncIterator[None]:
@@ -217,8 +221,8 @@ class Transaction:
     def _close(self) -> None:
         """End the transaction for good."""
         self._work.replays = False
-        if self._work.link is not None:
-            self._work.link.close()
+        if self._work.connection is not None:
+            self._work.connection.close()
 
     def _left(self) -> float:
         return retry.left(self._deadline)
@@ -230,27 +234,27 @@ class Transaction:
         """Send the leader a heartbeat. At the deadline, end the transaction instead, as it blocks other writers."""
         if self._left() > 0:
             self._beat()
-            link = self._work.link
-            if link is not None and not link.waiting:  # A pending request already serves as a heartbeat.
-                self._question = self._loop.create_task(self._ask(link))
+            connection = self._work.connection
+            if connection is not None and not connection.waiting:  # A pending request already serves as a heartbeat.
+                self._heartbeat = self._loop.create_task(self._send_heartbeat(connection))
             self._set_timer()
         elif not self._over:
             self._late = True
             self._close()
 
-    async def _ask(self, link: Connection) -> None:
+    async def _send_heartbeat(self, connection: Connection) -> None:
         with contextlib.suppress(errors.DbAccessorError):
-            await link.leader(deadline_seconds=self._left())
+            await connection.leader(deadline_seconds=self._left())
 
     def _beat(self) -> None:
-        if self._work.link is not None:
+        if self._work.connection is not None:
             self._still_seconds = max(self._still_seconds, self._writer.beat())
         if self._still_seconds > _PAUSE_SECONDS:
             self._work.replays = False  # The error must tell the program that it blocks other writers.
 
     async def commit(self) -> None:
         """Confirm what the transaction has read, if anything, and commit."""
-        async with self._turn:
+        async with self._lock:
             self._over = True
         if self._late or self._left() <= 0:
             raise errors.NotReady(_TOO_LATE)
@@ -262,11 +266,11 @@ class Transaction:
             # The leader may have closed the connection during the pause. Check first, so that the caller gets NotReady
             # and can retry. A failed COMMIT would raise Indefinite.
             async with self._statement():
-                await self._work.persist(lambda link: link.still_leads(deadline_seconds=self._left()))
+                await self._work.persist(lambda connection: connection.still_leads(deadline_seconds=self._left()))
         if not self._foreign_keys:
-            await self._work.persist(lambda link: check_references(link.query))
+            await self._work.persist(lambda connection: check_references(connection.query))
         if self._asked:
-            await self._work.persist(lambda link: self._confirmer.confirm(link, deadline=self._deadline))
+            await self._work.persist(lambda connection: self._leader_check.confirm(connection, deadline=self._deadline))
         await self._work.commit()
 
     async def roll_back(self, error: BaseException) -> None:
@@ -276,7 +280,7 @@ class Transaction:
         confirm the reads first. If that fails, raise NotReady instead. If ROLLBACK succeeds, the connection stays open.
         """
         self._over = True
-        if (link := self._work.link) is None:
+        if (connection := self._work.connection) is None:
             return
         if isinstance(error, asyncio.CancelledError):
             self._close()  # The node then rolls back by itself, and the cancelled caller need not wait.
@@ -288,17 +292,17 @@ class Transaction:
             may_follow = False  # The library causes it, not old data. As NotReady, it would be retried in vain.
         try:
             if self._asked and may_follow:
-                await self._confirmer.confirm_read(link, deadline=self._deadline)
+                await self._leader_check.confirm_read(connection, deadline=self._deadline)
         except (errors.NotReady, errors.NotLeader) as unconfirmed:
             raise errors.NotReady(
                 f"nothing was committed; what the transaction read is not confirmed: {unconfirmed}",
                 code=unconfirmed.code,
             ) from error
         finally:
-            if link.usable:
+            if connection.usable:
                 try:
                     seconds = min(_ROLLBACK_SECONDS, max(0.05, self._left()))
-                    await link.execute("ROLLBACK", deadline_seconds=seconds)
+                    await connection.execute("ROLLBACK", deadline_seconds=seconds)
                 except errors.DbAccessorError:
                     self._close()
 

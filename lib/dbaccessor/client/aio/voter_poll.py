@@ -1,6 +1,6 @@
-"""Sends the questions of `client.aio.leader_check` to other voters, over one open connection to each.
+"""Sends the requests of `client.aio.leader_check` to other voters, over one open connection to each.
 
-A voter gets only one question at a time. The answer serves every reader that was waiting when the question was sent.
+A voter gets only one request at a time. The answer serves every reader that was waiting when the request was sent.
 For each read, a Round first asks only as many voters as must confirm the read. It asks all others as soon as one of the
 first voters does not confirm, cannot be reached, or takes longer than `_TIMEOUT_SECONDS`.
 """
@@ -18,7 +18,7 @@ from dbaccessor.network.raft_terms import LocalTerms, RemoteTerms, TermReport
 
 # Time limits for an answer and for a new connection. A running voter answers in less than a millisecond. A voter that
 # does not answer must not make readers wait long.
-_QUESTION_SECONDS = 1.0
+_REQUEST_SECONDS = 1.0
 _DIAL_SECONDS = 1.0
 _DIAL_PAUSE_SECONDS = 0.1
 # How long to wait for the voters that are asked first. Normally an answer takes a tenth of this.
@@ -46,7 +46,7 @@ class Follower:
     async def leader(self) -> str:
         """Return the raft name of the voter's leader, or "no leader" with the reason.
 
-        The answer is fresh: it never comes from a question that was sent before this call.
+        The answer is fresh: it never comes from a request that was sent before this call.
         """
         return await self._answers.answer()
 
@@ -62,7 +62,7 @@ class Follower:
             if self._ageing is not None:
                 self._ageing.cancel()
             self._ageing = loop.call_later(_IDLE_SECONDS, self._connection.close)
-            found = await self._connection.leader(deadline_seconds=_QUESTION_SECONDS)
+            found = await self._connection.leader(deadline_seconds=_REQUEST_SECONDS)
         except (errors.DbAccessorError, OSError) as error:
             return f"no leader ({error})"
         return found[1] if found is not None else "no leader"
@@ -89,7 +89,7 @@ class Round:
         self._began = 0.0
 
     def begin(self) -> None:
-        """Ask the first `needed` voters. Answers to questions that were sent before this call do not count."""
+        """Ask the first `needed` voters. Answers to requests that were sent before this call do not count."""
         self._began = self._loop.time()
         for voter in tuple(self._asked):
             voter.ask(self)
@@ -99,7 +99,7 @@ class Round:
         if self._over.done():
             return
         timers = (
-            self._loop.call_at(self._began + _TIMEOUT_SECONDS, self._lose_patience),
+            self._loop.call_at(self._began + _TIMEOUT_SECONDS, self._on_timeout),
             self._loop.call_later(limit_seconds, self._end),
         )
         try:
@@ -128,7 +128,7 @@ class Round:
         for voter in others:
             voter.ask(self)
 
-    def _lose_patience(self) -> None:
+    def _on_timeout(self) -> None:
         for voter in self._asked:
             voter.late_until = self._loop.time() + _SHUN_SECONDS
         self._ask_others()
@@ -141,7 +141,7 @@ class Voter:
         self.name = name
         self.late_until = 0.0
         self._connector = connector
-        self._link: LocalTerms | RemoteTerms | None = None
+        self._connection: LocalTerms | RemoteTerms | None = None
         self._opening: asyncio.Task[None] | None = None
         self._open_from = 0.0
         self._asked: list[Round] = []
@@ -157,12 +157,12 @@ class Voter:
         self._open_from = float("inf")
         if self._opening is not None:
             self._opening.cancel()
-        if self._link is not None:
-            self._link.close()
+        if self._connection is not None:
+            self._connection.close()
 
     def _send(self) -> None:
         self._asked, self._waiting = self._waiting, []
-        if self._link is None or not self._link.ask(self._on_report, deadline_seconds=_QUESTION_SECONDS):
+        if self._connection is None or not self._connection.ask(self._on_report, deadline_seconds=_REQUEST_SECONDS):
             self._on_report(None)
 
     def _on_report(self, report: TermReport | None) -> None:
@@ -176,10 +176,10 @@ class Voter:
             self._send()
 
     async def _open(self) -> None:
-        if self._link is not None:
-            self._link.close()
-        self._link = None
+        if self._connection is not None:
+            self._connection.close()
+        self._connection = None
         try:
-            self._link = await self._connector.to_terms(self.name, deadline=self._loop.time() + _DIAL_SECONDS)
+            self._connection = await self._connector.to_terms(self.name, deadline=self._loop.time() + _DIAL_SECONDS)
         except (errors.DbAccessorError, OSError):
             pass  # `_on_report` tries again later. Until then, this voter counts as not answering.

@@ -12,7 +12,7 @@ from dataclasses import dataclass, field
 from typing import Any, Final, NamedTuple
 
 from dbaccessor import errors
-from dbaccessor.client.core.replay import Failover
+from dbaccessor.client.core.replay import ReplayableTransaction
 from dbaccessor.client.core.route import Route
 from dbaccessor.dqlite.protocol.calls import Call
 from dbaccessor.dqlite.protocol.results import Result
@@ -44,7 +44,7 @@ class _Unsettled(NamedTuple):
     """The result of a statement, which holds only if `work` has committed."""
 
     result: Result
-    work: Failover[Any]
+    work: ReplayableTransaction[Any]
 
 
 @dataclass(eq=False)
@@ -109,7 +109,7 @@ class Groups:
         """Begin a new group, so that later statements overtake no writer that waits now."""
         self._open = None
 
-    async def commit(self, work: Failover[Any], shares: Sequence[Share], now: float) -> None:
+    async def commit(self, work: ReplayableTransaction[Any], shares: Sequence[Share], now: float) -> None:
         """Set the outcomes of a group that `is_sent`. `work` has begun, and is released afterwards."""
         deadline = min([now + MAX_SECONDS, *(share.deadline for share in shares)])
         try:
@@ -132,7 +132,7 @@ class Groups:
             work.release(close=True)
 
 
-async def _commit(work: Failover[Any], results: Mapping[Share, Result]) -> None:
+async def _commit(work: ReplayableTransaction[Any], results: Mapping[Share, Result]) -> None:
     for share, result in results.items():
         share.outcome = _Unsettled(result, work)
     try:

@@ -22,7 +22,7 @@ from typing import Generic, NamedTuple, Protocol, TypeVar
 
 from dbaccessor import errors
 from dbaccessor.client.connectors import Connector
-from dbaccessor.dqlite.protocol.base_connection import Exchange
+from dbaccessor.dqlite.protocol.base_connection import BaseConnection
 from dbaccessor.dqlite.protocol.calls import Call
 from dbaccessor.dqlite.protocol.results import Result
 from dbaccessor.dqlite.protocol.wire import Member, Role
@@ -37,27 +37,27 @@ MIN_VOTERS = 3
 
 class Poll(Protocol):
     def begin(self) -> None:
-        """Send the voters their questions."""
+        """Send the voters their requests."""
 
 
 _P = TypeVar("_P", bound=Poll)
 
 
 class Known(NamedTuple):
-    """What a Confirmer has learned under one `Connector.identity`, as one value that other threads may read."""
+    """What an AsyncLeaderCheck has learned under one `Connector.identity`, as one value that other threads may read."""
 
     identity: object
     leader: str
     term: int  # A term in which the leader has led, 0 for none.
     voters: frozenset[str]
 
-    def term_for(self, connection: Exchange) -> int:
+    def term_for(self, connection: BaseConnection) -> int:
         """Return the term by which voters can confirm a read on this connection while it runs, 0 for none."""
         applies = (self.identity, self.leader) == (connection.dialled_as, connection.name)
         return self.term if applies and len(self.voters) >= MIN_VOTERS else 0
 
 
-class ReadProof(Generic[_P]):
+class LeaderCheck(Generic[_P]):
     """A driver has the first four methods. `on_round` gets "beside", "after" or "unconfirmed" for each read."""
 
     def __init__(self, connector: Connector, on_round: Callable[[str], None] = lambda _: None) -> None:
@@ -67,14 +67,14 @@ class ReadProof(Generic[_P]):
     def now(self) -> float:
         raise NotImplementedError
 
-    def ask_beside(self, connection: Exchange) -> _P | None:
+    def ask_beside(self, connection: BaseConnection) -> _P | None:
         raise NotImplementedError
 
     async def collect(self, round_: _P, voters: frozenset[str]) -> set[str]:
         """Return the voters whose answers confirm the read."""
         raise NotImplementedError
 
-    async def ask_voters(self, connection: Exchange, members: tuple[Member, ...], deadline: float) -> None:
+    async def ask_voters(self, connection: BaseConnection, members: tuple[Member, ...], deadline: float) -> None:
         raise NotImplementedError
 
     def _remember(self, leader: str, voters: frozenset[str]) -> None:
@@ -84,7 +84,13 @@ class ReadProof(Generic[_P]):
         return max(0.0, deadline - self.now())
 
     async def run(
-        self, connection: Exchange, call: Call, deadline: float, wait_seconds: float, *, in_transaction: bool = False
+        self,
+        connection: BaseConnection,
+        call: Call,
+        deadline: float,
+        wait_seconds: float,
+        *,
+        in_transaction: bool = False,
     ) -> Result | errors.Refused:
         """Return the confirmed outcome of a statement. An error like "no such table" can come from stale data too."""
         beside = self.ask_beside(connection)
@@ -96,14 +102,14 @@ class ReadProof(Generic[_P]):
             await self.confirm_read(connection, members, deadline=min(deadline, self.now() + wait_seconds))
         return said
 
-    async def is_confirmed(self, round_: _P | None, connection: Exchange, members: tuple[Member, ...]) -> bool:
+    async def is_confirmed(self, round_: _P | None, connection: BaseConnection, members: tuple[Member, ...]) -> bool:
         """Return whether the round confirms the read that returned `members`. If not, call `confirm_read` next."""
         confirmed = await self._is_majority(round_, connection, members)
         if confirmed:
             self._on_round("beside")
         return confirmed
 
-    async def _is_majority(self, round_: _P | None, connection: Exchange, members: tuple[Member, ...]) -> bool:
+    async def _is_majority(self, round_: _P | None, connection: BaseConnection, members: tuple[Member, ...]) -> bool:
         voters = voters_among(members)
         confirmed_by = set() if round_ is None else await self.collect(round_, voters)
         if not is_majority(connection.name, confirmed_by, members) or connection.dialled_as != self._connector.identity:
@@ -112,7 +118,7 @@ class ReadProof(Generic[_P]):
         return True
 
     async def confirm(
-        self, connection: Exchange, members: tuple[Member, ...] | None = None, *, deadline: float
+        self, connection: BaseConnection, members: tuple[Member, ...] | None = None, *, deadline: float
     ) -> None:
         """Wait until enough other voters confirm that the node of `connection` leads. Raises NotReady.
 
@@ -130,7 +136,7 @@ class ReadProof(Generic[_P]):
         self._on_round("after")
 
     async def confirm_read(
-        self, connection: Exchange, members: tuple[Member, ...] | None = None, *, deadline: float
+        self, connection: BaseConnection, members: tuple[Member, ...] | None = None, *, deadline: float
     ) -> None:
         """Do what `confirm` does. Then check that the node still leads. Raises NotReady or NotLeader."""
         await self.confirm(connection, members, deadline=deadline)

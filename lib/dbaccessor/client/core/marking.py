@@ -1,4 +1,4 @@
-"""Marks of transactions on a link: prepares for one, commits with one, and looks for one on the next leader.
+"""Marks of transactions on a connection: prepares for one, commits with one, and looks for one on the next leader.
 
 `dbaccessor.sql.marks` has the SQL.
 """
@@ -12,7 +12,7 @@ from typing import Any
 from dbaccessor import errors
 from dbaccessor.client.core.route import Route, until_done
 from dbaccessor.dqlite.protocol import wire
-from dbaccessor.dqlite.protocol.base_connection import Exchange
+from dbaccessor.dqlite.protocol.base_connection import BaseConnection
 from dbaccessor.dqlite.protocol.calls import Call
 from dbaccessor.dqlite.protocol.wire import Request, RequestType
 from dbaccessor.sql import marks
@@ -24,42 +24,44 @@ log = logging.getLogger(__name__)
 _ANCHOR_SECONDS = 0.5
 
 
-async def lock(route: Route[Any], link: Exchange, deadline: float) -> None:
+async def lock(route: Route[Any], connection: BaseConnection, deadline: float) -> None:
     """Take the write lock, so that no later statement finds the database busy. Make sure of an anchor first."""
-    left = route.proof.left
-    await read_anchor(route, link, deadline)
-    await link.execute("BEGIN IMMEDIATE", deadline_seconds=left(deadline))
-    if link.anchor is None:
+    left = route.leader_check.left
+    await read_anchor(route, connection, deadline)
+    await connection.execute("BEGIN IMMEDIATE", deadline_seconds=left(deadline))
+    if connection.anchor is None:
         try:
-            await commit_with(link, marks.first(), left(deadline))
+            await commit_with(connection, marks.first(), left(deadline))
         except errors.Refused:  # For example, the database is full. Transactions then have no mark.
             with contextlib.suppress(errors.Refused):
-                await link.execute("ROLLBACK", deadline_seconds=left(deadline))
-        await read_anchor(route, link, deadline)
-        await link.execute("BEGIN IMMEDIATE", deadline_seconds=left(deadline))
+                await connection.execute("ROLLBACK", deadline_seconds=left(deadline))
+        await read_anchor(route, connection, deadline)
+        await connection.execute("BEGIN IMMEDIATE", deadline_seconds=left(deadline))
 
 
-async def read_anchor(route: Route[Any], link: Exchange, deadline: float) -> None:
-    """Set `link.anchor`, to None if the database has no marks. Call this outside a transaction."""
-    now = route.proof.now()
-    if link.anchor is None or now - link.anchored_at > _ANCHOR_SECONDS:
-        link.anchor, link.anchored_at = None, now
+async def read_anchor(route: Route[Any], connection: BaseConnection, deadline: float) -> None:
+    """Set `connection.anchor`, to None if the database has no marks. Call this outside a transaction."""
+    now = route.leader_check.now()
+    if connection.anchor is None or now - connection.anchored_at > _ANCHOR_SECONDS:
+        connection.anchor, connection.anchored_at = None, now
         with contextlib.suppress(errors.Refused):  # There is no table yet.
-            for row in (await link.query(marks.NEWEST, deadline_seconds=route.proof.left(deadline))).rows:
-                link.anchor = Anchor(*row) if all(type(value) is int for value in row) else None
+            for row in (await connection.query(marks.NEWEST, deadline_seconds=route.leader_check.left(deadline))).rows:
+                connection.anchor = Anchor(*row) if all(type(value) is int for value in row) else None
 
 
-async def commit_with(link: Exchange, sql: str, deadline_seconds: float) -> None:
+async def commit_with(connection: BaseConnection, sql: str, deadline_seconds: float) -> None:
     """Run `sql`, and commit the open transaction unless that fails."""
     request = Request(RequestType.EXEC_SQL, (0, f"{sql}; COMMIT"), mark=wire.UNLOCKS)
-    await link.ask(request, wire.Result, deadline_seconds, changes=True)
+    await connection.ask(request, wire.Result, deadline_seconds, changes=True)
 
 
-async def commit_alone(link: Exchange, call: Call, mark: Mark, deadline_seconds: float) -> wire.Result:
+async def commit_alone(connection: BaseConnection, call: Call, mark: Mark, deadline_seconds: float) -> wire.Result:
     """Commit an `embeddable` statement in one round trip. After an error, the transaction may still be open."""
     # The node stops a request at its first error. It reports the counts of the last insert, so the mark keeps ours.
     request = Request(RequestType.EXEC_SQL, (0, f"BEGIN IMMEDIATE; {call.sql}; {mark.insert()}; COMMIT"), call.params)
-    for found, changed, inserted in (await link.commit_and_query(request, marks.FIND, mark.key, deadline_seconds)).rows:
+    for found, changed, inserted in (
+        await connection.commit_and_query(request, marks.FIND, mark.key, deadline_seconds)
+    ).rows:
         if found == mark.id:
             return wire.Result(inserted, changed)
     raise errors.Indefinite("the statement's mark is missing")
@@ -68,7 +70,7 @@ async def commit_alone(link: Exchange, call: Call, mark: Mark, deadline_seconds:
 async def resolve(route: Route[Any], mark: Mark, dialled_as: object, doubt: errors.Indefinite) -> wire.Result | None:
     """Return the counts in a committed mark, or None if its transaction can never commit. Raises Indefinite.
 
-    `dialled_as` is that of the link on which the transaction ran.
+    `dialled_as` is that of the connection on which the transaction ran.
     """
     try:
         counts = await until_done(route, lambda deadline: _ask(route, mark, dialled_as, deadline))
@@ -80,37 +82,37 @@ async def resolve(route: Route[Any], mark: Mark, dialled_as: object, doubt: erro
 
 
 async def _ask(route: Route[Any], mark: Mark, dialled_as: object, deadline: float) -> wire.Result | None:
-    link = await route.take(deadline)
+    connection = await route.acquire(deadline)
     try:
-        counts = await _look_for(route, link, mark, dialled_as, deadline)
+        counts = await _look_for(route, connection, mark, dialled_as, deadline)
     except BaseException:
-        link.close()
-        route.release(link)
+        connection.close()
+        route.release(connection)
         raise
-    route.release(link)
+    route.release(connection)
     return counts
 
 
 async def _look_for(
-    route: Route[Any], link: Exchange, mark: Mark, dialled_as: object, deadline: float
+    route: Route[Any], connection: BaseConnection, mark: Mark, dialled_as: object, deadline: float
 ) -> wire.Result | None:
-    found = await link.query(marks.FIND, mark.key, deadline_seconds=route.proof.left(deadline))
+    found = await connection.query(marks.FIND, mark.key, deadline_seconds=route.leader_check.left(deadline))
     own = next((row for row in found.rows if row[0] == mark.id), None)
     if own is not None and own[1] is not None:
         return wire.Result(own[2], own[1])
-    if link.dialled_as != dialled_as:
+    if connection.dialled_as != dialled_as:
         raise errors.Refused("a new epoch has begun, whose data may lack what the old one has committed")
     if not found.rows:
         raise errors.Refused("the marks of that time are deleted")
     if own is None:
-        await _make_void(route, link, mark, deadline)
+        await _make_void(route, connection, mark, deadline)
     return None
 
 
-async def _make_void(route: Route[Any], link: Exchange, mark: Mark, deadline: float) -> None:
+async def _make_void(route: Route[Any], connection: BaseConnection, mark: Mark, deadline: float) -> None:
     """Commit the mark in place of its transaction, which may still be on its way, or in another node's log."""
     try:
-        await link.execute("BEGIN IMMEDIATE", deadline_seconds=route.proof.left(deadline))
-        await commit_with(link, mark.insert(void=True), route.proof.left(deadline))
+        await connection.execute("BEGIN IMMEDIATE", deadline_seconds=route.leader_check.left(deadline))
+        await commit_with(connection, mark.insert(void=True), route.leader_check.left(deadline))
     except (errors.ConstraintFailed, errors.Indefinite) as error:  # Look for the mark again.
         raise errors.NotReady(str(error), code=error.code) from error

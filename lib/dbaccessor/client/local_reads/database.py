@@ -86,7 +86,7 @@ class LocalDatabase(Database):
     async def _read_here(
         self, sql: str, params: Parameters, deadline: float, finish: Callable[[Rows], Rows | None]
     ) -> Rows | None:
-        if self._is_closed() or self._reader.attachment() is None:
+        if self._is_closed() or self._reader.replica() is None:
             return None
         statement = statements.read(sql)
         # No cheaper level knows what a GroupCommit has read, or the position from which a Watch resumes.

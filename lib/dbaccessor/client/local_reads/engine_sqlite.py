@@ -157,10 +157,10 @@ class EngineSqlite:
 
 
 class _Callbacks:
-    """Answers the engine's questions. It does not refer to the connection, which so closes as soon as it is dropped."""
+    """Answers the engine's requests. It does not refer to the connection, which so closes as soon as it is dropped."""
 
     def __init__(self, handle: _Handle, guard: Guard) -> None:
-        self.cause: BaseException | None = None  # Why a question has got no answer.
+        self.cause: BaseException | None = None  # Why a request has got no answer.
         self.defined: list[Any] = []
         self.groups: dict[int, Any] = {}  # The aggregates that are being computed.
         self._guard = guard
@@ -184,9 +184,9 @@ class _Callbacks:
             handle.answer = None
         yield  # ctypes would print a StopIteration.
 
-    def _answer(self, question: bytes) -> bytes:
+    def _answer(self, request: bytes) -> bytes:
         try:
-            topic, number, group, arguments = _decode(question)
+            topic, number, group, arguments = _decode(request)
         except _INVALID_TEXT as error:
             raise callbacks.failure_of(error, "a text that is not UTF-8 cannot be passed to Python") from error
         if topic == _AUTHORIZE:

@@ -39,7 +39,7 @@ log = logging.getLogger("dbaccessor.localreads.reader")  # The manual names the 
 VERBS: Final = ("SELECT", "VALUES")
 _PAUSE_SECONDS: Final = 0.1
 _LOOK_SECONDS: Final = 1.0
-# An attachment takes one of the leader's places for clients, which writers need too.
+# A replica client takes one of the leader's places for clients, which writers need too.
 _UNUSED_SECONDS: Final = 30.0
 _LEADER_LIMITS: Final = Limits(10.0, 10.0, 10.0)
 _MAX_IDLE: Final = 16
@@ -55,7 +55,7 @@ class _Idle(NamedTuple):
     key: tuple[ReplicaClient, str, Definitions, tuple[str, ...]]
     connection: CopyConnection
     path: str
-    stamp: tuple[int, int] | None = None  # That of the file when the keeper last vouched for it.
+    stamp: tuple[int, int] | None = None  # That of the file when the applier last vouched for it.
 
 
 class LocalReader:
@@ -66,10 +66,12 @@ class LocalReader:
         self._state_dir = state_dir
         self.client = client
         self._pid = os.getpid()
-        self._attachment: ReplicaClient | None = None
+        self._replica: ReplicaClient | None = None
         self._used_at = 0.0
         self._build = library.build()
-        self._like_the_leader: ReplicaClient | None = None  # The last attachment whose leader has this build of SQLite.
+        self._like_the_leader: ReplicaClient | None = (
+            None  # The last replica client whose leader has this build of SQLite.
+        )
         self._idle: list[_Idle] = []
         self._results = queries.OpenResults()
         self._lock = threading.RLock()  # The garbage collector may end a result while this thread holds it.
@@ -98,18 +100,18 @@ class LocalReader:
         full. With `definitions`, which the leader lacks, it raises any error of the query. With `schema_version`, only
         a result of that version is returned.
         """
-        attachment = self.attachment()
-        if attachment is None or statement.verb not in VERBS or database == CONTROLLER:
+        replica = self.replica()
+        if replica is None or statement.verb not in VERBS or database == CONTROLLER:
             return None
         if statement.may_yield_nul and not definitions:
             return None  # The copy would return a text that the leader refuses.
-        if attachment is not self._like_the_leader and not definitions:
+        if replica is not self._like_the_leader and not definitions:
             return None
         self._used_at = time.monotonic()
-        if not attachment.is_fresh(since):
+        if not replica.is_fresh(since):
             return None
         try:
-            if (idle := self._take(attachment, database, definitions)) is None:
+            if (idle := self._acquire(replica, database, definitions)) is None:
                 return None
             rows = idle.connection.run(
                 statement, values, seconds, is_given_up, lambda: self._release(idle), schema_version
@@ -130,10 +132,10 @@ class LocalReader:
             log.debug("the leader answers %r: %s", statement.sql, error)
             return None
 
-    def attachment(self) -> ReplicaClient | None:
+    def replica(self) -> ReplicaClient | None:
         """Return the hold on the copy. Without one, let the thread attach for later reads."""
-        if (attachment := self._attachment) is not None and not attachment.is_closed:
-            return attachment
+        if (replica := self._replica) is not None and not replica.is_closed:
+            return replica
         if self._wanted.empty():
             self._wanted.put(True)
         return None
@@ -149,14 +151,14 @@ class LocalReader:
             while self._idle:
                 self._idle.pop().connection.close()
 
-    def _take(self, attachment: ReplicaClient, database: str, definitions: Definitions) -> _Idle | None:
-        key = attachment, database, definitions, udf_loader.wanted()
+    def _acquire(self, replica: ReplicaClient, database: str, definitions: Definitions) -> _Idle | None:
+        key = replica, database, definitions, udf_loader.wanted()
         with self._lock:
             idle = self._find_idle(key)
             if idle is not None:
                 self._idle.remove(idle)
         if idle is None:
-            path = shared_state.file_of(attachment.folder, database)
+            path = shared_state.file_of(replica.folder, database)
             with _forks.opening():
                 idle = _Idle(key, CopyConnection(library.chosen(), path, definitions), str(path))
                 _forks.connections.add(idle.connection)
@@ -190,9 +192,9 @@ class LocalReader:
                 is_wanted = False
             loop_thread.stay_in(self._pid)
             is_unused = time.monotonic() > self._used_at + _UNUSED_SECONDS
-            if self._attachment is not None and (is_unused or not self._attachment.is_offered()):
+            if self._replica is not None and (is_unused or not self._replica.is_offered()):
                 self._detach()
-            if is_wanted and self._attachment is None and not self._closed.is_set():
+            if is_wanted and self._replica is None and not self._closed.is_set():
                 self.state = self._attach()
                 self._closed.wait(pause)
                 loop_thread.stay_in(self._pid)
@@ -200,9 +202,9 @@ class LocalReader:
         self._detach()
 
     def _detach(self) -> None:
-        attachment, self._attachment, self.state = self._attachment, None, _STARTING
-        if attachment is not None:
-            attachment.close()
+        replica, self._replica, self.state = self._replica, None, _STARTING
+        if replica is not None:
+            replica.close()
         self.close_idle()
 
     def _attach(self) -> LocalReads:
@@ -211,20 +213,20 @@ class LocalReader:
             _warn_once(_FORKED)  # The member's status cannot show this.
             return LocalReads(False, _FORKED, lasting=True)
         try:
-            attachment = ReplicaClient(self._state_dir, client.connector.dialer)
+            replica = ReplicaClient(self._state_dir, client.connector.dialer)
         except OSError as error:
             return self._ask_member(error)
         with contextlib.ExitStack() as failure:
-            failure.callback(attachment.close)
+            failure.callback(replica.close)
             try:
                 deadline = time.monotonic() + _LEADER_LIMITS.wait_seconds
-                attachment.dial(client.call(lambda: client.connector.find_leader(deadline=deadline)))
-                # In this order, because the attachment ends if another member has become the leader meanwhile.
-                self._like_the_leader = attachment if self._has_leaders_build() else None
+                replica.dial(client.call(lambda: client.connector.find_leader(deadline=deadline)))
+                # In this order, because the replica client ends if another member has become the leader meanwhile.
+                self._like_the_leader = replica if self._has_leaders_build() else None
             except (errors.DbAccessorError, OSError) as error:
                 return LocalReads(False, str(error))
             failure.pop_all()
-        self._attachment, self._used_at = attachment, time.monotonic()
+        self._replica, self._used_at = replica, time.monotonic()
         return LocalReads(True)
 
     def _has_leaders_build(self) -> bool:
@@ -246,8 +248,8 @@ class LocalReader:
 
 
 def _vouch_for(idle: _Idle) -> _Idle | None:
-    """Return the connection if its files are the keeper's. Only the keeper can tell a checkpoint from another write."""
-    attachment, database, *_ = idle.key
+    """Return the connection if its files are the applier's. Only the applier tells a checkpoint from another write."""
+    replica, database, *_ = idle.key
     try:
         stamp = shared_state.stamp_of(idle.path)
     except (FileNotFoundError, NotADirectoryError, PermissionError) as error:
@@ -255,7 +257,7 @@ def _vouch_for(idle: _Idle) -> _Idle | None:
         return None
     if stamp == idle.stamp:
         return idle
-    return idle._replace(stamp=stamp) if attachment.has_files(database) else None
+    return idle._replace(stamp=stamp) if replica.has_files(database) else None
 
 
 @functools.lru_cache(256)

@@ -26,8 +26,8 @@ from dbaccessor.network.dial import Dialer, DialError
 from dbaccessor.state import unix_sockets
 from dbaccessor.support import decoding, interruptions
 
-# A keeper that takes longer is adding a large transaction. The leader then answers sooner.
-_KEEPER_SECONDS: Final = 0.2
+# A applier that takes longer is adding a large transaction. The leader then answers sooner.
+_APPLIER_SECONDS: Final = 0.2
 # A busy leader gets this long, because new connections would only add to its work. A new term ends the wait early.
 _LEADER_SECONDS: Final = 3.0
 _LOOK_SECONDS: Final = 0.1
@@ -39,7 +39,7 @@ class ReplicaClient:
     """Thread-safe. After any error, it is closed for good, because a late answer must never count for another read."""
 
     def __init__(self, state_dir: Path, dialer: Dialer) -> None:
-        """Take the keeper's Offer. Raises OSError."""
+        """Take the applier's Offer. Raises OSError."""
         self.is_closed = False
         self._dialer = dialer
         self._caller = dialer.caller
@@ -47,14 +47,14 @@ class ReplicaClient:
         self._is_asking = False
         self._leader: Stream
         self._leader_name = ""
-        self._keeper_is_late = False
+        self._applier_is_late = False
         self._witnesses: dict[str, Stream] = {}
         self._fresh_at = -math.inf  # The copy has all that was committed before this moment.
         with contextlib.ExitStack() as opened:
-            self._keeper = opened.enter_context(socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET))
-            unix_sockets.connect(self._keeper, state_dir / shared_state.FOLDER, shared_state.SOCKET, _LEADER_SECONDS)
-            self._offer, self._board = _receive_offer(self._keeper)
-            self._keeper_stream = Stream(self._keeper)
+            self._applier = opened.enter_context(socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET))
+            unix_sockets.connect(self._applier, state_dir / shared_state.FOLDER, shared_state.SOCKET, _LEADER_SECONDS)
+            self._offer, self._shared = _receive_offer(self._applier)
+            self._applier_stream = Stream(self._applier)
             self._opened = opened.pop_all()
         self.folder = state_dir / shared_state.FOLDER / self._offer.folder
 
@@ -78,13 +78,13 @@ class ReplicaClient:
             self._close()
 
     def is_offered(self) -> bool:
-        """Return whether the keeper still feeds this copy."""
-        return self._converse(self._keeper_runs)
+        """Return whether the applier still feeds this copy."""
+        return self._converse(self._applier_runs)
 
     def is_fresh(self, since: float) -> bool:
         """Return whether the copy has all that was committed before the moment `since`. Asks if necessary."""
         if self._fresh_at <= since:
-            # The threads that have waited for the lock share the next question.
+            # The threads that have waited for the lock share the next request.
             self._converse(lambda: self._fresh_at > since or self._prove())
         if (caller := self._dialer.caller) is not self._caller:
             if caller != self._caller:
@@ -93,13 +93,13 @@ class ReplicaClient:
         return self._fresh_at > since
 
     def has_files(self, database: str) -> bool:
-        """Return whether the names of this database's files have led to the keeper's until now."""
-        return self._converse(lambda: self._ask_keeper(shared_state.CHECK_MARK + database.encode()))
+        """Return whether the names of this database's files have led to the applier's until now."""
+        return self._converse(lambda: self._ask_applier(shared_state.CHECK_MARK + database.encode()))
 
     def _converse(self, ask: Callable[[], bool]) -> bool:
         """Return what `ask` returns, or False if the connections cannot be used. Each of its waits has a deadline."""
         with self._lock:
-            if self._is_asking:  # A question was interrupted, and its answer may still arrive.
+            if self._is_asking:  # A request was interrupted, and its answer may still arrive.
                 self.is_closed = True
             if self.is_closed:
                 return False
@@ -117,9 +117,9 @@ class ReplicaClient:
         self._leader.send_at_once(raft_terms.QUESTION)
         for witness in self._witnesses.values():
             witness.send_at_once(raft_terms.QUESTION)
-        local_term = self._board.newest_term
+        local_term = self._shared.newest_term
         # The term counts only if the member's process still ran afterwards: another process would not update it.
-        if local_term < 0 or not self._keeper_runs():
+        if local_term < 0 or not self._applier_runs():
             raise Disconnected("the copy is withdrawn")
         answer = self._receive_answer(began + _LEADER_SECONDS, local_term)
         terms = {self._leader_name: answer.term, offer.name: local_term}
@@ -128,10 +128,10 @@ class ReplicaClient:
             terms[name] = raft_terms.ANSWER.unpack(report)[0]
         if not answer.term or not proof.is_confirmed(answer.term, terms, offer.voters):
             raise Disconnected("there is a newer leader")
-        position = self._board.position
+        position = self._shared.position
         if 0 < position < answer.needed <= proof.applied(answer, offer.voters, position):
-            self._ask_keeper(shared_state.ADVANCE.pack(shared_state.ADVANCE_MARK, answer.term, answer.needed))
-            position = self._board.position
+            self._ask_applier(shared_state.ADVANCE.pack(shared_state.ADVANCE_MARK, answer.term, answer.needed))
+            position = self._shared.position
         if position >= answer.needed:
             self._fresh_at = began
         return position >= answer.needed
@@ -140,28 +140,28 @@ class ReplicaClient:
         data = b""
         while len(data) < read_index.ANSWER.size:
             more = self._leader.receive(read_index.ANSWER.size - len(data), _LOOK_SECONDS)
-            if not more and (levels.now() >= deadline or self._board.newest_term != local_term):
+            if not more and (levels.now() >= deadline or self._shared.newest_term != local_term):
                 raise Disconnected("the leader does not answer")
             data += more
         return _decode(data)
 
-    def _keeper_runs(self) -> bool:
-        """The keeper sends nothing unasked. This does without `select`, which gevent replaces by one that waits."""
+    def _applier_runs(self) -> bool:
+        """The applier sends nothing unasked. This does without `select`, which gevent replaces by one that waits."""
         try:
-            while os.read(self._keeper.fileno(), 1) and self._keeper_is_late:
-                self._keeper_is_late = False
+            while os.read(self._applier.fileno(), 1) and self._applier_is_late:
+                self._applier_is_late = False
         except OSError as error:
             interruptions.pass_on(error)
             return isinstance(error, BlockingIOError)
         return False
 
-    def _ask_keeper(self, request: bytes) -> bool:
-        """Return False while the keeper is busy. `_keeper_runs` drops its late answer."""
-        if not self._keeper_is_late:
-            self._keeper_stream.send_at_once(request)
-            if answer := self._keeper_stream.receive(1, _KEEPER_SECONDS):
+    def _ask_applier(self, request: bytes) -> bool:
+        """Return False while the applier is busy. `_applier_runs` drops its late answer."""
+        if not self._applier_is_late:
+            self._applier_stream.send_at_once(request)
+            if answer := self._applier_stream.receive(1, _APPLIER_SECONDS):
                 return answer == shared_state.YES
-            self._keeper_is_late = True
+            self._applier_is_late = True
         return False
 
     def _has_majority(self) -> bool:
@@ -177,8 +177,8 @@ class ReplicaClient:
         self._opened.close()
 
 
-def _receive_offer(keeper: socket.socket) -> tuple[Offer, SharedState]:
-    message, descriptors, _, _ = socket.recv_fds(keeper, shared_state.MAX_MESSAGE_BYTES, 1)
+def _receive_offer(applier: socket.socket) -> tuple[Offer, SharedState]:
+    message, descriptors, _, _ = socket.recv_fds(applier, shared_state.MAX_MESSAGE_BYTES, 1)
     try:
         return decoding.from_json(message, Offer), SharedState(descriptors[0])
     except (msgspec.DecodeError, IndexError):

@@ -67,7 +67,7 @@ class LocalSession(Session):
         """sqlite3 does not tell declared types. So the leader does, and the copy must then have the same schema."""
         types = version = None
         if statement.wants_types:
-            if self.reader.attachment() is None:
+            if self.reader.replica() is None:
                 return None
             types, version, _ = super().run(_TYPES, (statement.sql,)).returned.one()
         seconds = self._limits.statement_seconds

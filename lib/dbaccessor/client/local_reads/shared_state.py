@@ -1,6 +1,6 @@
-"""What the keeper and the programs of a machine share: a folder, a socket, and two words in memory.
+"""What the applier and the programs of a machine share: a folder, a socket, and two words in memory.
 
-The keeper sends each caller an Offer, with the descriptor of the Board. It answers each request with YES or NO.
+The applier sends each caller an Offer, with the descriptor of the SharedState. It answers each request with YES or NO.
 """
 
 from __future__ import annotations
@@ -23,9 +23,9 @@ YES, NO = b"y", b"n"
 # Asks to advance the copy: a term, and an index that its leader has applied.
 ADVANCE: Final = struct.Struct("<cQQ")
 ADVANCE_MARK: Final = b">"
-# Asks whether the files of a database are still the keeper's. The database's name follows.
+# Asks whether the files of a database are still the applier's. The database's name follows.
 CHECK_MARK: Final = b"?"
-_BOARD_BYTES: Final = 16
+_STATE_BYTES: Final = 16
 
 
 class Offer(msgspec.Struct, frozen=True):
@@ -49,13 +49,13 @@ def stamp_of(path: Path | str) -> tuple[int, int]:
 
 
 def new_descriptor() -> int:
-    """Return memory for a Board. It has no file, so that neither a reboot nor a full disk leaves a wrong one."""
+    """Return memory for a SharedState. It has no file, so that neither a reboot nor a full disk leaves a wrong one."""
     if hasattr(os, "memfd_create"):
         descriptor = os.memfd_create("dbaccessor-board")
     else:  # This Python was built for an old glibc, as conda's is.
         descriptor = os.open("/dev/shm", os.O_TMPFILE | os.O_RDWR, 0o600)
     try:
-        os.write(descriptor, bytes(_BOARD_BYTES))
+        os.write(descriptor, bytes(_STATE_BYTES))
     except OSError:
         os.close(descriptor)
         raise
@@ -66,7 +66,7 @@ class SharedState:
     """Only the member's process writes. Each word is read and written as a whole."""
 
     def __init__(self, descriptor: int) -> None:
-        self._words = memoryview(mmap.mmap(descriptor, _BOARD_BYTES)).cast("Q")
+        self._words = memoryview(mmap.mmap(descriptor, _STATE_BYTES)).cast("Q")
 
     @property
     def position(self) -> int:

@@ -1,4 +1,4 @@
-"""What the threads of one process share to reach a cluster: the search for the leader, and the open links.
+"""What the threads of one process share to reach a cluster: the search for the leader, and the open connections.
 
 A statement runs in its caller's thread. Only what is rare goes to the asynchronous client, on a thread of its own: the
 search for the leader, and a confirmation that did not succeed beside the read.
@@ -17,17 +17,17 @@ from typing import TypeVar
 
 from dbaccessor import errors
 from dbaccessor.client.aio import pool
-from dbaccessor.client.aio.leader_check import Confirmer
+from dbaccessor.client.aio.leader_check import AsyncLeaderCheck
 from dbaccessor.client.aio.namespaces import Databases
 from dbaccessor.client.aio.transaction import PULSE_SECONDS
 from dbaccessor.client.connectors import OutsideConnector
 from dbaccessor.client.instruments import Namespace
 from dbaccessor.client.sync import dialing, loop_thread, shield
-from dbaccessor.client.sync.commit_queue import Turns
-from dbaccessor.client.sync.connection import Link, finish
-from dbaccessor.client.sync.leader_check import BlockingProof, Voters
+from dbaccessor.client.sync.commit_queue import CommitQueue
+from dbaccessor.client.sync.connection import SyncConnection, finish
+from dbaccessor.client.sync.leader_check import SyncLeaderCheck, Voters
 from dbaccessor.client.sync.wait_queue import WaitQueue
-from dbaccessor.dqlite.protocol.base_connection import Exchange
+from dbaccessor.dqlite.protocol.base_connection import BaseConnection
 from dbaccessor.dqlite.protocol.wire import Member
 from dbaccessor.dqlite.workarounds import interrupts
 from dbaccessor.network.dial import DialError
@@ -48,24 +48,24 @@ class Client:
         self.connector = connector
         self._trouble = trouble
         self._pid = os.getpid()
-        self._confirmer = Confirmer(connector)
-        self.databases = Databases(connector, self._confirmer, defaultdict(Namespace))
-        self.turns: defaultdict[Hashable, Turns] = defaultdict(Turns)
+        self._leader_check = AsyncLeaderCheck(connector)
+        self.databases = Databases(connector, self._leader_check, defaultdict(Namespace))
+        self.commit_queues: defaultdict[Hashable, CommitQueue] = defaultdict(CommitQueue)
         # For each database, the threads that wait for its write lock.
         self.lock_queues: defaultdict[str, WaitQueue] = defaultdict(WaitQueue)
-        # For each database, a function that tells whether a link's write lock belongs to a lost transaction.
-        self.lock_claims: dict[str, Callable[[Link], bool]] = {}
+        # For each database, a function that tells whether a connection's write lock belongs to a lost transaction.
+        self.lock_claims: dict[str, Callable[[SyncConnection], bool]] = {}
         self._voters = Voters(connector.dialer)
         self._lock = threading.RLock()  # The garbage collector may end a transaction while this thread holds it.
-        # By database, and by whether they may write. The leader interrupts only links that never write.
-        self._idle: defaultdict[tuple[str, bool], list[Link]] = defaultdict(list)
-        # The links with an open transaction, each with the time for which it may be idle.
-        self._writing: dict[Link, float] = {}
+        # By database, and by whether they may write. The leader interrupts only connections that never write.
+        self._idle: defaultdict[tuple[str, bool], list[SyncConnection]] = defaultdict(list)
+        # The connections with an open transaction, each with the time for which it may be idle.
+        self._writing: dict[SyncConnection, float] = {}
         self._closed = threading.Event()
         self._submitting = threading.RLock()
         self._loop_thread = loop_thread.LoopThread("dbaccessor-client")
         self._loop = self._loop_thread.loop
-        self._heartbeat = threading.Thread(target=self._keep_links, name="dbaccessor-heartbeat", daemon=True)
+        self._heartbeat = threading.Thread(target=self._keep_connections, name="dbaccessor-heartbeat", daemon=True)
         self._heartbeat.start()
 
     def require_open(self) -> None:
@@ -92,21 +92,21 @@ class Client:
         except CancelledError:
             raise errors.Refused(_CLOSED) from None
 
-    def take(self, database: str, writes: bool, deadline: float) -> Link:
-        """Return an idle or new link to the leader. Raises NotReady, NotLeader or NoDatabase."""
+    def acquire(self, database: str, writes: bool, deadline: float) -> SyncConnection:
+        """Return an idle or new connection to the leader. Raises NotReady, NotLeader or NoDatabase."""
         with self._lock:
             idle = self._idle[database, writes]
             while idle:
-                link = idle.pop()
-                if link.dialled_as == self.connector.identity:
-                    return link
-                link.close()
-        link = shield.run(lambda: self._dial(database, deadline))
-        finish(link.prepare(database, writes=writes, deadline_seconds=deadline - time.monotonic()))
-        return link
+                connection = idle.pop()
+                if connection.dialled_as == self.connector.identity:
+                    return connection
+                connection.close()
+        connection = shield.run(lambda: self._dial(database, deadline))
+        finish(connection.prepare(database, writes=writes, deadline_seconds=deadline - time.monotonic()))
+        return connection
 
-    def take_recent(self, database: str, seconds: float) -> Link | None:
-        """Return an idle link that may write, if its node has answered within so many seconds."""
+    def acquire_recent(self, database: str, seconds: float) -> SyncConnection | None:
+        """Return an idle connection that may write, if its node has answered within so many seconds."""
         with self._lock:
             idle = self._idle[database, True]
             if (
@@ -117,38 +117,38 @@ class Client:
                 return idle.pop()
         return None
 
-    def release(self, link: Link, database: str, writes: bool) -> None:
-        """Keep a link that has no open transaction for the next caller."""
+    def release(self, connection: SyncConnection, database: str, writes: bool) -> None:
+        """Keep a connection that has no open transaction for the next caller."""
         with self._lock:
-            self._writing.pop(link, None)
+            self._writing.pop(connection, None)
             if self._closed.is_set():
-                link.close()
-            elif link.usable:
-                self._idle[database, writes].append(link)
+                connection.close()
+            elif connection.usable:
+                self._idle[database, writes].append(connection)
 
-    def keep_alive(self, link: Link, idle_limit_seconds: float) -> None:
-        """Send heartbeats for the link's transaction until `release`, so that it may keep the write lock."""
+    def keep_alive(self, connection: SyncConnection, idle_limit_seconds: float) -> None:
+        """Send heartbeats for the connection's transaction until `release`, so that it may keep the write lock."""
         with self._lock:
-            self._writing[link] = idle_limit_seconds
+            self._writing[connection] = idle_limit_seconds
 
     def distrust(self, leader: str) -> None:
-        """Close the idle links to a node that has failed on another link."""
-        self._close_idle(lambda link: link.name == leader)
+        """Close the idle connections to a node that has failed on another connection."""
+        self._close_idle(lambda connection: connection.name == leader)
 
-    def proof(self) -> BlockingProof:
+    def leader_check(self) -> SyncLeaderCheck:
         """Return what confirms the reads of one session."""
 
-        def ask_afterwards(link: Exchange, members: tuple[Member, ...], deadline: float) -> None:
-            self.call(lambda: self._confirmer.ask_voters(link, members, deadline))
+        def ask_afterwards(connection: BaseConnection, members: tuple[Member, ...], deadline: float) -> None:
+            self.call(lambda: self._leader_check.ask_voters(connection, members, deadline))
 
-        return BlockingProof(self.connector, self._voters, self._confirmer, ask_afterwards)
+        return SyncLeaderCheck(self.connector, self._voters, self._leader_check, ask_afterwards)
 
     def close(self) -> None:
-        """End the threads, and close the idle links. A transaction that is open can still end."""
+        """End the threads, and close the idle connections. A transaction that is open can still end."""
 
         async def close() -> None:
             self.databases.close()
-            self._confirmer.close()
+            self._leader_check.close()
             tasks = asyncio.all_tasks() - {asyncio.current_task()}
             for task in tasks:
                 task.cancel()
@@ -163,7 +163,7 @@ class Client:
         self._close_idle(lambda _: True)
         self._voters.close()
 
-    def _dial(self, database: str, deadline: float) -> Link:
+    def _dial(self, database: str, deadline: float) -> SyncConnection:
         try:
             name = self._call(lambda: self.connector.find_leader(deadline=deadline))
         except errors.NotReady as error:
@@ -176,7 +176,7 @@ class Client:
         caller = dialer.caller
         try:
             stream = dialing.open_socket(dialer, caller, name, "client", token)
-            return Link(stream, name, caller, self._find_leader, token)
+            return SyncConnection(stream, name, caller, self._find_leader, token)
         except DialError as error:
             raise errors.NotReady(f"no leader could be reached: {error}") from error
 
@@ -186,20 +186,20 @@ class Client:
         except errors.Refused:  # The client is closed. The pending request must not be reported as refused.
             return ""
 
-    def _keep_links(self) -> None:
+    def _keep_connections(self) -> None:
         while not self._closed.wait(PULSE_SECONDS):
             loop_thread.stay_in(self._pid)
             with self._lock:
                 writing = self._writing.copy()
-            for link, idle_limit_seconds in writing.items():
-                link.beat(idle_limit_seconds)
-                if not link.usable:
-                    self._writing.pop(link, None)
-            self._close_idle(lambda link: time.monotonic() - link.used_at > pool.IDLE_SECONDS)
+            for connection, idle_limit_seconds in writing.items():
+                connection.beat(idle_limit_seconds)
+                if not connection.usable:
+                    self._writing.pop(connection, None)
+            self._close_idle(lambda connection: time.monotonic() - connection.used_at > pool.IDLE_SECONDS)
 
-    def _close_idle(self, is_meant: Callable[[Link], bool]) -> None:
+    def _close_idle(self, is_meant: Callable[[SyncConnection], bool]) -> None:
         with self._lock:
             for idle in list(self._idle.values()):
-                for link in list(filter(is_meant, idle)):
-                    idle.remove(link)
-                    link.close()
+                for connection in list(filter(is_meant, idle)):
+                    idle.remove(connection)
+                    connection.close()

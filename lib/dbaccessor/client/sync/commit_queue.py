@@ -1,6 +1,6 @@
-"""Lets the threads of a process take turns with statements that commit by themselves.
+"""Queues the statements that commit by themselves, for all threads of a process.
 
-The thread whose turn it is commits those of the waiting threads too (`dbaccessor.client.core.group_commit`).
+The first thread in the queue commits those of the waiting threads too (`dbaccessor.client.core.group_commit`).
 """
 
 from __future__ import annotations
@@ -12,13 +12,13 @@ from collections.abc import Callable
 
 from dbaccessor.client.core.group_commit import Group, Groups, Share
 from dbaccessor.client.core.journal import Outcome
-from dbaccessor.client.core.replay import Failover
-from dbaccessor.client.sync.connection import Link, finish
+from dbaccessor.client.core.replay import ReplayableTransaction
+from dbaccessor.client.sync.connection import SyncConnection, finish
 from dbaccessor.client.sync.wait_queue import Place, WaitQueue
 from dbaccessor.dqlite.protocol.calls import Call
 
 
-class Turns:
+class CommitQueue:
     """For the sessions of one database that have the same settings."""
 
     def __init__(self) -> None:
@@ -29,29 +29,33 @@ class Turns:
         self._expects_others = False
 
     def commit(
-        self, call: Call, timeout_seconds: float, begin: Callable[[], Failover[Link]], alone: Callable[[], Outcome]
+        self,
+        call: Call,
+        timeout_seconds: float,
+        begin: Callable[[], ReplayableTransaction[SyncConnection]],
+        alone: Callable[[], Outcome],
     ) -> Share | Outcome | None:
         """Commit the statement in a group, for which `begin` takes the write lock, and return its share.
 
-        If it has the turn and no other statement waits, return `alone()`. Return None if nothing was done.
+        If it is first and no other statement waits, return `alone()`. Return None if nothing was done.
         """
 
-        def take_turn(place: Place) -> Share | Outcome | None:
+        def wait_and_commit(place: Place) -> Share | Outcome | None:
             with self._lock:
-                share = self._groups.join(call, time.monotonic(), math.inf, place.advertisement.locked)
+                share = self._groups.join(call, time.monotonic(), math.inf, place.occupied.locked)
             if share is None:
                 return None
             group = share.group
-            has_turn = self._queue.wait(place, timeout_seconds, group.is_done)
+            is_first = self._queue.wait(place, timeout_seconds, group.is_done)
             with self._lock:
                 is_sent = group.is_sent
                 is_single = len(group.shares) == 1 and not self._expects_others
-                if not is_sent and (is_single or not has_turn):
+                if not is_sent and (is_single or not is_first):
                     share.leave()
             if is_sent:
                 # The thread that commits the group is further ahead, and each of its steps has a deadline.
                 self._queue.wait(place, math.inf, group.is_done)
-            elif not has_turn:
+            elif not is_first:
                 return None
             elif is_single:
                 return alone()
@@ -60,9 +64,9 @@ class Turns:
                 self._commit(group, begin())
             return share
 
-        return self._queue.join(take_turn)
+        return self._queue.join(wait_and_commit)
 
-    def _commit(self, group: Group, work: Failover[Link]) -> None:
+    def _commit(self, group: Group, work: ReplayableTransaction[SyncConnection]) -> None:
         with self._lock:
             group.shares = [share for share in group.shares if share.is_wanted]
             group.is_sent = True

@@ -1,6 +1,7 @@
 """Carries the requests of `dbaccessor.dqlite.protocol.base_connection` over a blocking socket. `finish` runs one.
 
-A link always passes the leader's proxy, which reads the rest of an answer if the link closes in the middle of one.
+A connection always passes the leader's proxy, which reads the rest of an answer if the connection closes in the middle
+of one.
 """
 
 from __future__ import annotations
@@ -14,7 +15,7 @@ from typing import Any, TypeVar, cast
 from dbaccessor.client.aio import pool
 from dbaccessor.client.sync.stream import Disconnected, Stream
 from dbaccessor.dqlite.protocol import calls, wire
-from dbaccessor.dqlite.protocol.base_connection import Exchange
+from dbaccessor.dqlite.protocol.base_connection import BaseConnection
 from dbaccessor.dqlite.protocol.connection import SLOW_SECONDS
 from dbaccessor.dqlite.protocol.large_result import Collector
 from dbaccessor.dqlite.protocol.results import Rows, Sink
@@ -36,7 +37,7 @@ def finish(work: Coroutine[Any, Any, _T]) -> _T:
     raise RuntimeError("a blocking request has waited for an event loop")
 
 
-class Link(Exchange):
+class SyncConnection(BaseConnection):
     """One thread at a time sends requests. Another one may call `beat`.
 
     `find_leader` is called while an answer is slow to come, and returns the present leader's name, "" for none.
@@ -70,7 +71,7 @@ class Link(Exchange):
     def beat(self, idle_limit_seconds: float) -> None:
         """Show the leader that this process runs, unless a request is pending. Never waits for an answer.
 
-        If the link has not been used for longer than the limit, close it instead.
+        If the connection has not been used for longer than the limit, close it instead.
         """
         with self._beating:
             if self.is_reserved or not self.usable:
@@ -80,7 +81,7 @@ class Link(Exchange):
                 return
             self.is_reserved = True  # Under gevent, a signal handler can raise here too.
             try:
-                self._take_what_has_arrived()
+                self._read_what_has_arrived()
                 self._stream.send_at_once(_HEARTBEAT)
                 self._unread_beats += 1
             except Disconnected:
@@ -96,7 +97,7 @@ class Link(Exchange):
         if changes and self.usable:
             # Notice an ended connection before sending. Afterwards, the outcome would be unknown.
             try:
-                self._take_what_has_arrived()
+                self._read_what_has_arrived()
             except Disconnected:
                 self.has_failed = True
                 self.close()
@@ -143,7 +144,7 @@ class Link(Exchange):
         rows = await super().read_rows(sink or (lambda part: collector.add(part, self._received_bytes)))
         return collector.result(rows.columns)
 
-    def _take_what_has_arrived(self) -> None:
+    def _read_what_has_arrived(self) -> None:
         while data := self._stream.receive(_CHUNK_BYTES, 0):
             self._decoder.feed(data)
 

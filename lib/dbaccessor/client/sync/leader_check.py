@@ -11,12 +11,12 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 
 from dbaccessor import errors
-from dbaccessor.client.aio.leader_check import Confirmer
+from dbaccessor.client.aio.leader_check import AsyncLeaderCheck
 from dbaccessor.client.connectors import Connector
 from dbaccessor.client.core import leader_check
 from dbaccessor.client.sync import dialing, shield
 from dbaccessor.client.sync.stream import Disconnected, Stream
-from dbaccessor.dqlite.protocol.base_connection import Exchange
+from dbaccessor.dqlite.protocol.base_connection import BaseConnection
 from dbaccessor.dqlite.protocol.calls import Call
 from dbaccessor.dqlite.protocol.results import Result
 from dbaccessor.dqlite.protocol.wire import Member
@@ -38,7 +38,7 @@ class _Voter:
 
 
 class Poll:
-    """The questions for one read. `term` is one in which the leader was known to have led before the read began."""
+    """The requests for one read. `term` is one in which the leader was known to have led before the read began."""
 
     def __init__(self, voters: Sequence[_Voter], term: int, release: list[_Voter]) -> None:
         self._voters = list(voters)
@@ -84,9 +84,9 @@ class Voters:
         self._dial_from = 0.0
         self._closed = False
 
-    def poll(self, link: Exchange, known: leader_check.Known) -> Poll:
-        """Return a Poll for a read on `link`. It asks no voter if nothing is known about the link's leader."""
-        leader, term, voters = known.leader, known.term_for(link), known.voters
+    def poll(self, connection: BaseConnection, known: leader_check.Known) -> Poll:
+        """Return a Poll for a read on `connection`. It asks no voter if nothing is known about its leader."""
+        leader, term, voters = known.leader, known.term_for(connection), known.voters
         needed = leader_check.voters_needed(voters, leader) if term else 0
         taken: dict[str, _Voter] = {}
         with self._lock:
@@ -95,7 +95,7 @@ class Voters:
                     break
                 if voter.name not in taken and voter in self._idle:
                     self._idle.remove(voter)
-                    if voter.name != leader and voter.name in voters and voter.dialled_as == link.dialled_as:
+                    if voter.name != leader and voter.name in voters and voter.dialled_as == connection.dialled_as:
                         taken[voter.name] = voter
                     else:
                         voter.stream.close()
@@ -123,37 +123,43 @@ class Voters:
         self._dial_from = time.monotonic() + pause
 
 
-class BlockingProof(leader_check.ReadProof[Poll]):
-    """Confirms the reads of one thread. `ask_afterwards` does `Confirmer.ask_voters` on the confirmer's event loop."""
+class SyncLeaderCheck(leader_check.LeaderCheck[Poll]):
+    """Confirms the reads of one thread. `ask_afterwards` runs `shared.ask_voters` on the client's event loop."""
 
     def __init__(
         self,
         connector: Connector,
         voters: Voters,
-        confirmer: Confirmer,
-        ask_afterwards: Callable[[Exchange, tuple[Member, ...], float], None],
+        shared: AsyncLeaderCheck,
+        ask_afterwards: Callable[[BaseConnection, tuple[Member, ...], float], None],
     ) -> None:
         super().__init__(connector)
         self._voters = voters
-        self._confirmer = confirmer
+        self._shared = shared
         self._ask_afterwards = ask_afterwards
         self._poll: Poll | None = None
 
     def now(self) -> float:
         return time.monotonic()
 
-    def ask_beside(self, connection: Exchange) -> Poll:
-        self._poll = self._voters.poll(connection, self._confirmer.known)
+    def ask_beside(self, connection: BaseConnection) -> Poll:
+        self._poll = self._voters.poll(connection, self._shared.known)
         return self._poll
 
     async def collect(self, round_: Poll, voters: frozenset[str]) -> set[str]:
         return round_.confirmed_by()
 
-    async def ask_voters(self, connection: Exchange, members: tuple[Member, ...], deadline: float) -> None:
+    async def ask_voters(self, connection: BaseConnection, members: tuple[Member, ...], deadline: float) -> None:
         self._ask_afterwards(connection, members, deadline)
 
     async def run(
-        self, connection: Exchange, call: Call, deadline: float, wait_seconds: float, *, in_transaction: bool = False
+        self,
+        connection: BaseConnection,
+        call: Call,
+        deadline: float,
+        wait_seconds: float,
+        *,
+        in_transaction: bool = False,
     ) -> Result | errors.Refused:
         try:
             return await super().run(connection, call, deadline, wait_seconds, in_transaction=in_transaction)

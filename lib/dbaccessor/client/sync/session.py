@@ -17,10 +17,10 @@ from dbaccessor import errors
 from dbaccessor.client import last_write, retry
 from dbaccessor.client.core.group_commit import Share
 from dbaccessor.client.core.journal import Outcome
-from dbaccessor.client.core.replay import NO_LOCK, Failover
+from dbaccessor.client.core.replay import NO_LOCK, ReplayableTransaction
 from dbaccessor.client.sync.client import Client
-from dbaccessor.client.sync.commit_queue import Turns
-from dbaccessor.client.sync.connection import Link, finish
+from dbaccessor.client.sync.commit_queue import CommitQueue
+from dbaccessor.client.sync.connection import SyncConnection, finish
 from dbaccessor.client.sync.route import Limits as Limits
 from dbaccessor.client.sync.route import SessionRoute
 from dbaccessor.client.sync.wait_queue import Place
@@ -33,8 +33,8 @@ _ROLLBACK_SECONDS = 1.0
 # A write takes one round trip only if the leader has just answered. Otherwise the leader may have died unnoticed, and a
 # BEGIN of its own finds that out without leaving the write in doubt.
 _RECENT_SECONDS = 0.1
-# A statement waits this long for its turn. It then asks for the write lock by itself, and learns what is wrong.
-_TURN_SECONDS = 1.0
+# A statement waits this long in the commit queue. It then asks for the write lock by itself, and learns what is wrong.
+_QUEUE_SECONDS = 1.0
 # A thread leaves the queue for the write lock this long before its deadline, so that the leader can say what is wrong.
 _LAST_ATTEMPT_SECONDS = 1.5
 _INTERRUPTED = "an exception has interrupted one of its statements"
@@ -47,23 +47,29 @@ class _Transaction:
     """A transaction of the program, from `Session.begin` until `commit` or `roll_back`."""
 
     idle_seconds: float
-    work: Failover[Link] | None = None  # None until its first statement has run, and after it has ended.
+    work: ReplayableTransaction[SyncConnection] | None = (
+        None  # None until its first statement has run, and after it has ended.
+    )
     failure: str | None = None  # Why it cannot go on. An exception must not skip this, so each statement sets it first.
 
-    def claims_lock(self, other: Link) -> bool:
+    def claims_lock(self, other: SyncConnection) -> bool:
         """Return whether the transaction is lost, and can still be replayed. Any thread may call this."""
         if (work := self.work) is None:
             return False
-        if (own := work.link) is not None:
+        if (own := work.connection) is not None:
             is_lost = not own.usable or own.name != other.name
             if not is_lost or time.monotonic() - own.used_at >= self.idle_seconds:
                 return False
-        return self.work is not None  # It may have ended just now, and have given up its link for that reason.
+        return self.work is not None  # It may have ended just now, and have given up its connection for that reason.
 
     def check_alive(self) -> None:
         """Raise NotReady if the transaction is lost. A later statement must not begin a new one unnoticed."""
-        link = None if self.work is None else self.work.link
-        if link is not None and not link.usable and time.monotonic() - link.used_at > self.idle_seconds:
+        connection = None if self.work is None else self.work.connection
+        if (
+            connection is not None
+            and not connection.usable
+            and time.monotonic() - connection.used_at > self.idle_seconds
+        ):
             self.failure = f"it was idle for {self.idle_seconds:g} s"
         if self.failure is not None:
             raise errors.NotReady(f"the transaction was rolled back, so call rollback() and repeat it: {self.failure}")
@@ -104,7 +110,7 @@ class Session:
             self._guarded(self._commit)
 
     def roll_back(self) -> None:
-        """End the transaction, if there is one. Never fails: the node also rolls back when the link closes."""
+        """End the transaction, if there is one. Never fails: the node also rolls back when the connection closes."""
         self._guarded(self._roll_back)
 
     def abandon(self) -> None:
@@ -171,38 +177,40 @@ class Session:
 
     def _read(self, call: Call, deadline: float) -> Outcome:
         route = self._route
-        link = route.borrow(deadline, writes=False)
+        connection = route.borrow(deadline, writes=False)
         try:
-            outcome = finish(route.proof.run(link, call, route.statement_deadline(), self._limits.wait_seconds))
+            outcome = finish(
+                route.leader_check.run(connection, call, route.statement_deadline(), self._limits.wait_seconds)
+            )
         except (errors.NotReady, errors.NotLeader):
-            self._client.distrust(link.name)
+            self._client.distrust(connection.name)
             raise
-        route.release(link)
+        route.release(connection)
         return outcome
 
     def _write(self, call: Call) -> Outcome:
         """Commit one statement, if possible together with those of other threads."""
-        timeout_seconds = min(_TURN_SECONDS, self._limits.wait_seconds, self._lock_seconds())
-        outcome = self._turns().commit(call, timeout_seconds, self._begin_group, lambda: self._write_alone(call))
+        timeout_seconds = min(_QUEUE_SECONDS, self._limits.wait_seconds, self._lock_seconds())
+        outcome = self._commit_queue().commit(call, timeout_seconds, self._begin_group, lambda: self._write_alone(call))
         if isinstance(outcome, Share):
             finish(outcome.settle(self._route))
             outcome = outcome.result()
         return outcome or self._write_alone(call)
 
-    def _turns(self) -> Turns:
-        return self._client.turns[self._database, self.foreign_keys, self._limits]
+    def _commit_queue(self) -> CommitQueue:
+        return self._client.commit_queues[self._database, self.foreign_keys, self._limits]
 
-    def _begin_group(self) -> Failover[Link]:
-        work = Failover(self._route, replays=False, foreign_keys=self.foreign_keys)
+    def _begin_group(self) -> ReplayableTransaction[SyncConnection]:
+        work = ReplayableTransaction(self._route, replays=False, foreign_keys=self.foreign_keys)
         self._under_lock(work, lambda _: None)
         return work
 
     def _write_alone(self, call: Call) -> Outcome:
         # The caller has seen nothing yet, so a lost statement is not replayed, but simply run again.
-        work = Failover(self._route, replays=False, foreign_keys=self.foreign_keys)
+        work = ReplayableTransaction(self._route, replays=False, foreign_keys=self.foreign_keys)
 
-        def write(link: Link) -> Outcome:
-            outcome = finish(work.run_first(link, call, self._limits.wait_seconds))
+        def write(connection: SyncConnection) -> Outcome:
+            outcome = finish(work.run_first(connection, call, self._limits.wait_seconds))
             if isinstance(outcome, Result):
                 finish(work.commit())
                 work.release()
@@ -212,15 +220,15 @@ class Session:
 
         return self._write_at_once(work, call) or self._under_lock(work, write)
 
-    def _write_at_once(self, work: Failover[Link], call: Call) -> Result | None:
+    def _write_at_once(self, work: ReplayableTransaction[SyncConnection], call: Call) -> Result | None:
         if not call.statement.embeddable or not self._client.lock_queues[self._database].is_empty():
             return None
-        if (link := self._route.borrow_recent(_RECENT_SECONDS)) is None:
+        if (connection := self._route.borrow_recent(_RECENT_SECONDS)) is None:
             return None
-        if self._is_claimed(link):
-            self._route.release(link)
+        if self._is_claimed(connection):
+            self._route.release(connection)
             return None
-        result = finish(work.commit_at_once(link, call))
+        result = finish(work.commit_at_once(connection, call))
         work.release()
         return result
 
@@ -239,21 +247,21 @@ class Session:
         return outcome
 
     def _run_first(self, transaction: _Transaction, call: Call) -> Outcome:
-        """Take the write lock, and run the statement. The transaction keeps the link once the outcome is confirmed."""
+        """Take the write lock, and run the statement. The transaction has begun once the outcome is confirmed."""
         seconds = self._limits.wait_seconds
-        work = Failover(self._route, replays=True, foreign_keys=self.foreign_keys)
-        outcome = self._under_lock(work, lambda link: finish(work.run_first(link, call, seconds)))
+        work = ReplayableTransaction(self._route, replays=True, foreign_keys=self.foreign_keys)
+        outcome = self._under_lock(work, lambda connection: finish(work.run_first(connection, call, seconds)))
         transaction.failure = _INTERRUPTED
         transaction.work = work
         self._client.lock_claims[self._database] = transaction.claims_lock
         if isinstance(outcome, errors.Refused):
-            goes_on = finish(work.persist(lambda link: link.is_in_transaction(deadline_seconds=seconds)))
+            goes_on = finish(work.persist(lambda connection: connection.is_in_transaction(deadline_seconds=seconds)))
             if not goes_on:
                 raise outcome
         transaction.failure = None
         return outcome
 
-    def _under_lock(self, work: Failover[Link], step: Callable[[Link], _T]) -> _T:
+    def _under_lock(self, work: ReplayableTransaction[SyncConnection], step: Callable[[SyncConnection], _T]) -> _T:
         """Take the write lock, and run `step`. Repeat both after each error that says that nothing was done.
 
         Only the first thread of the queue asks the leader. The leader has a queue too, but it sends a waiter away after
@@ -264,31 +272,31 @@ class Session:
         last_attempt_at = time.monotonic() + timeout_seconds
         retries = _Retries(self._limits.wait_seconds, self._lock_seconds())
 
-        def lock(place: Place) -> Link:
+        def lock(place: Place) -> SyncConnection:
             queue.wait(place, last_attempt_at - time.monotonic())
             retries.resume()
             return self._retry(lambda deadline: self._lock(work, deadline), retries)
 
         while True:
-            link = queue.join(lock)
+            connection = queue.join(lock)
             try:
-                return step(link)
+                return step(connection)
             except errors.LATER as error:
                 work.release(close=True)
                 if work.retries_exhausted or not retries.pause_after(error):
                     raise
 
-    def _lock(self, work: Failover[Link], deadline: float) -> Link:
+    def _lock(self, work: ReplayableTransaction[SyncConnection], deadline: float) -> SyncConnection:
         """Begin the transaction, unless this process has lost one: a write before its replay may fail that."""
-        link = finish(work.begin(deadline))
-        if self._is_claimed(link):
+        connection = finish(work.begin(deadline))
+        if self._is_claimed(connection):
             finish(work.roll_back())
             raise errors.NotReady(f"{NO_LOCK}: database is locked by a transaction of this process", code=errors.BUSY)
-        return link
+        return connection
 
-    def _is_claimed(self, link: Link) -> bool:
+    def _is_claimed(self, connection: SyncConnection) -> bool:
         claims = self._client.lock_claims.get(self._database)
-        return claims is not None and claims(link)
+        return claims is not None and claims(connection)
 
     def _retry(self, attempt: Callable[[float], _T], retries: _Retries) -> _T:
         """Call `attempt` with the deadline, and again after each error that says that nothing was done."""
@@ -333,9 +341,9 @@ class _Retries:
         return True
 
 
-def _roll_back(work: Failover[Link]) -> None:
-    """Keep the link for the next caller if it answers a ROLLBACK. Otherwise `Session._clean_up` closes it."""
-    if work.link is not None and work.link.usable:
+def _roll_back(work: ReplayableTransaction[SyncConnection]) -> None:
+    """Keep the connection for the next caller if it answers a ROLLBACK. Otherwise `Session._clean_up` closes it."""
+    if work.connection is not None and work.connection.usable:
         with contextlib.suppress(errors.DbAccessorError):
-            finish(work.link.execute("ROLLBACK", deadline_seconds=_ROLLBACK_SECONDS))
+            finish(work.connection.execute("ROLLBACK", deadline_seconds=_ROLLBACK_SECONDS))
             work.release()

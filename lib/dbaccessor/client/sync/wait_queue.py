@@ -21,7 +21,7 @@ class Place:
     """One thread's place in the queue."""
 
     def __init__(self) -> None:
-        self.advertisement = threading.Lock()
+        self.occupied = threading.Lock()
         self.bell = threading.Lock()
         self.bell.acquire()
 
@@ -37,7 +37,7 @@ class WaitQueue:
         """Take the last place, and keep it while `work` runs."""
         place = Place()
         try:
-            with place.advertisement:
+            with place.occupied:
                 self._places[place] = None
                 self._sleepers[place] = True
                 return work(place)
@@ -59,7 +59,7 @@ class WaitQueue:
 
     def _first(self) -> Place | None:
         for place in self._places.copy():
-            if place.advertisement.locked():
+            if place.occupied.locked():
                 return place
             self._sleepers.pop(place, None)
             self._places.pop(place, None)

@@ -1,7 +1,8 @@
 """Every request to a node, and the meaning of every answer. No I/O: a driver carries the bytes.
 
 The requests are coroutines that wait only in the driver's methods. The driver for asyncio is
-`dbaccessor.dqlite.protocol.connection`. `dbaccessor.client.sync.connection` blocks instead, so there they need no event loop.
+`dbaccessor.dqlite.protocol.connection`. `dbaccessor.client.sync.connection` blocks instead, so there they need no event
+loop.
 
 Only `dbaccessor.member.leader.change_gate` changes members and roles.
 """
@@ -13,10 +14,10 @@ from collections.abc import Callable
 
 from dbaccessor import errors
 from dbaccessor.dqlite.protocol import one_schema, pipeline, wire
-from dbaccessor.dqlite.protocol.calls import LEADER, MEMBERS, STILL_LEADS, Call, Question, encode, encode_query
+from dbaccessor.dqlite.protocol.calls import LEADER, MEMBERS, STILL_LEADS, Call, Query, encode, encode_query
 from dbaccessor.dqlite.protocol.results import Result, Rows, Sink
 from dbaccessor.dqlite.protocol.wire import Member, RequestType, Value
-from dbaccessor.dqlite.protocol.wire_connection import Channel
+from dbaccessor.dqlite.protocol.wire_connection import WireConnection
 from dbaccessor.dqlite.workarounds import interrupts
 from dbaccessor.sql import counters, statements, wide_rows
 from dbaccessor.sql.marks import Anchor
@@ -30,7 +31,7 @@ PROBE_TRANSACTION = wire.Request(RequestType.EXEC_SQL, (0, "BEGIN"))
 IN_TRANSACTION = "within a transaction"
 
 
-class Exchange(Channel):
+class BaseConnection(WireConnection):
     """One connection to the node `name`. `dialled_as` is the caller's cluster and epoch at the time of connecting.
 
     `token` is the one in the connection's Hello (`dbaccessor.dqlite.workarounds.interrupts`), or 0.
@@ -183,16 +184,16 @@ class Exchange(Channel):
 
     async def query(self, sql: str, params: Parameters = (), *, deadline_seconds: float | None = None) -> Rows:
         """Run one statement that only reads. Return its rows once all of them have arrived."""
-        return await self.answer(Question(sql, params), deadline_seconds=deadline_seconds)
+        return await self.answer(Query(sql, params), deadline_seconds=deadline_seconds)
 
-    async def answer(self, question: Question, *, deadline_seconds: float | None = None) -> Rows:
-        """Send a prepared question, and return its rows as `query` does."""
-        outcome, _ = await self._perform(question, deadline_seconds)
+    async def answer(self, query: Query, *, deadline_seconds: float | None = None) -> Rows:
+        """Send a prepared query, and return its rows as `query` does."""
+        outcome, _ = await self._perform(query, deadline_seconds)
         return pipeline.result_of(outcome).returned
 
-    async def stream(self, question: Question, sink: Sink, *, deadline_seconds: float) -> tuple[str, ...]:
+    async def stream(self, query: Query, sink: Sink, *, deadline_seconds: float) -> tuple[str, ...]:
         """Pass the rows to `sink` as they arrive, and return the column names. Until then, the query can fail."""
-        outcome, _ = await self._perform(question, deadline_seconds, sink=sink)
+        outcome, _ = await self._perform(query, deadline_seconds, sink=sink)
         return pipeline.result_of(outcome).returned.columns
 
     async def _perform(
@@ -236,7 +237,7 @@ class Exchange(Channel):
 
     async def answer_as_leader(
         self,
-        question: Call,
+        query: Call,
         sent: Callable[[], None],
         *,
         in_transaction: bool = False,
@@ -247,7 +248,7 @@ class Exchange(Channel):
         This takes one round trip. `sent` is called as soon as the requests are sent. If the node refuses the statement,
         return the Refused error in place of the rows. Raises what `still_leads` raises.
         """
-        outcome, members = await self._perform(question, deadline_seconds, in_transaction=in_transaction, sent=sent)
+        outcome, members = await self._perform(query, deadline_seconds, in_transaction=in_transaction, sent=sent)
         return outcome if isinstance(outcome, errors.Refused) else pipeline.result_of(outcome), members
 
     async def still_leads(self, *, deadline_seconds: float | None = None) -> None:

@@ -33,7 +33,7 @@ class Call:
             self.request = encode(wire.Request(RequestType.EXEC_SQL, (0, self.sql), values, _MARKS.get(self.sql, 0)))
 
 
-class Question(Call):
+class Query(Call):
     """A query. Raises Refused if the statement could change anything."""
 
     def __init__(self, sql: str, params: Parameters = ()) -> None:

@@ -9,13 +9,13 @@ from typing import cast
 
 from dbaccessor import errors
 from dbaccessor.dqlite.protocol import batch, results, wire
-from dbaccessor.dqlite.protocol.base_connection import Exchange
-from dbaccessor.dqlite.protocol.calls import Question
+from dbaccessor.dqlite.protocol.base_connection import BaseConnection
+from dbaccessor.dqlite.protocol.calls import Query
 from dbaccessor.dqlite.protocol.wire import Member, Role, Value
 from dbaccessor.dqlite.workarounds import draining, interrupts
 from dbaccessor.support import transports
 
-__all__ = ["SLOW_SECONDS", "Connection", "Member", "Question", "Role", "Value"]
+__all__ = ["SLOW_SECONDS", "Connection", "Member", "Query", "Role", "Value"]
 
 # A response usually takes a millisecond. After this long, the leader may have changed, so `on_slow` is called.
 SLOW_SECONDS = 0.3
@@ -26,7 +26,7 @@ _BUFFER_BYTES = 16 * 1024
 _UNREAD_BYTES = 256 * 1024
 
 
-class Connection(Exchange):
+class Connection(BaseConnection):
     """One connection to a node. No other code may read from its streams.
 
     - `deadline_seconds` applies to every request that has no deadline of its own.
@@ -49,7 +49,7 @@ class Connection(Exchange):
         self._writer = writer
         self._inbox = Inbox(reader, cast(asyncio.Transport, writer.transport))
         self._loop = asyncio.get_running_loop()
-        self._turn = asyncio.Semaphore(1)  # Not a Lock: this `locked()` also stays true while tasks are queued.
+        self._reservation = asyncio.Semaphore(1)  # Not a Lock: this `locked()` also stays true while tasks are queued.
         self._seconds = deadline_seconds
         self._timers: tuple[asyncio.TimerHandle, ...] = ()
         # HELLO has no response, so only the first request will show whether a node is at the other end.
@@ -64,7 +64,7 @@ class Connection(Exchange):
     @property
     def waiting(self) -> bool:
         """Return whether a request still waits for its response."""
-        return self._turn.locked() and self.usable
+        return self._reservation.locked() and self.usable
 
     def check_result_size(self) -> None:
         if self._inbox.received > results.MAX_RESULT_BYTES:
@@ -93,8 +93,8 @@ class Connection(Exchange):
         until = self._loop.time() + seconds
         try:
             # If the deadline passes during this wait, nothing was sent, and the connection stays usable.
-            async with asyncio.timeout_at(until) if self._turn.locked() else contextlib.nullcontext():
-                await self._turn.acquire()
+            async with asyncio.timeout_at(until) if self._reservation.locked() else contextlib.nullcontext():
+                await self._reservation.acquire()
         except TimeoutError as error:
             raise errors.NotReady(f"the connection was busy for {seconds:g} s") from error
         if self._inbox.ended is not None:
@@ -109,7 +109,7 @@ class Connection(Exchange):
     def release(self) -> None:
         for timer in self._timers:
             timer.cancel()
-        self._turn.release()
+        self._reservation.release()
 
     def explain(self, error: Exception) -> str:
         return f"no answer within {self._seconds:g} s" if self.is_late else super().explain(error)
@@ -140,7 +140,7 @@ class Connection(Exchange):
 class Inbox(asyncio.BufferedProtocol):
     """Receives and decodes a node's responses, and stores them until the caller reads them.
 
-    It replaces asyncio's StreamReader, which copies each response twice and needs a second turn of the event loop.
+    It replaces asyncio's StreamReader, which copies each response twice and needs a second iteration of the event loop.
     `received` counts the bytes since the caller last set it to 0.
     """
 

@@ -11,7 +11,7 @@ from dbaccessor.dqlite.protocol.calls import MEMBERS, Call, encode_query
 from dbaccessor.dqlite.protocol.one_schema import Requests
 from dbaccessor.dqlite.protocol.results import Result, Rows, Sink, TypedResult
 from dbaccessor.dqlite.protocol.wire import Member
-from dbaccessor.dqlite.protocol.wire_connection import Channel
+from dbaccessor.dqlite.protocol.wire_connection import WireConnection
 from dbaccessor.sql import nul_text, wide_rows
 from dbaccessor.sql.statements import Statement
 from dbaccessor.sql.wide_rows import Width
@@ -28,7 +28,12 @@ class _Plan(NamedTuple):
 
 
 async def run_between(
-    channel: Channel, before: Requests, call: Call, after: bytes, sink: Sink | None, sent: Callable[[], None] | None
+    connection: WireConnection,
+    before: Requests,
+    call: Call,
+    after: bytes,
+    sink: Sink | None,
+    sent: Callable[[], None] | None,
 ) -> tuple[Result | errors.DbAccessorError, tuple[Member, ...]]:
     """Return the statement's outcome, and with `sent` also the members. Call this inside a conversation.
 
@@ -37,49 +42,49 @@ async def run_between(
     """
     plan: _Plan | errors.Refused = _Plan(call.request)
     if call.statement.needs_description:
-        plan = await _plan(channel, before, call)
+        plan = await _plan(connection, before, call)
         before = ()
     request = plan.request if isinstance(plan, _Plan) else b""
     # The node lists the members first, and then runs the query, which fails if the node has stepped down.
-    channel.send((b"" if sent is None else _MEMBERS) + b"".join(before) + request + after)
+    connection.send((b"" if sent is None else _MEMBERS) + b"".join(before) + request + after)
     members: tuple[Member, ...] = ()
     if sent is not None:
         sent()
-        members = channel.expect(await channel.receive(), wire.Members, changes=False).members
-    await _read_success(channel, before)
+        members = connection.expect(await connection.receive(), wire.Members, changes=False).members
+    await _read_success(connection, before)
     outcome: Result | errors.DbAccessorError
     try:
-        outcome = await _read_planned(channel, call.statement, plan, sink) if isinstance(plan, _Plan) else plan
+        outcome = await _read_planned(connection, call.statement, plan, sink) if isinstance(plan, _Plan) else plan
     except errors.DbAccessorError as error:
-        if channel.querying or not channel.usable:
+        if connection.querying or not connection.usable:
             raise
         outcome = nul_text.explain(error)
-    if after and not isinstance(released := await channel.receive(), wire.Result):
+    if after and not isinstance(released := await connection.receive(), wire.Result):
         result_of(outcome)  # An error that has ended the transaction says more than "no such savepoint".
-        channel.expect(released, wire.Result, changes=False)
+        connection.expect(released, wire.Result, changes=False)
     return outcome, members
 
 
-async def _read_planned(channel: Channel, statement: Statement, plan: _Plan, sink: Sink | None) -> Result:
-    result = await channel.read_result(statement, plan.columns, sink)
+async def _read_planned(connection: WireConnection, statement: Statement, plan: _Plan, sink: Sink | None) -> Result:
+    result = await connection.read_result(statement, plan.columns, sink)
     if plan.declared_types is None:
         return result
     return TypedResult(result.last_insert_id, result.rows_affected, result.returned, plan.declared_types)
 
 
-async def _read_success(channel: Channel, requests: Requests) -> None:
+async def _read_success(connection: WireConnection, requests: Requests) -> None:
     for _ in requests:
-        channel.expect(await channel.receive(), wire.Result, changes=False)
+        connection.expect(await connection.receive(), wire.Result, changes=False)
 
 
-async def _plan(channel: Channel, before: Requests, call: Call) -> _Plan | errors.Refused:
+async def _plan(connection: WireConnection, before: Requests, call: Call) -> _Plan | errors.Refused:
     """Ask the node for the statement's columns. Return what to send, or why nothing may be sent."""
     statement = call.statement
     queries = (wide_rows.QUERY, wide_rows.TYPES_QUERY) if statement.wants_types else (wide_rows.QUERY,)
-    channel.send(b"".join(before) + b"".join(encode_query(query, (statement.sql,)) for query in queries))
-    await _read_success(channel, before)
-    names = await read_description(channel)
-    types = await read_description(channel) if statement.wants_types else None
+    connection.send(b"".join(before) + b"".join(encode_query(query, (statement.sql,)) for query in queries))
+    await _read_success(connection, before)
+    names = await read_description(connection)
+    types = await read_description(connection) if statement.wants_types else None
     try:
         sql, columns = narrow(statement, names)
     except errors.Refused as refusal:
@@ -88,10 +93,10 @@ async def _plan(channel: Channel, before: Requests, call: Call) -> _Plan | error
     return _Plan(request, columns, None if types is None else wide_rows.decode(types.scalar()))
 
 
-async def read_description(channel: Channel) -> Rows | None:
+async def read_description(connection: WireConnection) -> Rows | None:
     """Return the answer to a query of `wide_rows`. None from a node of an earlier version, which lacks that."""
     try:
-        return await channel.read_rows()
+        return await connection.read_rows()
     except errors.Refused as error:
         if wide_rows.FUNCTION not in str(error):
             raise

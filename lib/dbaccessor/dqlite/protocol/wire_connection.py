@@ -28,7 +28,7 @@ SLOW_STATEMENT_SECONDS = 1.5
 _R = TypeVar("_R", bound=wire.Response)
 
 
-class Channel:
+class WireConnection:
     """Call `send`, `receive`, `expect`, `read_rows` and `read_result` inside a `conversation`."""
 
     failures: tuple[type[Exception], ...] = (OSError, EOFError, wire.ProtocolError)
@@ -164,30 +164,30 @@ class Channel:
 
 
 class _Conversation(NamedTuple):
-    """The context manager of `Channel.conversation`.
+    """The context manager of `WireConnection.conversation`.
 
     A generator would not do. After an exception within contextlib, the garbage collector would end it much later.
     """
 
-    link: Channel
+    connection: WireConnection
     changes: bool
     deadline_seconds: float | None
     is_statement: bool
 
     async def __aenter__(self) -> None:
-        await self.link.reserve(self.changes, self.deadline_seconds)
-        self.link.asked_at = self.link.led_at = self.link.now()
-        if not self.link.usable:
-            self.link.release()
+        await self.connection.reserve(self.changes, self.deadline_seconds)
+        self.connection.asked_at = self.connection.led_at = self.connection.now()
+        if not self.connection.usable:
+            self.connection.release()
             raise errors.NotReady("the connection is closed")
 
     async def __aexit__(self, _kind: object, error: BaseException | None, _traceback: object) -> None:
-        link = self.link
-        is_complete = error is None or (isinstance(error, errors.DbAccessorError) and not link.querying)
+        connection = self.connection
+        is_complete = error is None or (isinstance(error, errors.DbAccessorError) and not connection.querying)
         if not is_complete:
-            link.close()
-        link.release()
-        if isinstance(error, link.failures):
+            connection.close()
+        connection.release()
+        if isinstance(error, connection.failures):
             raise self._translate(error) from error
 
     def _translate(self, error: Exception) -> errors.DbAccessorError:
@@ -195,11 +195,11 @@ class _Conversation(NamedTuple):
             return errors.Refused(str(error))
         kind = errors.Indefinite if self.changes else errors.NotReady
         # A leader that is frozen or cut off does not say that it leads, so the wait for its successor does not count.
-        ran_seconds = self.link.led_at - self.link.asked_at
-        if self.is_statement and ran_seconds >= SLOW_STATEMENT_SECONDS and not self.link.is_late:
+        ran_seconds = self.connection.led_at - self.connection.asked_at
+        if self.is_statement and ran_seconds >= SLOW_STATEMENT_SECONDS and not self.connection.is_late:
             return kind(
-                f"{self.link.explain(error)}; the statement had run for {ran_seconds:.0f} s and may have caused this,"
-                " so it is not sent to the next leader: check it before you repeat it",
+                f"{self.connection.explain(error)}; the statement had run for {ran_seconds:.0f} s and may have"
+                " caused this, so it is not sent to the next leader: check it before you repeat it",
                 code=errors.NOT_RESENT,
             )
-        return kind(self.link.explain(error))
+        return kind(self.connection.explain(error))

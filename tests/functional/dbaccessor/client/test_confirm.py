@@ -8,7 +8,7 @@ import pytest
 
 from clusters.dqlite_nodes import Processes
 from dbaccessor import errors
-from dbaccessor.client.aio.leader_check import Confirmer
+from dbaccessor.client.aio.leader_check import AsyncLeaderCheck
 
 
 def test_voters_vouch_for_the_leader_they_follow_and_for_no_other(three: Processes):
@@ -17,7 +17,7 @@ def test_voters_vouch_for_the_leader_they_follow_and_for_no_other(three: Process
         await three.wait_for_roles(3, 0)
         loop = asyncio.get_running_loop()
         old = await three.wait_for_leader()
-        confirmer = Confirmer(three)
+        confirmer = AsyncLeaderCheck(three)
 
         async def ask(seconds: float = 10) -> None:
             connection = await three.to_member(three.name(old), deadline=loop.time() + 5)

@@ -11,7 +11,7 @@ import pytest
 from clusters.dqlite_nodes import InProcess, Processes
 from dbaccessor import errors
 from dbaccessor.client.aio.database import Database, Transaction
-from dbaccessor.client.aio.leader_check import Confirmer
+from dbaccessor.client.aio.leader_check import AsyncLeaderCheck
 from dbaccessor.dqlite.protocol.connection import Connection
 from dbaccessor.dqlite.protocol.results import Rows
 
@@ -269,7 +269,7 @@ def test_run_goes_on_with_the_next_leader_and_loses_nothing_acknowledged(three: 
 def test_a_commit_without_an_answer_is_indefinite_and_is_not_tried_again(three: Processes):
     followers: set[int] = set()
 
-    class FreezingConfirmer(Confirmer):
+    class FreezingLeaderCheck(AsyncLeaderCheck):
         async def confirm(self, connection: Connection, members: Any = None, *, deadline: float) -> None:
             await super().confirm(connection, members, deadline=deadline)
             # No follower can confirm any more: COMMIT will be answered by "leadership lost".
@@ -281,7 +281,7 @@ def test_a_commit_without_an_answer_is_indefinite_and_is_not_tried_again(three: 
         three.latency_ms = 50
         await three.grow()
         await three.wait_for_roles(3, 0)
-        database = Database(three, "data", confirmer := FreezingConfirmer(three))
+        database = Database(three, "data", confirmer := FreezingLeaderCheck(three))
         async with database.transaction() as transaction:
             await transaction.execute("CREATE TABLE t(a)")
         leader = await three.wait_for_leader()

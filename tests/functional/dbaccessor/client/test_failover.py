@@ -24,7 +24,7 @@ COUNT = "SELECT n FROM counter"
 def other(empty):
     """It stands for another process, so it does not let a replay go first."""
     with contextlib.closing(dbaccessor.connect(**empty, autocommit=True)) as made:
-        made._session._is_claimed = lambda link: False
+        made._session._is_claimed = lambda connection: False
         made.executescript("CREATE TABLE counter (n); INSERT INTO counter VALUES (0); CREATE TABLE t (x UNIQUE)")
         yield made
 
@@ -93,13 +93,13 @@ def test_a_request_that_arrives_after_the_question_never_commits(other, lose, mo
     if is_pruned:
         prune(other, monkeypatch)
 
-    async def deliver(link):
-        async with link.conversation(True, 5):
-            link.send(lost[0])
-            return await link.receive()
+    async def deliver(connection):
+        async with connection.conversation(True, 5):
+            connection.send(lost[0])
+            return await connection.receive()
 
-    with contextlib.closing(finish(other._session._route.take(other._session._route.wait_deadline()))) as link:
-        finish(deliver(link))
+    with contextlib.closing(finish(other._session._route.acquire(other._session._route.wait_deadline()))) as connection:
+        finish(deliver(connection))
 
     assert count(other) == 1
 
@@ -125,7 +125,7 @@ def test_a_pruned_mark_leaves_the_commit_in_doubt(db, other, lose, monkeypatch):
 
 def test_a_missing_mark_proves_nothing_in_another_epoch(db, other, lose):
     db.execute(ADD)
-    lose(MARK, arrives=False, then=lambda link: setattr(link, "dialled_as", "an earlier epoch"))
+    lose(MARK, arrives=False, then=lambda connection: setattr(connection, "dialled_as", "an earlier epoch"))
 
     with pytest.raises(dbapi.CommitInDoubt, match="new epoch"):
         db.commit()
@@ -167,13 +167,13 @@ def test_a_replay_with_another_rowid_than_the_program_has_read_commits_nothing(d
 @pytest.mark.parametrize("is_idle_too_long", [False, True])
 def test_a_lost_transaction_keeps_the_write_lock_within_its_process(empty, db, other, is_idle_too_long):
     db.execute(ADD)
-    db._session._transaction.work.link.close()
+    db._session._transaction.work.connection.close()
 
     with contextlib.closing(dbaccessor.connect(**empty, autocommit=True, timeout=0.05)) as beside:
         with pytest.raises(dbapi.Unavailable, match="database is locked"):
             beside.execute(ADD)
         if is_idle_too_long:
-            db._session._transaction.work.link.used_at -= 3600
+            db._session._transaction.work.connection.used_at -= 3600
         else:
             db.commit()
         beside.execute(ADD)
@@ -183,7 +183,7 @@ def test_a_lost_transaction_keeps_the_write_lock_within_its_process(empty, db, o
 
 def test_a_write_that_gives_way_to_a_replay_is_not_in_doubt(empty, db, lose):
     db.execute(ADD)
-    db._session._transaction.work.link.close()
+    db._session._transaction.work.connection.close()
     lost = lose(b"ROLLBACK", arrives=True)
 
     beside = dbaccessor.connect(**empty, autocommit=True, timeout=0.05)
@@ -216,8 +216,8 @@ def test_a_statement_is_not_sent_to_one_leader_after_another(db, lose):
     assert len(lost) == replay.MAX_LOSSES
 
 
-def after_a_long_run(link):
-    link.led_at = link.asked_at + 2 * wire_connection.SLOW_STATEMENT_SECONDS
+def after_a_long_run(connection):
+    connection.led_at = connection.asked_at + 2 * wire_connection.SLOW_STATEMENT_SECONDS
 
 
 @pytest.mark.parametrize("recent_seconds", [0, 60])

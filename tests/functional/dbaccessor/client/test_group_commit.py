@@ -24,7 +24,7 @@ BROKEN = (errors.ConstraintFailed, dbapi.IntegrityError)
 
 @pytest.fixture
 def db(empty, monkeypatch):
-    monkeypatch.setattr(session, "_TURN_SECONDS", 60)
+    monkeypatch.setattr(session, "_QUEUE_SECONDS", 60)
     monkeypatch.setattr(group_commit, "MAX_SECONDS", 60)
     monkeypatch.setattr(group_commit, "REST_SECONDS", 0)
     with contextlib.closing(dbaccessor.connect(**empty, autocommit=True)) as made:
@@ -45,13 +45,13 @@ def in_threads(arguments, script):
         ThreadPoolExecutor(len(script)) as threads,
         contextlib.closing(dbaccessor.connect(**arguments, foreign_keys=True)) as blocker,
     ):
-        turns = blocker._session._turns()
-        turns._expects_others = True
-        turns._groups.cut()
+        queue = blocker._session._commit_queue()
+        queue._expects_others = True
+        queue._groups.cut()
         blocker.execute("BEGIN IMMEDIATE")
         for sql in script:
             calls.append(threads.submit(run, sql))
-            while turns._groups._open is None or len(turns._groups._open.shares) < len(calls):
+            while queue._groups._open is None or len(queue._groups._open.shares) < len(calls):
                 assert time.monotonic() < deadline
                 time.sleep(0.002)
     return [call.exception() or call.result() for call in calls]
@@ -131,7 +131,7 @@ def test_a_group_whose_request_or_answer_is_lost_commits_once(db, together, lose
 
 
 def test_a_group_in_doubt_is_in_doubt_for_each_caller(db, together, lose):
-    lose(MARK, arrives=False, then=lambda link: setattr(link, "dialled_as", "an earlier epoch"))
+    lose(MARK, arrives=False, then=lambda connection: setattr(connection, "dialled_as", "an earlier epoch"))
 
     outcomes = together(ADD, ADD)
 
@@ -146,7 +146,7 @@ def test_a_thread_that_is_stuck_in_a_signal_handler_keeps_no_other_from_its_resu
     def stick(queue, place, seconds, *is_over):
         deadline = time.monotonic() + 20
         shares = is_over[0].__self__.shares if is_over else []
-        if len(shares) > 1 and shares[1].is_awaited == place.advertisement.locked:
+        if len(shares) > 1 and shares[1].is_awaited == place.occupied.locked:
             while len(shares) < 3 or shares[2].is_awaited():
                 assert time.monotonic() < deadline
                 time.sleep(0.01)
@@ -174,7 +174,7 @@ def test_a_caller_that_gives_up_does_not_fail_the_others(empty, db, is_cancelled
                 first = database.execute(ADD) if is_cancelled else database.execute(ENDLESS, deadline_seconds=0.5)
                 calls = [asyncio.create_task(call) for call in (first, database.execute(ADD))]
                 await asyncio.sleep(0)
-            while is_cancelled and database._turns._task is None:
+            while is_cancelled and database._commit_queue._task is None:
                 await asyncio.sleep(0)
             if is_cancelled:
                 calls[0].cancel()

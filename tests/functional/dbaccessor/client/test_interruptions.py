@@ -117,7 +117,7 @@ class Read(Story):
         assert rows.fetchall() == [(self.key, 0)]
 
 
-class ReadOnNewLink(Read):
+class ReadOnNewConnection(Read):
     def prepare(self):
         self.client._close_idle(lambda _: True)
 
@@ -131,8 +131,8 @@ class LocalRead(Story):
 
     def prepare(self):
         self.insert("a")
-        self.db.execute("SELECT 1")  # This notices if the last exception has spoilt the attachment.
-        wait_until(self.db._session.reader.attachment)
+        self.db.execute("SELECT 1")  # This notices if the last exception has spoilt the replica.
+        wait_until(self.db._session.reader.replica)
 
     def call(self):
         """The text is new, so SQLite compiles it."""
@@ -188,7 +188,7 @@ class WriteInTransaction(Story):
 class Replay(WriteInTransaction):
     def prepare(self):
         super().prepare()
-        self.db._session._transaction.work.link.close()
+        self.db._session._transaction.work.connection.close()
 
 
 class Commit(WriteInTransaction):
@@ -244,9 +244,9 @@ class SharedCommit(Story):
 
     def prepare(self):
         self.has_ended = False
-        self.turns = self.db._session._turns()
-        self.turns._expects_others = True
-        self.turns._groups.cut()
+        self.queue = self.db._session._commit_queue()
+        self.queue._expects_others = True
+        self.queue._groups.cut()
         self.others[0].execute("BEGIN IMMEDIATE")
         self.writes = []
         self.joined = 0
@@ -261,7 +261,7 @@ class SharedCommit(Story):
 
     def wait_for_one_more(self):
         self.joined += 1
-        groups = self.turns._groups
+        groups = self.queue._groups
         wait_until(lambda: self.has_ended or (groups._open and len(groups._open.shares) >= self.joined))
 
     def start_the_rest(self):
@@ -287,7 +287,7 @@ class WaitForSharedCommit(SharedCommit):
 STORIES = [
     Connect,
     Read,
-    ReadOnNewLink,
+    ReadOnNewConnection,
     LocalRead,
     LocalReadOnNewConnection,
     Write,
@@ -317,7 +317,7 @@ def wait_until(fact):
 def interrupt(three, monkeypatch):
     """Play a story once for each point that `choose` takes from the list of all. Returns the points that it reached."""
     monkeypatch.setattr(session, "_RECENT_SECONDS", 60)
-    monkeypatch.setattr(session, "_TURN_SECONDS", 60)
+    monkeypatch.setattr(session, "_QUEUE_SECONDS", 60)
     monkeypatch.setattr(group_commit, "REST_SECONDS", 0)
     monkeypatch.setattr("dbaccessor.client.local_reads.reader._PAUSE_SECONDS", 0)
     monkeypatch.setattr("dbaccessor.client.sync.leader_check._DIAL_PAUSE_SECONDS", 0)

@@ -14,11 +14,11 @@ from clusters.loopback import Cluster
 from clusters.rows import retry_transaction
 from dbaccessor import errors
 from dbaccessor.client.aio.database import Consistency, Database, Transaction
-from dbaccessor.client.aio.leader_check import Confirmer
+from dbaccessor.client.aio.leader_check import AsyncLeaderCheck
 from dbaccessor.client.aio.voter_poll import Round
 from dbaccessor.client.connectors import OutsideConnector
 from dbaccessor.dqlite.protocol import wire
-from dbaccessor.dqlite.protocol.connection import Connection, Question
+from dbaccessor.dqlite.protocol.connection import Connection, Query
 from dbaccessor.state.identity import controller_of
 
 TRIALS = 3
@@ -284,16 +284,16 @@ class Held(Followed):
         connection = await super().to_leader(deadline=deadline)
         answer = connection.answer_as_leader
 
-        async def held(question: Question, sent: Callable[[], None], **named: Any) -> Any:
+        async def held(query: Query, sent: Callable[[], None], **named: Any) -> Any:
             sent()
             await self.go.wait()
-            return await answer(question, sent, **named)
+            return await answer(query, sent, **named)
 
         connection.answer_as_leader = held  # type: ignore[method-assign]
         return connection
 
 
-class Asking(Confirmer):
+class Asking(AsyncLeaderCheck):
     """A confirmer that remembers whom it asked beside each read."""
 
     def __init__(self, members: Any) -> None:

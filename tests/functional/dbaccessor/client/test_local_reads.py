@@ -124,10 +124,10 @@ def test_a_local_read_sees_each_write_of_another_machine(three, pair, answers, m
 
 
 def test_a_process_that_reads_no_more_gives_its_place_on_the_leader_back(three, pair):
-    attachment = pair.local._session.reader._attachment
+    replica = pair.local._session.reader._replica
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr("dbaccessor.client.local_reads.reader._UNUSED_SECONDS", 0)
-        three.wait_for_status(three.follower, lambda _: attachment.is_closed)
+        three.wait_for_status(three.follower, lambda _: replica.is_closed)
 
     assert pair.until_local(pair.value) == 0
 
@@ -397,13 +397,13 @@ def test_another_build_of_sqlite_runs_only_the_queries_with_the_programs_functio
     pair.local.create_function("here", 0, lambda: 1)
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(reader, "_build", ("3.0.0", *reader._build[1:]))
-        reader._attachment.close()
+        reader._replica.close()
         answers.clear()
 
         assert [pair.local.execute("SELECT here()").scalar(), pair.value(), pair.value()] == [1, 0, 0]
         assert answers == ["SELECT here()"]
         assert "SQLite 3.0.0 is another build than the leader's" in caplog.text
-    reader._attachment.close()  # A new leader has this effect.
+    reader._replica.close()  # A new leader has this effect.
 
     assert pair.until_local(pair.value) == 0
 
@@ -466,7 +466,7 @@ def view(request):
     session = connection.connection._session
     for _ in range(3):
         assert cursor.execute("SELECT django_date_extract('year', '2001-02-03'), a FROM t").fetchone() == (2001, 0)
-        moments.add((session._left_leader_at, session.reader._attachment and session.reader._attachment._fresh_at))
+        moments.add((session._left_leader_at, session.reader._replica and session.reader._replica._fresh_at))
     return len(moments) == 1
 
 def until_one_proof():
@@ -504,7 +504,7 @@ def test_a_deleted_copy_gives_no_old_answer_and_is_built_again(three, pair, patt
     pair.remote.execute("UPDATE t SET a = 1")
     pair.until_local(pair.value)
     home, reader = three.directory / shared_state.FOLDER, pair.local._session.reader
-    old = reader._attachment.folder
+    old = reader._replica.folder
     reader.close_idle()
 
     for path in list(home.glob(pattern)):
@@ -518,7 +518,7 @@ def test_a_deleted_copy_gives_no_old_answer_and_is_built_again(three, pair, patt
 def test_an_overwritten_copy_answers_no_query_and_is_built_again(three, pair, answers):
     pair.remote.execute("UPDATE t SET a = 1")
     pair.until_local(pair.value)
-    path = shared_state.file_of(pair.local._session.reader._attachment.folder, pair.name)
+    path = shared_state.file_of(pair.local._session.reader._replica.folder, pair.name)
     answers.clear()
 
     subprocess.run(["dd", "if=/dev/zero", f"of={path}", "seek=8", "count=1", "conv=notrunc", "status=none"], check=True)

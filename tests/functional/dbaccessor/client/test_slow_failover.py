@@ -8,7 +8,7 @@ import pytest
 
 import dbaccessor
 from clusters.embedded_members import Members
-from dbaccessor.client.sync.connection import Link
+from dbaccessor.client.sync.connection import SyncConnection
 from dbaccessor.dqlite.protocol import wire_connection
 from dbaccessor.dqlite.protocol.connection import Connection
 
@@ -29,25 +29,25 @@ def test_slow_queries_end_with_their_leader(three, monkeypatch):
         async with await dbaccessor.connect_async(**three.outside) as database:
             await database.read(ENDLESS, deadline_seconds=60)
 
-    links, leader = [], three.leader()
-    for driver in (Link, Connection):
+    connections, leader = [], three.leader()
+    for driver in (SyncConnection, Connection):
 
-        def send(link, data, send=driver.send):
-            links.extend([link] if ENDLESS.encode() in data else [])
-            send(link, data)
+        def send(connection, data, send=driver.send):
+            connections.extend([connection] if ENDLESS.encode() in data else [])
+            send(connection, data)
 
         monkeypatch.setattr(driver, "send", send)
     with ThreadPoolExecutor(2) as threads:
         queries = [threads.submit(three.connect(statement_seconds=60).execute, ENDLESS)]
         queries.append(threads.submit(asyncio.run, read()))
         deadline = time.monotonic() + 30
-        while sum(link.led_at - link.asked_at > wire_connection.SLOW_STATEMENT_SECONDS for link in links) < 2:
+        while sum(each.led_at - each.asked_at > wire_connection.SLOW_STATEMENT_SECONDS for each in connections) < 2:
             assert time.monotonic() < deadline
             time.sleep(0.05)
         three.kill(leader)
 
     assert all("not sent to the next leader" in str(query.exception()) for query in queries)
-    assert len(links) == 2
+    assert len(connections) == 2
 
 
 def test_a_short_query_fails_over_however_long_it_has_waited_for_a_frozen_leader(three, monkeypatch):

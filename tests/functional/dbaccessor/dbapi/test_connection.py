@@ -133,9 +133,9 @@ def fail_at_a_deferred_key(db):
 
 def fail_at_the_idle_limit(db):
     db.execute(INSERT, ("lost",))
-    link = db._session._transaction.work.link
-    link.used_at -= 3600
-    link.beat(60)
+    connection = db._session._transaction.work.connection
+    connection.used_at -= 3600
+    connection.beat(60)
     return dbapi.Unavailable
 
 
@@ -180,7 +180,7 @@ def test_threads_get_the_write_lock_in_the_order_in_which_they_ask(db, empty):
 
     def wait_for_queue(length):
         deadline = time.monotonic() + 20
-        while sum(place.advertisement.locked() for place in queue._places.copy()) < length:
+        while sum(place.occupied.locked() for place in queue._places.copy()) < length:
             assert time.monotonic() < deadline
             time.sleep(0.002)
 

@@ -14,7 +14,7 @@ import pytest
 import dbaccessor
 from dbaccessor import dbapi
 from dbaccessor.client.sync import session
-from dbaccessor.client.sync.connection import Link
+from dbaccessor.client.sync.connection import SyncConnection
 
 TABLE = "CREATE TABLE t (id INTEGER PRIMARY KEY, name TEXT UNIQUE)"
 INSERT = "INSERT INTO t (name) VALUES (?)"
@@ -219,13 +219,13 @@ def interrupt(monkeypatch):
     """Run `handler` as a signal handler while the next answer of the leader is awaited."""
 
     def arrange(handler):
-        async def receive(link, receive=Link.receive):
-            monkeypatch.setattr(Link, "receive", receive)
+        async def receive(connection, receive=SyncConnection.receive):
+            monkeypatch.setattr(SyncConnection, "receive", receive)
             signal.raise_signal(signal.SIGUSR1)
-            return await receive(link)
+            return await receive(connection)
 
         signal.signal(signal.SIGUSR1, lambda *_: handler())
-        monkeypatch.setattr(Link, "receive", receive)
+        monkeypatch.setattr(SyncConnection, "receive", receive)
 
     before = signal.getsignal(signal.SIGUSR1)
     yield arrange

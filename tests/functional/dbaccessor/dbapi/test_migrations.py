@@ -9,7 +9,7 @@ import pytest
 
 import dbaccessor
 from dbaccessor import dbapi
-from dbaccessor.client.sync.connection import Link
+from dbaccessor.client.sync.connection import SyncConnection
 from dbaccessor.dqlite.protocol.connection import Connection
 
 WIDE = [f"{'w' * 200}{n}" for n in range(30)]
@@ -55,7 +55,7 @@ def read(request, empty, tasks):
 
 
 def before_each_request(monkeypatch, marker, action):
-    for driver in (Link, Connection):
+    for driver in (SyncConnection, Connection):
 
         def send(self, data, original=driver.send):
             if marker in data:
@@ -121,8 +121,8 @@ def test_a_refused_query_leaves_no_old_state_on_its_connection(db, sql):
 def test_a_plain_read_refreshes_the_schema_in_its_own_round_trip(db, monkeypatch):
     shape(db, "a")
     sent = []
-    send = Link.send
-    monkeypatch.setattr(Link, "send", lambda self, data: (sent.append(data), send(self, data)))
+    send = SyncConnection.send
+    monkeypatch.setattr(SyncConnection, "send", lambda self, data: (sent.append(data), send(self, data)))
 
     db.execute("SELECT a FROM t")
 

@@ -11,7 +11,7 @@ CHANGES = (
     ),
     Change(
         "a read is believed though no other voter confirms it",
-        "dbaccessor.client.core.leader_check:ReadProof.confirm",
+        "dbaccessor.client.core.leader_check:LeaderCheck.confirm",
         """
 async def changed(self, connection, members=None, *, deadline):
     return None
@@ -20,7 +20,7 @@ async def changed(self, connection, members=None, *, deadline):
     ),
     Change(
         "a read is believed though the voters asked beside it say nothing",
-        "dbaccessor.client.core.leader_check:ReadProof.is_confirmed",
+        "dbaccessor.client.core.leader_check:LeaderCheck.is_confirmed",
         """
 async def changed(self, round_, connection, members):
     return True
@@ -35,7 +35,7 @@ async def changed(self, round_, connection, members):
     ),
     Change(
         "after SQLite has rolled back, the next statements commit one by one",
-        "dbaccessor.dqlite.protocol.base_connection:Exchange.is_in_transaction",
+        "dbaccessor.dqlite.protocol.base_connection:BaseConnection.is_in_transaction",
         """
 async def changed(self, **options):
     return True
@@ -99,7 +99,7 @@ async def changed(dialer, member, address):
     ),
     Change(
         "queries that their callers have given up run on, until the node has no thread left",
-        "dbaccessor.dqlite.protocol.base_connection:Exchange.allow_interrupts",
+        "dbaccessor.dqlite.protocol.base_connection:BaseConnection.allow_interrupts",
         """
 async def changed(self, **options):
     return None

@@ -21,7 +21,7 @@ CHANGES = (
         "a missing mark is believed, though its transaction can still commit",
         "dbaccessor.client.core.marking:_make_void",
         """
-async def changed(route, link, mark, deadline):
+async def changed(route, connection, mark, deadline):
     return None
 """,
         f"{_TESTS}::test_a_request_that_arrives_after_the_question_never_commits",
@@ -37,7 +37,7 @@ async def changed(route, mark, dialled_as, deadline):
     ),
     Change(
         "a slow statement that has lost its leader is sent to the next one",
-        "dbaccessor.dqlite.protocol.wire_connection:Channel.conversation",
+        "dbaccessor.dqlite.protocol.wire_connection:WireConnection.conversation",
         "lambda self, *arguments, is_statement=False: original(self, *arguments)",
         f"{_TESTS}::test_a_slow_statement_is_not_sent_to_the_next_leader",
     ),

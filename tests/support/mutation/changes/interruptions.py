@@ -22,7 +22,7 @@ CHANGES = (
     ),
     Change(
         "the statements of other threads run again after their committer was interrupted",
-        "dbaccessor.client.core.replay:Failover.has_committed",
+        "dbaccessor.client.core.replay:ReplayableTransaction.has_committed",
         """
 async def changed(self, route):
     return False
@@ -38,7 +38,7 @@ async def changed(self, route):
     Change(
         "the thread that has asked last gets the write lock first",
         "dbaccessor.client.sync.wait_queue:WaitQueue._first",
-        "lambda self: next((place for place in reversed(self._places.copy()) if place.advertisement.locked()), None)",
+        "lambda self: next((place for place in reversed(self._places.copy()) if place.occupied.locked()), None)",
         f"{_CONNECTION}::test_threads_get_the_write_lock_in_the_order_in_which_they_ask",
     ),
 )

@@ -12,7 +12,7 @@ CHANGES = (
         f"{_TESTS}::test_an_isolation_level_begins_and_ends_transactions_as_in_sqlite3",
     ),
     Change(
-        "one connection's recursive_triggers stay on the link for the next caller",
+        "one connection's recursive_triggers stay on the leader's connection for the next caller",
         "dbaccessor.sql.statements:_is_temporary",
         "lambda verb, tokens: verb == 'CREATE' and original(verb, tokens)",
         f"{_TESTS}::test_pragmas_that_change_results_apply_to_their_own_connection_only",

@@ -32,7 +32,7 @@ CHANGES = (
     ),
     Change(
         "a group commit asks for wide rows without a guard",
-        "dbaccessor.dqlite.protocol.base_connection:Exchange.vet_batch",
+        "dbaccessor.dqlite.protocol.base_connection:BaseConnection.vet_batch",
         "lambda self, write, ask, *_: __import__('asyncio').sleep(0, ask)",
         f"{_LIMITS}::test_a_batch_may_ask_for_wide_rows",
     ),

@@ -10,7 +10,7 @@ from demo import pace
 from dbaccessor import errors
 from dbaccessor.client.aio import voter_poll
 from dbaccessor.client.aio.database import Database, Transaction
-from dbaccessor.client.aio.leader_check import Confirmer
+from dbaccessor.client.aio.leader_check import AsyncLeaderCheck
 from fakes.fake_node import END, SILENCE, FakeNode, failure, leader, result, rows
 from fakes.fake_voters import (
     SPARE,
@@ -148,7 +148,7 @@ def test_confirmation_in_flight_does_not_count_for_a_later_read():
     """The voter is asked, then names another leader. Its first answer must not confirm the second read."""
 
     async def play(node: FakeNode, rest: list[FakeNode], database: Database) -> None:
-        confirmer = Confirmer(node)
+        confirmer = AsyncLeaderCheck(node)
         first, second = await node.connect(), await node.connect()
         told = await first.cluster()
         deadline = asyncio.get_running_loop().time() + 2
@@ -168,7 +168,7 @@ def test_confirmation_in_flight_does_not_count_for_a_later_read():
 
 def test_a_connection_of_another_epoch_is_never_confirmed():
     async def play(node: FakeNode, rest: list[FakeNode], database: Database) -> None:
-        confirmer = Confirmer(node)
+        confirmer = AsyncLeaderCheck(node)
         connection = await node.connect()
         told = await connection.cluster()
         node.identity = "epoch 2"

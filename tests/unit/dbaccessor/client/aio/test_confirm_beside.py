@@ -11,9 +11,9 @@ import pytest
 from dbaccessor import errors
 from dbaccessor.client.aio import voter_poll
 from dbaccessor.client.aio.database import Database
-from dbaccessor.client.aio.leader_check import Confirmer
+from dbaccessor.client.aio.leader_check import AsyncLeaderCheck
 from dbaccessor.client.aio.voter_poll import Round
-from dbaccessor.dqlite.protocol.connection import Connection, Member, Question, Role
+from dbaccessor.dqlite.protocol.connection import Connection, Member, Query, Role
 from dbaccessor.dqlite.protocol.results import Rows
 from dbaccessor.network.raft_terms import TermReport
 from fakes import fake_voters
@@ -334,7 +334,7 @@ def test_late_term_report_about_the_previous_leader_is_ignored():
                 pass
 
         for voter in confirmer._term_servers.values():
-            voter._link = Slow()
+            voter._connection = Slow()
         round_ = await asked(confirmer, old)
         node.name = "controller-9-9"
         new = await node.connect()
@@ -392,16 +392,16 @@ def test_only_the_own_node_is_asked_if_it_confirms():
 def test_link_to_a_former_voter_is_closed():
     async def play(node: FakeNode, rest: list[FakeNode], database: Database) -> None:
         await met(database)
-        links = {name: voter._link for name, voter in database._confirmer._term_servers.items()}
+        connections = {name: voter._connection for name, voter in database._leader_check._term_servers.items()}
         fewer = naming_these(node, rest[1:], rest[:1])
         told = node.script
         node.script = lambda asked: fewer if asked.type == 16 else told(asked)
         for _ in range(2):
             await database.read(SQL)
-        gone = links[rest[0].name]
+        gone = connections[rest[0].name]
         assert isinstance(gone, FakeTerms)
         assert gone.closed
-        assert rest[0].name not in database._confirmer._term_servers
+        assert rest[0].name not in database._leader_check._term_servers
 
     hold(play, 4)
 
@@ -487,7 +487,7 @@ def test_a_voter_that_was_late_is_asked_last_for_a_while(monkeypatch: pytest.Mon
         confirmer = await knowing(node)
         connection = await node.connect()
         first = confirmer._term_servers[rest[0].name]
-        first._link = Slow()
+        first._connection = Slow()
         node.own_name = first.name
         monkeypatch.setattr(voter_poll, "_TIMEOUT_SECONDS", 0.001)
         round_ = await asked(confirmer, connection)
@@ -502,9 +502,9 @@ def test_a_voter_that_was_late_is_asked_last_for_a_while(monkeypatch: pytest.Mon
     hold(play)
 
 
-async def knowing(node: FakeNode) -> Confirmer:
+async def knowing(node: FakeNode) -> AsyncLeaderCheck:
     """Return a new confirmer that knows the voters and a term, to test events between its request and the read."""
-    confirmer = Confirmer(node)
+    confirmer = AsyncLeaderCheck(node)
     connection = await node.connect()
     while not confirmer._led:
         await confirmer.confirm(connection, await connection.cluster(), deadline=soon())
@@ -513,7 +513,7 @@ async def knowing(node: FakeNode) -> Confirmer:
     return confirmer
 
 
-async def asked(confirmer: Confirmer, connection: Connection) -> Round:
+async def asked(confirmer: AsyncLeaderCheck, connection: Connection) -> Round:
     """Start the round of confirmation for a read that is sent now over this connection."""
     round_ = confirmer.ask_beside(connection)
     assert round_ is not None
@@ -530,7 +530,7 @@ def test_epoch_change_during_a_round_leaves_the_read_unconfirmed():
         confirmer = await knowing(node)
         connection = await node.connect()
         round_ = await asked(confirmer, connection)
-        said, told = await connection.answer_as_leader(Question(SQL), lambda: None)
+        said, told = await connection.answer_as_leader(Query(SQL), lambda: None)
         assert isinstance(said.returned, Rows)
         assert await confirmer.is_confirmed(round_, connection, told)
         round_ = await asked(confirmer, connection)
@@ -563,7 +563,7 @@ def test_term_request_in_flight_does_not_count_for_a_later_read():
 def test_confirmation_metric_counts_each_read_once():
     async def play(node: FakeNode, rest: list[FakeNode], database: Database) -> None:
         heard: list[str] = []
-        confirmer = Confirmer(node, heard.append)
+        confirmer = AsyncLeaderCheck(node, heard.append)
         shared = Database(node, "data", confirmer)
         for _ in range(4):
             await shared.read(SQL)

@@ -136,7 +136,7 @@ def test_repeatedly_slow_connection_has_one_suspicion_task(monkeypatch: pytest.M
     async def play(node: FakeNode, database: Database) -> None:
         await database.read("SELECT n FROM t")
         connections = database._readers
-        connection = await connections.take(asyncio.get_running_loop().time() + 5)
+        connection = await connections.acquire(asyncio.get_running_loop().time() + 5)
         node.script = lambda _: SILENCE
         asking = asyncio.create_task(connection.query("SELECT n FROM t", deadline_seconds=60))
         for _ in range(5):

@@ -1,4 +1,4 @@
-"""When a program may read the copy. The keeper's desk is real; the answers of the other members are given."""
+"""When a program may read the copy. The applier's desk is real; the answers of the other members are given."""
 
 from __future__ import annotations
 
@@ -48,18 +48,18 @@ class Machine:
             return near
 
         patch.setattr(dialing, "open_socket", open_socket)
-        patch.setattr(replica_client, "_KEEPER_SECONDS", 0.001)
+        patch.setattr(replica_client, "_APPLIER_SECONDS", 0.001)
         (accepting := threading.Thread(target=self.desk.receive, args=(30,))).start()
-        self.attachment = ending.enter_context(contextlib.closing(ReplicaClient(state_dir, self.dialer)))
+        self.replica = ending.enter_context(contextlib.closing(ReplicaClient(state_dir, self.dialer)))
         accepting.join()
         self.callers = [ending.enter_context(key.data) for key in self.desk._events.get_map().values()]
 
     def is_fresh(self, answer: ReadIndex = AT_TEN, witness_term: int = 7) -> bool:
         if not self.others:
-            self.attachment.dial(LEADER)
+            self.replica.dial(LEADER)
         for name, stream in self.others.items():
             stream.send(answer.encode() if name == LEADER else raft_terms.ANSWER.pack(*TermReport(witness_term)))
-        return self.attachment.is_fresh(levels.now())
+        return self.replica.is_fresh(levels.now())
 
 
 @pytest.fixture
@@ -75,7 +75,7 @@ def test_a_voter_asks_only_the_leader(machine: Machine):
 
 def test_a_copy_behind_an_acknowledged_index_is_not_read(machine: Machine):
     assert not machine.is_fresh(AT_TEN._replace(needed=11, followers=(2,)))
-    assert machine.is_fresh(), "the attachment stays usable"
+    assert machine.is_fresh(), "the replica stays usable"
 
 
 @pytest.mark.parametrize("machine", [LEADER, STAND_BY], indirect=True)
@@ -107,42 +107,42 @@ def test_a_copy_of_another_epoch_than_the_leaders_is_not_used(machine: Machine):
     machine.dialer.caller = Caller("u", Epoch(2, "a-b"))
 
     with pytest.raises(DialError, match="the copy is of epoch 1"):
-        machine.attachment.dial(LEADER)
+        machine.replica.dial(LEADER)
 
 
-def test_a_late_answer_of_the_keeper_answers_no_later_request(machine: Machine):
-    assert not machine.attachment.has_files("main")
+def test_a_late_answer_of_the_applier_answers_no_later_request(machine: Machine):
+    assert not machine.replica.has_files("main")
     machine.desk.answer(machine.desk.receive(30)[0], True)
 
-    assert not machine.attachment.has_files("main")
+    assert not machine.replica.has_files("main")
     assert machine.is_fresh()
-    assert not machine.attachment.has_files("main")
+    assert not machine.replica.has_files("main")
 
 
 def test_an_exception_of_a_signal_handler_leaves_no_lock_behind(machine: Machine):
-    machine.attachment.close()
+    machine.replica.close()
     before = signal.signal(signal.SIGVTALRM, signal.default_int_handler)
     try:
         for _ in range(50):
             with contextlib.suppress(KeyboardInterrupt):
                 signal.setitimer(signal.ITIMER_VIRTUAL, 0.001)
                 while True:
-                    machine.attachment.is_fresh(0)
-            assert not machine.attachment._lock._is_owned()
+                    machine.replica.is_fresh(0)
+            assert not machine.replica._lock._is_owned()
     finally:
         signal.signal(signal.SIGVTALRM, before)
 
 
 def test_a_late_answer_of_the_leader_confirms_no_later_read(machine: Machine, monkeypatch):
-    machine.attachment.dial(LEADER)
+    machine.replica.dial(LEADER)
     monkeypatch.setattr(replica_client, "_LEADER_SECONDS", 0)
 
-    assert not machine.attachment.is_fresh(levels.now())
+    assert not machine.replica.is_fresh(levels.now())
     with pytest.raises(BrokenPipeError):
         machine.is_fresh()
 
 
-def test_a_python_without_memfd_create_has_a_board_too(monkeypatch):
+def test_a_python_without_memfd_create_has_shared_state_too(monkeypatch):
     monkeypatch.delattr(os, "memfd_create", raising=False)
     with open(shared_state.new_descriptor(), "rb") as file:
         shared_state.SharedState(file.fileno()).position = 7

@@ -11,7 +11,7 @@ from dbaccessor.client.sync import leader_check
 from dbaccessor.client.sync.stream import Stream
 from dbaccessor.network import raft_terms
 
-LINK = SimpleNamespace(name="leader", dialled_as="epoch 1")
+CONNECTION = SimpleNamespace(name="leader", dialled_as="epoch 1")
 KNOWN = Known("epoch 1", "leader", 7, frozenset({"leader", "b", "c"}))
 
 
@@ -27,8 +27,8 @@ def pool(monkeypatch):
         yield made
 
 
-def confirmed_by(pool, newest, known=KNOWN, link=LINK):
-    poll = pool.poll(link, known)
+def confirmed_by(pool, newest, known=KNOWN, connection=CONNECTION):
+    poll = pool.poll(connection, known)
     poll.begin()
     if newest is not None:
         with contextlib.suppress(BrokenPipeError):
@@ -51,9 +51,9 @@ def test_term_known_for_another_leader_or_epoch_confirms_nothing(pool, change):
 
 
 def test_a_connection_of_another_epoch_confirms_nothing(pool):
-    link = SimpleNamespace(name="leader", dialled_as="epoch 2")
+    connection = SimpleNamespace(name="leader", dialled_as="epoch 2")
 
-    assert confirmed_by(pool, 7, KNOWN._replace(identity="epoch 2"), link) == set()
+    assert confirmed_by(pool, 7, KNOWN._replace(identity="epoch 2"), connection) == set()
 
 
 def test_connection_that_is_dialled_during_close_is_closed(monkeypatch):
