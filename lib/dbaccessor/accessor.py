@@ -15,7 +15,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import logging
-from collections.abc import AsyncGenerator, AsyncIterator, Callable, Sequence
+from collections.abc import AsyncGenerator, Sequence
 from pathlib import Path
 from typing import Any, cast
 
@@ -29,7 +29,8 @@ from dbaccessor.client.aio.database import Database
 from dbaccessor.client.aio.schema import Patch
 from dbaccessor.dqlite import native, udf_loader
 from dbaccessor.member.worker import Worker
-from dbaccessor.state import directory_lock, sqlite_version, status_socket, unix_sockets
+from dbaccessor.state import directory_lock, socket_server, sqlite_version, status_socket
+from dbaccessor.state.socket_server import Caller
 from dbaccessor.status import Status
 
 log = logging.getLogger(__name__)
@@ -85,10 +86,15 @@ class DbAccessor:
     async def _run(self, worker: Worker) -> None:
         async with contextlib.AsyncExitStack() as stack:
             try:
-                await stack.enter_async_context(_serving_status(self._state_dir, self.describe))
+                await stack.enter_async_context(
+                    socket_server.serving(self._state_dir, status_socket.FILE_NAME, self._send_status)
+                )
             except OSError as error:  # A full disk must not keep the node from starting.
                 log.warning("`dbaccessor status` will not work for %s: %s", self._state_dir, error)
             await worker.run()
+
+    async def _send_status(self, caller: Caller) -> None:
+        caller.reply(self.describe())
 
     def _ended(self, task: asyncio.Task[None]) -> None:
         """If the node's worker has failed, cancel the `async with` block, which must not go on without the node."""
@@ -243,18 +249,3 @@ def _reasons(status: Status) -> str:
     waits = [f"{w.reason} ({w.remedy})" if w.remedy else w.reason for w in status.waits]
     told = any(w.reason == status.reason for w in status.waits)
     return "; ".join(waits if told else [status.reason, *waits])
-
-
-@contextlib.asynccontextmanager
-async def _serving_status(state_dir: Path, status: Callable[[], object]) -> AsyncIterator[None]:
-    """Send `status()` as JSON to each caller while the block runs. The caller must own the state directory."""
-
-    def answer(_: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        writer.write(msgspec.json.encode(status()))
-        writer.close()
-
-    with (
-        unix_sockets.listening(state_dir, status_socket.FILE_NAME) as listener,
-        contextlib.closing(await asyncio.start_unix_server(answer, sock=listener)),
-    ):
-        yield

@@ -2,21 +2,20 @@
 
 from __future__ import annotations
 
-import asyncio
 import contextlib
 import socket
-from collections.abc import AsyncIterator, Awaitable, Callable
+from collections.abc import Awaitable, Callable
 from pathlib import Path
 from typing import Final, Literal
 
 import msgspec
 
 from dbaccessor import errors
-from dbaccessor.state import unix_sockets
+from dbaccessor.state import socket_codec, socket_server, unix_sockets
+from dbaccessor.state.socket_server import Caller
 from dbaccessor.support import decoding
 
 FILE_NAME: Final = "commands.socket"
-_REQUEST_SECONDS: Final = 5.0
 _REPLY_SECONDS: Final = 90.0
 
 
@@ -38,24 +37,22 @@ class _Reply(msgspec.Struct, frozen=True):
 _ERRORS: Final[dict[str, type[errors.DbAccessorError]]] = {"NotReady": errors.NotReady, "Indefinite": errors.Indefinite}
 
 
-@contextlib.asynccontextmanager
-async def serving(state_dir: Path, execute: Callable[[Request], Awaitable[str]]) -> AsyncIterator[None]:
-    """Answer commands while the block runs. The caller must own the state directory. Raises OSError."""
+def serving(
+    state_dir: Path, execute: Callable[[Request], Awaitable[str]]
+) -> contextlib.AbstractAsyncContextManager[None]:
+    """Answer commands while the block runs. This process must own the state directory. Raises OSError."""
 
-    async def answer(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        with contextlib.closing(writer), contextlib.suppress(OSError, ValueError, asyncio.CancelledError):
-            line = await asyncio.wait_for(reader.readline(), _REQUEST_SECONDS)
-            writer.write(msgspec.json.encode(await _reply(line, execute)))
+    async def answer(caller: Caller) -> None:
+        with contextlib.suppress(OSError, ValueError):
+            line = await caller.read_first_line()
+            caller.reply(await _reply(line, execute))
 
-    with (
-        unix_sockets.listening(state_dir, FILE_NAME) as listener,
-        contextlib.closing(await asyncio.start_unix_server(answer, sock=listener)),
-    ):
-        yield
+    return socket_server.serving(state_dir, FILE_NAME, answer)
 
 
 async def _reply(line: bytes, execute: Callable[[Request], Awaitable[str]]) -> _Reply:
     try:
+        # Unlike `decode_line`, this refuses strings that are not UTF-8, which the member list could not store.
         return _Reply(await execute(decoding.from_json(line, Request)))
     except msgspec.DecodeError as error:
         return _Reply(f"the member does not know this command, and may have another version: {error}", "Refused")
@@ -68,9 +65,8 @@ def ask(state_dir: Path, request: Request) -> str:
     with socket.socket(socket.AF_UNIX) as stream:
         unix_sockets.connect(stream, state_dir, FILE_NAME, _REPLY_SECONDS)
         try:
-            stream.sendall(msgspec.json.encode(request) + b"\n")
-            with stream.makefile("rb") as answer:
-                reply = decoding.from_json(answer.read(), _Reply)
+            socket_codec.send_line(stream, request)
+            reply = decoding.from_json(socket_codec.receive_reply(stream), _Reply)
         except (OSError, msgspec.DecodeError) as error:
             unknown = "the member has not answered, so the outcome is unknown: see dbaccessor status, or repeat this"
             raise errors.Indefinite(unknown) from error

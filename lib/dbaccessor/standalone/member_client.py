@@ -10,6 +10,7 @@ from typing import Final
 
 from dbaccessor.standalone import messages, sockets
 from dbaccessor.standalone.messages import Ask, Message, State
+from dbaccessor.state import socket_codec
 
 _ASK_SECONDS: Final = 3.0
 
@@ -25,13 +26,11 @@ def tell(state_dir: Path, message: Message, seconds: float) -> Generator[Message
     with socket.socket(socket.AF_UNIX) as stream, contextlib.suppress(OSError):
         if sockets.connect(state_dir, stream):
             stream.settimeout(seconds)
-            stream.sendall(messages.encode(message), socket.MSG_NOSIGNAL)
+            socket_codec.send_line(stream, message)
             yield from receive(stream)
 
 
 def receive(stream: socket.socket) -> Iterator[Message | None]:
-    rest = b""
+    """Yield the member's messages until the connection ends or fails. An unknown message is None."""
     with contextlib.suppress(OSError):
-        while data := stream.recv(64 * 1024):
-            *lines, rest = (rest + data).split(b"\n")
-            yield from map(messages.decode, lines)
+        yield from map(messages.decode, socket_codec.receive_lines(stream))

@@ -5,14 +5,13 @@ The two may be of different versions. So a reader skips unknown messages and key
 
 from __future__ import annotations
 
-import json
 from typing import Any, Literal, cast
 
 import msgspec
 
 from dbaccessor import errors
+from dbaccessor.state import socket_codec
 from dbaccessor.status import Status, without_node_ids
-from dbaccessor.support import decoding
 
 # What the member does if no other user is left. `yield` is `linger`, after the member has given leadership away.
 Afterwards = Literal["stop", "linger", "yield"]
@@ -79,14 +78,6 @@ class Ending(msgspec.Struct, frozen=True, tag=True):
 Message = Hello | Goodbye | Replace | Ask | State | Log | Ending
 
 
-def encode(message: Message) -> bytes:
-    # Unlike msgspec, json can encode a file name that is not UTF-8.
-    return json.dumps(msgspec.to_builtins(message)).encode() + b"\n"
-
-
 def decode(line: bytes) -> Message | None:
-    try:
-        message: Message = decoding.convert(json.loads(line), cast(Any, Message))
-    except (ValueError, msgspec.ValidationError):
-        return None
-    return message
+    """Return the message in a line, or None if this version does not know it."""
+    return socket_codec.decode_line(line, cast(type[Message], Message))

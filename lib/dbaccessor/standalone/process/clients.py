@@ -19,11 +19,11 @@ from typing import Final
 
 from dbaccessor.dqlite import udf_loader
 from dbaccessor.standalone import messages
-from dbaccessor.standalone.messages import Afterwards, Ask, Ending, Goodbye, Hello, Log, Message, Replace, State
+from dbaccessor.standalone.messages import Afterwards, Ask, Ending, Goodbye, Hello, Log, Replace, State
+from dbaccessor.state.socket_server import Caller
 
 # How long a member waits for the worker that replaces its last user.
 LINGER_SECONDS: Final = 10.0
-_MAX_UNREAD_BYTES: Final = 1 << 20
 _MAX_KEPT_LOGS: Final = 100
 _CREDENTIALS: Final = struct.Struct("iII")
 
@@ -41,9 +41,9 @@ class Clients:
         self._state = state
         self._transfer_leadership = transfer_leadership
         self._loop = asyncio.get_running_loop()
-        self._hellos: dict[asyncio.StreamWriter, Hello] = {}  # The oldest user is first.
-        self._told: dict[asyncio.StreamWriter, State] = {}
-        self._connected: set[asyncio.StreamWriter] = set()
+        self._hellos: dict[Caller, Hello] = {}  # The oldest user is first.
+        self._told: dict[Caller, State] = {}
+        self._connected: set[Caller] = set()
         self._functions: set[str] = set()
         self._kept_logs: collections.deque[Log] = collections.deque(maxlen=_MAX_KEPT_LOGS)
         self._stop_at = math.inf
@@ -55,7 +55,7 @@ class Clients:
     @property
     def is_settled(self) -> bool:
         """Return whether the member is needed, and no user waits for it to become ready."""
-        return not self.is_unused and all(self._told.get(writer, State()).is_ready for writer in self._hellos)
+        return not self.is_unused and all(self._told.get(caller, State()).is_ready for caller in self._hellos)
 
     async def load(self, frameworks: tuple[str, ...]) -> None:
         for framework in frameworks:
@@ -63,35 +63,33 @@ class Clients:
                 await asyncio.to_thread(udf_loader.load, framework)
                 self._functions.add(framework)
 
-    async def serve(
-        self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter, hello: Hello | None = None
-    ) -> None:
+    async def serve(self, caller: Caller, hello: Hello | None = None) -> None:
         """Follow one connection. If the member stops, leave the connection open, so that its end shows the exit."""
-        self._connected.add(writer)
+        self._connected.add(caller)
         afterwards: Afterwards = "linger"
         with contextlib.suppress(OSError, ValueError):
             if hello is not None:
-                await self._admit(writer, hello)
-            while line := await reader.readline():
+                await self._admit(caller, hello)
+            while line := await caller.read_line():
                 match messages.decode(line):
                     case Hello() as hello:
-                        await self._admit(writer, hello)
+                        await self._admit(caller, hello)
                     case Goodbye(afterwards):
                         break
                     case Replace() if self._own is not None:
                         self.must_stop.set()
                     case Ask():
-                        _send(writer, self._present_state())
-        self._hellos.pop(writer, None)
-        self._told.pop(writer, None)
+                        caller.send_line(self._present_state())
+        self._hellos.pop(caller, None)
+        self._told.pop(caller, None)
         self._review()
         if self.is_unused and afterwards == "stop":
             self.must_stop.set()
         elif self.is_unused and afterwards == "yield":
             await self._transfer_leadership()
         if not self.must_stop.is_set():
-            self._connected.remove(writer)
-            writer.close()
+            self._connected.remove(caller)
+            caller.close()
 
     def make_room(self, _: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         """Stop at once if unused, because the caller is a member of another directory that needs this one's port."""
@@ -106,30 +104,30 @@ class Clients:
             self.must_stop.set()
         if self._hellos and not self.must_stop.is_set():
             state = self._present_state()
-            for writer in self._hellos:
-                if self._told.get(writer) != state and _send(writer, state):
-                    self._told[writer] = state
+            for caller in self._hellos:
+                if self._told.get(caller) != state and caller.send_line(state):
+                    self._told[caller] = state
 
     def log(self, entry: Log) -> None:
         """Send the entry to one user, so that a server's log has it once. Without a user, keep it for the next."""
-        writers = self._hellos or (self._connected if self.must_stop.is_set() else ())
-        if not any(_send(writer, entry) for writer in writers) and entry.level >= logging.WARNING:
+        callers = self._hellos or (self._connected if self.must_stop.is_set() else ())
+        if not any(caller.send_line(entry) for caller in callers) and entry.level >= logging.WARNING:
             self._kept_logs.append(entry)
 
     def end(self, ending: Ending) -> None:
         """Announce the exit. A failure is news only to the users whose arguments the member had."""
-        for writer in self._connected:
-            hello = self._hellos.get(writer)
+        for caller in self._connected:
+            hello = self._hellos.get(caller)
             is_meant = hello is not None and self._own is not None and hello.asks_the_same(self._own)
-            _send(writer, ending if is_meant else Ending())
+            caller.send_line(ending if is_meant else Ending())
 
-    async def _admit(self, writer: asyncio.StreamWriter, hello: Hello) -> None:
-        self._hellos[writer] = hello
+    async def _admit(self, caller: Caller, hello: Hello) -> None:
+        self._hellos[caller] = hello
         self._review()
         if hello.wants_debug:
             logging.getLogger("dbaccessor").setLevel(logging.DEBUG)
         while self._kept_logs:
-            _send(writer, self._kept_logs.popleft())
+            caller.send_line(self._kept_logs.popleft())
         await self.load(hello.functions)
         self.tick()
 
@@ -160,11 +158,3 @@ class LogSender(logging.Handler):
     def emit(self, record: logging.LogRecord) -> None:
         with contextlib.suppress(Exception):
             self._loop.call_soon_threadsafe(self._users.log, Log(record.name, record.levelno, self.format(record)))
-
-
-def _send(writer: asyncio.StreamWriter, message: Message) -> bool:
-    """Never waits: a frozen user must not hold the member up."""
-    if writer.is_closing() or writer.transport.get_write_buffer_size() > _MAX_UNREAD_BYTES:
-        return False
-    writer.write(messages.encode(message))
-    return True

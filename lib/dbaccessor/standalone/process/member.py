@@ -25,6 +25,8 @@ from dbaccessor.standalone.process import bootstrap, member_conf, membership_ser
 from dbaccessor.standalone.process.clients import Clients, LogSender
 from dbaccessor.standalone.process.replica_lifecycle import CopyingAccessor
 from dbaccessor.standalone.settings import Settings, unpack
+from dbaccessor.state import socket_server
+from dbaccessor.state.socket_server import Caller
 from dbaccessor.state.store import Store
 from dbaccessor.support import ticks
 from dbaccessor.support.text import host_port
@@ -39,8 +41,6 @@ _PORT_SECONDS = 2.0
 _PORT_REMEDY = "give an address of this machine, and a `port` that no other cluster or program uses there"
 _RENEWAL_SECONDS = 24 * 3600.0
 _STOP_SECONDS = 40.0
-# A first user that is frozen, as in a debugger, must not keep the directory from the other programs.
-_HELLO_SECONDS = 5.0
 
 
 def run_for_users(
@@ -49,14 +49,14 @@ def run_for_users(
     """Run the member that the first user asks for, and then end this process."""
 
     async def run() -> NoReturn:
-        reader, writer = await asyncio.open_unix_connection(sock=first_user)
+        caller = Caller(*await asyncio.open_unix_connection(sock=first_user))
         hello = None
-        with contextlib.suppress(TimeoutError):
-            hello = messages.decode(await asyncio.wait_for(reader.readline(), _HELLO_SECONDS))
+        with contextlib.suppress(TimeoutError):  # A frozen program must not keep the directory from the others.
+            hello = messages.decode(await caller.read_first_line())
         if not isinstance(hello, Hello):
             os._exit(1)
         member = Member(unpack(hello.settings), state_dir, hello)
-        await member.run(lock, users_socket, hello.functions, lambda: member.users.serve(reader, writer, hello))
+        await member.run(lock, users_socket, hello.functions, lambda: member.users.serve(caller, hello))
 
     logging.getLogger("dbaccessor").setLevel(logging.INFO)
     asyncio.run(run())
@@ -139,7 +139,7 @@ class Member:
         return ending
 
     async def _answer(self, users_socket: socket.socket | None) -> None:
-        servers = [] if users_socket is None else [await asyncio.start_unix_server(self.users.serve, sock=users_socket)]
+        servers = [] if users_socket is None else [await socket_server.start(users_socket, self.users.serve)]
         while True:
             self._exit_if_moved()
             self.users.changed.clear()

@@ -19,12 +19,12 @@ from typing import Final
 from dbaccessor import __version__, errors
 from dbaccessor.client.sync import loop_thread
 from dbaccessor.dqlite import udf_loader
-from dbaccessor.standalone import member_client, messages, sockets
+from dbaccessor.standalone import member_client, sockets
 from dbaccessor.standalone.member_client import ask as ask
 from dbaccessor.standalone.messages import Afterwards, Ending, Goodbye, Hello, Log, Message, State
 from dbaccessor.standalone.program import launching
 from dbaccessor.standalone.settings import Settings, pack
-from dbaccessor.state import directory_lock
+from dbaccessor.state import directory_lock, socket_codec
 
 log = logging.getLogger(__name__)
 
@@ -88,7 +88,7 @@ class Supervisor:
     def _send(self, message: Message) -> None:
         with self._sending, contextlib.suppress(OSError):
             if (stream := self._stream) is not None:
-                stream.sendall(messages.encode(message), socket.MSG_NOSIGNAL)
+                socket_codec.send_line(stream, message)
 
     def _attach(self) -> socket.socket | None:
         """Return a connection to the member, which may be a new one. None if another process has the directory."""
