@@ -1,20 +1,18 @@
-"""`dbaccessor sql`."""
+"""`dbaccessor sql`: the back end of `shell` that runs statements through the DB-API."""
 
 from __future__ import annotations
 
 import contextlib
-import io
 import json
 import sys
-from collections.abc import Iterator
 from pathlib import Path
+from typing import ClassVar
 
 from dbaccessor import dbapi, errors
-from dbaccessor.cli import interrupts, table
+from dbaccessor.cli import interrupts, shell, table
 from dbaccessor.dbapi import pragmas
-from dbaccessor.sql import sql_script, statements
+from dbaccessor.sql import statements
 from dbaccessor.support.sanitize import plain
-from dbaccessor.support.text import reader
 
 _MAX_STATEMENT_CHARACTERS = 256 << 20
 _COMMANDS = {
@@ -22,10 +20,27 @@ _COMMANDS = {
     ".schema": "SELECT sql FROM sqlite_schema WHERE sql IS NOT NULL ORDER BY rowid",
 }
 _HACTL_COMMANDS = {".ddl": ".schema"}
+_HELP = """\
+End each statement with a semicolon. Without --write, statements can only read.
+Ctrl-C and Ctrl-D end the shell.
+.tables         the tables and views
+.schema         the SQL statements that created them
+.quit"""
 
 
 class Shell:
-    """Commits each write at once, unless it follows BEGIN. With `as_json`, each result is one line."""
+    """One run of `dbaccessor sql`, with its connection.
+
+    Each write is committed at once, unless it follows BEGIN. With `as_json`, each result is one line.
+    """
+
+    rules: ClassVar[shell.Rules] = shell.Rules(
+        max_statement_characters=_MAX_STATEMENT_CHARACTERS,
+        errors=(errors.DbAccessorError, dbapi.Error),
+        error_names_script_line=True,
+        error_skips_rest_of_typed_line=False,
+        survives_ctrl_c=False,
+    )
 
     def __init__(self, directory: Path, database: str, *, may_write: bool, as_json: bool) -> None:
         self._connection = dbapi.connect(directory, database=database, autocommit=True, foreign_keys=True)
@@ -38,40 +53,25 @@ class Shell:
     def run(self, script: str | None) -> None:
         """Run `script`, or else what comes from stdin. Only on a terminal does the shell go on after an error."""
         with contextlib.closing(self._connection):
-            if script is not None or not sys.stdin.isatty():
-                self._run_script(script)
-            else:
-                print(f"End each statement with a semicolon. There are also {', '.join(_COMMANDS)}, and Ctrl-D.")
-                for typed in self._typed():
-                    try:
-                        self._run(typed)
-                    except (errors.DbAccessorError, dbapi.Error) as error:
-                        print(plain(str(error)), file=sys.stderr)
+            with contextlib.suppress(shell.Quit):
+                if script is not None or not sys.stdin.isatty():
+                    shell.run_script(self, script)
+                else:
+                    print(f"End each statement with a semicolon. There are also {', '.join(_COMMANDS)}, and Ctrl-D.")
+                    shell.run_terminal(self)
             if self._connection.in_transaction:
                 raise errors.Refused("the last transaction had no COMMIT, and was rolled back")
 
-    def _run_script(self, script: str | None) -> None:
-        limit = _MAX_STATEMENT_CHARACTERS
-        if script is None:
-            lines = reader.lines(sys.stdin.buffer, "stdin", limit, exact=True)
-        else:
-            lines = io.StringIO(script, newline="")
-        for number, text in sql_script.numbered(lines, limit):
-            try:
-                self._run(text)
-            except (errors.DbAccessorError, dbapi.Error) as error:
-                error.args = (f"line {number}: {error}",)
-                raise
+    def prompt(self, *, is_continued: bool) -> str:
+        return "… " if is_continued else f"{self._database}> "
 
-    def _typed(self) -> Iterator[str]:
-        with contextlib.suppress(ImportError):
-            import readline  # noqa: F401 -- importing it gives input() its history and keys.
-        splitter = sql_script.Splitter(_MAX_STATEMENT_CHARACTERS)
-        with contextlib.suppress(EOFError):
-            while True:
-                yield from splitter.feed(input("… " if splitter.pending else f"{self._database}> ") + "\n")
+    def print_help(self) -> None:
+        print(json.dumps({"help": _HELP}) if self._as_json else _HELP)
 
-    def _run(self, text: str) -> None:
+    def warn(self, sentence: str) -> None:
+        print(plain(sentence), file=sys.stderr)
+
+    def execute(self, text: str) -> None:
         word = text.rstrip("; ")
         sql = _COMMANDS.get(_HACTL_COMMANDS.get(word, word), text)
         if not pragmas.parse(sql) and (statement := statements.read(sql)).kind is not statements.Kind.READ:
@@ -104,11 +104,13 @@ def _text_or_bytes(data: bytes) -> str | bytes:
 
 
 def _as_text(value: object) -> str:
-    return "NULL" if value is None else f"x'{value.hex()}'" if isinstance(value, bytes) else str(value)
+    if value is None:
+        return "NULL"
+    return f"x'{value.hex()}'" if isinstance(value, bytes) else str(value)
 
 
 def _for_json(value: object) -> object:
-    """JSON has neither bytes nor infinities. These forms are those of `hactl sql`."""
+    """Return the value as `hactl sql` shows it in JSON, which has neither bytes nor infinities."""
     if isinstance(value, bytes):
         return {"blob": value.hex()}
     return {"real": str(value)} if value in (float("inf"), float("-inf")) else value

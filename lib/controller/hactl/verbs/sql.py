@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
+import contextlib
 import datetime
 import enum
 import sys
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Annotated, Any, TypeVar
+from typing import Annotated, Any, ClassVar, TypeVar
 
 import msgspec
 import typer
@@ -17,8 +18,8 @@ from controller.hactl import output
 from controller.hactl.output import Format, columns
 from controller.unit import control_client
 from controller.unit.failure import USAGE, Failure
+from dbaccessor.cli import shell as loop
 from dbaccessor.cli import status_view
-from dbaccessor.sql import sql_script
 from dbaccessor.support.sanitize import plain
 from dbaccessor.support.text import reader
 
@@ -35,6 +36,7 @@ Ctrl-C cancels a statement, and Ctrl-D ends the shell.
 # hactl waits this much longer than the deadline in the request, because the answer may be on its way.
 _GRACE_SECONDS = 5.0
 _MAX_STATEMENT_CHARACTERS = 4 << 20  # control.socket takes no larger request.
+_TABLES = "SELECT type, name, tbl_name FROM sqlite_schema WHERE name NOT LIKE 'sqlite_%' ORDER BY type, name"
 # A spreadsheet takes a cell that begins with one of these for a formula. An apostrophe before it keeps it text.
 _FORMULA = ("=", "+", "-", "@", "\t", "\r", "\n", "'")
 
@@ -62,7 +64,15 @@ _T = TypeVar("_T")
 
 @dataclass
 class Shell:
-    """The settings of one `hactl sql` run: database, limits and output format. With `indent` 0, JSON is one line."""
+    """One run of `hactl sql`: the back end that sends statements to controllerd. With `indent` 0, JSON is one line."""
+
+    rules: ClassVar[loop.Rules] = loop.Rules(
+        max_statement_characters=_MAX_STATEMENT_CHARACTERS,
+        errors=(Failure,),
+        error_names_script_line=False,
+        error_skips_rest_of_typed_line=True,
+        survives_ctrl_c=True,
+    )
 
     state_dir: Path
     namespace: str
@@ -71,6 +81,40 @@ class Shell:
     seconds: float
     unlisted: bool
     indent: int = 2
+
+    def execute(self, text: str) -> None:
+        _check_text(text)
+        word, rest = loop.split_command(text)
+        match word:
+            case "":
+                return
+            case ".namespaces":
+                _show(self, self.namespaces())
+            case ".use":
+                self.namespace = rest or self.namespace
+            case ".cluster":
+                body = control_client.ask(self.state_dir, "GET", "/status")
+                found = status_view.lines(control_client.parse_status(body), datetime.datetime.now(datetime.UTC))
+                self.print_result(msgspec.Raw(body), (line.plain for line in found))
+            case ".tables":
+                _show(self, self.read(_TABLES))
+            case ".ddl" | ".schema":
+                named = f" AND (name = {_literal(rest)} OR tbl_name = {_literal(rest)})" if rest else ""
+                made = self.read(f"SELECT sql FROM sqlite_schema WHERE sql IS NOT NULL{named} ORDER BY rowid")
+                self.print_result(made, (line for (sql,) in made.rows for line in f"{sql};".expandtabs().splitlines()))
+            case _ if word.startswith("."):
+                raise Failure(f"there is no command {word}; .help lists all commands", USAGE)
+            case _:
+                _show(self, self.read(text))
+
+    def prompt(self, *, is_continued: bool) -> str:
+        return f"{self.namespace}> "
+
+    def print_help(self) -> None:
+        self.print_result({"help": _HELP}, _HELP.splitlines())
+
+    def warn(self, sentence: str) -> None:
+        output.warn(sentence)
 
     def read(self, statement: str) -> Answer:
         return self._ask("POST", "/sql", self._request(statement) | {"limit": self.limit}, Answer)
@@ -133,50 +177,19 @@ def sql(
         raise Failure("--write takes one statement as its argument", USAGE)
     if write and statement is not None:
         _write(shell, statement, yes)
-    elif statement is not None:
-        _one(shell, statement)
-    elif sys.stdin.isatty():
-        _interactive(shell)
-    else:
-        shell.indent = 0
-        lines = reader.lines(sys.stdin.buffer, "stdin", _MAX_STATEMENT_CHARACTERS, exact=True)
-        try:
-            for text in sql_script.statements(lines, _MAX_STATEMENT_CHARACTERS):
-                _one(shell, text)
-        except reader.Unreadable as error:
-            raise Failure(str(error), USAGE) from None
-
-
-def _one(shell: Shell, text: str) -> None:
-    _check_text(text)
-    word, _, rest = text.strip().rstrip(";").strip().partition(" ")
-    rest = rest.strip()
-    match word:
-        case "":
-            return
-        case ".help":
-            shell.print_result({"help": _HELP}, _HELP.splitlines())
-        case ".namespaces":
-            _show(shell, shell.namespaces())
-        case ".use":
-            shell.namespace = rest or shell.namespace
-        case ".cluster":
-            body = control_client.ask(shell.state_dir, "GET", "/status")
-            found = status_view.lines(control_client.parse_status(body), datetime.datetime.now(datetime.UTC))
-            shell.print_result(msgspec.Raw(body), (line.plain for line in found))
-        case ".quit" | ".exit":
-            raise typer.Exit
-        case ".tables":
-            tables = "SELECT type, name, tbl_name FROM sqlite_schema WHERE name NOT LIKE 'sqlite_%' ORDER BY type, name"
-            _show(shell, shell.read(tables))
-        case ".ddl" | ".schema":
-            named = f" AND (name = {_literal(rest)} OR tbl_name = {_literal(rest)})" if rest else ""
-            made = shell.read(f"SELECT sql FROM sqlite_schema WHERE sql IS NOT NULL{named} ORDER BY rowid")
-            shell.print_result(made, (line for (sql,) in made.rows for line in f"{sql};".expandtabs().splitlines()))
-        case _ if word.startswith("."):
-            raise Failure(f"there is no command {word}; .help lists all commands", USAGE)
-        case _:
-            _show(shell, shell.read(text))
+        return
+    with contextlib.suppress(loop.Quit):
+        if statement is not None:
+            _check_text(statement)
+            loop.run_one(shell, statement)
+        elif sys.stdin.isatty():
+            _interactive(shell)
+        else:
+            shell.indent = 0
+            try:
+                loop.run_script(shell)
+            except reader.Unreadable as error:
+                raise Failure(str(error), USAGE) from None
 
 
 def _write(shell: Shell, statement: str, yes: bool) -> None:
@@ -202,28 +215,9 @@ def _rows(outcome: Outcome) -> str:
 
 
 def _interactive(shell: Shell) -> None:
-    try:
-        import readline  # noqa: F401 -- importing it gives input() its history and keys.
-    except ImportError:
-        pass
     output.print_lines("this shell only reads; .help lists its commands")
-    splitter = sql_script.Splitter(_MAX_STATEMENT_CHARACTERS)
-    while True:
-        try:
-            texts = list(splitter.feed(input(f"{shell.namespace}> ") + "\n"))
-        except EOFError:
-            output.print_lines()
-            return
-        except KeyboardInterrupt:
-            output.print_lines()
-            texts, splitter = [], sql_script.Splitter(_MAX_STATEMENT_CHARACTERS)
-        try:
-            for text in texts:
-                _one(shell, text)
-        except Failure as error:
-            output.warn(str(error))
-        except KeyboardInterrupt:
-            output.warn("the statement was cancelled")
+    loop.run_terminal(shell)
+    output.print_lines()
 
 
 def _show(shell: Shell, answer: Answer) -> None:

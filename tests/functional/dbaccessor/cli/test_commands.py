@@ -72,6 +72,32 @@ def test_sql_writes_only_when_allowed_and_escapes_what_it_prints(run, directory)
     assert "t" in run("sql", directory, ".tables").split()
 
 
+def test_sql_has_help_and_quit_and_quit_commits_nothing(run, directory):
+    assert ".tables" in run("sql", directory, ".help")
+    assert ".quit" in json.loads(run("sql", directory, "--format", "json", ".help"))["help"]
+    assert run("sql", directory, "SELECT 1 AS a;\n.quit\nSELECT 2;") == "a\n1\n"
+    assert "had no COMMIT" in run("sql", directory, "--write", "BEGIN; CREATE TABLE t (a);\n.quit", status=1)
+    assert "t" not in run("sql", directory, ".tables").split()
+
+
+def test_sql_on_a_terminal_goes_on_after_an_error_and_ends_at_ctrl_c(directory, monkeypatch, capsys):
+    typed = ["SELECT missing; SELECT", "7 AS a;"]
+
+    def keyboard(prompt):
+        print(prompt, end="")
+        if not typed:
+            raise KeyboardInterrupt
+        return typed.pop(0)
+
+    monkeypatch.setattr("builtins.input", keyboard)
+    monkeypatch.setattr(sys.stdin, "isatty", lambda: True)
+
+    assert entry_point.main(["sql", str(directory)]) == 1
+    said = capsys.readouterr()
+    assert said.out.endswith("main> … a\n7\nmain> ")
+    assert said.err == "no such column: missing (code 1)\ndbaccessor: interrupted; nothing was changed\n"
+
+
 def test_sql_loads_a_dump_keeps_cr_in_texts_and_names_the_line_of_an_error(run, directory, monkeypatch):
     dump = (
         b"PRAGMA foreign_keys=OFF;\r\nBEGIN TRANSACTION;\rCREATE TABLE t (a -- comment\r REFERENCES later);\n"

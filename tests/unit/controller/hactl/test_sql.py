@@ -40,8 +40,18 @@ def test_one_long_cell_does_not_widen_every_row():
     assert sum(map(len, lines)) < 200_000
 
 
-def test_shell_discards_pending_input_on_ctrl_c_and_ctrl_d(monkeypatch):
-    typed = iter(["SELECT 'open", KeyboardInterrupt(), "SELECT 1;", ".use other", "SELECT 2", EOFError()])
+def test_shell_discards_pending_input_on_ctrl_c_an_error_and_ctrl_d(monkeypatch):
+    typed = iter(
+        [
+            "SELECT 'open",
+            KeyboardInterrupt(),
+            "SELECT '\udcff'; SELECT 3;",
+            "SELECT 1;",
+            ".use other",
+            "SELECT 2",
+            EOFError(),
+        ]
+    )
     asked: list[str] = []
 
     def keyboard(prompt: str) -> str:
