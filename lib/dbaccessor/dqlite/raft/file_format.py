@@ -11,10 +11,10 @@ import os
 import re
 import struct
 import zlib
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Final
+from typing import Final, NamedTuple
 
 METADATA_NAMES: Final = frozenset({"metadata1", "metadata2"})
 META_SUFFIX: Final = ".meta"
@@ -29,6 +29,7 @@ BEGINNING: Final = WORD.pack(FORMAT)
 _MAX_FORMAT: Final = 255
 
 CHECKSUMS: Final = struct.Struct("<II")
+_BATCH: Final = struct.Struct("<IIQ")  # The checksums of the header and of the data, and the number of entries.
 ENTRY: Final = struct.Struct("<QB3xI")  # Term, kind and size.
 # An entry that changes the members is of the kind CHANGE, and its content begins with MEMBERS_VERSION.
 CHANGE: Final = 3
@@ -41,6 +42,7 @@ METADATA: Final = struct.Struct("<4Q")  # Format, version, term, vote.
 _MAX_ENTRIES: Final = 1 << 21
 
 _PART_BYTES = 1 << 20
+_CHECKSUM_PART_BYTES: Final = 1 << 16
 
 
 class UnknownFormat(OSError):
@@ -120,8 +122,7 @@ def metadata(directory: Path) -> dict[str, tuple[int, int] | None]:
     return found
 
 
-@dataclass(frozen=True)
-class Batch:
+class Batch(NamedTuple):
     """A batch with an intact header. `entries` has the term, the kind, the size and the offset of each entry's data."""
 
     entries: tuple[tuple[int, int, int, int], ...]
@@ -142,28 +143,39 @@ def batches(fd: int) -> Iterator[Batch]:
         batch = _read_batch(fd, batch.end)
 
 
-def _read_batch(fd: int, offset: int) -> Batch | None:
-    """Return the batch at `offset`, None if its header is damaged. The file may end before the batch does."""
-    checksums = os.pread(fd, CHECKSUMS.size, offset)
-    offset += CHECKSUMS.size
-    count = read_word(fd, offset)
-    if len(checksums) < CHECKSUMS.size or not 0 < count <= _MAX_ENTRIES:
+def parse_batch(read: Callable[[int, int], bytes | memoryview], offset: int) -> Batch | None:
+    """Return the batch at `offset`, None if its header is damaged. The file may end before the batch's data does.
+
+    `read(offset, size)` returns that part of the segment, or fewer bytes if the file ends before it.
+    """
+    beginning = read(offset, _BATCH.size)
+    if len(beginning) < _BATCH.size:
         return None
-    header_sum, data_sum = CHECKSUMS.unpack(checksums)
-    head = os.pread(fd, WORD.size + count * ENTRY.size, offset)
-    if len(head) < WORD.size + count * ENTRY.size or checksum([head]) != header_sum:
+    header_sum, data_sum, count = _BATCH.unpack(beginning)
+    if not 0 < count <= _MAX_ENTRIES:
+        return None
+    header_at = offset + CHECKSUMS.size
+    header_bytes = WORD.size + count * ENTRY.size
+    header = read(header_at, header_bytes)
+    if len(header) < header_bytes or buffer_checksum(header) != header_sum:
         return None
     entries: list[tuple[int, int, int, int]] = []
-    data = end = offset + len(head)
-    for term, kind, size in ENTRY.iter_unpack(head[WORD.size :]):
+    data_at = header_at + header_bytes
+    end = data_at
+    for term, kind, size in ENTRY.iter_unpack(header[WORD.size :]):
         entries.append((term, kind, size, end))
         end += padded(size)
-    return Batch(tuple(entries), data, end, data_sum)
+    return Batch(tuple(entries), data_at, end, data_sum)
+
+
+def _read_batch(fd: int, offset: int) -> Batch | None:
+    return parse_batch(lambda at, size: os.pread(fd, size, at), offset)
 
 
 def is_cut_off(fd: int, offset: int) -> bool:
     """Return whether the file ends within the batch at `offset`. libdqlite then refuses the whole segment."""
-    size, head = os.fstat(fd).st_size, offset + CHECKSUMS.size + WORD.size
+    size = os.fstat(fd).st_size
+    head = offset + _BATCH.size
     if (batch := _read_batch(fd, offset)) is not None:
         return batch.end > size
     count = read_word(fd, head - WORD.size)
@@ -210,3 +222,10 @@ def checksum(parts: Iterable[bytes]) -> int:
     for part in parts:
         register = zlib.crc32(part.translate(_REVERSED), register)
     return int.from_bytes((register ^ 0xFFFFFFFF).to_bytes(4, "little").translate(_REVERSED), "big")
+
+
+def buffer_checksum(data: bytes | memoryview) -> int:
+    """Return the checksum of a buffer. A large one is taken in parts, so that other threads get the GIL in between."""
+    if len(data) <= _CHECKSUM_PART_BYTES:
+        return checksum([bytes(data)])
+    return checksum(bytes(data[at : at + _CHECKSUM_PART_BYTES]) for at in range(0, len(data), _CHECKSUM_PART_BYTES))

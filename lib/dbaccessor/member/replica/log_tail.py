@@ -5,19 +5,16 @@ from __future__ import annotations
 import contextlib
 import mmap
 import os
-import struct
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Final, NamedTuple
 
 from dbaccessor.dqlite.raft import file_format
-from dbaccessor.dqlite.raft.file_format import ENTRY, WORD, Listing
+from dbaccessor.dqlite.raft.file_format import WORD, Batch, Listing
 
 _BLOCK_BYTES: Final = 4096
 # A reader waits for one entry, but a tick finds hundreds. So each further read in a row takes twice as much.
 _MIN_READ_BYTES, _MAX_READ_BYTES = 8 * _BLOCK_BYTES, 64 * _BLOCK_BYTES
-_PART_BYTES: Final = 1 << 16
-_BATCH: Final = struct.Struct("<IIQ")  # The checksums of the header and of the data, and the number of entries.
 
 
 class Gap(Exception):
@@ -63,12 +60,12 @@ class LogTail:
             segment.close()
 
     def _read_segment(self, segment: _Segment, last: int) -> Iterator[Entry]:
-        for batch in segment.batches():
-            if batch.first + len(batch.entries) <= self.position + 1:
+        for first, batch in segment.batches():
+            if first + len(batch.entries) <= self.position + 1:
                 continue
             if (data := segment.data(batch)) is None:
                 return
-            for number, (_, kind, size) in enumerate(batch.entries, batch.first):
+            for number, (_, kind, size, _) in enumerate(batch.entries, first):
                 if number > self.position:
                     self.position = number
                     yield Entry(number, kind, data[:size])
@@ -80,9 +77,9 @@ class LogTail:
         """Return the term of an entry on disk, 0 if there is none."""
         if (segment := self._open(index)) is not None:
             with contextlib.closing(segment):
-                for batch in segment.batches():
-                    if index < batch.first + len(batch.entries):
-                        return batch.entries[index - batch.first][0]
+                for first, batch in segment.batches():
+                    if index < first + len(batch.entries):
+                        return batch.entries[index - first][0]
         return 0
 
     def _open(self, index: int, known: _Segment | None = None) -> _Segment | None:
@@ -113,14 +110,6 @@ def _locate(listing: Listing, index: int) -> tuple[int, str]:
     return first, listing.opened[0][1] if listing.opened and first <= index else ""
 
 
-class _Batch(NamedTuple):
-    first: int
-    entries: list[tuple[int, int, int]]  # The term, the kind and the size of each.
-    begin: int
-    end: int
-    data_sum: int
-
-
 class _Segment:
     """Bypasses the page cache, as the node does: cached pages would make the node's own writes slow."""
 
@@ -139,26 +128,25 @@ class _Segment:
     def has_known_format(self) -> bool:
         return self._read(0, WORD.size) == file_format.BEGINNING
 
-    def batches(self) -> Iterator[_Batch]:
-        """Yield the batches with an intact header. The next call begins with the batch at which the caller stops."""
-        self._window, self._read_bytes = memoryview(b""), _MIN_READ_BYTES
-        while len(begin := self._read(self._offset, _BATCH.size)) == _BATCH.size:
-            head_sum, data_sum, count = _BATCH.unpack(begin)
-            head = self._read(self._offset + WORD.size, WORD.size + count * ENTRY.size)
-            if not count or not head or _checksum(head) != head_sum:
-                return
-            entries = list(ENTRY.iter_unpack(head[WORD.size :]))
-            data = self._offset + WORD.size + len(head)
-            end = data + sum(file_format.padded(size) for *_, size in entries)
-            yield _Batch(self._first, entries, data, end, data_sum)
-            self._offset, self._first = end, self._first + count
+    def batches(self) -> Iterator[tuple[int, Batch]]:
+        """Yield each batch with an intact header, after the index of its first entry.
 
-    def data(self, batch: _Batch) -> memoryview | None:
+        The next call begins with the batch at which the caller stops.
+        """
+        self._window = memoryview(b"")
+        self._read_bytes = _MIN_READ_BYTES
+        while (batch := file_format.parse_batch(self._read, self._offset)) is not None:
+            yield self._first, batch
+            self._offset = batch.end
+            self._first += len(batch.entries)
+
+    def data(self, batch: Batch) -> memoryview | None:
         """Return the entries' content, None while the node is still writing it."""
-        data = self._read(batch.begin, batch.end - batch.begin)
+        size = batch.end - batch.data
+        data = self._read(batch.data, size)
         if len(self._window) > _MAX_READ_BYTES:
             self._window = memoryview(b"")  # An entry may have hundreds of megabytes.
-        return data if len(data) == batch.end - batch.begin and _checksum(data) == batch.data_sum else None
+        return data if len(data) == size and file_format.buffer_checksum(data) == batch.data_sum else None
 
     def _read(self, offset: int, size: int) -> memoryview:
         """Return so many bytes, or none if the file ends before them."""
@@ -172,8 +160,3 @@ class _Segment:
             self._window = memoryview(aligned)[: os.preadv(self._fd, [aligned], self._window_at)]
         found = self._window[offset - self._window_at :][:size]
         return found if len(found) == size else memoryview(b"")
-
-
-def _checksum(data: memoryview) -> int:
-    """Take the data in parts, so that the proxy's thread gets the GIL between them."""
-    return file_format.checksum(bytes(data[at : at + _PART_BYTES]) for at in range(0, len(data), _PART_BYTES))
