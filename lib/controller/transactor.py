@@ -1,4 +1,4 @@
-"""What most modules need of a database: transactions, and retries of idempotent transactions.
+"""What most modules need of a database: transactions, dry runs, and retries of idempotent transactions.
 
 `Database` and `FencedDatabase` both are Transactors.
 """
@@ -6,6 +6,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import logging
 from collections.abc import Awaitable, Callable
 from typing import Protocol, TypeVar
@@ -33,6 +34,26 @@ async def run_idempotent(
     """Run an idempotent `change` like Database.run, and run it again as long as its outcome is unknown."""
     deadline = asyncio.get_running_loop().time() + deadline_seconds
     return await retry.run_idempotent(lambda: database.run(change, deadline_seconds=retry.left(deadline)), deadline)
+
+
+class _RollBack(Exception):
+    """Ends the transaction of a dry run."""
+
+
+async def dry_run(
+    run: Callable[[Callable[[Transaction], Awaitable[None]]], Awaitable[None]],
+    change: Callable[[Transaction], Awaitable[_T]],
+) -> _T:
+    """Return the result of `change`, and roll its transaction back. `run` is a database's `run`, with its options."""
+    results: list[_T] = []
+
+    async def change_and_roll_back(tx: Transaction) -> None:
+        results.append(await change(tx))
+        raise _RollBack
+
+    with contextlib.suppress(_RollBack):
+        await run(change_and_roll_back)
+    return results[-1]
 
 
 async def until_done(attempt: Callable[[], Awaitable[_T]]) -> _T:

@@ -58,10 +58,13 @@ def _has_jobs(file: Path) -> bool:
 
 
 def _names_manifolds(names: list[str]) -> bool:
-    from controller.plugins import rollout, wheels
+    from packaging.utils import canonicalize_name
 
+    from controller.plugins import rollout
+
+    named = {canonicalize_name(name.strip()) for name in names}
     found = control_client.get(paths.STATE_DIR, "/workers", rollout.Rollout)
-    return any(wheel.name in map(wheels.normalized, names) for wheel in (*found.installed.wheels, *found.target.wheels))
+    return any(wheel.name in named for wheel in (*found.installed.wheels, *found.target.wheels))
 
 
 def _run(event: ops.ActionEvent, verb: str, arguments: list[str]) -> None:

@@ -15,10 +15,11 @@ from typing import Final
 from packaging import tags
 from packaging.requirements import Requirement
 from packaging.specifiers import SpecifierSet
+from packaging.utils import canonicalize_name
 
 import dbaccessor
 from controller.plugins.rollout import Wheel
-from controller.plugins.wheels import metadata_file, normalized
+from controller.plugins.wheels import metadata_file
 from dbaccessor import errors
 from dbaccessor.support.sanitize import MAX_REASON_CHARACTERS, plain
 
@@ -55,7 +56,9 @@ def check(wheels: Mapping[Wheel, bytes], provided: Mapping[str, str], installed:
 def distributions(path: list[str]) -> dict[str, str]:
     """Return the versions of this project and of the distributions in these folders, by normalized name."""
     found = [each.metadata for each in metadata.distributions(path=path)]
-    versions = {normalized(each["Name"]): each["Version"] for each in reversed(found) if each and "Name" in each}
+    versions: dict[str, str] = {
+        canonicalize_name(each["Name"].strip()): each["Version"] for each in reversed(found) if each and "Name" in each
+    }
     return {**versions, "ha-controller": dbaccessor.__version__}
 
 
@@ -105,7 +108,7 @@ def _dependency_problems(fields: Mapping[Wheel, Message], provided: Mapping[str,
                 needed = Requirement(" ".join(line.split()))
                 if needed.marker is not None and not needed.marker.evaluate({"extra": extra}):
                     continue
-                name = normalized(needed.name)
+                name = canonicalize_name(needed.name)
                 problem = _version_problem(needed, versions.get(name), is_provided=name in provided)
             except (ValueError, KeyError) as error:
                 yield wheel, line, _invalid(error)

@@ -8,8 +8,9 @@ from collections.abc import Iterable
 from importlib import metadata
 from pathlib import Path
 
+from packaging.utils import canonicalize_name
+
 from controller.plugins import loader
-from controller.plugins.wheels import normalized
 
 
 def dependencies(folder: Path | None) -> dict[str, set[str]]:
@@ -21,8 +22,9 @@ def dependencies(folder: Path | None) -> dict[str, set[str]]:
     used: dict[str, list[str]] = {}
     for file in folder.glob("*.dist-info/METADATA") if folder else ():
         fields = email.parser.HeaderParser().parsestr(file.read_text("utf-8-sig", "replace"))
-        name, lines = normalized(fields.get("Name", "")), fields.get_all("Requires-Dist", [])
-        found[name] = {normalized(re.split(r"[^\w.-]", line.strip())[0]) for line in lines}
+        name: str = canonicalize_name(fields.get("Name", "").strip())
+        lines = fields.get_all("Requires-Dist", [])
+        found[name] = {canonicalize_name(re.split(r"[^\w.-]", line.strip())[0]) for line in lines}
         if any(point.group in loader.GROUPS for point in metadata.PathDistribution(file.parent).entry_points):
             used[name] = [name]
     for names in used.values():

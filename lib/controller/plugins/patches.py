@@ -7,11 +7,13 @@ controllerd's, so N is not compared with anything, and the database does not rec
 from __future__ import annotations
 
 import dataclasses
+import functools
 import logging
 from collections.abc import Awaitable, Callable, Sequence
 from typing import Any
 
 from controller.plugins.rollout import HAS_RUN
+from controller.transactor import dry_run
 from dbaccessor import errors
 from dbaccessor.client.aio import schema
 from dbaccessor.client.aio.database import Transaction
@@ -25,10 +27,6 @@ _COLUMNS = (
     "SELECT lower(t.name), lower(c.name) FROM sqlite_schema AS t, pragma_table_xinfo(t.name) AS c"
     " WHERE t.type = 'table' AND t.name NOT LIKE 'sqlite\\_%' ESCAPE '\\'"
 )
-
-
-class _RolledBack(Exception):
-    pass
 
 
 class Patcher:
@@ -89,21 +87,22 @@ async def _removal(databases: Databases, name: str, patch: Patch) -> str | None:
     """Return which column the patch removes or renames, if any. It runs in a transaction that is rolled back."""
     if not any(token.is_word("DROP", "RENAME") for each in patch.statements for token in tokens.split(each)):
         return None
-    gone: list[str] = []
 
-    async def rehearse(tx: Transaction) -> None:
-        before = {".".join(row) for row in (await tx.query(_COLUMNS)).rows}
+    async def removed_columns(tx: Transaction) -> list[str]:
+        before = await _columns(tx)
         for statement in patch.statements:
             await tx.execute(statement)
-        gone[:] = sorted(before - {".".join(row) for row in (await tx.query(_COLUMNS)).rows})
-        raise _RolledBack
+        return sorted(before - await _columns(tx))
 
     try:
-        await databases.database(name).run(rehearse, foreign_keys=not patch.drops_tables, deadline_seconds=30)
-    except _RolledBack:
-        pass
+        run = functools.partial(databases.database(name).run, foreign_keys=not patch.drops_tables, deadline_seconds=30)
+        gone = await dry_run(run, removed_columns)
     except errors.LATER:
         raise
     except errors.Refused as error:
         raise type(error)(f"{patch.name}: {error}", code=error.code) from error
     return f"it removes the column {gone[0]}" if gone else None
+
+
+async def _columns(tx: Transaction) -> set[str]:
+    return {".".join(row) for row in (await tx.query(_COLUMNS)).rows}

@@ -7,6 +7,7 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 
 from msgspec.structs import replace
+from packaging.utils import canonicalize_name
 
 from controller.plugins import compatibility, import_check, loader, wheels
 from controller.plugins.folder import Folder
@@ -36,7 +37,7 @@ class Packages:
         return await self._propose(before, Release(id, tuple(by_name[name] for name in sorted(by_name))), new)
 
     async def remove(self, id: str, names: Sequence[str]) -> Rollout:
-        before, unwanted = await self._store.read(), set(map(wheels.normalized, names))
+        before, unwanted = await self._store.read(), {canonicalize_name(name.strip()) for name in names}
         known = [wheel.name for wheel in (*before.installed.wheels, *before.target.wheels)]
         if (unknown := sorted(unwanted.difference(known))) and not _has(before, id):
             raise errors.Refused(f"{', '.join(unknown)} is not installed; packages with manifolds: {before.installed}")

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import hashlib
 import json
 import sqlite3
 from collections.abc import Callable, Mapping
@@ -14,14 +13,13 @@ import msgspec
 from msgspec.structs import replace
 
 from controller.plugins.rollout import Progress, Rollout, Wheel
+from controller.plugins.wheel_table import WHEEL_SECONDS, WheelTable
 from controller.transactor import Transactor, run_idempotent
-from dbaccessor import errors
 from dbaccessor.backup import archive
 from dbaccessor.client.aio.database import Transaction
 from dbaccessor.support import decoding
 
-_PART_BYTES: Final = 1 << 20
-_WHEEL_SECONDS: Final = 60.0
+_WHEELS: Final = WheelTable("controller_wheel", remedy="remove and install it")
 _STATE: Final = "SELECT coalesce((SELECT state FROM controller_rollout), '{}')"
 _READ: Final = f"{_STATE}, json_group_array(controller_id) FROM controller_node"
 
@@ -44,27 +42,14 @@ class RolloutStore:
                 return after
             state = msgspec.json.encode(after).decode()
             await tx.execute("INSERT OR REPLACE INTO controller_rollout (id, state) VALUES (1, ?)", (state,))
-            for wheel, content in new.items():
-                for part, start in enumerate(range(0, len(content), _PART_BYTES)):
-                    row = (wheel.sha256, part, content[start : start + _PART_BYTES])
-                    await tx.execute("INSERT OR IGNORE INTO controller_wheel VALUES (?, ?, ?)", row)
-            named = json.dumps([wheel.sha256 for wheel in (*after.installed.wheels, *after.target.wheels)])
-            unnamed = "DELETE FROM controller_wheel WHERE sha256 NOT IN (SELECT value FROM json_each(?))"
-            await tx.execute(unnamed, (named,))
+            await _WHEELS.update(tx, new, keep=(*after.installed.wheels, *after.target.wheels))
             return after
 
-        return await run_idempotent(self._database, apply, _WHEEL_SECONDS if new else 10)
+        return await run_idempotent(self._database, apply, WHEEL_SECONDS if new else 10)
 
     async def content(self, wheel: Wheel) -> bytes:
-        """Raises Refused if the database does not have the whole wheel."""
-        parts = "SELECT content FROM controller_wheel WHERE sha256 = ? ORDER BY part"
-        found = await self._database.run(
-            lambda tx: tx.query(parts, (wheel.sha256,)), read_only=True, deadline_seconds=_WHEEL_SECONDS
-        )
-        content = b"".join(part for (part,) in found.rows)
-        if hashlib.sha256(content).hexdigest() != wheel.sha256:
-            raise errors.Refused(f"the database does not have the whole wheel of {wheel}: remove and install it")
-        return content
+        """Return a wheel's file. Raises Refused if the database does not have all of it."""
+        return await _WHEELS.content(self._database, wheel)
 
 
 async def _read(tx: Transaction) -> Rollout:

@@ -14,6 +14,8 @@ from collections.abc import Iterator
 from pathlib import Path, PurePosixPath
 from typing import Final
 
+from packaging.utils import canonicalize_name
+
 from controller.plugins.rollout import Wheel
 from dbaccessor import errors
 
@@ -52,11 +54,6 @@ def read(path: Path) -> dict[Wheel, bytes]:
 def check_size(size: int, what: str) -> None:
     if size > MAX_BYTES:
         raise errors.Refused(f"{what}: more than {MAX_BYTES >> 20} MiB; leave out what controllerd has already")
-
-
-def normalized(name: str) -> str:
-    """Return a distribution's name as PEP 503 spells it."""
-    return re.sub(r"[-_.]+", "-", name.strip()).lower()
 
 
 def metadata_file(content: bytes, name: str) -> str:
@@ -119,7 +116,8 @@ def _describe(content: bytes, source: str) -> Wheel:
         (name,) = filter(_METADATA.fullmatch, wheel.namelist())
         with wheel.open(name) as file:
             fields = email.parser.HeaderParser().parsestr(file.read(1 << 20).decode("utf-8-sig", "replace"))
-    distribution, version = normalized(fields.get("Name", "")), fields.get("Version", "").strip()
+    distribution = canonicalize_name(fields.get("Name", "").strip())
+    version = fields.get("Version", "").strip()
     if not re.fullmatch(r"[a-z0-9-]{1,100} [\w.!+-]{1,100}", f"{distribution} {version}"):
         raise errors.Refused(f"{source} has no valid name and version in its METADATA")
     return Wheel(distribution, version, hashlib.sha256(content).hexdigest(), len(content))

@@ -16,6 +16,7 @@ from pathlib import Path
 from typing import Final
 
 import msgspec
+from packaging.utils import canonicalize_name
 
 import controller
 from controller.jobs import schedule
@@ -25,6 +26,7 @@ from controller.node import Databases
 from controller.plugins import compatibility, loader, wheels
 from controller.plugins.rollout import Release, Wheel
 from controller.plugins.service import Packages
+from controller.plugins.wheel_table import WHEEL_SECONDS
 from controller.scheduler import broker, patches, store
 from controller.scheduler.launcher import Launcher
 from controller.scheduler.listing import Changed
@@ -80,9 +82,7 @@ class Installation:
             used = {wheel: content for wheel, content in contents.items() if wheel.name not in _PROVIDED}
             packages = await self._try(with_jobs, used)
             change = {package.wheel.name: package for package in packages}
-            await run_idempotent(
-                self._database, lambda tx: store.put_packages(tx, id, change, used), store.WHEEL_SECONDS
-            )
+            await run_idempotent(self._database, lambda tx: store.put_packages(tx, id, change, used), WHEEL_SECONDS)
         except errors.LATER:
             raise
         except (errors.Refused, OSError) as error:
@@ -91,7 +91,10 @@ class Installation:
 
     async def remove(self, id: str, names: Sequence[str]) -> Changed:
         catalogue = await self._database.run(store.catalogue, read_only=True)
-        unwanted, installed = set(map(wheels.normalized, names)), [package.wheel for package in catalogue.packages]
+        unwanted, installed = (
+            {canonicalize_name(name.strip()) for name in names},
+            [package.wheel for package in catalogue.packages],
+        )
         removed = await self._database.run(lambda tx: store.changed_by(tx, id), read_only=True)
         with_jobs = unwanted & {*removed, *(wheel.name for wheel in installed)}
         try:

@@ -258,7 +258,7 @@ class JobManager:
                     continue
 
                 async def contents(package: Package = package) -> list[bytes]:
-                    return [await store.content(database, wheel) for wheel in package.wheels]
+                    return [await store.WHEELS.content(database, wheel) for wheel in package.wheels]
 
                 try:
                     await self._cache.fill(digest, contents)

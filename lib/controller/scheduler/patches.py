@@ -6,20 +6,18 @@ this patch.
 
 from __future__ import annotations
 
+import functools
 from typing import Final
 
 from controller.jobs.definition import Definition
 from controller.leases import FencedDatabase
+from controller.transactor import dry_run
 from dbaccessor import errors
 from dbaccessor.client.aio import schema
 from dbaccessor.client.aio.database import Database, Transaction
 from dbaccessor.schema import Patch
 
 _LEDGER: Final = "job"
-
-
-class _Rehearsed(Exception):
-    """Rolls the patches back."""
 
 
 def parse(definition: Definition) -> tuple[Patch, ...]:
@@ -46,14 +44,13 @@ async def apply(
                 f"{name} has run, and is marked as breaking this version: keep it, or restore a backup"
             )
         await schema.apply(tx, patches, own_version=version, lowest_version=version, ledger=_LEDGER)
-        if rehearse:
-            raise _Rehearsed
 
     drops_tables = any(each.drops_tables for each in patches if each.number not in done)
-    try:
-        await database.run(patch, foreign_keys=not drops_tables, deadline_seconds=deadline_seconds)
-    except _Rehearsed:
-        return
+    run = functools.partial(database.run, foreign_keys=not drops_tables, deadline_seconds=deadline_seconds)
+    if rehearse:
+        await dry_run(run, patch)
+    else:
+        await run(patch)
 
 
 async def _done(tx: Transaction) -> dict[int, str]:

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import hashlib
-import json
 import sqlite3
 from collections.abc import Callable, Collection, Mapping
 from contextlib import closing
@@ -15,19 +13,18 @@ import msgspec
 from controller import changes
 from controller.jobs.definition import Definition
 from controller.plugins.rollout import Release, Wheel
+from controller.plugins.wheel_table import WheelTable
 from controller.scheduler.records import JobId, Record
-from controller.transactor import Transactor
 from dbaccessor import errors
 from dbaccessor.backup import archive
 from dbaccessor.client.aio.database import Transaction
 from dbaccessor.support import decoding
 
-WHEEL_SECONDS: Final = 60.0
+WHEELS: Final = WheelTable("controller_job_wheel", remedy="remove and install its package")
 # Every snapshot and every backup has all wheels.
 MAX_BYTES = 128 << 20
 
 _SUBJECT: Final = "jobs"  # Counts the changes of packages and settings.
-_PART_BYTES: Final = 1 << 20
 _PACKAGES: Final = "SELECT state FROM controller_job_package WHERE state IS NOT NULL ORDER BY name"
 
 
@@ -97,15 +94,10 @@ async def put_packages(
         for job in package.definitions:
             if (other := owners.setdefault(job, package.wheel)) != package.wheel:
                 raise errors.Refused(f"{other} and {package.wheel} both have a job {job}: rename one entry point")
-    sizes = {wheel.sha256: wheel.size for package in installed for wheel in package.wheels}
-    if contents and sum(sizes.values()) > MAX_BYTES:
+    wheels = {wheel.sha256: wheel for package in installed for wheel in package.wheels}.values()
+    if contents and sum(wheel.size for wheel in wheels) > MAX_BYTES:
         raise errors.Refused(f"the wheels of all jobs would have more than {MAX_BYTES >> 20} MiB: remove a package")
-    for wheel, content in contents.items():
-        for part, start in enumerate(range(0, len(content), _PART_BYTES)):
-            row = (wheel.sha256, part, content[start : start + _PART_BYTES])
-            await tx.execute("INSERT OR IGNORE INTO controller_job_wheel VALUES (?, ?, ?)", row)
-    unnamed = "DELETE FROM controller_job_wheel WHERE sha256 NOT IN (SELECT value FROM json_each(?))"
-    await tx.execute(unnamed, (json.dumps(list(sizes)),))
+    await WHEELS.update(tx, contents, keep=wheels)
     await changes.bump(tx, _SUBJECT)
 
 
@@ -113,18 +105,6 @@ async def changed_by(tx: Transaction, change_id: str) -> Collection[str]:
     """Return the packages whose last change has this id."""
     found = await tx.query("SELECT name FROM controller_job_package WHERE change_id = ?", (change_id,))
     return {name for (name,) in found}
-
-
-async def content(database: Transactor, wheel: Wheel) -> bytes:
-    """Raises Refused if the database does not have the whole wheel."""
-    parts = "SELECT content FROM controller_job_wheel WHERE sha256 = ? ORDER BY part"
-    found = await database.run(
-        lambda tx: tx.query(parts, (wheel.sha256,)), read_only=True, deadline_seconds=WHEEL_SECONDS
-    )
-    whole = b"".join(part for (part,) in found.rows)
-    if hashlib.sha256(whole).hexdigest() != wheel.sha256:
-        raise errors.Refused(f"the database does not have the whole wheel of {wheel}: remove and install its package")
-    return whole
 
 
 async def change_record(tx: Transaction, job: JobId, change: Callable[[Record], Record]) -> tuple[int, Record]:
