@@ -15,7 +15,8 @@ from typing import Any, Final, Literal
 
 import msgspec
 
-from dbaccessor import timing
+from dbaccessor import modes, timing
+from dbaccessor.modes import Mode, Rule
 from dbaccessor.support import decoding, natural_order
 from dbaccessor.support.text import host_port, reader, yaml_text
 
@@ -108,8 +109,7 @@ class ControllerConf(msgspec.Struct, frozen=True, rename="kebab", kw_only=True):
     - `leaving` are the controllers whose units Juju is removing, but still lists.
     - `management_space` is set if the charm's option names a space. Then only the charm may change the space.
     - `metrics` is None if the metrics are only on control.socket and in the API.
-    - `application` is the charm's name in Juju, "" without a charm. If it is set, our messages recommend Juju's
-      commands.
+    - `application` is the charm's name in Juju, "" without a charm. With `changes`, it determines `mode`.
     - `changes` is None unless `dbaccessor.connect` or `serve` has written the file. The other keys include its effect.
     - `kept` are the members that stay listed although `members` omits them (`dbaccessor.standalone.member_ids`).
     - `tls` is "required" or "off". It may be "off" only if every address belongs to this machine, so that no
@@ -145,6 +145,19 @@ class ControllerConf(msgspec.Struct, frozen=True, rename="kebab", kw_only=True):
     changes: Changes | None = None
     kept: tuple[str, ...] | None = None
     extra: dict[str, Any] = {}
+
+    @property
+    def mode(self) -> Mode:
+        """How this member is run. `connect` and `serve` of 0.3.0 wrote no `changes`, so their file is IN_PROCESS."""
+        if self.application:
+            return Mode.CHARM
+        return Mode.IN_PROCESS if self.changes is None else Mode.STANDALONE
+
+    def has_rule(self, rule: Rule) -> bool:
+        """Return whether this rule holds for the member (`dbaccessor.modes`)."""
+        if self.changes is not None and rule in modes.RULES_OF_A_PARTIAL_LIST:
+            return True
+        return self.mode in modes.RULES[rule]
 
     @property
     def local_address(self) -> str | None:
@@ -342,7 +355,7 @@ def _check_addresses(conf: ControllerConf) -> None:
     own = {} if conf.local_address is None else {conf.controller_id: conf.local_address}
     for controller_id, address in {**conf.db_bind_addresses, **own}.items():
         place = _address(f"db-bind-addresses of controller {controller_id}", address)
-        if conf.application and (place.is_name or place.port is not None):
+        if conf.has_rule(Rule.IP_ADDRESSES_ONLY) and (place.is_name or place.port is not None):
             raise BadConf(f"db-bind-addresses: {address!r} of controller {controller_id} is no IP address")
         owner = owners.setdefault((place.host, place.port or conf.dqlite_port), controller_id)
         if owner != controller_id:

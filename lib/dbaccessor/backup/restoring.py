@@ -19,6 +19,7 @@ from dbaccessor.client.aio.namespaces import CONTROLLER
 from dbaccessor.dqlite import local_node, node
 from dbaccessor.dqlite.raft import new_log
 from dbaccessor.dqlite.workarounds import size_limits
+from dbaccessor.modes import Rule
 from dbaccessor.network.inquiry import Inquiry
 from dbaccessor.state.identity import Identity, Known
 
@@ -97,9 +98,8 @@ def _left_behind(members: Iterable[Known], manifest: Manifest, where: Target, fo
     A spare machine must not do that to members that were merely out of reach when `prepare` asked them. So without
     `force`, these are only the members that the directory has known. An earlier restore gave it their id, too.
     """
-    all_of_them = force_new_cluster.is_charm(where.store.state_dir) or (
-        force and where.cluster_id == manifest.epoch.cluster_id
-    )
+    is_tentative = force_new_cluster.has_rule(where.store.state_dir, Rule.TENTATIVE_RESTORE)
+    all_of_them = not is_tentative or (force and where.cluster_id == manifest.epoch.cluster_id)
     names = {member.name for member in where.store.members().known}
     return tuple(m for m in members if m.controller_id != where.controller_id and (all_of_them or m.name in names))
 
@@ -171,7 +171,8 @@ def _same_cluster(into: Path, saved: Identity, force: bool) -> Target:
     if here is None or here.cluster_uuid != where.cluster_uuid:
         return where
     is_import = not saved.epoch.number
-    if not (force or is_import or force_new_cluster.is_charm(into) or comparison.may_be_one_cluster(here, saved)):
+    is_name_enough = force or is_import or force_new_cluster.has_rule(into, Rule.NAME_IDENTIFIES_CLUSTER)
+    if not (is_name_enough or comparison.may_be_one_cluster(here, saved)):
         raise CannotRecover(
             f"the backup has the cluster id {saved.epoch.cluster_id}, but {into} has {here.epoch.cluster_id}: check"
             " that it is the right backup, and then add --new-cluster or --force"
@@ -184,7 +185,7 @@ def _new_cluster(into: Path, saved: Identity, keep_name: bool) -> Target:
     configuration = force_new_cluster.configuration_of(into)
     named = configuration.cluster_uuid if configuration is not None else ""
     # Only by its name do the charm and a cloud's instances know their cluster.
-    keep_name = keep_name and not force_new_cluster.is_charm(into)
+    keep_name = keep_name and not force_new_cluster.has_rule(into, Rule.NAME_IDENTIFIES_CLUSTER)
     if named == saved.cluster_uuid and not keep_name:
         raise CannotRecover(f"the configuration in {into} names the backup's own cluster: omit --new-cluster")
     wanted = named or (saved.cluster_uuid if keep_name else str(uuid.uuid4()))

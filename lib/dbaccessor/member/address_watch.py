@@ -22,6 +22,7 @@ from dbaccessor.member.policy import moves
 from dbaccessor.member.policy.actions import Wait
 from dbaccessor.member.proxy.advertisement import Advertisement, Call
 from dbaccessor.member.roster import Roster
+from dbaccessor.modes import Rule
 from dbaccessor.network.dial import AddressBook, DialError
 from dbaccessor.network.handshake import Answer, Sighting
 from dbaccessor.state.identity import controller_of
@@ -84,7 +85,9 @@ class AddressWatch:
 
     def _ids_here(self, counts: Callable[[Answer], bool]) -> set[str]:
         conf = self._conf
-        if conf is None or conf.changes is None or self.advertisement.identity or self.roster.known.members.held:
+        if conf is None or not conf.has_rule(Rule.TAKE_ID_FROM_LEADER):
+            return set()
+        if self.advertisement.identity or self.roster.known.members.held:
             return set()
         answers = self._answers(conf)
         is_listed = any(seen.controller_id == conf.controller_id for a in answers.values() for seen in a.sightings)
@@ -129,7 +132,7 @@ class AddressWatch:
     @property
     def _conf(self) -> ControllerConf | None:
         conf = self.roster.conf
-        return None if conf is None or conf.application else conf
+        return conf if conf is not None and conf.has_rule(Rule.FOLLOW_MOVED_MEMBERS) else None
 
     def _answers(self, conf: ControllerConf) -> dict[str, Answer]:
         listed = conf.others

@@ -10,6 +10,7 @@ from dbaccessor.member.policy import tentative_epoch
 from dbaccessor.member.policy.tentative_epoch import Other, Verdict
 from dbaccessor.member.proxy.advertisement import Advertisement
 from dbaccessor.member.waits import Departure
+from dbaccessor.modes import Rule
 from dbaccessor.network import inquiry
 from dbaccessor.network.handshake import Answer
 from dbaccessor.state.identity import Identity
@@ -19,7 +20,7 @@ _STOP_CHECK_SECONDS = 0.1
 
 async def ask(advertisement: Advertisement, conf: ControllerConf, identity: Identity, departure: Departure) -> Verdict:
     """Return what becomes of the tentative epoch. Raises NotReady as soon as this member is told to stop."""
-    if conf.application:
+    if not conf.has_rule(Rule.TENTATIVE_RESTORE):
         return tentative_epoch.Announce("under the charm, restored data replaces that of the other units")
     advertisement.use_latency(conf.network_latency_ms)
     is_forced = identity.tentative is not None and identity.tentative.is_forced

@@ -19,6 +19,7 @@ from dbaccessor.member import node_rows
 from dbaccessor.member.cluster_view import ClusterView
 from dbaccessor.member.roster import Roster
 from dbaccessor.member.waits import Departure
+from dbaccessor.modes import Rule
 from dbaccessor.state.identity import Identity, Known, controller_of, merge_known
 from dbaccessor.support import ticks
 
@@ -143,7 +144,7 @@ class MemberRecords:
         ]
         listed = {k.controller_id for k in (*left_behind, *current.values())}
         unclear = [k for k in (*earlier, *joining) if k.controller_id not in conf.departed]
-        if conf.changes is not None:  # A mistyped entry of `members` is not asked forever.
+        if conf.has_rule(Rule.FORGET_UNLISTED_ADDRESSES):  # A mistyped entry of `members` is not asked forever.
             wanted = {*listed, *conf.db_bind_addresses, *(k.controller_id for k in unclear)}
             addresses = {i: a for i, a in addresses.items() if i in wanted}
         others = [r for r in rows if r.controller_id != identity.controller_id]

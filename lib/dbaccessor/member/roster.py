@@ -11,6 +11,7 @@ import msgspec
 from dbaccessor.conf import ConfReader, ControllerConf
 from dbaccessor.member.known_members import KnownMembers
 from dbaccessor.member.proxy.advertisement import Advertisement
+from dbaccessor.modes import Rule
 from dbaccessor.network.handshake import Answer
 from dbaccessor.state import known_addresses
 from dbaccessor.state.identity import Move
@@ -64,10 +65,11 @@ class Roster:
         conf, listed = known_addresses.apply(self._reader.conf, self.known.members), self.listed
         log.info("configuration generation %d: %s", conf.generation, conf.db_bind_addresses)
         before = self.known.members
-        has_run = self._advertisement.identity is not None and before.generation > 0 and not conf.application
+        has_run = self._advertisement.identity is not None and before.generation > 0
+        must_hear = has_run and conf.has_rule(Rule.AWAIT_NEW_MEMBERS)
         # A command adds a member to this very cluster, so this node need not hear from it before it starts.
         known = {*before.addresses, *(conf.changes.members if conf.changes is not None else ())}
-        added = [i for i in conf.others if has_run and i not in known]
+        added = [i for i in conf.others if must_hear and i not in known]
         addresses = {**before.addresses, **conf.db_bind_addresses}
         moved = {i: move for i, move in before.moved.items() if listed.get(i) == move.listed}
         self.known.save(generation=conf.generation, moved=moved, addresses=addresses, unheard=(*before.unheard, *added))

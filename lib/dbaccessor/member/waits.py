@@ -152,7 +152,7 @@ class Problems:
     unreachable: bool = False
     # The waits for members whose addresses do not lead to them.
     addresses: tuple[tuple[str, str, str], ...] = ()
-    trust_remedy: str = remedies.UNIT.trust
+    trust_remedy: str = remedies.CHARM.trust
     unparsed: str | None = None  # Why the proxy has ended a raft connection (`Terms.unparsed`).
 
     def own(self) -> list[tuple[str, str, str]]:

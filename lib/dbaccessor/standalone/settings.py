@@ -17,6 +17,7 @@ from dbaccessor import conf, errors, timing
 from dbaccessor.client.connectors import OutsideConnector
 from dbaccessor.client.directory_connector import DirectoryConnector
 from dbaccessor.client.following_connector import FollowingConnector
+from dbaccessor.modes import Rule
 from dbaccessor.network.tls import cert_files
 from dbaccessor.network.tls.tls_contexts import Keyring
 from dbaccessor.standalone import member_ids
@@ -121,7 +122,7 @@ class Settings:
             return now.db_bind_addresses | own
 
         keyring = None if first.tls == "off" else Keyring(self.directory / cert_files.DIRECTORY)
-        if first.application and first.cluster_uuid:  # The charm's name for a cluster is random.
+        if first.has_rule(Rule.NAME_IDENTIFIES_CLUSTER) and first.cluster_uuid:
             return OutsideConnector(addresses, first.dqlite_port, first.cluster_uuid, keyring)
         return DirectoryConnector(self.directory, addresses, first.dqlite_port, first.cluster_uuid or None, keyring)
 

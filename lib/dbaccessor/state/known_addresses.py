@@ -5,6 +5,7 @@ from __future__ import annotations
 import msgspec
 
 from dbaccessor.conf import ControllerConf
+from dbaccessor.modes import Rule
 from dbaccessor.state.identity import Members
 
 
@@ -13,7 +14,7 @@ def apply(written: ControllerConf, members: Members) -> ControllerConf:
 
     A correction lasts only while the file has the entry that it corrects. The charm's file is never corrected.
     """
-    if written.application or not (members.aliases or members.moved):
+    if not (members.aliases or members.moved) or not written.has_rule(Rule.FOLLOW_MOVED_MEMBERS):
         return written
     own, listed = written.controller_id, written.db_bind_addresses
     aliases = {

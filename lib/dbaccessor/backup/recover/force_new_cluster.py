@@ -18,6 +18,7 @@ from dbaccessor.backup.recover.comparison import Candidate, Plan
 from dbaccessor.conf import ControllerConf
 from dbaccessor.dqlite import node, node_dir
 from dbaccessor.dqlite.raft import disk_log
+from dbaccessor.modes import Rule
 from dbaccessor.network import dial
 from dbaccessor.network.handshake import Answer
 from dbaccessor.network.inquiry import Inquiry, ask_briefly
@@ -106,9 +107,10 @@ def configuration_of(into: Path) -> ControllerConf | None:
     return reader.conf
 
 
-def is_charm(into: Path) -> bool:
-    configuration = configuration_of(into)
-    return configuration is not None and bool(configuration.application)
+def has_rule(into: Path, rule: Rule) -> bool:
+    """Return whether this rule holds in a state directory. One without controller.conf is not the charm's."""
+    configuration = configuration_of(into) or ControllerConf(controller_id="", generation=0)
+    return configuration.has_rule(rule)
 
 
 def execute(plan: Plan, where: Target) -> Identity:
@@ -149,7 +151,7 @@ def begin_anew(
         epoch=new_epoch(max(number, where.epoch_number + 1), where.cluster_id),
         state="member",
         log_ended_at=log_ended_at,
-        tentative=None if is_charm(where.store.state_dir) else _tentative(where, backup),
+        tentative=_tentative(where, backup) if has_rule(where.store.state_dir, Rule.TENTATIVE_RESTORE) else None,
         backup=backup,
     )
     try:
@@ -247,9 +249,9 @@ def ask_other_controllers(
             f"{'; '.join(followed)}: that cluster lives, and this command would end it; start this controller to let "
             "it join, or stop the others first, or say --force"
         )
+    listed = asked if configuration is None else configuration.others
     # The charm renews certificates by itself, so a unit with an outdated one must not block a recovery.
-    listed = () if settings.application else asked if configuration is None else configuration.others
-    if doubt := findings.doubt(listed):
+    if doubt := findings.doubt(listed if settings.has_rule(Rule.REFUSAL_BLOCKS_RECOVERY) else ()):
         raise CannotRecover(f"{doubt}: repair that and try again; or, if it is off, say --force")
     if chosen is not None and not force:
         _refuse_newer(chosen, answers)

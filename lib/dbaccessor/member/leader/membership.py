@@ -21,6 +21,7 @@ from dbaccessor.member import node_rows
 from dbaccessor.member.leader.change_gate import ChangeGate
 from dbaccessor.member.leader.local_leader import Leading, LocalLeader
 from dbaccessor.member.roster import Roster
+from dbaccessor.modes import Rule
 from dbaccessor.network.handshake import MembershipRequest, Outcome
 from dbaccessor.state.identity import controller_of
 
@@ -94,7 +95,7 @@ class Membership:
             return Outcome(False, f"controller {controller_id} departed (generation {conf.generation})")
         # Under the charm, the certificate is proof enough: only units of the application get one. The leader's file
         # cannot list the unit if the leader's own unit is leaving, or if its agent is down.
-        is_unit = conf.application and conf.tls == "required" and request.address
+        is_unit = conf.has_rule(Rule.CERTIFICATE_PERMITS_JOIN) and conf.tls == "required" and request.address
         if request.operation == "join" and controller_id not in conf.db_bind_addresses and not is_unit:
             missing = f"has no address of controller {controller_id} yet"
             return Outcome(False, f"the leader's configuration (generation {conf.generation}) {missing}")

@@ -13,6 +13,7 @@ from dataclasses import dataclass
 from dbaccessor.conf import ControllerConf
 from dbaccessor.member.policy.actions import Wait
 from dbaccessor.member.policy.situation import Peer, View
+from dbaccessor.modes import Rule
 from dbaccessor.state.identity import Epoch, Identity, controller_of
 from dbaccessor.support import natural_order
 
@@ -51,7 +52,7 @@ class ClusterIdentity:
 def of(conf: ControllerConf | None, identity: Identity | None, nodes: Iterable[str] = ()) -> ClusterIdentity:
     if identity is None:
         return ClusterIdentity("" if conf is None else conf.cluster_uuid)
-    epoch = None if conf is not None and conf.application else identity.epoch
+    epoch = None if conf is not None and conf.has_rule(Rule.NAME_IDENTIFIES_CLUSTER) else identity.epoch
     return ClusterIdentity(identity.cluster_uuid, epoch, identity.name, frozenset(nodes))
 
 
@@ -84,7 +85,7 @@ def start_problem(view: View, conf: ControllerConf, identity: Identity) -> Wait 
 def to_join(conf: ControllerConf, holders: list[Peer]) -> list[Peer] | Wait:
     """Return the holders whose cluster a new node joins: all, or those of the cluster that most listed members have."""
     ids = Counter(peer.epoch.cluster_id for peer in holders if peer.epoch is not None)
-    if conf.application or len(ids) <= 1:
+    if conf.has_rule(Rule.NAME_IDENTIFIES_CLUSTER) or len(ids) <= 1:
         return holders
     ((most, count),) = ids.most_common(1)
     if 2 * count > len(conf.others) and list(ids.values()).count(count) == 1:

@@ -18,6 +18,7 @@ from dbaccessor.dqlite.raft.disk_log import NO_ENTRY, LastEntry
 from dbaccessor.member.policy import cluster_identity, remedies, witnesses
 from dbaccessor.member.policy.actions import PutAside, Reconfigure, Wait
 from dbaccessor.member.policy.situation import View
+from dbaccessor.modes import Rule
 from dbaccessor.state.identity import Identity, controller_of
 from dbaccessor.support import natural_order
 
@@ -55,7 +56,7 @@ def decide(view: View, conf: ControllerConf, identity: Identity) -> PutAside | R
         return Wait("data", reason, f"find a newer copy; if there is none, use {recover}")
     reason = f"the data directory is a copy or incomplete, and no member has a newer log ({own})"
     # The copy of a single member has no witness. Its original may have grown into a cluster since, and must survive.
-    return Reconfigure(others, reason, new_id=not others and not conf.application)
+    return Reconfigure(others, reason, new_id=not others and not conf.has_rule(Rule.NAME_IDENTIFIES_CLUSTER))
 
 
 def _list(controller_ids: Iterable[str]) -> str:

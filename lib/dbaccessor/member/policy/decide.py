@@ -44,6 +44,7 @@ from dbaccessor.member.policy.actions import (
     Wait,
 )
 from dbaccessor.member.policy.situation import Peer, Running, View
+from dbaccessor.modes import Rule
 from dbaccessor.state.identity import Identity
 
 
@@ -269,7 +270,9 @@ def _join(view: View, conf: ControllerConf, *, resuming: bool) -> Join | Wait:
             verb = "resumes joining" if resuming else "joins"
             return Join(peer.leader, f"{verb} cluster {conf.cluster_uuid} through its leader {peer.leader}")
     names = ", ".join(p.controller_id for p in members)
-    remedy = "revive the other members" + ("" if conf.application else "; if this member had data, mount its disk")
+    remedy = "revive the other members"
+    if not conf.has_rule(Rule.TRUST_EMPTY_MEMBERS):
+        remedy += "; if this member had data, mount its disk"
     return Wait("join", f"no leader among the members that answer: controller {names}", remedy)
 
 
@@ -303,7 +306,7 @@ def _running(view: View, conf: ControllerConf, identity: Identity, running: Runn
 
 def _split(view: View, conf: ControllerConf, identity: Identity) -> Wait | None:
     """Return a Wait if the listed members have two histories. The charm reports that in the unit's status instead."""
-    if conf.application:
+    if not conf.has_rule(Rule.REPORT_SPLIT):
         return None
     if rival := epochs.rival_notice(view, identity) or epochs.silent_rival_notice(view, identity):
         return rival

@@ -1,9 +1,8 @@
 """The texts that tell an operator which controllers do not answer, and how to fix a problem. Pure.
 
-There are three sets of remedies, and `of` chooses one by the writer of controller.conf. `UNIT` is for units of the
-charm, and names what to do with Juju and hactl. `SERVICE` is for programs that call `ownconf.write`, and names
-functions of `dbaccessor`. `MEMBER` is for `dbaccessor.connect` and `serve`, and names only their arguments and the
-command `dbaccessor`.
+Each mode (`dbaccessor.modes`) has its own set of remedies. `CHARM` names what to do with Juju and hactl. `IN_PROCESS`
+names functions of `dbaccessor`. `STANDALONE` names only the arguments of `connect` and `serve`, and the command
+`dbaccessor`.
 """
 
 from __future__ import annotations
@@ -13,6 +12,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from dbaccessor.conf import ControllerConf
+from dbaccessor.modes import Mode
 from dbaccessor.support import natural_order
 
 _ABSENT: Final = {
@@ -57,7 +57,7 @@ class Remedies:
         return f"revive controller {', '.join(silent)}, or {self.gone_with_quorum if has_quorum else self.gone}"
 
 
-UNIT: Final = Remedies(
+CHARM: Final = Remedies(
     process="controllerd",
     status="hactl status",
     conf="see juju status",
@@ -75,7 +75,7 @@ UNIT: Final = Remedies(
     trust=_COMPARE_AUTHORITIES,
     found="; if no data is left, add a unit and remove the old ones: the new unit starts a new cluster",
 )
-SERVICE: Final = Remedies(
+IN_PROCESS: Final = Remedies(
     process="the process",
     status="DbAccessor.status()",
     conf="see ownconf.write",
@@ -94,7 +94,7 @@ SERVICE: Final = Remedies(
     found="; if this cluster has never existed, delete the founder's controller.conf and start it again, with"
     " found=True if it calls ownconf.write",
 )
-MEMBER: Final = Remedies(
+STANDALONE: Final = Remedies(
     process="the member",
     status="dbaccessor status",
     conf="start the member with its own address and directory",
@@ -113,6 +113,7 @@ MEMBER: Final = Remedies(
     found="; a new cluster begins when all members run with the same `members`, `cluster` and `secret`, and the one"
     " with the lowest id was started with an empty directory",
 )
+_BY_MODE: Final = {Mode.CHARM: CHARM, Mode.IN_PROCESS: IN_PROCESS, Mode.STANDALONE: STANDALONE}
 
 
 def silence(
@@ -166,7 +167,7 @@ def critical_domains(conf: ControllerConf | None, domains: Sequence[str]) -> str
 
 def awaited(conf: ControllerConf | None, members: Collection[str]) -> str | None:
     """Return the advice for a member of `connect` or `serve` that lists more than these members; None for none."""
-    if conf is None or of(conf) is not MEMBER or not (missing := conf.db_bind_addresses.keys() - {*members}):
+    if conf is None or conf.mode is not Mode.STANDALONE or not (missing := conf.db_bind_addresses.keys() - {*members}):
         return None
     named = ", ".join(natural_order.sort(missing))
     if len(missing) > 1:
@@ -178,9 +179,9 @@ def awaited(conf: ControllerConf | None, members: Collection[str]) -> str | None
 
 def instead_of(command: str, conf: ControllerConf) -> str | None:
     """Return what to do in place of one of `JUJU_COMMANDS`, None if that command works for this member."""
-    if conf.application:
+    if conf.mode is Mode.CHARM:
         return f"Juju manages these members, so use {JUJU_COMMANDS[command]}"
-    if conf.changes is not None:
+    if conf.mode is Mode.STANDALONE:
         return None
     return "upgrade the program if it calls connect; otherwise have it call " + (
         "DbAccessor.rebuild" if command == "rebuild" else "ownconf.write with the new list, on every member"
@@ -195,6 +196,5 @@ def no_address(conf: ControllerConf) -> tuple[str, str]:
 
 
 def of(conf: ControllerConf | None) -> Remedies:
-    if conf is None or conf.application:
-        return UNIT
-    return SERVICE if conf.changes is None else MEMBER
+    """Return the remedies of the member's mode. Without controller.conf, those are the charm's."""
+    return CHARM if conf is None else _BY_MODE[conf.mode]

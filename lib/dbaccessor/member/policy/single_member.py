@@ -9,6 +9,7 @@ from dbaccessor.dqlite.raft.disk_log import NO_ENTRY, LastEntry
 from dbaccessor.member.policy import cluster_identity, epochs, remedies, witnesses
 from dbaccessor.member.policy.actions import Reconfigure, Wait
 from dbaccessor.member.policy.situation import Peer, Running, View
+from dbaccessor.modes import Rule
 from dbaccessor.state.identity import Identity, controller_of
 from dbaccessor.support import natural_order
 
@@ -132,7 +133,9 @@ def _not_known_to_have_left(view: View, conf: ControllerConf) -> set[str]:
 
     `members` need not name a member that a command has added. So a file that was made anew proves no removal.
     """
-    return set() if conf.changes is None else set(map(controller_of, view.members)) - set(conf.departed)
+    if not conf.has_rule(Rule.COUNT_UNLISTED_MEMBERS):
+        return set()
+    return set(map(controller_of, view.members)) - set(conf.departed)
 
 
 def _members_not_silent(view: View, others: tuple[str, ...]) -> Wait | None:

@@ -10,6 +10,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from dbaccessor.member.policy.situation import Peer, View
+from dbaccessor.modes import Rule
 from dbaccessor.support import natural_order
 
 REMEDY = (
@@ -27,7 +28,8 @@ def has_no_entries(peer: Peer, view: View) -> bool:
     """Return whether `peer` certainly holds no log entries. Such a peer joins again when it hears of a new epoch."""
     if not shows_no_entries(peer):
         return False
-    if view.conf is not None and (view.conf.application or peer.controller_id in view.conf.departed):
+    conf = view.conf
+    if conf is not None and (conf.has_rule(Rule.TRUST_EMPTY_MEMBERS) or peer.controller_id in conf.departed):
         return True
     return peer.gave_up_data or (peer.empty and peer.name in view.members)
 

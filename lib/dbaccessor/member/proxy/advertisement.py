@@ -27,6 +27,7 @@ from dbaccessor.member.proxy import fast_election, listener
 from dbaccessor.member.proxy.listener import CannotListen
 from dbaccessor.member.proxy.proxy import Proxy
 from dbaccessor.member.proxy.raft_dial import RaftDialer
+from dbaccessor.modes import Rule
 from dbaccessor.network import dial
 from dbaccessor.network.handshake import Answer, Hello, MembershipRequest, Outcome, Sighting, newer_epoch
 from dbaccessor.network.raft_terms import Terms
@@ -131,7 +132,10 @@ class Advertisement:
         self.cluster = cluster_identity.of(conf, self.identity, self._nodes)
         self.proxy.departed = frozenset(conf.departed if conf is not None else ())
         self.dialer.keyring = self.proxy.keyring = self._keyring(conf)
-        self.dialer.address = "" if conf is None or conf.application else conf.local_address or ""
+        if conf is not None and conf.has_rule(Rule.FOLLOW_MOVED_MEMBERS):
+            self.dialer.address = conf.local_address or ""
+        else:
+            self.dialer.address = ""
         if conf is None:
             self.dialer.book = dial.AddressBook(addresses=earlier)
         else:

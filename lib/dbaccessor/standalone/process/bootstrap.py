@@ -108,7 +108,7 @@ async def _ask(dialer: Dialer, member: str, address: str) -> Answer | str:
         with contextlib.closing(Conversation(dialer, address)) as conversation:
             answer = await conversation.ask()
     except Distrusted as error:
-        return f"{error} ({remedies.MEMBER.trust})"
+        return f"{error} ({remedies.STANDALONE.trust})"
     except DialError as error:
         return str(error)
     # A member that is listed without an id may have brought one along from an earlier address.

@@ -58,19 +58,19 @@ def test_only_the_sets_of_remedies_name_what_some_users_lack():
 def test_connect_gets_the_remedies_of_a_member(tmp_path):
     member_conf.write(settings.parse(tmp_path, "127.0.0.1", ()), tmp_path, found=True)
 
-    assert remedies.of(conf.parse((tmp_path / conf.FILE_NAME).read_text())) is remedies.MEMBER
-    assert remedies.of(NAMED) is remedies.UNIT
-    assert remedies.of(msgspec.structs.replace(NAMED, application="")) is remedies.SERVICE
+    assert remedies.of(conf.parse((tmp_path / conf.FILE_NAME).read_text())) is remedies.STANDALONE
+    assert remedies.of(NAMED) is remedies.CHARM
+    assert remedies.of(msgspec.structs.replace(NAMED, application="")) is remedies.IN_PROCESS
 
 
-@pytest.mark.parametrize("remedy", dataclasses.astuple(remedies.MEMBER))
+@pytest.mark.parametrize("remedy", dataclasses.astuple(remedies.STANDALONE))
 def test_remedy_of_a_member_names_only_arguments_of_connect(remedy):
     assert not OF_OTHERS.search(remedy)
     assert set(re.findall(r"`(\w+)`", remedy)) <= {"members", *settings.Options.__optional_keys__}
 
 
 def test_no_remedy_without_the_charm_names_hactl():
-    assert [remedy for remedy in dataclasses.astuple(remedies.SERVICE) if "hactl" in remedy] == []
+    assert [remedy for remedy in dataclasses.astuple(remedies.IN_PROCESS) if "hactl" in remedy] == []
 
 
 def test_member_without_a_quorum_is_not_sent_to_a_command_that_needs_one():
