@@ -9,12 +9,13 @@ import pytest
 
 from clusters import rows
 from clusters.loopback import Cluster
+from dbaccessor.modes import Mode
 from fault_run.writer import Writer
 
 
 @pytest.mark.parametrize("survivor_leads", [pytest.param(True, marks=pytest.mark.long), False])
 def test_forced_loss_drops_only_the_tail_of_the_log(tmp_path: Path, survivor_leads: bool):
-    with Cluster(tmp_path, block=68) as cluster:
+    with Cluster(tmp_path, block=68, mode=Mode.CHARM) as cluster:
         cluster.form(3)
         leader = cluster.leader(0)
         assert leader is not None

@@ -9,7 +9,7 @@ import pytest
 
 from fault_run import client, nemesis, verdict
 from fault_run.clients import OPS, Clients
-from fault_run.on_in_process import OwnMembersStage
+from fault_run.on_in_process import MixedModeStage
 
 # One round with every operation takes about four minutes.
 SECONDS = float(os.environ.get("HA_CONTROLLER_FAULT_SECONDS", "240"))
@@ -27,7 +27,7 @@ def test_mistakes_and_changes_of_members_lose_no_acknowledged_row(tmp_path: Path
     again = f"HA_CONTROLLER_SEEDS={seed} python -m pytest tests/cluster/test_operator_mistakes.py -k {size}"
     print(f"{again}; history in {tmp_path}")
     folder = tmp_path / "history"
-    with Clients(folder, seed) as clients, OwnMembersStage(tmp_path, clients, folder, tls=seed % 2 == 0) as stage:
+    with Clients(folder, seed) as clients, MixedModeStage(tmp_path, clients, folder, tls=seed % 2 == 0) as stage:
         stage.form(SIZES[size])
         stage.start_clients()
         done = nemesis.operate_under_faults(stage, seed, SECONDS, OPERATIONS)

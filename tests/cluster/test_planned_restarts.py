@@ -5,12 +5,13 @@ from __future__ import annotations
 from pathlib import Path
 
 from clusters.loopback import Cluster
+from dbaccessor.modes import Mode
 from fault_run import client, verdict
 from fault_run.clients import Clients
 
 
 def test_rolling_restart_fails_no_retried_write(tmp_path: Path):
-    with Cluster(tmp_path, block=63) as cluster, Clients(tmp_path / "history", 0) as clients:
+    with Cluster(tmp_path, block=63, mode=Mode.CHARM) as cluster, Clients(tmp_path / "history", 0) as clients:
         cluster.form(3)
         addresses = {str(n): cluster.address(n) for n in range(3)}
         clients.start(addresses)

@@ -8,6 +8,7 @@ from pathlib import Path
 import pytest
 
 from clusters.loopback import Cluster
+from dbaccessor.modes import Mode
 from fault_run import client, nemesis, verdict
 from fault_run.clients import OPS, Clients
 from fault_run.on_loopback import LoopbackStage
@@ -26,9 +27,9 @@ SEEDS = ASKED or [(41, SECONDS), *_LONG]
 def test_random_faults_cause_no_lost_write_or_stale_read(tmp_path: Path, seed: int, seconds: float):
     again = f"HA_CONTROLLER_SEEDS={seed} python -m pytest tests/cluster/test_random_faults.py; history in {tmp_path}"
     # Half of the runs are under TLS, as units always are.
-    with Cluster(tmp_path, block=60, tls=seed % 2 == 0) as cluster, Clients(tmp_path / "history", seed) as clients:
-        # As under the charm. Without one, a member that is added while there is no quorum needs an operator.
-        cluster.settings["application"] = "controller"
+    # In the other modes, a member that is added while there is no quorum needs an operator.
+    cluster = Cluster(tmp_path, block=60, tls=seed % 2 == 0, mode=Mode.CHARM)
+    with cluster, Clients(tmp_path / "history", seed) as clients:
         stage = LoopbackStage(cluster, clients, tmp_path / "history")
         stage.load(seed)
         stage.form(3)

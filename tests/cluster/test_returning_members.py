@@ -10,6 +10,7 @@ from pathlib import Path
 import pytest
 
 from clusters.loopback import Cluster
+from dbaccessor.modes import Mode
 from fault_run.writer import Writer
 
 _LATEST_SECONDS = 1.0
@@ -47,7 +48,7 @@ def rebooted(cluster: Cluster, away: list[int]) -> Callable[[], None]:
 
 @pytest.mark.parametrize("lost", [resumed, rebooted])
 def test_returning_members_acknowledge_nothing_and_keep_their_data_aside(tmp_path: Path, lost):
-    with Cluster(tmp_path, block=62) as cluster:
+    with Cluster(tmp_path, block=62, mode=Mode.CHARM) as cluster:
         cluster.form(3)
         away = [1, 2]
 

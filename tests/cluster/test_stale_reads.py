@@ -15,6 +15,7 @@ import pytest
 from clusters.loopback import Cluster
 from dbaccessor import errors
 from dbaccessor.client.aio.database import Database, Transaction
+from dbaccessor.modes import Mode
 
 
 def database(cluster: Cluster) -> Database:
@@ -76,7 +77,7 @@ def test_leader_deposed_while_paused_serves_no_stale_read(tmp_path: Path, questi
         except errors.Indefinite:
             pass  # Honest as well: it may be asked again.
 
-    with Cluster(tmp_path, block=61) as cluster:
+    with Cluster(tmp_path, block=61, mode=Mode.CHARM) as cluster:
         cluster.form(3)
         for number in range(5):
             asyncio.run(one_round(cluster, 10 * number))

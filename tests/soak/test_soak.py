@@ -14,6 +14,7 @@ from typing import Any
 import pytest
 
 from clusters.loopback import Cluster
+from dbaccessor.modes import Mode
 from fault_run import client, verdict
 from fault_run.clients import Clients
 
@@ -47,7 +48,7 @@ def service_nice() -> str:
 @pytest.mark.timeout(SECONDS + 300)
 def test_busy_cores_cause_no_leader_change_or_demotion(tmp_path: Path):
     seen: list[tuple[float, Any, Any]] = []
-    with Cluster(tmp_path, block=67) as cluster, Clients(tmp_path / "history", 0) as clients:
+    with Cluster(tmp_path, block=67, mode=Mode.CHARM) as cluster, Clients(tmp_path / "history", 0) as clients:
         if LATENCY_MS is not None:
             cluster.settings = {"network-latency-ms": int(LATENCY_MS)}
         cluster.before = ["nice", "-n", service_nice()]

@@ -21,12 +21,13 @@ from dbaccessor.dqlite.workarounds import size_limits
 from dbaccessor.dqlite.workarounds.wal_watch import WalWatch
 from dbaccessor.member.commands import Commands
 from dbaccessor.member.worker import Worker
+from dbaccessor.modes import Mode
 from dbaccessor.state import directory_lock
 
 
 @pytest.fixture
 def cluster(tmp_path: Path):
-    with Cluster(tmp_path, 82) as made:
+    with Cluster(tmp_path, 82, mode=Mode.IN_PROCESS) as made:
         yield made
 
 

@@ -14,11 +14,12 @@ from clusters.offline import hactl
 from dbaccessor import errors
 from dbaccessor.accessor import DbAccessor
 from dbaccessor.backup import archive
+from dbaccessor.modes import Mode
 
 
 @pytest.fixture
 def cluster(tmp_path: Path):
-    with Cluster(tmp_path, 88) as made:
+    with Cluster(tmp_path, 88, mode=Mode.IN_PROCESS) as made:
         yield made
 
 

@@ -13,6 +13,7 @@ import pytest
 
 from clusters.loopback import Cluster
 from clusters.offline import database, hactl
+from dbaccessor.modes import Mode
 from system import private_network
 
 RELEASED = Path(__file__).parents[2] / "golden" / "released-data"
@@ -37,6 +38,7 @@ def read(cluster: Cluster, numbers: list[int], name: str, sql: str) -> list[list
 @pytest.mark.long
 @pytest.mark.parametrize("folder", EMBEDDED, ids=lambda path: path.name)
 def test_the_state_directories_of_a_released_cluster_continue_with_every_row(cluster: Cluster, folder: Path):
+    cluster.mode = Mode.IN_PROCESS
     for n in range(3):
         cluster.state_dir(n).mkdir(mode=0o700)
         subprocess.run(["tar", "xf", folder / f"embedded-{n}.tar.gz", "-C", cluster.state_dir(n)], check=True)

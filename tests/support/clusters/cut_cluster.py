@@ -10,6 +10,7 @@ from localjuju.hosts.network import Cut, Network
 from localjuju.state import spaces
 
 from clusters.loopback import Cluster
+from dbaccessor.modes import Mode
 
 _SUBNET = "10.88.0.0/24"
 
@@ -17,8 +18,8 @@ _SUBNET = "10.88.0.0/24"
 class CutCluster(Cluster):
     """A cluster whose controllers have hosts of their own on one bridge. To be used in a fresh network namespace."""
 
-    def __init__(self, root: Path) -> None:
-        super().__init__(root, tls=True)
+    def __init__(self, root: Path, *, mode: Mode = Mode.CHARM) -> None:
+        super().__init__(root, tls=True, mode=mode)
         self._hosted: dict[int, subprocess.Popen[str]] = {}
         self._topology = spaces.Topology()
         self._topology.add_subnet(_SUBNET, spaces.ALPHA)

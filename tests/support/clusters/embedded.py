@@ -12,6 +12,7 @@ from dbaccessor.accessor import DbAccessor
 from dbaccessor.client.aio.database import Database, Transaction
 from dbaccessor.client.aio.namespaces import Databases
 from dbaccessor.client.instruments import Namespace
+from dbaccessor.modes import Mode
 from dbaccessor.schema import Patch
 
 FIRST = Patch(1, "0001-first.sql", ("CREATE TABLE parent (a INTEGER NOT NULL PRIMARY KEY, b TEXT NOT NULL)",))
@@ -29,6 +30,7 @@ CONTRACT = Patch(3, "0003-contract.sql", ("DROP VIEW v", "ALTER TABLE parent DRO
 
 def on_one(cluster: Cluster, play: Callable[[DbAccessor], Awaitable[None]], version: int = 0) -> None:
     async def run() -> None:
+        cluster.mode = Mode.IN_PROCESS
         cluster.configure([0])
         async with DbAccessor(cluster.state_dir(0), version=version) as accessor:
             await play(accessor)

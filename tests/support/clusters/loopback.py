@@ -20,6 +20,7 @@ import yaml
 
 from controller.unit import unix_http
 from dbaccessor.client.connectors import OutsideConnector
+from dbaccessor.modes import Mode
 from dbaccessor.network.tls import cert_files
 from dbaccessor.network.tls.tls_contexts import Keyring
 from injection import freezing
@@ -30,16 +31,23 @@ LIB = Path(__file__).parents[3] / "lib"
 _SUPPORT = Path(__file__).parents[1]
 _CRASHING = "programs.crashing_controllerd"
 _PROGRAM = ["-m", "controller.daemon"]
+_KEYS_OF_MODE: dict[Mode, dict[str, Any]] = {
+    Mode.CHARM: {"application": "controller"},
+    Mode.IN_PROCESS: {},
+    Mode.STANDALONE: {"changes": {}},
+}
 
 
 class Cluster:
     """Controllers by number: n has 127.<block>.<by process>.<10+n>. A context manager that ends what it started.
 
     `tls`: each gets a certificate of the test's own authority, and nothing goes in clear.
+    `mode`: whose rules the controllers follow, by default the charm's. A change applies from the next `configure`.
     """
 
-    def __init__(self, root: Path, block: int = 77, *, tls: bool = False) -> None:
+    def __init__(self, root: Path, block: int = 77, *, tls: bool = False, mode: Mode = Mode.CHARM) -> None:
         self.root = root
+        self.mode = mode
         self.authority: TestAuthority | None = None
         if tls:
             self.authority = TestAuthority()
@@ -102,6 +110,7 @@ class Cluster:
                 "db-bind-addresses": {str(i): self.address(i) for i in named},
                 "tls": "off" if self.authority is None else "required",
                 "metrics": {"port": self.metrics_port, "addresses": [self.address(n)]} if self.metrics_port else None,
+                **_KEYS_OF_MODE[self.mode],
                 **self.settings,
                 **changes,
             }

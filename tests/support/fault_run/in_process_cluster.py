@@ -34,7 +34,7 @@ class Machine:
     process: preloaded.Process | None = field(default=None, repr=False)
 
 
-class ClusterIdentity:
+class MixedModeCluster:
     """Members by id, at 127.<block>.<by process>.<10 + id>. A context manager that ends what it started.
 
     `secret` is the authority's file, None without TLS. `crashes` lists the processes that a signal of their own ended.
@@ -50,7 +50,7 @@ class ClusterIdentity:
         self._block = block
         root.mkdir(exist_ok=True)
 
-    def __enter__(self) -> ClusterIdentity:
+    def __enter__(self) -> MixedModeCluster:
         return self
 
     def __exit__(self, *_: object) -> None:

@@ -17,7 +17,7 @@ from dbaccessor import authority
 from dbaccessor.dqlite.raft import disk_log
 from dbaccessor.state.store import Store
 from fault_run.clients import WITH_DBAPI, Clients
-from fault_run.in_process_cluster import ClusterIdentity
+from fault_run.in_process_cluster import MixedModeCluster
 from system import preloaded
 
 Disturbance = Callable[[random.Random, str], contextlib.AbstractContextManager[None]]
@@ -25,8 +25,8 @@ Disturbance = Callable[[random.Random, str], contextlib.AbstractContextManager[N
 _BLOCK, _OTHER_BLOCK = 52, 53
 
 
-class OwnMembersStage:
-    """A context manager. Members with an even id call `dbaccessor.connect`, the others `ownconf.write`."""
+class MixedModeStage:
+    """Members with an even id run in the standalone mode, and the others in-process. A context manager."""
 
     def __init__(self, root: Path, clients: Clients, folder: Path, *, tls: bool) -> None:
         self._clients = clients
@@ -36,12 +36,12 @@ class OwnMembersStage:
             authority.found(root / "authority")
             authority.sign_client(root / "authority", root / "client")
             self._certificates, secret = str(root / "client"), root / "authority" / authority.FILE_NAME
-        self.cluster = ClusterIdentity(root, _BLOCK, secret)
+        self.cluster = MixedModeCluster(root, _BLOCK, secret)
         self._scratch = root / "scratch"
         self._paused: set[str] = set()
         self._next_id = 0
 
-    def __enter__(self) -> OwnMembersStage:
+    def __enter__(self) -> MixedModeStage:
         return self
 
     def __exit__(self, *why: object) -> None:
@@ -282,8 +282,8 @@ class OwnMembersStage:
         with self._mounted({victim: directory}):
             yield
 
-    def _elsewhere(self, members: list[str]) -> ClusterIdentity:
-        other = ClusterIdentity(self._scratch / "elsewhere", _OTHER_BLOCK, self.cluster.secret)
+    def _elsewhere(self, members: list[str]) -> MixedModeCluster:
+        other = MixedModeCluster(self._scratch / "elsewhere", _OTHER_BLOCK, self.cluster.secret)
         other.crashes = self.cluster.crashes
         other.add(members)
         return other

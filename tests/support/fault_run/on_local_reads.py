@@ -1,5 +1,7 @@
 """A fault run of local reads: each member has a host of its own, with a `bank_client` that reads its copy, under TLS.
 
+The members run in the standalone mode.
+
 Run it as root, in a new network namespace: `unshare --net python -m fault_run.on_local_reads FOLDER MEMBERS SECONDS
 SEED`. A further argument names the `lib` of a release. Member 0 then runs that release, member 1 this checkout, and the
 others change between the two at each start.

@@ -16,6 +16,7 @@ import time
 from pathlib import Path
 
 from clusters.loopback import Cluster
+from dbaccessor.modes import Mode
 from fault_run import client, verdict
 from fault_run.clients import OPS, Clients
 
@@ -74,7 +75,7 @@ def main() -> None:
     rng = random.Random(seed)
     disks = Disks(folder)
     everybody = range(_COUNT)
-    with Cluster(folder, block=69) as cluster, Clients(folder / "history", seed) as clients:
+    with Cluster(folder, block=69, mode=Mode.CHARM) as cluster, Clients(folder / "history", seed) as clients:
         cluster.form(_COUNT)
         for n in everybody:
             sync(cluster.state_dir(n) / "controller.conf")  # The charm does so; the test wrote it here.

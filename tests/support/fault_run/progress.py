@@ -26,6 +26,7 @@ from clusters.cut_cluster import CutCluster
 from clusters.rows import retry_transaction
 from controller.unit import unix_http
 from dbaccessor import errors
+from dbaccessor.modes import Mode
 from fault_run import client, verdict
 from fault_run.clients import OPS, WITH_DBAPI, Clients
 from fault_run.power_loss import Disks
@@ -216,7 +217,7 @@ def inject_faults(cluster, stage, count, rng, seconds):
 
 def main(folder, count, seed, seconds):
     disks, everybody = Disks(folder, count, _DISK_BYTES), range(count)
-    with CutCluster(folder) as cluster, Clients(folder / "history", seed) as clients:
+    with CutCluster(folder, mode=Mode.CHARM) as cluster, Clients(folder / "history", seed) as clients:
         cluster.form(count)
         addresses, certificates = {str(n): cluster.address(n) for n in everybody}, str(cluster.state_dir(0) / "tls")
         clients.start(addresses, WITH_DBAPI, certificates=certificates)

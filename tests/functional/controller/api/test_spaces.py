@@ -89,7 +89,7 @@ def test_configured_management_space_holds_under_any_responsible_controller(clus
         ("remove-space", "blue"),
     ):
         done = hactl.run(cluster.state_dir(2), *words)
-        assert (done.returncode, "`juju config <application> juju-mgmt-space=…`" in done.stderr) == (1, True), done
+        assert (done.returncode, "`juju config controller juju-mgmt-space=…`" in done.stderr) == (1, True), done
 
     # Whoever is responsible next goes on with what its own configuration says, and never with an older one.
     held = {lease["name"]: lease["holder"] for lease in hactl.ask(cluster.state_dir(0), "leases")["leases"]}

@@ -15,6 +15,7 @@ from clusters.loopback import Cluster
 from clusters.offline import database, hactl, insert, json_output, rows
 from dbaccessor.dqlite import node
 from dbaccessor.dqlite.raft import disk_log
+from dbaccessor.modes import Mode
 from dbaccessor.state.identity import node_name
 from dbaccessor.state.store import Store
 from injection.stepwise import enumerate_steps
@@ -152,7 +153,7 @@ def test_data_without_an_identity_stays_in_place_and_is_recovered(cluster):
     cluster.configure([0])
     cluster.start(0)
     cluster.wait(lambda: "without an identity file" in reason(cluster, 0), "it waits")
-    assert "dbaccessor recover" in cluster.status(0)["waits"][0]["remedy"]
+    assert "hactl recover" in cluster.status(0)["waits"][0]["remedy"]
     aside = cluster.state_dir(0) / "dqlite"
 
     running = hactl("recover", aside, "--into", cluster.state_dir(0), "--apply")
@@ -171,6 +172,7 @@ def test_data_without_an_identity_stays_in_place_and_is_recovered(cluster):
 @pytest.mark.long
 def test_rival_epochs_wait_until_recover_chooses_one(cluster):
     """Both wait with the reason "the members are in rival epochs: decide which data counts"."""
+    cluster.mode = Mode.IN_PROCESS  # Under the charm, the unit reports the split, and the member does not.
     cluster.form(2)
     insert(cluster, range(2), range(3))
     cluster.kill(0, 1)

@@ -111,7 +111,7 @@ def test_damaged_copy_names_the_command_that_keeps_its_rows(cluster):
     move(cluster, 0)
     zeroed(cluster.state_dir(0) / "dqlite" / "metadata1")
     cluster.start(0)
-    cluster.wait(lambda: "use dbaccessor recover --salvage" in wait_reason(cluster, 0), "it says what to type")
+    cluster.wait(lambda: "use hactl recover --salvage" in wait_reason(cluster, 0), "it says what to type")
     assert cluster.terminate(0) == 0
 
     done = hactl("recover", cluster.state_dir(0), "--salvage", "--apply")
@@ -131,7 +131,7 @@ def test_copies_without_third_member_wait_for_hactl_recover(cluster):
     cluster.start(0, 1)
     for n in (0, 1):
         cluster.wait(lambda n=n: "no answer from controller 2" in wait_reason(cluster, n), "it names the missing one")
-        assert "dbaccessor recover" in wait_reason(cluster, n)
+        assert "hactl recover" in wait_reason(cluster, n)
     for n in (0, 1):
         assert cluster.terminate(n) == 0
 

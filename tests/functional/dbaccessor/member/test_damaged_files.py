@@ -109,7 +109,7 @@ def _serve(cluster: Cluster, what: str) -> None:
     """Wait until the lone controller serves, if necessary after the command that its status names."""
 
     def named() -> bool:
-        return any("use dbaccessor recover --salvage" in w["remedy"] for w in cluster.status(0).get("waits", []))
+        return any("use hactl recover --salvage" in w["remedy"] for w in cluster.status(0).get("waits", []))
 
     cluster.wait(lambda: cluster.serving(0) or named(), f"it serves or says what to type with {what}")
     if not cluster.serving(0):

@@ -21,8 +21,6 @@ from system import crowding
 BLOCKS = (91, 92, 93)
 # The longest that the others may have been silent by a survivor's clock before it goes on alone.
 HOLD_SECONDS = timing.for_latency(timing.LATENCY_DEFAULT_MS).hold_seconds
-# Without a charm, an empty member may have a disk that is not mounted yet, so the survivor waits for it.
-UNDER_THE_CHARM = {"application": "controller"}
 
 
 @pytest.mark.long
@@ -72,7 +70,7 @@ def test_two_voters_of_a_superseded_epoch_form_no_quorum(cluster):
         cluster.wait(lambda n=n: [w["for"] for w in cluster.status(n).get("waits", [])] == ["epoch"], "it waits")
         (wait,) = cluster.status(n)["waits"]
         assert wait["reason"] == "epoch 2 was begun elsewhere, this node's data is of epoch 1"
-        assert "dbaccessor recover" in wait["remedy"]
+        assert "hactl recover" in wait["remedy"]
         assert cluster.status(n)["cluster"]["leader"] in (None, "")
 
     cluster.configure(range(3), **{"db-epoch": 1})
@@ -90,7 +88,7 @@ def stays_out(cluster: Cluster, n: int, why: str) -> None:
     assert cluster.state(n) == "waiting"
     assert says_so()
     (wait,) = (w for w in cluster.status(n)["waits"] if w["for"] == "leader")
-    assert "dbaccessor recover" in json.dumps(wait)
+    assert "hactl recover" in json.dumps(wait)
     assert cluster.epoch(n) == 1
 
 
@@ -214,7 +212,6 @@ def test_survivor_of_two_kills_writes_within_five_seconds(tmp_path):
 
 @pytest.mark.long
 def test_two_fresh_controllers_in_place_of_two_dead_ones_heal_the_cluster(cluster):
-    cluster.settings |= UNDER_THE_CHARM
     cluster.form(3)
     write(cluster, 0, 1, 2, value=1)
 
@@ -230,7 +227,6 @@ def test_two_fresh_controllers_in_place_of_two_dead_ones_heal_the_cluster(cluste
 
 @pytest.mark.long
 def test_unjoined_new_controller_does_not_block_the_survivor(cluster):
-    cluster.settings |= UNDER_THE_CHARM
     cluster.form(3)
     write(cluster, 0, 1, 2, value=1)
     cluster.configure(range(4), told=[3])  # The leader's does not name it yet, and refuses it.
