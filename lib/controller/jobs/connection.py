@@ -6,6 +6,7 @@ import contextlib
 from typing import Any, Literal, Protocol
 
 from dbaccessor import errors
+from dbaccessor.client.transaction_state import TransactionState
 from dbaccessor.dbapi.block import Block
 from dbaccessor.dbapi.connection import LEGACY_TRANSACTION_CONTROL, Connection, exclusive
 from dbaccessor.dqlite.protocol.results import Result
@@ -30,17 +31,23 @@ class Channel(Protocol):
         ...
 
 
+class _Transaction(TransactionState):
+    """A transaction of a job."""
+
+    is_sent = False  # Whether the channel has got its first statement, and not yet its end.
+
+
 class JobSession:
     """Keeps one connection's transaction, which begins with its first statement. Not thread-safe."""
 
     def __init__(self, channel: Channel) -> None:
-        self.in_transaction = False
+        self.transaction = _Transaction(is_open=False)
+        """The open transaction, or else the last one."""
         self.lock_seconds: float | None = None
         """Has no effect, because controllerd queues the transactions of a job."""
         self.uncommitted: set[object] = set()
         """Has an entry for this session from its first write until `commit` or `roll_back`."""
         self._channel = channel
-        self._has_begun = False
         self._mark = object()
 
     @property
@@ -53,15 +60,17 @@ class JobSession:
             raise errors.Refused("foreign keys are always on for a job: rebuild a table in a schema patch")
 
     def begin(self) -> None:
-        if self.in_transaction:
+        if self.transaction.is_open:
             raise errors.Refused("cannot start a transaction within a transaction", code=errors.ERROR)
-        self.in_transaction = True
+        if self.transaction.is_sent:  # An exception has cut its end short.
+            self.abandon()
+        self.transaction = _Transaction(is_open=True)
 
     def run(self, statement: Statement, values: tuple[Value, ...]) -> Result:
-        if not self.in_transaction:
+        if not self.transaction.is_open:
             return self._channel.ask("alone", statement.sql, values)
-        step: Step = "continue" if self._has_begun else "begin"
-        self._has_begun = True
+        step: Step = "continue" if self.transaction.is_sent else "begin"
+        self.transaction.is_sent = True
         result = self._channel.ask(step, statement.sql, values)
         if statement.kind is Kind.WRITE:
             self.uncommitted.add(self._mark)
@@ -75,7 +84,8 @@ class JobSession:
             self._end("rollback")
 
     def abandon(self) -> None:
-        self.in_transaction = self._has_begun = False
+        # One line, so that an exception cannot come between the two.
+        self.transaction.is_open = self.transaction.is_sent = False
         self._channel.close()
 
     def spoil(self) -> None:
@@ -83,10 +93,10 @@ class JobSession:
 
     def _end(self, step: Step) -> None:
         try:
-            self.in_transaction = False
+            self.transaction.is_open = False
             self.uncommitted.discard(self._mark)
-            if self._has_begun:
-                self._has_begun = False
+            if self.transaction.is_sent:
+                self.transaction.is_sent = False
                 self._channel.ask(step)
         except BaseException:
             self.abandon()

@@ -35,6 +35,7 @@ _RUNTIME: Final = (
     "dbaccessor/dqlite/protocol/*.py",
     "dbaccessor/dqlite/workarounds/*.py",
     "dbaccessor/client/__init__.py",
+    "dbaccessor/client/transaction_state.py",
     "dbaccessor/client/local_reads/__init__.py",
     "dbaccessor/client/local_reads/callbacks.py",
     "dbaccessor/client/local_reads/queries.py",

@@ -120,7 +120,7 @@ async def _take(connector: Connector, dialer: Dialer, local_data: Path, folder: 
             raise errors.NotReady("the leader has just stepped down")
         return found[1]
 
-    leader = await retry.run_idempotent(lambda: retry.until_done(set_mark, deadline, lambda: False), deadline)
+    leader = await retry.run_idempotent(lambda: retry.Retries(deadline).run(set_mark), deadline)
     copied = folder / "log"
     copied.mkdir()
     if leader == dialer.caller.name:

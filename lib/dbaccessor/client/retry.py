@@ -11,11 +11,12 @@ import asyncio
 import contextlib
 import random
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
-from typing import TypeVar
+from typing import TypeVar, TypeVarTuple
 
 from dbaccessor import errors
 
 _T = TypeVar("_T")
+_Arguments = TypeVarTuple("_Arguments")
 
 # Pauses between two attempts. They are long enough to add little load to an election, but shorter than a failover.
 FIRST_PAUSE_SECONDS = 0.005
@@ -45,19 +46,47 @@ def pauses() -> Iterator[float]:
         pause = min(2 * pause, MAX_PAUSE_SECONDS)
 
 
-async def until_done(attempt: Callable[[], Awaitable[_T]], deadline: float, given_up: Callable[[], bool]) -> _T:
-    """Call `attempt` until it succeeds, and return its result. Retry only after NotReady and NotLeader.
+class Retries:
+    """The retry loop of one call, with its deadline and its pauses. A blocking driver replaces `has_time` and `pause`.
 
-    Raise the last of these errors if the deadline leaves no time for another attempt, or if `given_up()` is true.
+    `after` has the errors that cause another attempt. No further attempt begins once `given_up()` is true.
     """
-    waits = pauses()
-    while True:
-        try:
-            return await attempt()
-        except (errors.NotReady, errors.NotLeader) as error:
-            if error.code == errors.NOT_RESENT or given_up() or left(deadline) <= (wait := next(waits)):
-                raise
-        await asyncio.sleep(wait)
+
+    def __init__(
+        self,
+        deadline: float,
+        given_up: Callable[[], bool] = lambda: False,
+        after: tuple[type[errors.DbAccessorError], ...] = (errors.NotReady, errors.NotLeader),
+    ) -> None:
+        self.deadline = deadline
+        self._given_up = given_up
+        self._after = after
+        self._pauses: Iterator[float] | None = None  # None until an attempt has failed.
+        self._is_exhausted = False
+
+    async def run(self, attempt: Callable[[*_Arguments], Awaitable[_T]], *arguments: *_Arguments) -> _T:
+        """Call `attempt` until it succeeds, and return its result. Raise its last error if no attempt is left.
+
+        An attempt may itself call `run` for one of its steps. If that inner call gives up, so does the outer one.
+        """
+        while True:
+            try:
+                return await attempt(*arguments)
+            except self._after as error:
+                self._pauses = self._pauses or pauses()
+                seconds = next(self._pauses)
+                if error.code == errors.NOT_RESENT or self._given_up() or not self.has_time(error, seconds):
+                    self._is_exhausted = True
+                if self._is_exhausted:
+                    raise
+            await self.pause(seconds)
+
+    def has_time(self, error: errors.DbAccessorError, pause_seconds: float) -> bool:
+        """Return whether another attempt can begin in time after this error and this pause."""
+        return left(self.deadline) > pause_seconds
+
+    async def pause(self, seconds: float) -> None:
+        await asyncio.sleep(seconds)
 
 
 class Doubt:

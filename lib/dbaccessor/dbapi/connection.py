@@ -64,7 +64,7 @@ def exclusive(method: _Method) -> _Method:
             if transactions.is_waiting:  # Each call would take the other's answer, even for a COMMIT.
                 raise exceptions.ProgrammingError(_INTERRUPTED)
             try:
-                transactions.forget_ended()
+                transactions.note_ended()
                 return method(self, *arguments, **keywords)
             except errors.DbAccessorError as error:
                 raise exceptions.translate(error) from error
@@ -105,8 +105,6 @@ class Connection(Extensions):
         self._thread = threading.get_ident() if check_same_thread else None
         self._lock = threading.RLock()
         self._closed = False
-        self._has_only_ddl = False  # Whether sqlite3 would have begun no transaction for the statements so far.
-        self._began_unlike_sqlite3 = False  # Whether it would have begun none for the first of them.
         self._level: str | EllipsisType | None = ...
         self._pid = os.getpid()  # From here on, `__del__` finds all attributes.
         self.autocommit = autocommit
@@ -147,7 +145,7 @@ class Connection(Extensions):
 
     @property
     def in_transaction(self) -> bool:
-        return self._session.in_transaction
+        return self._session.transaction.is_open
 
     @property
     def total_changes(self) -> int:
@@ -296,8 +294,9 @@ class Connection(Extensions):
             result = self._run_with_python(name, statement, values, is_alone=not self.in_transaction)
         else:
             result = self._transactions.run(statement, values)
-        if self._has_only_ddl:
-            self._transactions.temporary_names.commit()
+        transaction = self._session.transaction
+        if transaction.is_open and transaction.has_only_ddl:  # sqlite3 has committed the DDL.
+            transaction.committed_names = transaction.hidden_names
         if statement.wants_types and not isinstance(result, TypedResult) and result.returned:
             raise exceptions.NotSupportedError("PARSE_DECLTYPES needs a leader of 0.4.0 or later")
         if edits:
@@ -358,9 +357,9 @@ class Connection(Extensions):
         self._check_statement(statement)
         is_case_sensitive = self._transactions.settings.values["case_sensitive_like"]
         if statement.verb not in ("CREATE", "ALTER"):
-            edits += rewriting.counters(
-                sql, self._transactions.counters, is_known_to_leader=self._transactions.has_inserted
-            )
+            transaction = self._session.transaction
+            has_inserted = transaction.is_open and transaction.has_inserted
+            edits += rewriting.counters(sql, self._transactions.counters, is_known_to_leader=has_inserted)
             edits += rewriting.case_sensitive_like(sql) if is_case_sensitive else ()
             edits += dumps.without_unistr(sql)
         elif is_case_sensitive and rewriting.has_like(sql):
@@ -368,24 +367,30 @@ class Connection(Extensions):
         return statements.read(rewriting.apply(sql, edits)) if edits else statement, edits
 
     def _begin_for(self, statement: Statement, *, in_script: bool = False) -> None:
-        if statement.kind is Kind.READ and not (self.serializable or self._began_unlike_sqlite3):
+        """Begin a transaction if the connection's mode asks for one before this statement."""
+        if statement.kind is Kind.READ and not self.serializable:
             return
         is_ddl = statement.kind is Kind.WRITE and not statement.counts_rows
-        if self._has_only_ddl and statement.verb == "BEGIN":  # sqlite3 has committed the DDL.
-            self.commit()
-        self._began_unlike_sqlite3 &= self.in_transaction
-        self._has_only_ddl &= self.in_transaction and (is_ddl or statement.kind is Kind.READ)
-        if self.in_transaction or in_script or self.commits_each_write or statement.kind is Kind.CONTROL:
+        transaction = self._session.transaction
+        if transaction.is_open:
+            if transaction.has_only_ddl and statement.verb == "BEGIN":  # sqlite3 has committed the DDL.
+                self.commit()
+            elif not is_ddl and statement.kind is not Kind.READ:
+                transaction.has_only_ddl = False
+            return
+        if in_script or self.commits_each_write or statement.kind is Kind.CONTROL:
             return
         only_for_rows = self._autocommit == LEGACY_TRANSACTION_CONTROL and self._level is not ...
         if self.serializable or (statement.counts_rows if only_for_rows else statement.kind is not Kind.READ):
             self._trace(f"BEGIN {self.isolation_level or ''}")
             self._transactions.begin()
             is_default = self._autocommit == LEGACY_TRANSACTION_CONTROL and not self.serializable
-            self._has_only_ddl = self._began_unlike_sqlite3 = is_ddl and is_default
+            transaction = self._session.transaction
+            # One line, so that an exception cannot come between the two.
+            transaction.has_only_ddl = transaction.began_with_ddl = is_ddl and is_default
 
     def _warn_of_lost_ddl(self) -> None:
-        if self._began_unlike_sqlite3 and self.in_transaction:
+        if self.in_transaction and self._session.transaction.began_with_ddl:
             log.warning(_LOST_DDL)
 
     def _run_batches(self, statement: Statement, many: Iterable[Parameters]) -> int:
@@ -409,7 +414,7 @@ class Connection(Extensions):
         rows = settings.apply(pragma)
         if pragma.name == "foreign_keys" and not self.in_transaction:  # SQLite too ignores it within a transaction.
             session.foreign_keys = bool(settings.values["foreign_keys"])
-        elif self._has_only_ddl and session.foreign_keys != bool(settings.values["foreign_keys"]):
+        elif session.transaction.has_only_ddl and session.foreign_keys != bool(settings.values["foreign_keys"]):
             # sqlite3 has committed the DDL, and obeys. Ignoring the pragma would let rows lose their parents.
             session.foreign_keys = not session.foreign_keys
             self.commit()

@@ -78,7 +78,6 @@ class Settings:
     def __init__(self) -> None:
         self.values: dict[str, int | str] = dict.fromkeys(("busy_timeout", *_SWITCHES, *_FOR_TRANSACTIONS), 0)
         self.values["secure_delete"] = 2
-        self._sent: dict[str, int | str] = {}
         self._defaults = {name: self.values[name] for name in _FOR_TRANSACTIONS}
 
     def apply(self, pragma: Pragma) -> Rows:
@@ -98,19 +97,12 @@ class Settings:
             return NO_ROWS
         return Rows(("timeout" if name == "busy_timeout" else name,), (((_TUNING | _FIXED | self.values)[name],),))
 
-    def unsent(self) -> dict[str, int | str]:
-        """Return the values that the present or next transaction lacks."""
-        return {name: self.values[name] for name, was in self._defaults.items() if self._differs(name, was)}
-
-    def note_sent(self, name: str) -> None:
-        self._sent[name] = self.values[name]
+    def unsent(self, sent: dict[str, int | str]) -> dict[str, int | str]:
+        """Return the values that a transaction lacks if it has got those in `sent`."""
+        return {name: self.values[name] for name, has in (self._defaults | sent).items() if self.values[name] != has}
 
     def end_transaction(self) -> None:
-        self._sent.clear()
         self.values["defer_foreign_keys"] = 0
-
-    def _differs(self, name: str, default: int | str) -> bool:
-        return self.values[name] != self._sent.get(name, default)
 
 
 def _value(name: str, text: str) -> int | str:

@@ -8,6 +8,7 @@ from typing import Final, Protocol, TypeVar, runtime_checkable
 
 from dbaccessor import errors
 from dbaccessor.client.local_reads.queries import Definitions
+from dbaccessor.client.transaction_state import TransactionState
 from dbaccessor.dbapi import pragmas, temporary_names
 from dbaccessor.dbapi.exceptions import NotSupportedError
 from dbaccessor.dqlite.protocol.results import Result
@@ -31,10 +32,11 @@ _T = TypeVar("_T")
 class Session(Protocol):
     """What a connection runs on. `dbaccessor.client.sync.session.Session` describes the methods."""
 
-    in_transaction: bool
     foreign_keys: bool
     lock_seconds: float | None
 
+    @property
+    def transaction(self) -> TransactionState: ...
     def begin(self) -> None: ...
     def run(self, statement: Statement, values: tuple[Value, ...]) -> Result: ...
     def commit(self) -> None: ...
@@ -52,7 +54,11 @@ class LocalQueries(Protocol):
 
 
 class Transactions:
-    """Not thread-safe. Raises the errors of `dbaccessor.errors`."""
+    """Gives one connection SQLite's rules for transactions, savepoints, pragmas and counters. Not thread-safe.
+
+    It keeps only what outlasts a transaction. The rest is in `Session.transaction`. It raises the errors of
+    `dbaccessor.errors`.
+    """
 
     is_waiting = False
     """Whether a call of the session has not returned. Its thread may run a signal handler or a finalizer meanwhile."""
@@ -62,17 +68,13 @@ class Transactions:
         self.total_changes = 0
         self.inserted = Result(0, 0)
         """The result of the last statement that has inserted a row."""
-        self.has_inserted = False
-        """Whether that statement belongs to the open transaction."""
         # The node reports the rowid 0 after an insert into a view or a WITHOUT ROWID table, but also for a real row 0.
         self._last_nonzero = self.inserted
         self._tables_with_zero: set[str] = set()  # The targets of the inserts since `_last_nonzero`.
         self._changes = 0
         self._session = session
-        self.temporary_names = temporary_names.TemporaryNames()
-        self._savepoints: list[str] = []  # Only if the first one has begun the transaction.
-        self._has_begun = False  # Whether these attributes still describe a transaction, which may have ended by now.
-        self._commit_error: errors.DbAccessorError | None = None  # From a failed commit until a rollback or new work.
+        self._temporary_names = temporary_names.TemporaryNames()
+        self._last_ended = session.transaction  # The last one that `note_ended` has seen.
 
     def counters(self) -> dict[str, int | None]:
         """Return what these SQL functions would return on one SQLite connection. None if the node has not told it."""
@@ -81,10 +83,8 @@ class Transactions:
         return {"LAST_INSERT_ROWID": rowid, "CHANGES": self._changes, "TOTAL_CHANGES": self.total_changes}
 
     def begin(self) -> None:
-        self.forget_ended()
-        self._has_begun = True
+        self.note_ended()
         self._session.begin()
-        self.accept_failed_commit()
 
     def commit(self) -> None:
         """End the transaction. If that fails, each further commit fails too, until a rollback or new work.
@@ -92,25 +92,26 @@ class Transactions:
         SQLite keeps a transaction open after a busy COMMIT, so programs call `commit` again. Here it has ended, and a
         commit of nothing would tell them that their rows are stored.
         """
-        if self._session.in_transaction:
-            self._commit_error = _INTERRUPTED_COMMIT
-            self.temporary_names.commit()
+        transaction = self._session.transaction
+        if transaction.is_open:
+            transaction.commit_error = _INTERRUPTED_COMMIT
+            transaction.committed_names = transaction.hidden_names
             try:
                 self.wait_for(self._session.commit)
             except errors.DbAccessorError as error:
                 # The error itself would keep the connection alive, through its traceback.
-                self._commit_error = type(error)(str(error), code=error.code)
+                transaction.commit_error = type(error)(str(error), code=error.code)
                 raise
-            self._commit_error = None
-            self.forget_ended()
-        elif (failed := self._commit_error) is not None:
+            transaction.commit_error = None
+            self.note_ended()
+        elif (failed := transaction.commit_error) is not None:
             message = f"the last commit has failed and has ended its transaction, so call rollback(): {failed}"
             raise type(failed)(message, code=failed.code)
 
     def roll_back(self) -> None:
         self.wait_for(self._session.roll_back)
         self.accept_failed_commit()
-        self.forget_ended()
+        self.note_ended()
 
     def abandon(self) -> None:
         """Roll back without a request."""
@@ -119,16 +120,15 @@ class Transactions:
 
     def accept_failed_commit(self) -> None:
         """Note that the program has moved on from a failed commit, so that its next commit is about later work."""
-        self._commit_error = None
+        self._session.transaction.commit_error = None
 
-    def forget_ended(self) -> None:
-        """Reset what belonged to a transaction that has ended. An exception may have skipped this at its end."""
-        if self._has_begun and not self._session.in_transaction:
+    def note_ended(self) -> None:
+        """Apply the end of a transaction to the connection. Each call repeats this, as an exception may skip it."""
+        transaction = self._session.transaction
+        if not transaction.is_open and transaction is not self._last_ended:
             self.settings.end_transaction()
-            self.temporary_names.end_transaction()
-            self._savepoints.clear()
-            self.has_inserted = False
-            self._has_begun = False
+            self._temporary_names.end_transaction(transaction)
+            self._last_ended = transaction
 
     def wait_for(self, request: Callable[..., _T], *arguments: object) -> _T:
         """Call a method of the session that sends something."""
@@ -143,30 +143,32 @@ class Transactions:
             raise
 
     def control(self, verb: str, sql: str) -> None:
+        """Run BEGIN, COMMIT, END or ROLLBACK."""
         if verb == "ROLLBACK":
             self.roll_back()
         elif verb != "BEGIN":
             self.commit()
-        elif self._session.in_transaction or not _asks_for_lock(sql):
+        elif self._session.transaction.is_open or not _asks_for_lock(sql):
             self.begin()
         else:
             self._begin_with(statements.read("SELECT 1"), ())
 
     def run(self, statement: Statement, values: tuple[Value, ...]) -> Result:
         """Run a statement in the open transaction, or else by itself."""
+        transaction = self._session.transaction
         if statement.kind is Kind.WRITE and self.settings.values["query_only"]:
             raise errors.Refused("attempt to write a readonly database: PRAGMA query_only is on", code=_READONLY)
-        if statement.verb == "CREATE" and statement.temporary and not self._session.in_transaction:
+        if statement.verb == "CREATE" and statement.temporary and not transaction.is_open:
             raise NotSupportedError(f"{temporary_names.LIFETIME}, and none is open: send BEGIN first")
-        self.temporary_names.check(statement)
+        self._temporary_names.check(statement, transaction)
         if statement.verb == "DROP" and self._session.foreign_keys:
             self._protect_children(statements.dropped_table(statement.sql))
-        if statement.kind is Kind.SAVEPOINT and (self._savepoints or not self._session.in_transaction):
+        if statement.kind is Kind.SAVEPOINT and (transaction.savepoints or not transaction.is_open):
             return self._run_savepoint(statement)
         if statement.kind is Kind.WRITE:
             self.accept_failed_commit()
-        if statement.kind is Kind.WRITE and not self._session.in_transaction and self.settings.unsent():
-            result = self._begin_with(statement, values, then=self.commit)
+        if statement.kind is Kind.WRITE and not transaction.is_open and self.settings.unsent({}):
+            result = self._begin_with(statement, values, commits=True)
         else:
             result = self._send(statement, values)
         if statement.counts_rows:
@@ -183,28 +185,34 @@ class Transactions:
         else:
             self._tables_with_zero.clear()
             self._last_nonzero = result
-            self.has_inserted = self._session.in_transaction
+            self._session.transaction.has_inserted = True
 
     def query(self, sql: str, *values: Value) -> Rows:
         return self.run(statements.read(sql), values).returned
 
     def _send(self, statement: Statement, values: tuple[Value, ...]) -> Result:
-        if self._session.in_transaction:
-            for name, value in self.settings.unsent().items():
+        transaction = self._session.transaction
+        if transaction.is_open:
+            for name, value in self.settings.unsent(transaction.sent_pragmas).items():
                 pragma = statements.read(f"PRAGMA {name} = {('OFF', 'ON', 'FAST')[int(value)]}")
                 self.wait_for(self._session.run, pragma, ())
-                self.settings.note_sent(name)
+                transaction.sent_pragmas[name] = value
         result = self.wait_for(self._session.run, statement, values)
-        self.temporary_names.note(statement, self.query)
+        if self._temporary_names.note(statement, transaction):
+            hidden = self.wait_for(self._session.run, statements.read(temporary_names.HIDDEN_QUERY), ())
+            transaction.hidden_names = frozenset(name.upper() for (name,) in hidden.returned)
         return result
 
-    def _begin_with(self, statement: Statement, values: tuple[Value, ...], then: Callable[[], object] = bool) -> Result:
-        """Begin a transaction, and run its first statement and `then`. After any exception, no transaction is open."""
+    def _begin_with(self, statement: Statement, values: tuple[Value, ...], *, commits: bool = False) -> Result:
+        """Begin a transaction, and run its first statement. After any exception, no transaction is open."""
         try:
             try:
                 self.begin()
                 result = self._send(statement, values)
-                then()
+                if statement.verb == "SAVEPOINT":
+                    self._session.transaction.savepoints.append(_savepoint_name(statement))
+                if commits:
+                    self.commit()
             except errors.DbAccessorError:
                 self.roll_back()
                 raise
@@ -215,19 +223,20 @@ class Transactions:
 
     def _run_savepoint(self, statement: Statement) -> Result:
         """As in SQLite, a savepoint outside a transaction begins one, and its RELEASE commits."""
-        name = tokens.split(statement.sql)[-1].text.upper()
-        if not self._session.in_transaction:
+        name = _savepoint_name(statement)
+        transaction = self._session.transaction
+        if not transaction.is_open:
             if statement.verb != "SAVEPOINT":
                 raise errors.Refused(f"no such savepoint: {name.lower()}", code=errors.ERROR)
-            return self._begin_with(statement, (), then=lambda: self._savepoints.append(name))
+            return self._begin_with(statement, ())
         try:
             result = self._send(statement, ())
             if statement.verb == "SAVEPOINT":
-                self._savepoints.append(name)
-            elif name in self._savepoints:
-                newest = max(at for at, each in enumerate(self._savepoints) if each == name)
-                del self._savepoints[newest + (statement.verb == "ROLLBACK") :]
-                if not self._savepoints:
+                transaction.savepoints.append(name)
+            elif name in transaction.savepoints:
+                newest = max(at for at, each in enumerate(transaction.savepoints) if each == name)
+                del transaction.savepoints[newest + (statement.verb == "ROLLBACK") :]
+                if not transaction.savepoints:
                     self.commit()
         except errors.DbAccessorError:
             raise
@@ -244,6 +253,10 @@ class Transactions:
                     f"dropping {table} would delete or change rows of {child}: send PRAGMA foreign_keys = OFF before"
                     f" the transaction, or empty {child} first"
                 )
+
+
+def _savepoint_name(statement: Statement) -> str:
+    return tokens.split(statement.sql)[-1].text.upper()
 
 
 def _asks_for_lock(begin: str) -> bool:

@@ -84,7 +84,7 @@ async def require(connector: Connector, leader: str, limit_seconds: float) -> No
             await connection.set_application_id(0, deadline_seconds=retry.left(deadline))
 
     try:
-        await retry.until_done(commit, deadline, lambda: False)
+        await retry.Retries(deadline).run(commit)
     except (errors.DbAccessorError, OSError) as error:
         raise errors.NotReady(
             f"this node keeps its data, because {leader} has not committed a write without it: {error}"

@@ -80,7 +80,7 @@ def count_queries():
     def counted(session, statement, values):
         left_leader_at = session._left_leader_at
         result = run(session, statement, values)
-        if statement.kind is Kind.READ and not session.in_transaction:
+        if statement.kind is Kind.READ and not session.transaction.is_open:
             counts["local" if session._left_leader_at == left_leader_at else "leader"] += 1
         return result
 

@@ -9,7 +9,6 @@ from dbaccessor.client import retry
 from dbaccessor.client.aio.transaction import PoolRoute, Transaction
 from dbaccessor.client.core.group_commit import Group, Groups
 from dbaccessor.client.core.replay import ReplayableTransaction
-from dbaccessor.client.core.route import until_done
 from dbaccessor.dqlite.protocol.calls import Call
 from dbaccessor.dqlite.protocol.results import Result
 from dbaccessor.network import local_writers
@@ -52,7 +51,7 @@ class CommitQueue:
         work = ReplayableTransaction(route, replays=False)
         try:
             with local_writers.writing() as route.writer:
-                await until_done(route, work.begin)
+                await route.retries().run(work.begin, route.deadline)
                 group.is_sent = True
                 route.deadline = max([route.deadline, *(share.deadline for share in group.shares)])
                 heartbeat = Transaction(work, route)

@@ -116,7 +116,7 @@ class Database:
             try:
                 route = self._route(read_only, deadline)
                 work = ReplayableTransaction(route, replays=True, read_only=read_only)
-                async with self._transact(work, route, request, read_only) as transaction:
+                async with self._transact(work, route, request) as transaction:
                     yield transaction
             except errors.Refused as error:
                 await self._name_patch(error)
@@ -124,18 +124,16 @@ class Database:
 
     def _route(self, read_only: bool, deadline: float) -> PoolRoute:
         if read_only:
-            return PoolRoute(self._readers, self._leader_check, deadline, str)
+            return PoolRoute(self._readers, self._leader_check, deadline, lambda: "")
         return PoolRoute(self._writers, self._leader_check, deadline, lambda: self._connector.own_name)
 
     @contextlib.asynccontextmanager
     async def _transact(
-        self,
-        work: ReplayableTransaction[Connection],
-        route: PoolRoute,
-        request: Request,
-        read_only: bool,
-        foreign_keys: bool = True,
+        self, work: ReplayableTransaction[Connection], route: PoolRoute, request: Request
     ) -> AsyncIterator[Transaction]:
+        """Make one attempt at a transaction: wait for a slot of the pool, begin, run the block, and commit."""
+        read_only = work.read_only
+
         async def begin() -> None:
             request.attempt()
             await work.begin(route.deadline)
@@ -146,10 +144,10 @@ class Database:
         await route.pool.enter(route.deadline)
         try:
             with local_writers.writing() as route.writer:
-                await retry.until_done(begin, route.deadline, self._is_closed)
+                await retry.Retries(route.deadline, self._is_closed).run(begin)
                 counters = self._counters.begin()
                 transaction = Transaction(
-                    work, route, read_only=read_only, foreign_keys=foreign_keys, counters=counters
+                    work, route, read_only=read_only, foreign_keys=work.foreign_keys, counters=counters
                 )
                 try:
                     yield transaction
@@ -200,11 +198,11 @@ class Database:
 
         async def attempt() -> _T:
             work.replays = False
-            async with self._transact(work, route, request, read_only, foreign_keys) as transaction:
+            async with self._transact(work, route, request) as transaction:
                 return await fn(transaction)
 
         try:
-            return await retry.until_done(attempt, deadline, lambda: self._is_closed() or work.retries_exhausted)
+            return await retry.Retries(deadline, lambda: self._is_closed() or work.retries_exhausted).run(attempt)
         except errors.Refused as error:
             await self._name_patch(error)
             raise
@@ -269,7 +267,7 @@ class Database:
 
         with contextlib.closing(Spool()) as spool:
             with Request(self._measured) as request:
-                columns = await retry.until_done(lambda: self._readers.use(deadline, fetch), deadline, self._is_closed)
+                columns = await retry.Retries(deadline, self._is_closed).run(self._readers.use, deadline, fetch)
             for part in spool.parts(columns):
                 for row in part:
                     yield row
@@ -306,7 +304,7 @@ class Database:
         with Request(self._measured) as request:
             query = Query(sql, params)
             try:
-                return await retry.until_done(attempt, deadline, self._is_closed)
+                return await retry.Retries(deadline, self._is_closed).run(attempt)
             except errors.Refused as error:
                 await self._name_patch(error)
                 raise

@@ -37,6 +37,8 @@ _PAUSE_SECONDS = 2 * PULSE_SECONDS
 class PoolRoute:
     """The `core.route.Route` of one call, whose waits end at `deadline`. `own_name` names the local node."""
 
+    lock_error = errors.NotReady  # No subclass, because controllerd sends the name of the class to jobs and to hactl.
+
     def __init__(
         self, pool: Pool, leader_check: AsyncLeaderCheck, deadline: float, own_name: Callable[[], str]
     ) -> None:
@@ -52,11 +54,8 @@ class PoolRoute:
     def statement_deadline(self) -> float:
         return self.deadline
 
-    def is_closed(self) -> bool:
-        return self.pool.closed
-
-    async def pause(self, seconds: float) -> None:
-        await asyncio.sleep(seconds)
+    def retries(self) -> retry.Retries:
+        return retry.Retries(self.deadline, lambda: self.pool.closed, errors.LATER)
 
     async def acquire(self, deadline: float) -> Connection:
         return await self.pool.acquire(deadline)
@@ -156,9 +155,7 @@ class Transaction:
     async def confirm(self) -> None:
         """Confirm now that the node leads, so that the caller may act on what it reads in this transaction."""
         async with self._lock, self._statement():
-            await self._work.persist(
-                lambda connection: self._leader_check.confirm_read(connection, deadline=self._deadline)
-            )
+            await self._work.persist(self._leader_check.confirm_read, deadline=self._deadline)
 
     @contextlib.asynccontextmanager
     async def savepoint(self) -> AsyncIterator[None]:
@@ -270,7 +267,7 @@ class Transaction:
         if not self._foreign_keys:
             await self._work.persist(lambda connection: check_references(connection.query))
         if self._asked:
-            await self._work.persist(lambda connection: self._leader_check.confirm(connection, deadline=self._deadline))
+            await self._work.persist(self._leader_check.confirm, deadline=self._deadline)
         await self._work.commit()
 
     async def roll_back(self, error: BaseException) -> None:

@@ -10,7 +10,7 @@ import logging
 from typing import Any
 
 from dbaccessor import errors
-from dbaccessor.client.core.route import Route, until_done
+from dbaccessor.client.core.route import Route
 from dbaccessor.dqlite.protocol import wire
 from dbaccessor.dqlite.protocol.base_connection import BaseConnection
 from dbaccessor.dqlite.protocol.calls import Call
@@ -72,8 +72,9 @@ async def resolve(route: Route[Any], mark: Mark, dialled_as: object, doubt: erro
 
     `dialled_as` is that of the connection on which the transaction ran.
     """
+    retries = route.retries()
     try:
-        counts = await until_done(route, lambda deadline: _ask(route, mark, dialled_as, deadline))
+        counts = await retries.run(_ask, route, mark, dialled_as, retries.deadline)
     except errors.DbAccessorError as error:
         log.debug("in doubt: %s", error)
         raise errors.Indefinite(f"{doubt}; the outcome is unknown: {error}", code=doubt.code) from error

@@ -5,12 +5,12 @@ from __future__ import annotations
 import contextlib
 import logging
 from collections.abc import Awaitable, Callable, Sequence
-from typing import Any, Final, Generic, TypeVar
+from typing import Any, Concatenate, Final, Generic, ParamSpec, TypeVar
 
 from dbaccessor import errors
 from dbaccessor.client.core import journal, marking
 from dbaccessor.client.core.journal import Journal, Outcome
-from dbaccessor.client.core.route import Route, until_done
+from dbaccessor.client.core.route import Route
 from dbaccessor.dqlite.protocol import batch, wire
 from dbaccessor.dqlite.protocol.base_connection import BaseConnection
 from dbaccessor.dqlite.protocol.calls import Call
@@ -33,11 +33,12 @@ _MARK_FAILS: Final = (errors.ERROR, errors.FULL, errors.CONSTRAINT | 5 << 8)  # 
 _LOST: Final = (errors.NotReady, errors.NotLeader)
 
 _C = TypeVar("_C", bound=BaseConnection)
+_P = ParamSpec("_P")
 _T = TypeVar("_T")
 
 
 class ReplayableTransaction(Generic[_C]):
-    """One transaction. After `release`, `begin` starts its next attempt.
+    """A transaction on the leader: its connection, its journal and its mark. After `release`, it can `begin` again.
 
     Without `replays`, a lost transaction raises NotReady, and the caller repeats its own code, unless
     `retries_exhausted`.
@@ -48,8 +49,8 @@ class ReplayableTransaction(Generic[_C]):
         self.replays = replays
         self._route = route
         self._leader_check = route.leader_check
-        self._read_only = read_only
-        self._foreign_keys = foreign_keys
+        self.read_only = read_only
+        self.foreign_keys = foreign_keys
         self._journal = Journal()
         self._dialled_as: object = None
         self._wrote = self._temporary = self._must_confirm = False
@@ -70,7 +71,7 @@ class ReplayableTransaction(Generic[_C]):
     async def run(self, call: Call) -> Outcome:
         """Return the result, or a refusal after which the transaction goes on. Any exception ends the transaction."""
         self._note(call)
-        outcome = await self.persist(lambda connection: self._run(connection, call))
+        outcome = await self.persist(self._run, call)
         self._journal.add(call, outcome)
         return outcome
 
@@ -89,14 +90,15 @@ class ReplayableTransaction(Generic[_C]):
         self._wrote = self._must_confirm = True
         return await batch.run_all(self.connection, calls, self._leader_check.left(deadline))
 
-    async def roll_back(self) -> None:
+    async def roll_back(self, seconds: float | None = None) -> None:
         """End the transaction, and release it. Never fails: the node also rolls back when the connection closes."""
-        assert self.connection is not None
+        if self.connection is None:
+            return
+        if seconds is None:
+            seconds = self._leader_check.left(self._route.wait_deadline())
         try:
             with contextlib.suppress(errors.DbAccessorError):
-                await self.connection.execute(
-                    "ROLLBACK", deadline_seconds=self._leader_check.left(self._route.wait_deadline())
-                )
+                await self.connection.execute("ROLLBACK", deadline_seconds=seconds)
                 self.release()
         finally:
             self.release(close=True)
@@ -120,7 +122,7 @@ class ReplayableTransaction(Generic[_C]):
         This needs no confirmation: the mark changes a page, so the commit needs a majority.
         """
         self.connection, deadline = connection, self._route.statement_deadline()
-        if connection.begins_apart or connection.has_settings or connection.foreign_keys != self._foreign_keys:
+        if connection.begins_apart or connection.has_settings or connection.foreign_keys != self.foreign_keys:
             return None
         try:
             await marking.read_anchor(self._route, connection, self._route.wait_deadline())
@@ -143,15 +145,17 @@ class ReplayableTransaction(Generic[_C]):
             return None
         return None if counts is None else Result.of(call.statement, counts)
 
-    async def persist(self, step: Callable[[_C], Awaitable[_T]]) -> _T:
-        """Return the result of `step`. If the transaction is lost meanwhile, replay it, and repeat the step."""
+    async def persist(
+        self, step: Callable[Concatenate[_C, _P], Awaitable[_T]], *arguments: _P.args, **keywords: _P.kwargs
+    ) -> _T:
+        """Call `step` with the connection. If the transaction is lost meanwhile, replay it, and repeat the step."""
         losses = 0
         while True:
             if (connection := self.connection) is None:
                 raise errors.NotReady("nothing was committed: the transaction is lost")
             was_usable = connection.usable
             try:
-                return await step(connection)
+                return await step(connection, *arguments, **keywords)
             except _LOST as error:
                 losses += was_usable
                 is_suspect = error.code == errors.NOT_RESENT or losses >= MAX_LOSSES or self.retries_exhausted
@@ -175,8 +179,8 @@ class ReplayableTransaction(Generic[_C]):
         connection = await self._route.acquire(deadline)
         try:
             await connection.reset_settings(deadline_seconds=self._leader_check.left(deadline))
-            await connection.set_foreign_keys(self._foreign_keys, deadline_seconds=self._leader_check.left(deadline))
-            if self._read_only:
+            await connection.set_foreign_keys(self.foreign_keys, deadline_seconds=self._leader_check.left(deadline))
+            if self.read_only:
                 await connection.execute("BEGIN", deadline_seconds=self._leader_check.left(deadline))
             else:
                 await marking.lock(self._route, connection, deadline)
@@ -184,8 +188,8 @@ class ReplayableTransaction(Generic[_C]):
             if not (isinstance(error, errors.NotReady) and error.code & 0xFF == errors.BUSY):
                 connection.close()
             self._route.release(connection)
-            if isinstance(error, (*_LOST, errors.Indefinite)) and not self._read_only:
-                raise errors.NotReady(f"{NO_LOCK}: {error}", code=error.code) from error
+            if isinstance(error, (*_LOST, errors.Indefinite)) and not self.read_only:
+                raise self._route.lock_error(f"{NO_LOCK}: {error}", code=error.code) from error
             if isinstance(error, errors.Indefinite):
                 raise errors.NotReady(f"nothing was committed: {error}", code=error.code) from error
             raise
@@ -242,8 +246,9 @@ class ReplayableTransaction(Generic[_C]):
 
     async def _replay(self, cause: errors.DbAccessorError) -> None:
         self.release(close=True)
+        retries = self._route.retries()
         try:
-            await until_done(self._route, self._replay_once)
+            await retries.run(self._replay_once, retries.deadline)
         except errors.DbAccessorError as error:
             log.debug("refused: %s", error)
             if error.code == errors.NOT_RESENT:

@@ -1,8 +1,7 @@
-"""What a failover needs from its driver: connections to the leader, deadlines and pauses."""
+"""What a transaction needs from its driver: connections to the leader, deadlines and retries."""
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable
 from typing import Any, Protocol, TypeVar
 
 from dbaccessor import errors
@@ -11,11 +10,13 @@ from dbaccessor.client.core.leader_check import LeaderCheck
 from dbaccessor.dqlite.protocol.base_connection import BaseConnection
 
 _C = TypeVar("_C", bound=BaseConnection)
-_T = TypeVar("_T")
 
 
 class Route(Protocol[_C]):
     """The way to the leader of one database. Deadlines are times of `proof.now`."""
+
+    lock_error: type[errors.NotReady]
+    """The class of the error that says that the leader has not granted the write lock."""
 
     @property
     def leader_check(self) -> LeaderCheck[Any]: ...
@@ -23,26 +24,17 @@ class Route(Protocol[_C]):
     def wait_deadline(self) -> float:
         """Return the end of a wait for a leader, or for a commit, that begins now."""
 
-    def statement_deadline(self) -> float: ...
-    def is_closed(self) -> bool: ...
-    async def pause(self, seconds: float) -> None: ...
-    async def acquire(self, deadline: float) -> _C: ...
+    def statement_deadline(self) -> float:
+        """Return the time limit of a statement that begins now."""
+
+    def retries(self) -> retry.Retries:
+        """Return a loop that retries after `errors.LATER` until `wait_deadline`."""
+
+    async def acquire(self, deadline: float) -> _C:
+        """Return a connection to the leader, which the caller must `release`."""
 
     def hold(self, connection: _C) -> None:
         """Keep the transaction alive that has just begun on `connection`."""
 
     def release(self, connection: _C) -> None:
         """Take back a connection that is closed, or has no transaction."""
-
-
-async def until_done(route: Route[_C], attempt: Callable[[float], Awaitable[_T]]) -> _T:
-    """Call `attempt` with the deadline, and again after each error that says that nothing was done."""
-    deadline, pauses = route.wait_deadline(), retry.pauses()
-    while True:
-        try:
-            return await attempt(deadline)
-        except errors.LATER as error:
-            pause = next(pauses)
-            if error.code == errors.NOT_RESENT or route.is_closed() or route.leader_check.left(deadline) <= pause:
-                raise
-        await route.pause(pause)

@@ -22,6 +22,8 @@ _TYPES: Final = dataclasses.replace(statements.read("SELECT ?, 1, 2"), sql=wide_
 
 
 class LocalSession(Session):
+    """A session that tries the local copy first, and passes every other statement on to the leader."""
+
     def __init__(
         self, reader: LocalReader, database: str, limits: Limits, stale_seconds: float, *, foreign_keys: bool
     ) -> None:
@@ -32,7 +34,7 @@ class LocalSession(Session):
         self._left_leader_at = -math.inf  # No later read may see less than the leader has shown.
 
     def run(self, statement: Statement, values: tuple[Value, ...]) -> Result:
-        if statement.kind is Kind.READ and not self.in_transaction:
+        if statement.kind is Kind.READ and not self.transaction.is_open:
             since = max(levels.moment(self._stale_seconds), self._left_leader_at)
             if (result := self._read_copy(statement, values, since, ())) is not None:
                 return result

@@ -26,6 +26,7 @@ from dbaccessor.client.sync import dialing, loop_thread, shield
 from dbaccessor.client.sync.commit_queue import CommitQueue
 from dbaccessor.client.sync.connection import SyncConnection, finish
 from dbaccessor.client.sync.leader_check import SyncLeaderCheck, Voters
+from dbaccessor.client.sync.transaction import SyncTransaction
 from dbaccessor.client.sync.wait_queue import WaitQueue
 from dbaccessor.dqlite.protocol.base_connection import BaseConnection
 from dbaccessor.dqlite.protocol.wire import Member
@@ -53,8 +54,8 @@ class Client:
         self.commit_queues: defaultdict[Hashable, CommitQueue] = defaultdict(CommitQueue)
         # For each database, the threads that wait for its write lock.
         self.lock_queues: defaultdict[str, WaitQueue] = defaultdict(WaitQueue)
-        # For each database, a function that tells whether a connection's write lock belongs to a lost transaction.
-        self.lock_claims: dict[str, Callable[[SyncConnection], bool]] = {}
+        # For each database, the transaction that has last got its write lock.
+        self.lock_holders: dict[str, SyncTransaction] = {}
         self._voters = Voters(connector.dialer)
         self._lock = threading.RLock()  # The garbage collector may end a transaction while this thread holds it.
         # By database, and by whether they may write. The leader interrupts only connections that never write.

@@ -5,15 +5,34 @@ from __future__ import annotations
 import time
 from dataclasses import dataclass
 
+from dbaccessor import errors
+from dbaccessor.client import retry
 from dbaccessor.client.sync.client import Client
+from dbaccessor.client.sync.commit_queue import CommitQueue
 from dbaccessor.client.sync.connection import SyncConnection
 
 
 @dataclass(frozen=True)
 class Limits:
+    """The time limits of one session."""
+
     wait_seconds: float  # For a leader, for the write lock, and for a commit.
     statement_seconds: float
     idle_seconds: float  # Between two statements of a transaction.
+
+
+class LockNotGranted(errors.NotReady):
+    """BEGIN has failed. With the code BUSY, there is a leader, but another transaction has the write lock."""
+
+
+class BlockingRetries(retry.Retries):
+    """Retries that sleep in the caller's thread. Their deadline is a time of `time.monotonic`."""
+
+    def has_time(self, error: errors.DbAccessorError, pause_seconds: float) -> bool:
+        return time.monotonic() + pause_seconds < self.deadline
+
+    async def pause(self, seconds: float) -> None:
+        time.sleep(seconds)  # noqa: ASYNC251
 
 
 class SessionRoute:
@@ -23,48 +42,56 @@ class SessionRoute:
     wherever an exception has ended the call.
     """
 
+    lock_error: type[errors.NotReady] = LockNotGranted
+
     def __init__(self, client: Client, database: str, limits: Limits) -> None:
         self.leader_check = client.leader_check()
-        self._client = client
-        self._database = database
-        self._limits = limits
+        self.client = client
+        self.database = database
+        self.limits = limits
         self._borrowed: dict[SyncConnection, bool] = {}  # Each connection, and whether it may write.
 
     def wait_deadline(self) -> float:
-        return time.monotonic() + self._limits.wait_seconds
+        return time.monotonic() + self.limits.wait_seconds
 
     def statement_deadline(self) -> float:
-        return time.monotonic() + self._limits.statement_seconds
+        return time.monotonic() + self.limits.statement_seconds
 
-    def is_closed(self) -> bool:
-        return False  # A closed client raises Refused.
+    def retries(self) -> BlockingRetries:
+        return BlockingRetries(self.wait_deadline(), after=errors.LATER)  # A closed client raises Refused.
 
-    async def pause(self, seconds: float) -> None:
-        time.sleep(seconds)  # noqa: ASYNC251
+    def commit_queue(self, foreign_keys: bool) -> CommitQueue:
+        """Return the queue of the sessions with which this one can share a commit."""
+        return self.client.commit_queues[self.database, foreign_keys, self.limits]
+
+    def is_claimed(self, connection: SyncConnection) -> bool:
+        """Return whether a lost transaction of this process must get the write lock first, for its replay."""
+        holder = self.client.lock_holders.get(self.database)
+        return holder is not None and holder.claims_lock(connection)
 
     async def acquire(self, deadline: float) -> SyncConnection:
         return self.borrow(deadline, writes=True)
 
     def borrow(self, deadline: float, *, writes: bool) -> SyncConnection:
-        connection = self._client.acquire(self._database, writes, deadline)
+        connection = self.client.acquire(self.database, writes, deadline)
         self._borrowed[connection] = writes
         return connection
 
     def borrow_recent(self, seconds: float) -> SyncConnection | None:
         """Return an idle connection that may write, if its node has answered within so many seconds."""
-        if (connection := self._client.acquire_recent(self._database, seconds)) is not None:
+        if (connection := self.client.acquire_recent(self.database, seconds)) is not None:
             self._borrowed[connection] = True
         return connection
 
     def hold(self, connection: SyncConnection) -> None:
-        self._client.keep_alive(connection, self._limits.idle_seconds)
+        self.client.keep_alive(connection, self.limits.idle_seconds)
 
     def release(self, connection: SyncConnection) -> None:
         if connection.has_failed:
-            self._client.distrust(connection.name)
+            self.client.distrust(connection.name)
         # The connection is forgotten first. Otherwise `close_borrowed` could close it while another thread uses it.
         if (writes := self._borrowed.pop(connection, None)) is not None:
-            self._client.release(connection, self._database, writes)
+            self.client.release(connection, self.database, writes)
 
     def close_borrowed(self) -> None:
         """Close the connections that were not given back. The leader rolls their transactions back."""

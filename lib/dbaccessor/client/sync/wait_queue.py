@@ -1,7 +1,17 @@
 """A first-come, first-served queue of threads, which a thread may leave at any line.
 
 A thread is in the queue only while it holds a lock of its own, and Python itself releases that at the end of a `with`
-statement. So the others never depend on a cleanup that an exception could cut short.
+statement. So the others never depend on a cleanup that an exception could cut short. For that reason, the caller
+writes the `with` statement itself: a context manager in Python could be interrupted.
+
+    place = Place()
+    try:
+        with place.occupied:
+            queue.join(place)
+            queue.wait(place, seconds)
+            ...
+    finally:
+        queue.wake_first()
 """
 
 from __future__ import annotations
@@ -9,12 +19,10 @@ from __future__ import annotations
 import threading
 import time
 from collections.abc import Callable
-from typing import Final, TypeVar
+from typing import Final
 
 # A waiting thread also looks by itself, because the one before it may be interrupted before it rings the bell.
 _LOOK_SECONDS: Final = 0.1
-
-_T = TypeVar("_T")
 
 
 class Place:
@@ -27,25 +35,23 @@ class Place:
 
 
 class WaitQueue:
-    """Needs no lock, because each call on a dictionary is atomic."""
+    """The places of the waiting threads. It needs no lock, because each call on a dictionary is atomic."""
 
     def __init__(self) -> None:
         self._places: dict[Place, None] = {}
         self._sleepers: dict[Place, bool] = {}
 
-    def join(self, work: Callable[[Place], _T]) -> _T:
-        """Take the last place, and keep it while `work` runs."""
-        place = Place()
-        try:
-            with place.occupied:
-                self._places[place] = None
-                self._sleepers[place] = True
-                return work(place)
-        finally:
-            if (first := self._first()) is not None and self._sleepers.pop(first, False):
-                first.bell.release()
+    def join(self, place: Place) -> None:
+        """Put a place at the end of the queue. It stays there as long as it is `occupied`."""
+        self._places[place] = None
+        self._sleepers[place] = True
 
-    def wait(self, place: Place, seconds: float, is_over: Callable[[], bool] = bool) -> bool:
+    def wake_first(self) -> None:
+        """Tell the next thread that the caller has left its place."""
+        if (first := self._first()) is not None and self._sleepers.pop(first, False):
+            first.bell.release()
+
+    def wait(self, place: Place, seconds: float, is_over: Callable[[], bool] = lambda: False) -> bool:
         """Wait until `place` is the first one. Return False after `seconds`, or once `is_over`."""
         deadline = time.monotonic() + seconds
         while self._first() is not place:

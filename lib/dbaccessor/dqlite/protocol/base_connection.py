@@ -22,7 +22,7 @@ from dbaccessor.dqlite.workarounds import interrupts
 from dbaccessor.sql import counters, statements, wide_rows
 from dbaccessor.sql.marks import Anchor
 from dbaccessor.sql.parameters import Parameters
-from dbaccessor.sql.statements import Kind, Statement
+from dbaccessor.sql.statements import Kind
 from dbaccessor.sql.wide_rows import Width
 
 KEEP_PAGES = wire.Request(RequestType.EXEC_SQL, (0, "PRAGMA cache_spill = OFF"))
@@ -211,7 +211,8 @@ class BaseConnection(WireConnection):
         """
         statement = call.statement
         self.has_settings |= statement.changes_setting
-        await self._enlarge_for(statement, seconds)
+        if statement.width is not Width.FITS:
+            await self._enlarge(seconds)
         before: one_schema.Requests = ()
         after = b""
         if statement.needs_description and statement.kind is Kind.READ and not in_transaction:
@@ -230,8 +231,8 @@ class BaseConnection(WireConnection):
                 raise
         return answers
 
-    async def _enlarge_for(self, statement: Statement, seconds: float | None) -> None:
-        if statement.width is not Width.FITS and not self._is_enlarged:
+    async def _enlarge(self, seconds: float | None) -> None:
+        if not self._is_enlarged:
             await self.ask_rows(encode_query(wide_rows.ENLARGE, ()), seconds)
             self._is_enlarged = True
 
@@ -262,7 +263,8 @@ class BaseConnection(WireConnection):
         """Return the text to send for the query `ask`. Raises Refused for what the protocol cannot carry."""
         encode_query(max(write, ask, key=len), (argument,))
         statement = statements.read(ask)
-        await self._enlarge_for(statement, deadline_seconds)
+        if statement.width is not Width.FITS:
+            await self._enlarge(deadline_seconds)
         if not statement.needs_description:
             return ask
         async with self.conversation(False, deadline_seconds):

@@ -150,7 +150,7 @@ class TooLarge(ProtocolError):
 
 
 class Decoder:
-    """CommitQueue a stream of bytes into responses. It allocates memory only for bytes that have arrived."""
+    """Turns a stream of bytes into responses. It allocates memory only for bytes that have arrived."""
 
     def __init__(self) -> None:
         self._buffer = bytearray()

@@ -8,7 +8,6 @@ import pytest
 import dbaccessor
 from dbaccessor import dbapi, errors
 from dbaccessor.client.core import journal, marking, replay
-from dbaccessor.client.sync import session
 from dbaccessor.client.sync.connection import finish
 from dbaccessor.dqlite.protocol import wire_connection
 from dbaccessor.sql import marks
@@ -24,7 +23,7 @@ COUNT = "SELECT n FROM counter"
 def other(empty):
     """It stands for another process, so it does not let a replay go first."""
     with contextlib.closing(dbaccessor.connect(**empty, autocommit=True)) as made:
-        made._session._is_claimed = lambda connection: False
+        made._session._route.is_claimed = lambda connection: False
         made.executescript("CREATE TABLE counter (n); INSERT INTO counter VALUES (0); CREATE TABLE t (x UNIQUE)")
         yield made
 
@@ -75,7 +74,7 @@ def test_a_database_commits_once_too(empty, other, lose, way, arrives):
 @pytest.mark.parametrize("arrives", [True, False])
 @pytest.mark.parametrize("recent_seconds", [0, 60])
 def test_an_autocommit_statement_commits_once_with_its_counts(other, lose, monkeypatch, recent_seconds, arrives):
-    monkeypatch.setattr(session, "_RECENT_SECONDS", recent_seconds)
+    monkeypatch.setattr("dbaccessor.client.sync.writer._RECENT_SECONDS", recent_seconds)
     lost = lose(MARK, arrives=arrives)
 
     cursor = other.execute("INSERT INTO t VALUES (random()), (random()), (random())")
@@ -87,7 +86,7 @@ def test_an_autocommit_statement_commits_once_with_its_counts(other, lose, monke
 @library_version.begin_with_parameters
 @pytest.mark.parametrize("is_pruned", [False, True])
 def test_a_request_that_arrives_after_the_question_never_commits(other, lose, monkeypatch, is_pruned):
-    monkeypatch.setattr(session, "_RECENT_SECONDS", 60)
+    monkeypatch.setattr("dbaccessor.client.sync.writer._RECENT_SECONDS", 60)
     lost = lose(MARK, arrives=False)
     other.execute(ADD)
     if is_pruned:
@@ -167,13 +166,13 @@ def test_a_replay_with_another_rowid_than_the_program_has_read_commits_nothing(d
 @pytest.mark.parametrize("is_idle_too_long", [False, True])
 def test_a_lost_transaction_keeps_the_write_lock_within_its_process(empty, db, other, is_idle_too_long):
     db.execute(ADD)
-    db._session._transaction.work.connection.close()
+    db._session.transaction.work.connection.close()
 
     with contextlib.closing(dbaccessor.connect(**empty, autocommit=True, timeout=0.05)) as beside:
         with pytest.raises(dbapi.Unavailable, match="database is locked"):
             beside.execute(ADD)
         if is_idle_too_long:
-            db._session._transaction.work.connection.used_at -= 3600
+            db._session.transaction.work.connection.used_at -= 3600
         else:
             db.commit()
         beside.execute(ADD)
@@ -183,7 +182,7 @@ def test_a_lost_transaction_keeps_the_write_lock_within_its_process(empty, db, o
 
 def test_a_write_that_gives_way_to_a_replay_is_not_in_doubt(empty, db, lose):
     db.execute(ADD)
-    db._session._transaction.work.connection.close()
+    db._session.transaction.work.connection.close()
     lost = lose(b"ROLLBACK", arrives=True)
 
     beside = dbaccessor.connect(**empty, autocommit=True, timeout=0.05)
@@ -224,7 +223,7 @@ def after_a_long_run(connection):
 @pytest.mark.parametrize("before", ["", "BEGIN", "BEGIN; DELETE FROM t"])
 @pytest.mark.parametrize("sql", [COUNT, ADD])
 def test_a_slow_statement_is_not_sent_to_the_next_leader(other, lose, monkeypatch, recent_seconds, before, sql):
-    monkeypatch.setattr(session, "_RECENT_SECONDS", recent_seconds)
+    monkeypatch.setattr("dbaccessor.client.sync.writer._RECENT_SECONDS", recent_seconds)
     other.executescript(before)
     lose(sql.encode(), arrives=False, then=after_a_long_run)
 

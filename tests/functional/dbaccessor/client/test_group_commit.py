@@ -10,7 +10,6 @@ import pytest
 import dbaccessor
 from dbaccessor import dbapi, errors
 from dbaccessor.client.core import group_commit
-from dbaccessor.client.sync import session
 from dbaccessor.client.sync.wait_queue import WaitQueue
 from dbaccessor.dqlite.protocol import batch, wire
 from injection.lost_requests import MARK
@@ -24,7 +23,7 @@ BROKEN = (errors.ConstraintFailed, dbapi.IntegrityError)
 
 @pytest.fixture
 def db(empty, monkeypatch):
-    monkeypatch.setattr(session, "_QUEUE_SECONDS", 60)
+    monkeypatch.setattr("dbaccessor.client.sync.writer._QUEUE_SECONDS", 60)
     monkeypatch.setattr(group_commit, "MAX_SECONDS", 60)
     monkeypatch.setattr(group_commit, "REST_SECONDS", 0)
     with contextlib.closing(dbaccessor.connect(**empty, autocommit=True)) as made:
@@ -45,7 +44,7 @@ def in_threads(arguments, script):
         ThreadPoolExecutor(len(script)) as threads,
         contextlib.closing(dbaccessor.connect(**arguments, foreign_keys=True)) as blocker,
     ):
-        queue = blocker._session._commit_queue()
+        queue = blocker._session._route.commit_queue(foreign_keys=True)
         queue._expects_others = True
         queue._groups.cut()
         blocker.execute("BEGIN IMMEDIATE")

@@ -15,7 +15,6 @@ import dbaccessor
 from clusters.embedded_members import Members
 from dbaccessor import dbapi
 from dbaccessor.client.core import group_commit
-from dbaccessor.client.sync import session
 from injection.interrupter import Anything, Exit, Interrupter
 
 pytestmark = [
@@ -188,7 +187,7 @@ class WriteInTransaction(Story):
 class Replay(WriteInTransaction):
     def prepare(self):
         super().prepare()
-        self.db._session._transaction.work.connection.close()
+        self.db._session.transaction.work.connection.close()
 
 
 class Commit(WriteInTransaction):
@@ -244,7 +243,7 @@ class SharedCommit(Story):
 
     def prepare(self):
         self.has_ended = False
-        self.queue = self.db._session._commit_queue()
+        self.queue = self.db._session._route.commit_queue(self.db._session.foreign_keys)
         self.queue._expects_others = True
         self.queue._groups.cut()
         self.others[0].execute("BEGIN IMMEDIATE")
@@ -316,8 +315,8 @@ def wait_until(fact):
 @pytest.fixture
 def interrupt(three, monkeypatch):
     """Play a story once for each point that `choose` takes from the list of all. Returns the points that it reached."""
-    monkeypatch.setattr(session, "_RECENT_SECONDS", 60)
-    monkeypatch.setattr(session, "_QUEUE_SECONDS", 60)
+    monkeypatch.setattr("dbaccessor.client.sync.writer._RECENT_SECONDS", 60)
+    monkeypatch.setattr("dbaccessor.client.sync.writer._QUEUE_SECONDS", 60)
     monkeypatch.setattr(group_commit, "REST_SECONDS", 0)
     monkeypatch.setattr("dbaccessor.client.local_reads.reader._PAUSE_SECONDS", 0)
     monkeypatch.setattr("dbaccessor.client.sync.leader_check._DIAL_PAUSE_SECONDS", 0)

@@ -16,7 +16,6 @@ from hypothesis import strategies as st
 import dbaccessor
 from dbaccessor import dbapi
 from dbaccessor.client.aio import pool
-from dbaccessor.client.sync import session
 from dbaccessor.dqlite.protocol import large_result
 from plugins import library_version
 
@@ -91,7 +90,7 @@ def test_after_sqlite_has_rolled_back_nothing_runs_until_rollback(db):
 
 
 def test_a_pragma_does_not_pass_to_the_next_user_of_a_link(db, other, monkeypatch):
-    monkeypatch.setattr(session, "_RECENT_SECONDS", 60)
+    monkeypatch.setattr("dbaccessor.client.sync.writer._RECENT_SECONDS", 60)
     note = "INSERT INTO t (name) SELECT ? || secure_delete FROM pragma_secure_delete"
     db.execute("PRAGMA secure_delete = ON")
     db.execute(note, ["own: "])
@@ -133,7 +132,7 @@ def fail_at_a_deferred_key(db):
 
 def fail_at_the_idle_limit(db):
     db.execute(INSERT, ("lost",))
-    connection = db._session._transaction.work.connection
+    connection = db._session.transaction.work.connection
     connection.used_at -= 3600
     connection.beat(60)
     return dbapi.Unavailable
@@ -212,10 +211,10 @@ def test_executemany_with_autocommit_is_one_transaction(db, other):
 
 @library_version.begin_with_parameters
 def test_a_write_right_after_another_takes_one_request_and_is_as_atomic(db, other, monkeypatch):
-    monkeypatch.setattr(session, "_RECENT_SECONDS", 60)
+    monkeypatch.setattr("dbaccessor.client.sync.writer._RECENT_SECONDS", 60)
     other.execute(INSERT, ("a",))
     with monkeypatch.context() as patched:
-        patched.setattr(session.Session, "_under_lock", None)
+        patched.setattr("dbaccessor.client.sync.writer.Writer._lock", None)
         cursor = other.execute("INSERT INTO t (name) VALUES (:b), (:b || :c)", {"b": "b", "c": "c"})
     assert (cursor.lastrowid, cursor.rowcount, names(db)) == (3, 2, ["a", "b", "bc"])
 

@@ -393,7 +393,7 @@ def test_the_path_of_a_sqlite_file_leads_to_import(tmp_path):
 
 @pytest.mark.parametrize("module", ["fts4", "fts5"])
 def test_a_write_in_one_round_trip_counts_its_rows_beside_a_full_text_index(db, monkeypatch, module):
-    monkeypatch.setattr(session, "_RECENT_SECONDS", 60)
+    monkeypatch.setattr("dbaccessor.client.sync.writer._RECENT_SECONDS", 60)
     db.executescript(
         f"CREATE VIRTUAL TABLE words USING {module}(name);"
         "CREATE TRIGGER indexing AFTER INSERT ON t BEGIN INSERT INTO words VALUES (new.name); END"

@@ -15,7 +15,6 @@ import dbaccessor
 from clusters.embedded_members import Members
 from clusters.rows import retry_transaction
 from dbaccessor import dbapi
-from dbaccessor.client.sync import session
 from plugins import library_version
 
 
@@ -146,11 +145,11 @@ def test_a_leader_without_its_voters_answers_no_read(members, monkeypatch):
         (no_change, 60, dbapi.CommitInDoubt),  # In one round trip.
         ("SELECT key FROM t", 0, dbapi.Unavailable),
     ):
-        monkeypatch.setattr(session, "_RECENT_SECONDS", 0)
+        monkeypatch.setattr("dbaccessor.client.sync.writer._RECENT_SECONDS", 0)
         for _ in range(100):  # By now, statements are confirmed beside the read.
             db.execute(statement)
         leader = members.leader()
-        monkeypatch.setattr(session, "_RECENT_SECONDS", recent_seconds)
+        monkeypatch.setattr("dbaccessor.client.sync.writer._RECENT_SECONDS", recent_seconds)
         others = [n for n in members.processes if n != leader]
         for n in others:
             members.freeze(n)

@@ -54,8 +54,8 @@ async def changed(dialer, member, address):
     ),
     Change(
         "a COMMIT in doubt is sent again: a row may be written twice",
-        "dbaccessor.client.retry:until_done",
-        "lambda attempt, deadline, given_up: run_idempotent(attempt, deadline)",
+        "dbaccessor.client.retry:Retries.run",
+        "lambda self, attempt, *arguments: run_idempotent(lambda: attempt(*arguments), self.deadline)",
         "tests/unit/dbaccessor/client/aio/test_database.py::test_commit_in_doubt_raises_indefinite_without_a_retry",
     ),
     Change(

@@ -1,8 +1,9 @@
-"""Retries of idempotent operations: they go on until there is an answer, else they raise `Indefinite`."""
+"""Which errors cause another attempt, and which error the caller gets at the end."""
 
 from __future__ import annotations
 
 import asyncio
+import math
 
 import pytest
 
@@ -56,3 +57,29 @@ def test_definite_error_of_the_first_attempt_is_raised_unchanged(only: Exception
 def test_indefinite_at_the_deadline_is_raised():
     with pytest.raises(errors.Indefinite):
         outcome(DOUBT, "never asked", seconds=0.0)
+
+
+async def raise_next(failures: list[Exception]) -> str:
+    if failures:
+        raise failures.pop(0)
+    return "done"
+
+
+def test_an_attempt_that_has_done_nothing_is_repeated():
+    assert asyncio.run(retry.Retries(math.inf).run(raise_next, [NOT_READY, NOT_LEADER])) == "done"
+
+
+@pytest.mark.parametrize(
+    "error", [DOUBT, REFUSED, errors.Overloaded("full"), errors.NotReady("slow", code=errors.NOT_RESENT)]
+)
+def test_any_other_error_ends_the_retries(error: Exception):
+    with pytest.raises(type(error)):
+        asyncio.run(retry.Retries(math.inf).run(raise_next, [error]))
+
+
+def test_an_outer_run_gives_up_with_the_inner_one():
+    answers = iter([True, False])
+    retries = retry.Retries(math.inf, given_up=lambda: next(answers))
+
+    with pytest.raises(errors.NotReady):
+        asyncio.run(retries.run(retries.run, raise_next, [NOT_READY]))

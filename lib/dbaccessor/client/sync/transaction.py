@@ -1,0 +1,44 @@
+"""The transaction of a blocking session."""
+
+from __future__ import annotations
+
+import time
+from dataclasses import dataclass
+
+from dbaccessor import errors
+from dbaccessor.client.core.replay import ReplayableTransaction
+from dbaccessor.client.sync.connection import SyncConnection
+from dbaccessor.client.transaction_state import TransactionState
+
+
+@dataclass(eq=False, kw_only=True)
+class SyncTransaction(TransactionState):
+    """A transaction of the program, from `Session.begin` until `commit` or `roll_back`."""
+
+    idle_seconds: float
+    work: ReplayableTransaction[SyncConnection] | None = None
+    """Its part on the leader. None until its first statement has run, and after it has ended."""
+    failure: str | None = None
+    """Why it cannot go on. An exception must not skip this, so each statement sets it first."""
+
+    def claims_lock(self, other: SyncConnection) -> bool:
+        """Return whether the transaction is lost, and can still be replayed. Any thread may call this."""
+        if (work := self.work) is None:
+            return False
+        if (own := work.connection) is not None:
+            is_lost = not own.usable or own.name != other.name
+            if not is_lost or time.monotonic() - own.used_at >= self.idle_seconds:
+                return False
+        return self.work is not None  # It may have ended just now, and have given up its connection for that reason.
+
+    def check_alive(self) -> None:
+        """Raise NotReady if the transaction is lost. A later statement must not begin a new one unnoticed."""
+        connection = None if self.work is None else self.work.connection
+        if (
+            connection is not None
+            and not connection.usable
+            and time.monotonic() - connection.used_at > self.idle_seconds
+        ):
+            self.failure = f"it was idle for {self.idle_seconds:g} s"
+        if self.failure is not None:
+            raise errors.NotReady(f"the transaction was rolled back, so call rollback() and repeat it: {self.failure}")

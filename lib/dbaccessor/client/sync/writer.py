@@ -1,0 +1,163 @@
+"""Gets the write lock for a session's statement, in order with the other threads of the process.
+
+The coroutines here wait only by blocking. The session runs them with `finish`, and cleans up after any exception.
+"""
+
+from __future__ import annotations
+
+import time
+
+from dbaccessor import errors
+from dbaccessor.client.core.group_commit import Share
+from dbaccessor.client.core.journal import Outcome
+from dbaccessor.client.core.replay import NO_LOCK, ReplayableTransaction
+from dbaccessor.client.sync.commit_queue import CommitQueue, Duty
+from dbaccessor.client.sync.connection import SyncConnection
+from dbaccessor.client.sync.route import BlockingRetries, LockNotGranted, SessionRoute
+from dbaccessor.client.sync.wait_queue import Place
+from dbaccessor.dqlite.protocol.calls import Call
+from dbaccessor.dqlite.protocol.results import Result
+
+ROLLBACK_SECONDS = 1.0
+# A write takes one round trip only if the leader has just answered. Otherwise the leader may have died unnoticed, and a
+# BEGIN of its own finds that out without leaving the write in doubt.
+_RECENT_SECONDS = 0.1
+# A statement waits this long in the commit queue. It then asks for the write lock by itself, and learns what is wrong.
+_QUEUE_SECONDS = 1.0
+# A thread leaves the queue for the write lock this long before its deadline, so that the leader can say what is wrong.
+_LAST_ATTEMPT_SECONDS = 1.5
+
+_Work = ReplayableTransaction[SyncConnection]
+
+
+class Writer:
+    """Runs one statement that needs the write lock, with the session's present settings."""
+
+    def __init__(self, route: SessionRoute, foreign_keys: bool, lock_seconds: float | None) -> None:
+        self._route = route
+        self._foreign_keys = foreign_keys
+        self._wait_seconds = route.limits.wait_seconds
+        self._lock_seconds = self._wait_seconds if lock_seconds is None else lock_seconds
+        self._lock_queue = route.client.lock_queues[route.database]
+
+    async def begin_with(self, call: Call) -> tuple[_Work, Outcome]:
+        """Begin a transaction with this statement. Return the transaction, and the statement's confirmed outcome."""
+        work = ReplayableTransaction(self._route, replays=True, foreign_keys=self._foreign_keys)
+        retries = _LockRetries(work, self._wait_seconds, self._lock_seconds)
+        return work, await retries.run(self._run_under_lock, work, retries, call)
+
+    async def autocommit(self, call: Call) -> Outcome:
+        """Commit one statement, if possible together with those of other threads."""
+        queue = self._route.commit_queue(self._foreign_keys)
+        place = Place()
+        try:
+            with place.occupied:
+                outcome = await self._commit_in_order(queue, place, call)
+        finally:
+            queue.threads.wake_first()
+        if isinstance(outcome, Share):
+            await outcome.settle(self._route)
+            outcome = outcome.result()
+        return outcome or await self._commit_alone(call)
+
+    async def _commit_in_order(self, queue: CommitQueue, place: Place, call: Call) -> Share | Outcome | None:
+        """Return the statement's share of a group, or its outcome if it has run alone. None if it fits no group."""
+        share = queue.join(place, call)
+        if share is None:
+            return None
+        duty = queue.wait(place, share, min(_QUEUE_SECONDS, self._wait_seconds, self._lock_seconds))
+        if duty is Duty.COMMIT_ALONE:
+            return await self._commit_alone(call)
+        if duty is Duty.COMMIT_GROUP:
+            work = ReplayableTransaction(self._route, replays=False, foreign_keys=self._foreign_keys)
+            await self._lock(work, _LockRetries(work, self._wait_seconds, self._lock_seconds))
+            await queue.commit(share.group, work)
+        return share
+
+    async def _commit_alone(self, call: Call) -> Outcome:
+        # The caller has seen nothing yet, so a lost statement is not replayed, but simply run again.
+        work = ReplayableTransaction(self._route, replays=False, foreign_keys=self._foreign_keys)
+        if result := await self._commit_at_once(work, call):
+            return result
+        retries = _LockRetries(work, self._wait_seconds, self._lock_seconds)
+        return await retries.run(self._commit_in_steps, work, retries, call)
+
+    async def _commit_at_once(self, work: _Work, call: Call) -> Result | None:
+        """Try to commit in one round trip. None means that nothing was done."""
+        if not call.statement.embeddable or not self._lock_queue.is_empty():
+            return None
+        if (connection := self._route.borrow_recent(_RECENT_SECONDS)) is None:
+            return None
+        if self._route.is_claimed(connection):
+            self._route.release(connection)
+            return None
+        result = await work.commit_at_once(connection, call)
+        work.release()
+        return result
+
+    async def _commit_in_steps(self, work: _Work, retries: _LockRetries, call: Call) -> Outcome:
+        outcome = await self._run_under_lock(work, retries, call)
+        if isinstance(outcome, errors.Refused):
+            await work.roll_back(ROLLBACK_SECONDS)
+            return outcome
+        try:
+            await work.commit()
+        except errors.LATER:
+            work.release(close=True)
+            raise
+        work.release()
+        return outcome
+
+    async def _run_under_lock(self, work: _Work, retries: _LockRetries, call: Call) -> Outcome:
+        connection = await self._lock(work, retries)
+        try:
+            return await work.run_first(connection, call, self._wait_seconds)
+        except errors.LATER:
+            work.release(close=True)
+            raise
+
+    async def _lock(self, work: _Work, retries: _LockRetries) -> SyncConnection:
+        """Wait for the write lock, and return the connection that has it.
+
+        Only the first thread of the queue asks the leader. The leader has a queue too, but it sends a waiter away after
+        a second, and that one would then lose its place.
+        """
+        place = Place()
+        try:
+            with place.occupied:
+                self._lock_queue.join(place)
+                self._lock_queue.wait(place, retries.last_attempt_at - time.monotonic())
+                retries.resume()
+                return await retries.run(self._try_to_lock, work, retries)
+        finally:
+            self._lock_queue.wake_first()
+
+    async def _try_to_lock(self, work: _Work, retries: _LockRetries) -> SyncConnection:
+        """Begin the transaction, unless this process has lost one: a write before its replay may fail that."""
+        connection = await work.begin(retries.deadline)
+        if self._route.is_claimed(connection):
+            await work.roll_back()
+            raise LockNotGranted(f"{NO_LOCK}: database is locked by a transaction of this process", code=errors.BUSY)
+        return connection
+
+
+class _LockRetries(BlockingRetries):
+    """The retries of a write. `deadline` ends its wait for a leader, and a second deadline its wait for the lock."""
+
+    def __init__(self, work: _Work, wait_seconds: float, lock_seconds: float) -> None:
+        now = time.monotonic()
+        super().__init__(now + wait_seconds, lambda: work.retries_exhausted, errors.LATER)
+        self.last_attempt_at = now + min(wait_seconds, lock_seconds) - _LAST_ATTEMPT_SECONDS
+        self._lock_deadline = now + lock_seconds
+        self._wait_seconds = wait_seconds
+
+    def resume(self) -> None:
+        """Count the time in the queue as a wait for the write lock, and not for a leader."""
+        if self._pauses is None:
+            self.deadline = max(self.deadline, min(time.monotonic() + self._wait_seconds, self._lock_deadline))
+
+    def has_time(self, error: errors.DbAccessorError, pause_seconds: float) -> bool:
+        if not isinstance(error, LockNotGranted) or error.code != errors.BUSY:
+            return super().has_time(error, pause_seconds)
+        self.deadline = time.monotonic() + self._wait_seconds  # The leader has answered.
+        return time.monotonic() + pause_seconds < self._lock_deadline
