@@ -28,7 +28,7 @@ import sys
 from collections import Counter
 from itertools import chain
 from pathlib import Path
-from typing import Any
+from typing import Any, TypeVar
 
 from controller import __version__, logs, node, schema
 from controller.apiserver import apiserver
@@ -42,6 +42,7 @@ from controller.controllerd.control.routes import Sockets
 from controller.controllerd.health import Health
 from controller.controllerd.notifier import Notifier
 from controller.domain import domain_schema
+from controller.domain.machines import provider_tracker
 from controller.engine import Engine, Missing
 from controller.leases import store as leasestore
 from controller.node import Fatal, Node
@@ -76,6 +77,8 @@ _LEFT_SECONDS = 1.0
 _WITHDRAW_SECONDS = 4.0
 _POLL_SECONDS = 0.05
 _ALREADY_RUNS = 75
+
+_T = TypeVar("_T")
 
 
 class Daemon:
@@ -178,22 +181,27 @@ class Daemon:
         return outcome
 
     def _workers(self) -> Workers:
-        try:
-            found = self._engine.output(installer.NAME)
-        except Missing:
-            found = None
-        rollout = found.workers if isinstance(found, installer.Installer) else Workers()
-        problem, note = self._health.problem or rollout.problem, rollout.note
-        if (jobs := self._jobs()) is None:
-            return Workers(self._health.ready, problem, note)
-        return Workers(self._health.ready, problem, note or jobs.note, jobs.problem)
+        packages = self._running(installer.NAME, installer.Installer)
+        providers = self._running(provider_tracker.NAME, provider_tracker.ProviderTracker)
+        jobs = self._jobs()
+        rollout = packages.workers if packages else Workers()
+        return Workers(
+            ready=self._health.ready,
+            problem=self._health.problem or rollout.problem,
+            note=next((each.note for each in (rollout, jobs, providers) if each and each.note), None),
+            job_problem=jobs.problem if jobs else None,
+            provider_problem=providers.problem if providers else None,
+        )
 
     def _jobs(self) -> JobManager | None:
+        return self._running(jobmanager.NAME, JobManager)
+
+    def _running(self, name: str, kind: type[_T]) -> _T | None:
         try:
-            found = self._engine.output(jobmanager.NAME)
+            found = self._engine.output(name)
         except Missing:
             return None
-        return found if isinstance(found, JobManager) else None
+        return found if isinstance(found, kind) else None
 
     def _address_notes(self) -> tuple[str, ...]:
         try:

@@ -103,13 +103,14 @@ class Cluster(msgspec.Struct, frozen=True, rename="kebab", kw_only=True):
 class Workers(msgspec.Struct, frozen=True):
     """How controllerd's workers fare. `ready`: they have opened their databases. `note` needs no action at once.
 
-    `job_problem` degrades the cluster's health. Unlike `problem`, it is no fault of this controller.
+    `job_problem` and `provider_problem` degrade the cluster's health, but are no fault of this controller.
     """
 
     ready: bool = True
     problem: str | None = None
     note: str | None = None
     job_problem: str | None = msgspec.field(default=None, name="job-problem")
+    provider_problem: str | None = msgspec.field(default=None, name="provider-problem")
 
 
 class Handover(msgspec.Struct, frozen=True):

@@ -60,9 +60,13 @@ def test_tls_cluster_rotates_its_authority_after_a_lost_unit(three_units: Client
     answer = json.loads(heard[8:])
     assert not answer.pop("accepted")
     assert answer.pop("reason")
-    assert answer.pop("workers") == {"ready": True, "problem": None, "note": None, "job-problem": None}, (
-        "only the default"
-    )
+    assert answer.pop("workers") == {
+        "ready": True,
+        "problem": None,
+        "note": None,
+        "job-problem": None,
+        "provider-problem": None,
+    }, "only the default"
     assert not any(answer.values()), "a peer without a certificate must learn nothing about the members"
 
     def replaced(_: dict[str, Any]) -> bool:

@@ -23,7 +23,9 @@ from controller.domain.addresses.setter import AddressSetter
 from controller.domain.addresses.space_updater import SpaceUpdater
 from controller.domain.addresses.spaces import SpaceService
 from controller.domain.history import recorder
+from controller.domain.machines import provider_tracker
 from controller.domain.machines.enrolment import Enrolment
+from controller.domain.machines.provider_tracker import ProviderTracker
 from controller.domain.machines.service import Machines
 from controller.domain.models.model import Model
 from controller.domain.models.service import Models
@@ -84,6 +86,9 @@ def controller_manifolds(
         "machines": offer(
             lambda get: Machines(get("models", Models), get("enrolment", Enrolment)), ("models", "enrolment")
         ),
+        provider_tracker.NAME: Manifold(
+            lambda get: _provider_tracker(get, own), (domain_schema.NAME, "controller-config")
+        ),
         LEASES: Manifold(lambda get: _lease_manager(get, own.worker.conf), (domain_schema.NAME,)),
         PRIMARY: Manifold(_is_primary, (LEASES, domain_schema.NAME)),
         apiserver.NAME: Manifold(lambda get: _api_server(get, own, pages), (domain_schema.NAME, "models")),
@@ -92,7 +97,7 @@ def controller_manifolds(
         "api-address-setter": once(Manifold(lambda get: _address_setter(get, own), (domain_schema.NAME,))),
         "model-worker-manager": Manifold(
             lambda get: _model_worker_manager(get, model_plugins, on_model_start),
-            ("models", LEASES, "controller-config", "enrolment"),
+            ("models", LEASES, "controller-config", "enrolment", provider_tracker.NAME),
         ),
         "pruner": once(Manifold(_pruner, ("models", LEASES))),
     }
@@ -195,12 +200,18 @@ def _space_keeper(get: Getter, own: Node) -> SpaceUpdater:
     return SpaceUpdater(_fenced(get), lambda: own.worker.conf)
 
 
+def _provider_tracker(get: Getter, own: Node) -> ProviderTracker:
+    config = get("controller-config", ControllerConfig)
+    return ProviderTracker(own.state_dir, get(domain_schema.NAME, Databases), config)
+
+
 def _model_worker_manager(get: Getter, plugins: Plugins, on_start: Callable[[str], None]) -> ModelWorkerManager:
     models, manager, turns = get("models", Models), get(LEASES, Manager), modelmanifolds.ConcurrencyLimits()
     config, enrolment = get("controller-config", ControllerConfig), get("enrolment", Enrolment)
+    providers = get(provider_tracker.NAME, ProviderTracker)
 
     def table(watch: ModelWatch) -> Manifolds:
-        own = modelmanifolds.model_manifolds(watch, models, manager, config, enrolment, turns)
+        own = modelmanifolds.model_manifolds(watch, models, manager, config, enrolment, providers, turns)
         return plugins.merge(own, watch.model)
 
     async def gone(model: Model) -> None:

@@ -15,7 +15,7 @@ from controller.domain.providers.interface import Gone, Instance, Provider, Refu
 from controller.domain.providers.local import LocalProvider
 
 SPEC = Spec("machine-1")
-_TRIES = 3
+_TRIES = 5
 # Gives a provider whose instances have this tag.
 Maker = Callable[[str], Provider]
 
@@ -27,7 +27,7 @@ async def start_is_listed_and_idempotent(make: Maker) -> None:
 
     assert started.uuid == one and started.id
     assert await provider.start(one, SPEC) == started
-    assert await provider.list() == (started,)
+    assert await listed(provider) == [(one, started.id)]
 
 
 async def concurrent_starts_create_one_instance(make: Maker) -> None:
@@ -53,8 +53,32 @@ async def stop_ignores_instance_with_other_tags(make):
 
     await make("m").stop(one)
 
-    assert await owner.list() == (started,)
+    assert await listed(owner) == [(one, started.id)]
     assert await owner.start(one, SPEC) == started
+
+
+async def stop_removes_the_instance_and_may_be_repeated(make: Maker) -> None:
+    provider = make("n")
+    one = fresh()
+    await provider.start(one, SPEC)
+
+    await provider.stop(one)
+
+    assert await provider.list() == ()
+    await provider.stop(one)
+
+
+async def late_start_leaves_nothing_that_a_sweep_misses(make: Maker) -> None:
+    provider = make("o")
+    one = fresh()
+    await provider.stop(one)
+
+    late = await outcome(provider.start(one, SPEC))
+
+    assert isinstance(late, Gone | Instance)
+    assert await listed(provider) == ([] if isinstance(late, Gone) else [(one, late.id)])
+    await provider.stop(one)
+    assert await provider.list() == ()
 
 
 async def stopped_instance_cannot_be_started_again(make: Maker) -> None:
@@ -100,11 +124,15 @@ async def cancelled_start_can_be_repeated_with_one_instance(make: Maker) -> None
 
     started = await provider.start(one, SPEC)
 
-    assert await provider.list() == (started,)
+    assert await listed(provider) == [(one, started.id)]
 
 
 async def invalid_request_is_refused(make: Maker) -> None:
     assert await refusal(make("i").start("nonsense", SPEC)) is Refused
+    assert await make("i").list() == ()
+
+
+async def invalid_hostname_is_refused(make: Maker) -> None:
     assert await refusal(make("i").start(fresh(), Spec("Not A Host!"))) is Refused
     assert await make("i").list() == ()
 
@@ -118,13 +146,24 @@ CHECKS = (
     concurrent_starts_create_one_instance,
     list_shows_only_instances_of_its_model,
     stop_ignores_instance_with_other_tags,
-    stopped_instance_cannot_be_started_again,
-    stop_before_start_prevents_the_start,
-    stop_during_start_leaves_no_instance,
+    stop_removes_the_instance_and_may_be_repeated,
+    late_start_leaves_nothing_that_a_sweep_misses,
     cancelled_start_can_be_repeated_with_one_instance,
     invalid_request_is_refused,
     provider_name_is_the_same_for_all_models,
 )
+# The provider `local` promises more than the contract: it remembers stops, and sets the host name.
+LOCAL_CHECKS = (
+    *CHECKS,
+    stopped_instance_cannot_be_started_again,
+    stop_before_start_prevents_the_start,
+    stop_during_start_leaves_no_instance,
+    invalid_hostname_is_refused,
+)
+
+
+async def listed(provider: Provider) -> list[tuple[str, str]]:
+    return [(instance.uuid, instance.id) for instance in await provider.list()]
 
 
 def fresh() -> str:
@@ -141,21 +180,27 @@ async def refusal(work: Awaitable[object]) -> type:
     return type(await outcome(work))
 
 
-class RetryingProvider(LocalProvider):
+class RetryingProvider:
     """Asks again where it is told to, as everybody who starts machines has to: a host may fail to boot."""
+
+    def __init__(self, provider: Provider) -> None:
+        self.name = provider.name
+        self.stop = provider.stop
+        self.list = provider.list
+        self._provider = provider
 
     async def start(self, uuid: str, spec: Spec) -> Instance:
         for _ in range(_TRIES - 1):
             try:
-                return await super().start(uuid, spec)
+                return await self._provider.start(uuid, spec)
             except TryAgain as error:
                 print(error, file=sys.stderr, flush=True)
-        return await super().start(uuid, spec)
+        return await self._provider.start(uuid, spec)
 
 
 async def _main(url: str) -> None:
-    for check in CHECKS:
-        await check(lambda tag: RetryingProvider(url, {"model": tag}, "the contract"))
+    for check in LOCAL_CHECKS:
+        await check(lambda tag: RetryingProvider(LocalProvider(url, {"model": tag}, "the contract")))
         print(check.__name__, flush=True)
 
 

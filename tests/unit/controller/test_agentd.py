@@ -73,7 +73,7 @@ def test_agentd_exits_without_a_valid_machine_json(tmp_path: Path):
 def test_files_of_a_new_machine_suffice_to_run_agentd(tmp_path: Path):
     machine = lifecycle.new("0b64", 7)
 
-    spec = agent_files.spec(machine, "5e1f", "/var/lib/cloud/python3")
+    spec = agent_files.spec(machine, "5e1f")
 
     files = {file.path: file.text for file in spec.files}
     assert json.loads(files["/var/lib/ha-agent/machine.json"]) == ABOUT

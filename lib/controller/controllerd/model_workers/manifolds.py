@@ -12,15 +12,15 @@ from dataclasses import dataclass, field
 
 from controller.controllerd.model_workers.manager import ModelWatch
 from controller.controllerd.model_workers.undertaker import Undertaker
-from controller.domain.addresses.controller_config import LOCAL_PROVIDER, LOCAL_PROVIDER_CA, ControllerConfig
+from controller.domain.addresses.controller_config import ControllerConfig
 from controller.domain.domain_schema import Patched
 from controller.domain.machines import agent_files
 from controller.domain.machines.compute_provisioner import ComputeProvisioner
 from controller.domain.machines.enrolment import Enrolment
+from controller.domain.machines.provider_tracker import ProviderTracker
 from controller.domain.models.model import DEAD, Model
 from controller.domain.models.service import Models
 from controller.domain.providers.interface import Provider
-from controller.domain.providers.local import PYTHON, LocalProvider
 from controller.engine import Getter, Manifold, Manifolds, Missing, Offer, gate, lend
 from controller.leases import FencedDatabase, Key, Manager, is_responsible, responsibility, singular
 from controller.leases.lease import SINGULAR_CONTROLLER
@@ -46,6 +46,7 @@ def model_manifolds(
     leases: Manager,
     config: ControllerConfig,
     enrolment: Enrolment,
+    providers: ProviderTracker,
     turns: ConcurrencyLimits,
 ) -> Manifolds:
     """Return one model's manifolds. All models of a controller share `turns`."""
@@ -55,13 +56,14 @@ def model_manifolds(
         "lease-manager": lend(leases),
         "controller-config": lend(config),
         "enrolment": lend(enrolment),
+        "provider-tracker": lend(providers),
         "model-database": gate(lambda get: _database(get, turns.creating), ("model", "models")),
         "is-responsible": singular("lease-manager", key_of(watch.model), leases.timing.duration_seconds),
         "undertaker": is_responsible()(Manifold(_undertaker, ("model", "models"))),
         "compute-provisioner": is_responsible()(
             Manifold(
                 lambda get: _provisioner(get, turns.looking),
-                ("model", "models", "model-database", "controller-config", "enrolment"),
+                ("model", "models", "model-database", "provider-tracker", "enrolment"),
             )
         ),
     }
@@ -72,16 +74,16 @@ def _undertaker(get: Getter) -> Undertaker:
 
 
 def _provisioner(get: Getter, turns: asyncio.Semaphore) -> ComputeProvisioner:
-    watch, models = get("model", ModelWatch), get("models", Models)
+    watch = get("model", ModelWatch)
+    models = get("models", Models)
+    database = get("model-database", FencedDatabase)
+    providers = get("provider-tracker", ProviderTracker)
+    enrolment = get("enrolment", Enrolment)
+    held = responsibility(get)
     model = watch.model
-    database, config = get("model-database", FencedDatabase), get("controller-config", ControllerConfig)
-    enrolment, held = get("enrolment", Enrolment), responsibility(get)
-    tags = {"controller": models.databases.identity.cluster_uuid, "model": model.uuid}
 
     async def find() -> Provider | None:
-        settings = await config.all()
-        url, asker = settings[LOCAL_PROVIDER], f"controller {held.holder}, token {held.token}"
-        return LocalProvider(url, tags, asker, settings[LOCAL_PROVIDER_CA]) if url else None
+        return await providers.find(model.uuid, f"controller {held.holder}, token {held.token}")
 
     def epoch() -> int:
         known = models.databases.epoch
@@ -91,7 +93,7 @@ def _provisioner(get: Getter, turns: asyncio.Semaphore) -> ComputeProvisioner:
         database,
         held.check,
         find,
-        lambda machine: agent_files.spec(machine, model.uuid, PYTHON),
+        lambda machine: agent_files.spec(machine, model.uuid),
         lambda: enrolment.draft(model.uuid),
         watch.machines_changed,
         epoch,

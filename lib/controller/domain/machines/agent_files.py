@@ -8,8 +8,10 @@ agent.conf.
 from __future__ import annotations
 
 import functools
+import importlib.util
 import io
 import tarfile
+from collections.abc import Iterable, Iterator
 from pathlib import Path
 
 import msgspec
@@ -17,10 +19,16 @@ import msgspec
 import controller
 from controller import local_machine
 from controller.domain.machines.lifecycle import Machine
+from controller.domain.providers import local
 from controller.domain.providers.interface import Archive, File, Spec
+from controller.domain.providers.lxd import provider as lxd
 
 SERVICE = "ha-agentd.service"
 _LIB = "/var/lib/ha-agent/lib"
+# Fails if a container cannot import the agent, for example because its C library is too old.
+SELF_TEST = ("env", f"PYTHONPATH={_LIB}", lxd.PYTHON, "-c", "import controller.agentd")
+# What agentd imports. Some versions of the others do without typing_extensions, so it may be absent.
+_DEPENDENCIES = ("filelock", "msgspec", "typing_extensions", "websockets", "yaml")
 _UNIT = """\
 [Unit]
 Description=HA controller's agent of machine {number}
@@ -41,8 +49,11 @@ WantedBy=multi-user.target
 """
 
 
-def spec(machine: Machine, model: str, python: str) -> Spec:
-    """Return what the machine's instance should have. `model` is the model's uuid, `python` the image's interpreter."""
+def spec(machine: Machine, model: str) -> Spec:
+    """Return what the machine's instance should have at its provider. `model` is the model's uuid."""
+    is_container = machine.provider.startswith(lxd.NAME_PREFIX)
+    python = lxd.PYTHON if is_container else local.PYTHON
+    archives = (code(), _dependencies()) if is_container else (code(),)
     about = local_machine.Machine(uuid=machine.uuid, number=machine.number, model=model)
     unit = _UNIT.format(number=machine.number, python=python, state_dir=local_machine.STATE_DIR, lib=_LIB)
     return Spec(
@@ -51,21 +62,50 @@ def spec(machine: Machine, model: str, python: str) -> Spec:
             File(f"{local_machine.STATE_DIR}/{local_machine.MACHINE}", msgspec.json.encode(about).decode()),
             File(f"/etc/systemd/system/{SERVICE}", unit, 0o644),
         ),
-        archives=(Archive(_LIB, code()),),
+        archives=tuple(Archive(_LIB, content) for content in archives),
         services=(SERVICE,),
     )
+
+
+def prepare() -> None:
+    """Pack the archives now, so that `spec` does not block. Raises OSError."""
+    code()
+    _dependencies()
 
 
 @functools.cache
 def code() -> bytes:
     """Return our own packages as a tar archive, which has the same bytes as long as the code is the same."""
     lib = Path(controller.__file__).parents[1]
+    return _pack((lib, path) for name in ("controller", "dbaccessor") for path in sorted((lib / name).rglob("*.py")))
+
+
+@functools.cache
+def _dependencies() -> bytes:
+    return _pack(file for name in _DEPENDENCIES for file in _files_of(name))
+
+
+def _files_of(module: str) -> Iterator[tuple[Path, Path]]:
+    found = importlib.util.find_spec(module)
+    if found is None or found.origin is None:
+        return
+    origin = Path(found.origin)
+    if found.submodule_search_locations is None:
+        yield origin.parent, origin
+        return
+    for path in sorted(origin.parent.rglob("*")):
+        if path.suffix in (".py", ".so"):
+            yield origin.parents[1], path
+
+
+def _pack(files: Iterable[tuple[Path, Path]]) -> bytes:
+    """Return a tar archive. Each file is given as the folder that its name is relative to, and its path."""
     packed = io.BytesIO()
     with tarfile.open(fileobj=packed, mode="w:xz", preset=1) as archive:
-        for package in ("controller", "dbaccessor"):
-            for path in sorted((lib / package).rglob("*.py")):
-                entry = tarfile.TarInfo(str(path.relative_to(lib)))
-                content = path.read_bytes()
-                entry.size, entry.mode = len(content), 0o644
-                archive.addfile(entry, io.BytesIO(content))
+        for folder, path in files:
+            content = path.read_bytes()
+            entry = tarfile.TarInfo(str(path.relative_to(folder)))
+            entry.size = len(content)
+            entry.mode = 0o644
+            archive.addfile(entry, io.BytesIO(content))
     return packed.getvalue()

@@ -21,14 +21,16 @@ from controller.domain.machines.lifecycle import Machine, State, Want
 from controller.domain.machines.schedule import Pace, Schedule
 from controller.domain.machines.unknown_instances import UnknownInstances
 from controller.domain.providers.interface import Instance, NotDone, Provider, ProviderError, Refused, Spec, TryAgain
+from controller.domain.providers.lxd import provider as lxd
 from controller.transactor import Transactor
 from dbaccessor import errors
 from dbaccessor.client.aio.transaction import Transaction
 
 log = logging.getLogger(__name__)
 
-NO_PROVIDER = "no provider: set one with hactl controller-config local-provider=URL"
+NO_PROVIDER = "no provider: set one with hactl controller-config local-provider=URL, or with the option lxd-url"
 ANOTHER_PROVIDER = "{0} may have an instance of this machine: run hactl controller-config local-provider={0}"
+ANOTHER_LXD = "LXD may have an instance of this machine: set lxd-url={} lxd-project={}, and unset local-provider"
 LOST = "the provider no longer lists instance {}: remove the machine and add another"
 
 _COUNTED = ("started", "adopted", "failed-starts", "stopped", "failed-stops", "unknown-stopped", "lost")
@@ -207,7 +209,7 @@ class ComputeProvisioner:
         secret = await self._database.run(intend)
         if secret is None:
             return
-        spec = self._spec(machine)
+        spec = self._spec(intended)
         if draft is not None:
             spec = replace(spec, files=(*spec.files, draft.file(machine, secret)))
         self._check()
@@ -304,11 +306,7 @@ class ComputeProvisioner:
 
     async def _let_wait(self, waiting: Iterable[Machine]) -> None:
         """Record in each machine's row that its provider is not set. Skip machines with a request in progress."""
-        after = {
-            m: lifecycle.waits(m, ANOTHER_PROVIDER.format(m.provider) if m.provider else NO_PROVIDER)
-            for m in waiting
-            if m.uuid not in self._busy
-        }
+        after = {m: lifecycle.waits(m, _missing_provider(m)) for m in waiting if m.uuid not in self._busy}
 
         async def record_reason(tx: Transaction) -> None:
             for machine in outdated:
@@ -329,3 +327,11 @@ class ComputeProvisioner:
         for task in tasks:
             task.cancel()
         await asyncio.gather(*tasks, return_exceptions=True)
+
+
+def _missing_provider(machine: Machine) -> str:
+    """Return which provider the machine waits for, and how to set it."""
+    if machine.provider.startswith(lxd.NAME_PREFIX):
+        url, _, project = machine.provider.removeprefix(lxd.NAME_PREFIX).rpartition("/")
+        return ANOTHER_LXD.format(url, project)
+    return ANOTHER_PROVIDER.format(machine.provider) if machine.provider else NO_PROVIDER

@@ -12,14 +12,17 @@ from collections.abc import Callable
 
 from controller.domain.machines import tables
 from controller.domain.providers.interface import Instance
+from controller.domain.providers.lxd import provider as lxd
 from controller.transactor import Transactor
 
 log = logging.getLogger(__name__)
 
 _SPARED = (
     "instance %s (%s) belongs to no machine. The cluster may have lost its row before epoch %d, so the instance "
-    "is stopped only in %d s. To keep it running, unset the provider: hactl controller-config local-provider="
+    "is stopped only in %d s. To keep it running, unset the provider: %s"
 )
+_UNSET_LOCAL = "hactl controller-config local-provider="
+_UNSET_LXD = "reset the charm's option lxd-url"
 
 
 class UnknownInstances:
@@ -53,8 +56,9 @@ class UnknownInstances:
             self._not_trusted_until = (provider, epoch), now + self._spare_seconds
         left = self._not_trusted_until[1] - now
         if unknown and left > 0:
+            is_lxd = provider.startswith(lxd.NAME_PREFIX)
             for uuid in unknown.keys() - self.spared.keys():
-                log.warning(_SPARED, unknown[uuid].id, uuid, epoch, left)
+                log.warning(_SPARED, unknown[uuid].id, uuid, epoch, left, _UNSET_LXD if is_lxd else _UNSET_LOCAL)
             self.spared = unknown
             return False
         await self._database.run(lambda tx: tables.note_swept(tx, provider, epoch))

@@ -4,8 +4,11 @@ Each request names a machine by its uuid, and may be repeated: if a controller i
 a request, the next responsible controller sends the same request again. A provider promises:
 
 - A uuid has at most one instance at a time, however often it is started, and by however many callers at once.
-- A provider remembers `stop` even for a uuid that was never started. A start that arrives later raises Gone.
-- A uuid that was stopped never starts again.
+- A repeated start completes a half-made instance, and leaves the files of a complete one alone.
+- An instance is listed from its creation until it is stopped. Instances of other clusters or models are never touched.
+
+A start may arrive after the stop of its uuid. A provider that remembers stops raises Gone. Any other provider creates
+the instance, and the provisioner's sweep stops it again.
 """
 
 from __future__ import annotations
@@ -60,7 +63,10 @@ class Spec(msgspec.Struct, frozen=True):
 
 
 class Instance(msgspec.Struct, frozen=True):
-    """The instance that runs the machine with this `uuid`. `id` is the provider's own name for the instance."""
+    """The instance that runs the machine with this `uuid`. `id` is the provider's own name for the instance.
+
+    A list of instances may leave out their addresses.
+    """
 
     uuid: str
     id: str = msgspec.field(name="instance")
@@ -81,7 +87,7 @@ class Provider(Protocol):
         ...
 
     async def stop(self, uuid: str) -> None:
-        """Stop this uuid's instance, if any, and wait. The uuid can never start again. Raises TryAgain or Refused.
+        """Stop this uuid's instance, if any, and wait. Raises TryAgain or Refused.
 
         If the instance belongs to another cluster or model, do nothing.
         """

@@ -28,7 +28,8 @@ _PART_SECONDS = 630.0
 # `hactl restore` and `hactl recover` print this warning, because the data may be older than some running instances.
 UNKNOWN_INSTANCES = (
     "if machines were added after this data was saved, their instances are stopped ten minutes after the start; "
-    "hactl engine names them, and hactl controller-config local-provider= keeps them running"
+    "hactl engine names them, and hactl controller-config local-provider= keeps them running; "
+    "with LXD, reset the option lxd-url"
 )
 
 # `hactl restore` warns about instances only if the database "controller" has this table. A program that embeds only
@@ -132,7 +133,7 @@ def restore(
     command stops controllerd and starts it afterwards. Elsewhere, stop controllerd first. While the backup's
     controllers still serve, it needs --new-cluster or --force. The new data replaces the old data only after a check.
     The restored data does not contain machines that were made after the backup. Ten minutes after the start, their
-    instances are stopped, unless you unset local-provider.
+    instances are stopped, unless you unset local-provider and lxd-url.
 
     \b
     Examples:

@@ -111,6 +111,8 @@ def _verdict(
     for member in members:
         if problem := view.running[member.dqlite_id].workers.job_problem or "":
             return "degraded", problem, "see `hactl jobs`"
+        if problem := view.running[member.dqlite_id].workers.provider_problem or "":
+            return "degraded", f"controller {controller_of(member.name)}: {problem}", "see `hactl machines`"
     if awaited := remedies.awaited(conf, {controller_of(m.name) for m in members}):
         return "healthy", "", awaited if len(members) > 2 else f"{NOT_HA}; {awaited}"
     if len(members) <= 2:

@@ -52,7 +52,7 @@ def test_the_page_lists_every_manifold_of_a_model_with_its_inputs():
     leases: Any = SimpleNamespace(timing=timing.for_latency())
     any_: Any = SimpleNamespace()
 
-    table = modelmanifolds.model_manifolds(watch, any_, leases, any_, any_, any_)
+    table = modelmanifolds.model_manifolds(watch, any_, leases, any_, any_, any_, any_)
 
     assert documented_inputs("manifold of a model") == actual_inputs(table)
 

@@ -24,7 +24,7 @@ def test_only_two_provisioners_of_a_controller_open_their_databases_at_a_time():
         tasks = []
         for number in range(5):
             watch = ModelWatch(Model(f"uuid-{number}", f"model-{number}", "", ALIVE, ""), machine_changes=1)
-            table = manifolds.model_manifolds(watch, other, other, other, other, turns)
+            table = manifolds.model_manifolds(watch, other, other, other, other, other, turns)
             worker = table["compute-provisioner"].start(lambda name, _, w=watch: w if name == "model" else other)
             tasks.append(asyncio.create_task(worker.run()))
         done, running = await asyncio.wait(tasks, timeout=1)

@@ -6,6 +6,7 @@ import asyncio
 
 from controller.domain.machines.schedule import Pace
 from fakes import jumping_loop
+from fakes.fake_provider import FakeCloud
 from fakes.provisioner_world import STRANGER, UUIDS, World, working
 
 
@@ -152,5 +153,40 @@ def test_a_lost_machine_is_removed_like_any_other():
             await world.remove(0)
             await world.until_states("stopped")
             assert UUIDS[0] in world.cloud.stopped
+
+    jumping_loop.run(story())
+
+
+def test_sweep_stops_an_instance_that_was_created_after_its_machine_had_stopped():
+    async def story() -> None:
+        world = World()
+        await world.add(1)
+        async with working(world.holder()):
+            await world.until_states("started")
+            await world.remove(0)
+            await world.until_states("stopped")
+            await asyncio.sleep(3600)
+
+            world.cloud.make(UUIDS[0], "model")
+
+            await world.until(lambda: not world.cloud.instances, "the sweep", Pace().idle + 1)
+            assert world.states() == {0: "stopped"}
+
+    jumping_loop.run(story())
+
+
+def test_machines_of_a_former_lxd_are_not_lost_and_their_removal_names_it():
+    async def story() -> None:
+        world = World(cloud=FakeCloud("lxd+https://old:8443/machines"))
+        await world.add(2)
+        async with working(world.holder()):
+            await world.until_states("started", "started")
+
+            world.cloud = FakeCloud("lxd+https://new:8443/machines")
+            await world.remove(0)
+            await asyncio.sleep(4 * Pace().sweep)
+
+            assert world.states() == {0: "stopping", 1: "started"}
+            assert "lxd-url=https://old:8443 lxd-project=machines" in max(world.reasons())
 
     jumping_loop.run(story())

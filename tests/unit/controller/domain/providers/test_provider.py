@@ -32,7 +32,7 @@ from fakes.fake_provider import FakeCloud, FakeProvider
 from fakes.hostless_cloud import NoHosts, served
 
 
-@pytest.mark.parametrize("check", provider_contract.CHECKS, ids=lambda c: c.__name__)
+@pytest.mark.parametrize("check", provider_contract.LOCAL_CHECKS, ids=lambda c: c.__name__)
 def test_the_provider_in_memory_keeps_the_contract(check):
     async def story() -> None:
         cloud = FakeCloud()
@@ -42,7 +42,7 @@ def test_the_provider_in_memory_keeps_the_contract(check):
     asyncio.run(story())
 
 
-@pytest.mark.parametrize("check", provider_contract.CHECKS, ids=lambda c: c.__name__)
+@pytest.mark.parametrize("check", provider_contract.LOCAL_CHECKS, ids=lambda c: c.__name__)
 def test_the_local_provider_keeps_the_contract(tmp_path: Path, check):
     async def story() -> None:
         async with served(tmp_path / "cloud.log") as url:

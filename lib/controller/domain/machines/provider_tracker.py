@@ -1,0 +1,141 @@
+"""The worker that gives the provisioners their provider, and tells the status whether this controller can use LXD.
+
+`local-provider` wins over LXD. Controllers of release 0.4.0 know only that setting, so all controllers agree.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import logging
+from pathlib import Path
+from typing import Final
+
+from controller.domain.addresses.controller_config import LOCAL_PROVIDER, LOCAL_PROVIDER_CA, ControllerConfig
+from controller.domain.machines import agent_files
+from controller.domain.models import store
+from controller.domain.providers.interface import Provider, ProviderError
+from controller.domain.providers.local import LocalProvider
+from controller.domain.providers.lxd import orphans
+from controller.domain.providers.lxd.project import Project
+from controller.domain.providers.lxd.provider import LxdProvider
+from controller.domain.providers.lxd.rest import Rest
+from controller.node import Databases
+from controller.transactor import until_done
+from controller.unit import lxd_settings
+from controller.unit.lxd_settings import LxdSettings
+from dbaccessor import errors
+from dbaccessor.client.aio.namespaces import CONTROLLER
+from dbaccessor.support import ticks
+
+log = logging.getLogger(__name__)
+
+NAME: Final = "provider-tracker"
+OVERRIDDEN: Final = "LXD is not used while local-provider is set: run hactl controller-config local-provider="
+
+_FILE_SECONDS = 1.0
+_CHECK_SECONDS = 15.0
+
+
+class ProviderTracker:
+    """Follows lxd.json, and checks LXD. It runs on every controller, because each may become responsible."""
+
+    def __init__(self, state_dir: Path, databases: Databases, config: ControllerConfig) -> None:
+        self.note: str | None = None
+        self._state_dir = state_dir
+        self._databases = databases
+        self._config = config
+        self._settings: LxdSettings | None = None
+        self._project: Project | None = None
+        self._file_problem: str | None = None
+        self._lxd_problem: str | None = None
+        self._loaded = asyncio.Event()
+        self._changed = asyncio.Event()
+
+    @property
+    def problem(self) -> str | None:
+        """Why this controller cannot use the LXD that is set, or None."""
+        return self._file_problem or self._lxd_problem
+
+    def report(self) -> dict[str, str]:
+        return {"lxd": self._project.url if self._project else "", "problem": self.problem or ""}
+
+    async def find(self, model: str, asker: str) -> Provider | None:
+        """Return the provider of the model with this uuid, or None if none is set."""
+        cluster = self._databases.identity.cluster_uuid
+        config = await self._config.all()
+        if url := config[LOCAL_PROVIDER]:
+            return LocalProvider(url, {"controller": cluster, "model": model}, asker, config[LOCAL_PROVIDER_CA])
+        await self._loaded.wait()
+        if self._project is None or self._settings is None:
+            return None
+        return LxdProvider(self._project, self._settings.image, cluster, model, self._epoch(), agent_files.SELF_TEST)
+
+    async def run(self) -> None:
+        await self._load()
+        self._loaded.set()
+        async with asyncio.TaskGroup() as group:
+            group.create_task(self._keep_checking())
+            while True:
+                await ticks.next_tick(_FILE_SECONDS)
+                if await self._load():
+                    self._changed.set()
+                    await until_done(lambda: self._databases.database(CONTROLLER).run(store.announce_machine_changes))
+
+    async def _load(self) -> bool:
+        """Read the file, and return whether the settings have changed. A bad file leaves the previous ones in use."""
+        previous = self._settings
+        try:
+            settings = lxd_settings.read(self._state_dir)
+            if settings is None:
+                self._project = None
+            elif settings != previous:
+                settings.check()
+                # Packing takes a second, during which the event loop must go on renewing leases.
+                await asyncio.to_thread(agent_files.prepare)
+                self._project = Project(Rest(settings))
+            self._settings = settings
+            self._file_problem = None
+        except (lxd_settings.Invalid, OSError) as error:
+            self._file_problem = _logged(error, self._file_problem)
+        return self._settings != previous
+
+    async def _keep_checking(self) -> None:
+        while True:
+            self._changed.clear()
+            try:
+                await self._check()
+                self._lxd_problem = None
+            except ProviderError as error:
+                self._lxd_problem = _logged(error, self._lxd_problem)
+            except errors.DbAccessorError as error:
+                log.debug("LXD is not checked: %s", error)
+            with contextlib.suppress(TimeoutError):
+                async with asyncio.timeout(_CHECK_SECONDS if self._project else None):
+                    await self._changed.wait()
+
+    async def _check(self) -> None:
+        project = self._project
+        settings = self._settings
+        if project is None or settings is None:
+            self.note = None
+        elif (await self._config.all())[LOCAL_PROVIDER]:
+            self.note = OVERRIDDEN
+        else:
+            self.note = None
+            await orphans.sweep(project, self._databases.identity.cluster_uuid, self._model_uuids, self._epoch)
+            await project.fingerprint(settings.image)
+
+    async def _model_uuids(self) -> set[str]:
+        found = await self._databases.database(CONTROLLER).read("SELECT uuid FROM model")
+        return {str(uuid) for (uuid,) in found.rows}
+
+    def _epoch(self) -> str:
+        epoch = self._databases.epoch
+        return "" if epoch is None else f"{epoch.number}-{epoch.tag}"
+
+
+def _logged(error: Exception, previous: str | None) -> str:
+    if str(error) != previous:
+        log.warning("%s", error)
+    return str(error)

@@ -1,0 +1,1 @@
+"""The provider `lxd`, which runs each machine in a container."""

@@ -1,0 +1,138 @@
+"""The containers and images of one LXD project. This module does not know which containers are ours."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import platform
+import urllib.parse
+from collections.abc import Mapping
+from typing import Final
+
+import msgspec
+
+from controller.domain.providers.interface import TryAgain
+from controller.domain.providers.lxd.rest import NotFound, Operation, Rest
+from dbaccessor.support.sanitize import MAX_REASON_CHARACTERS, plain
+
+_POLL_SECONDS: Final = 0.5
+_INSTANCES: Final = "/1.0/instances"
+
+
+class Container(msgspec.Struct, frozen=True):
+    """One instance of LXD. `config` has only its own keys, not those of its profiles."""
+
+    name: str
+    status: str
+    created_at: str
+    config: dict[str, str] | None = None
+
+
+class _Alias(msgspec.Struct, frozen=True):
+    target: str
+
+
+class _Image(msgspec.Struct, frozen=True):
+    fingerprint: str
+    architecture: str
+    type: str
+
+
+class _Address(msgspec.Struct, frozen=True):
+    family: str
+    address: str
+    scope: str
+
+
+class _Interface(msgspec.Struct, frozen=True):
+    addresses: list[_Address] | None = None
+
+
+class _State(msgspec.Struct, frozen=True):
+    status: str
+    network: dict[str, _Interface] | None = None
+
+
+class Project:
+    """The calls that the provider needs. They raise TryAgain, and the caller sets the deadline of those that wait."""
+
+    def __init__(self, rest: Rest) -> None:
+        self._rest = rest
+        self.url = f"{rest.url}/{rest.project}"
+
+    async def containers(self) -> list[Container]:
+        return await self._rest.get(f"{_INSTANCES}?recursion=1", list[Container])
+
+    async def find(self, name: str) -> Container | None:
+        """Return the container, or None. First wait while LXD still changes it, perhaps for a dead controller."""
+        while await self._is_changing(name):  # noqa: ASYNC110 - This polls a server.
+            await asyncio.sleep(_POLL_SECONDS)
+        try:
+            return await self._rest.get(f"{_INSTANCES}/{name}", Container)
+        except NotFound:
+            return None
+
+    async def fingerprint(self, image: str) -> str:
+        """Return the fingerprint of this image. Raises TryAgain unless it is for containers of our architecture."""
+        target = urllib.parse.quote(image, safe="")
+        with contextlib.suppress(NotFound):
+            target = (await self._rest.get(f"/1.0/images/aliases/{target}", _Alias)).target
+        try:
+            found = await self._rest.get(f"/1.0/images/{target}", _Image)
+        except NotFound:
+            remedy = "copy it there with `lxc image copy`, or change lxd-image"
+            raise TryAgain(f"LXD's project {self._rest.project} has no image {image}: {remedy}") from None
+        actual = plain(f"{found.type} on {found.architecture}", MAX_REASON_CHARACTERS)
+        needed = f"container on {platform.machine()}"
+        if actual != needed:
+            raise TryAgain(f"the image {image} is for a {actual}, but the agent needs a {needed}: change lxd-image")
+        return found.fingerprint
+
+    async def create(self, name: str, fingerprint: str, description: str, config: Mapping[str, str]) -> None:
+        source = {"type": "image", "fingerprint": fingerprint}
+        document = {"name": name, "type": "container", "description": description, "config": config, "source": source}
+        await self._rest.operate("POST", _INSTANCES, document)
+
+    async def boot(self, container: Container) -> None:
+        if container.status != "Running":
+            action = "unfreeze" if container.status == "Frozen" else "start"
+            await self._rest.operate("PUT", f"{_INSTANCES}/{container.name}/state", {"action": action})
+
+    async def delete(self, container: Container) -> None:
+        if container.status != "Stopped":
+            await self._rest.operate("PUT", f"{_INSTANCES}/{container.name}/state", {"action": "stop", "force": True})
+        await self._rest.operate("DELETE", f"{_INSTANCES}/{container.name}")
+
+    async def push(self, name: str, path: str, content: bytes) -> None:
+        await self._rest.upload(f"{_INSTANCES}/{name}/files?path={urllib.parse.quote(path)}", content)
+
+    async def run(self, name: str, *command: str) -> tuple[int, str]:
+        """Run a command in the container as root. Return its exit status, and the last line of its output."""
+        document = {"command": ["sh", "-c", 'exec "$@" 2>&1', "sh", *command], "record-output": True}
+        operation = await self._rest.operate("POST", f"{_INSTANCES}/{name}/exec", document)
+        match operation.metadata:
+            case {"return": int(status), "output": {"1": str(log)}}:
+                output = await self._rest.download(urllib.parse.urlsplit(log).path)
+                last_line = output.decode(errors="replace").strip().rpartition("\n")[2]
+                return status, plain(last_line, MAX_REASON_CHARACTERS)
+            case _:
+                raise TryAgain(f"LXD has not recorded how a command in {name} ended")
+
+    async def address(self, name: str) -> str:
+        """Wait until the container has an address, and return it. IPv4 is preferred."""
+        while (state := await self._rest.get(f"{_INSTANCES}/{name}/state", _State)).status == "Running":
+            addresses = (address for card in (state.network or {}).values() for address in card.addresses or ())
+            if usable := [address for address in addresses if address.scope == "global"]:
+                return plain(min(usable, key=lambda address: address.family != "inet").address, MAX_REASON_CHARACTERS)
+            await asyncio.sleep(_POLL_SECONDS)
+        raise TryAgain(f"the container {name} has stopped: see `lxc info --show-log {name}`")
+
+    async def _is_changing(self, name: str) -> bool:
+        by_status = await self._rest.get("/1.0/operations?recursion=1", dict[str, list[Operation]])
+        return any(
+            urllib.parse.urlsplit(resource).path == f"{_INSTANCES}/{name}"
+            for operation in (*by_status.get("pending", ()), *by_status.get("running", ()))
+            # Other operations, such as an operator's shell, may never end.
+            if operation.description.startswith(("Creating", "Starting", "Stopping", "Deleting"))
+            for resource in (operation.resources or {}).get("instances") or ()
+        )

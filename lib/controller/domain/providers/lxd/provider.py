@@ -1,0 +1,140 @@
+"""Starts, stops and lists the containers of one model.
+
+A start takes several requests: create, boot, install. Each step first looks at what exists, so a repeated start
+completes a half-made container. LXD refuses a second container of the same name.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import inspect
+import json
+import re
+import secrets
+import sysconfig
+from collections.abc import AsyncIterator
+from dataclasses import dataclass
+from typing import Final
+
+import msgspec
+
+from controller.domain.providers.interface import Instance, NotDone, Refused, Spec, TryAgain
+from controller.domain.providers.lxd import guest, tags
+from controller.domain.providers.lxd.project import Container, Project
+from controller.domain.providers.lxd.tags import Tags
+
+PYTHON: Final = "/usr/bin/python3"
+NAME_PREFIX: Final = "lxd+"
+STEP_SECONDS = 180.0
+# The compiled modules that we push load only into a Python with this version, architecture and C library.
+ABI = str(sysconfig.get_config_var("SOABI"))
+
+_UUID: Final = re.compile(r"[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}")
+_GUEST: Final = inspect.getsource(guest)  # Read now, because a refresh of the charm replaces the file.
+# Checks the image, and then runs `guest`. The arguments are ABI and Python's arguments.
+_INSTALL: Final = f"""
+unfit() {{ echo "$1"; exit {guest.UNFIT}; }}
+if [ ! -e {guest.FOLDER}/{guest.DONE} ]; then
+    [ -x {PYTHON} ] || unfit "it has no {PYTHON}"
+    command -v systemctl >/dev/null || unfit "it has no systemd"
+    abi=$({PYTHON} -c 'import sysconfig; print(sysconfig.get_config_var("SOABI"))') || exit 1
+    [ "$abi" = "$1" ] || unfit "its Python is $abi, but the agent needs $1"
+fi
+shift
+exec {PYTHON} "$@"
+"""
+
+
+@dataclass(frozen=True)
+class LxdProvider:
+    """The provider of one model. `self_test` is a command that fails if the image cannot run the unpacked archives."""
+
+    project: Project
+    image: str
+    cluster: str
+    model: str
+    epoch: str = ""
+    self_test: tuple[str, ...] = ("true",)
+
+    @property
+    def name(self) -> str:
+        return NAME_PREFIX + self.project.url
+
+    async def start(self, uuid: str, spec: Spec) -> Instance:
+        if not _UUID.fullmatch(uuid):
+            raise Refused(f"{uuid!r} is no uuid: remove the machine and add another")
+        name = self._tags(uuid).name
+        async with _step(f"LXD has not created and started {name}", "see `lxc operation list`"):
+            container = await self._find_or_create(uuid, spec)
+            await self.project.boot(container)
+        async with _step(f"the agent was not installed in {name}", "see `lxc operation list`"):
+            await self._install(container, spec)
+        async with _step(f"{name} got no address", "check the network in the project's profile `default`"):
+            return Instance(uuid, name, await self.project.address(name))
+
+    async def stop(self, uuid: str) -> None:
+        if not _UUID.fullmatch(uuid):
+            return
+        name = self._tags(uuid).name
+        async with _step(f"LXD has not deleted {name}", "see `lxc operation list`"):
+            container = await self.project.find(name)
+            if container is not None and self._machine_of(container) == uuid:
+                await self.project.delete(container)
+
+    async def list(self) -> tuple[Instance, ...]:
+        containers = await self.project.containers()
+        return tuple(Instance(uuid, each.name) for each in containers if (uuid := self._machine_of(each)))
+
+    def _tags(self, uuid: str) -> Tags:
+        return Tags(self.cluster, self.model, uuid, self.epoch)
+
+    def _machine_of(self, container: Container) -> str | None:
+        found = tags.of_own(container, self.cluster)
+        return found.machine if found is not None and found.model == self.model else None
+
+    async def _find_or_create(self, uuid: str, spec: Spec) -> Container:
+        wanted = self._tags(uuid)
+        try:
+            container = await self.project.find(wanted.name)
+            fingerprint = await self.project.fingerprint(self.image) if container is None else None
+        except TryAgain as error:
+            raise NotDone(str(error)) from None
+        if fingerprint is not None:
+            await self.project.create(wanted.name, fingerprint, spec.hostname, wanted.config)
+            container = await self.project.find(wanted.name)
+        if container is None:
+            raise TryAgain(f"the new container {wanted.name} was deleted")
+        if self._machine_of(container) != uuid:
+            raise Refused(f"the container {wanted.name} lacks our tags: rename it, and run hactl retry-provisioning")
+        return container
+
+    async def _install(self, container: Container, spec: Spec) -> None:
+        name = container.name
+        upload = f"{guest.FOLDER}/{guest.UPLOAD.format(secrets.token_hex(8))}"
+        # The spec has the agent's secret. It travels as a file, because LXD logs the arguments of commands.
+        await self.project.push(name, upload, msgspec.json.encode(spec))
+        arguments = json.dumps([upload, self.self_test, spec.services])
+        status, reason = await self.project.run(name, "sh", "-c", _INSTALL, "sh", ABI, "-I", "-c", _GUEST, arguments)
+        if status == guest.UNFIT:
+            await self._discard(container)
+            remedy = "change lxd-image, and run hactl retry-provisioning"
+            raise Refused(f"the image {self.image} does not fit: {reason}; {remedy}")
+        if status != 0:
+            await self.project.run(name, "rm", "-f", upload)  # Or else the retries would fill the disk.
+            raise TryAgain(f"cannot install the agent in {name}: {reason or f'exit status {status}'}")
+
+    async def _discard(self, unfit: Container) -> None:
+        """Delete this container, but not one of the same name that another controller has created since."""
+        current = await self.project.find(unfit.name)
+        if current is not None and current.created_at == unfit.created_at:
+            await self.project.delete(current)
+
+
+@contextlib.asynccontextmanager
+async def _step(failure: str, remedy: str) -> AsyncIterator[None]:
+    try:
+        async with asyncio.timeout(STEP_SECONDS):
+            yield
+    except TimeoutError:
+        raise TryAgain(f"{failure} within {STEP_SECONDS:g} s: {remedy}") from None

@@ -1,0 +1,157 @@
+"""Requests to LXD's REST API, over HTTPS with a pinned certificate.
+
+pylxd is not used because it blocks: its thread would go on sending requests after the provisioner has lost its lease.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import ssl
+import urllib.parse
+from collections.abc import Mapping
+from http import HTTPStatus
+from typing import Any, Final, TypeVar
+
+import msgspec
+
+from controller.api.scopes import HostPort
+from controller.domain.providers.interface import TryAgain
+from controller.unit.lxd_settings import LxdSettings
+from dbaccessor.support import decoding, transports
+from dbaccessor.support.sanitize import MAX_REASON_CHARACTERS, plain
+
+REQUEST_SECONDS = 30.0
+
+_T = TypeVar("_T")
+_WAIT_SECONDS: Final = 10  # How long one request waits for an operation.
+_MAX_ANSWER_BYTES: Final = 32 << 20
+
+
+class NotFound(TryAgain):
+    """LXD has no such object."""
+
+
+class Operation(msgspec.Struct, frozen=True):
+    """Work that LXD does in the background. It goes on when the client disconnects."""
+
+    id: str
+    status: str
+    description: str = ""
+    err: str = ""
+    resources: dict[str, list[str] | None] | None = None
+    metadata: dict[str, Any] | None = None
+
+
+class _Answer(msgspec.Struct, frozen=True):
+    type: str
+    error: str = ""
+    error_code: int = 0
+    metadata: msgspec.Raw = msgspec.Raw(b"null")
+
+
+class Rest:
+    """A client for one project. Each request has its own connection and deadline, and raises only TryAgain."""
+
+    def __init__(self, settings: LxdSettings) -> None:
+        self._server = HostPort(*settings.endpoint())
+        self._context = settings.tls_context()
+        self._pinned = settings.pinned_certificate()
+        self.url = f"https://{self._server}"
+        self.project = settings.project
+
+    async def get(self, path: str, kind: type[_T]) -> _T:
+        _, body = await self._exchange("GET", path)
+        return self._result(body, kind)
+
+    async def download(self, path: str) -> bytes:
+        status, body = await self._exchange("GET", path)
+        if status != HTTPStatus.OK:
+            self._result(body, object)
+        return body
+
+    async def upload(self, path: str, content: bytes) -> None:
+        """Write a file that only root can read."""
+        headers = {"X-LXD-uid": "0", "X-LXD-gid": "0", "X-LXD-mode": "0600", "Content-Type": "application/octet-stream"}
+        _, body = await self._exchange("POST", path, content, headers)
+        self._result(body, object)
+
+    async def operate(self, method: str, path: str, document: object = None) -> Operation:
+        """Begin an operation, and return it when it has succeeded. The caller sets the deadline."""
+        content = b"" if document is None else msgspec.json.encode(document)
+        _, body = await self._exchange(method, path, content, {"Content-Type": "application/json"})
+        operation = self._result(body, Operation)
+        while operation.status in ("Pending", "Running"):
+            operation = await self._wait(operation)
+        if operation.status != "Success":
+            raise TryAgain(self._quoting(operation.err or operation.status))
+        return operation
+
+    async def _wait(self, operation: Operation) -> Operation:
+        path = f"/1.0/operations/{urllib.parse.quote(operation.id)}"
+        try:
+            return await self.get(f"{path}/wait?timeout={_WAIT_SECONDS}", Operation)
+        except TryAgain:
+            # LXD may report the end of the waiting time as an error. The operation itself tells whether it failed.
+            return await self.get(path, Operation)
+
+    def _result(self, body: bytes, kind: type[_T]) -> _T:
+        try:
+            answer = decoding.from_json(body, _Answer)
+            if answer.type != "error":
+                return decoding.from_json(bytes(answer.metadata), kind)
+        except msgspec.DecodeError as error:
+            raise TryAgain(self._quoting(f"the answer is invalid: {error}")) from None
+        reason = self._quoting(answer.error)
+        if answer.error_code == HTTPStatus.FORBIDDEN:
+            raise TryAgain(f"{reason}: check that `lxc config trust` opens the project {self.project} to client-cert")
+        raise NotFound(reason) if answer.error_code == HTTPStatus.NOT_FOUND else TryAgain(reason)
+
+    def _quoting(self, text: str) -> str:
+        return f"LXD at {self.url}: {plain(text, MAX_REASON_CHARACTERS)}"
+
+    async def _exchange(
+        self, method: str, path: str, content: bytes = b"", headers: Mapping[str, str] | None = None
+    ) -> tuple[int, bytes]:
+        target = f"{path}{'&' if '?' in path else '?'}project={self.project}"
+        fields = {"Host": self._server, "Content-Length": len(content), **(headers or {})}
+        # With HTTP/1.0, an answer has no chunks, and ends with its connection.
+        lines = [f"{method} {target} HTTP/1.0", *(f"{name}: {value}" for name, value in fields.items()), "", ""]
+        try:
+            async with asyncio.timeout(REQUEST_SECONDS):
+                answer = await self._send("\r\n".join(lines).encode() + content)
+        except OSError as error:
+            raise TryAgain(f"cannot reach LXD at {self.url}: {_cause(error)}") from None
+        head, _, body = answer.partition(b"\r\n\r\n")
+        status = head.partition(b" ")[2][:3]
+        if not status.isdigit():
+            raise TryAgain(f"cannot reach LXD at {self.url}: the connection ended without an answer")
+        return int(status), body
+
+    async def _send(self, request: bytes) -> bytes:
+        reader, writer = await asyncio.open_connection(self._server.host, self._server.port, ssl=self._context)
+        try:
+            self._require_pinned(writer.get_extra_info("ssl_object"))
+            writer.write(request)
+            answer = bytearray()
+            while piece := await reader.read(_MAX_ANSWER_BYTES):
+                answer += piece
+                if len(answer) > _MAX_ANSWER_BYTES:
+                    raise TryAgain(self._quoting(f"the answer has more than {_MAX_ANSWER_BYTES >> 20} MiB"))
+            return bytes(answer)
+        finally:
+            transports.abort(writer.transport)
+
+    def _require_pinned(self, peer: ssl.SSLObject | None) -> None:
+        if peer is None:
+            raise ConnectionResetError
+        if peer.getpeercert(binary_form=True) != self._pinned:
+            raise TryAgain(f"{self.url} shows another certificate than server-cert: correct lxd-url or lxd-credential")
+
+
+def _cause(error: OSError) -> str:
+    if isinstance(error, TimeoutError):
+        return f"no answer within {REQUEST_SECONDS:g} s"
+    if isinstance(error, ConnectionError):
+        return os.strerror(error.errno) if error.errno else "the connection ended without an answer"
+    return error.strerror or str(error)

@@ -1,0 +1,101 @@
+"""The file that tells controllerd which LXD starts machines. The charm writes it, or else an operator.
+
+The settings are not in the database, so that no query, backup or API call can reveal the credential.
+"""
+
+from __future__ import annotations
+
+import re
+import ssl
+import urllib.parse
+from pathlib import Path
+from typing import Final
+
+import msgspec
+
+from dbaccessor.network.tls import openssl
+from dbaccessor.support import decoding
+from dbaccessor.support.text import pem
+
+FILE_NAME: Final = "lxd.json"
+CREDENTIAL_KEYS: Final = ("client-cert", "client-key", "server-cert")  # As in Juju's own credentials for LXD.
+
+_DEFAULT_PORT: Final = 8443
+_URL: Final = re.compile(r"https://([\w-]{1,63}(\.[\w-]{1,63})*\.?|\[[0-9a-fA-F:.]+\])(:[1-9]\d*)?/?", re.ASCII)
+_PROJECT: Final = re.compile(r"[\w.-]{1,100}", re.ASCII)
+_IMAGE: Final = re.compile(r"\w[\w.@/+-]{0,199}", re.ASCII)
+
+
+class Invalid(Exception):
+    """A setting cannot be used. The message names the remedy, and quotes no value."""
+
+
+class LxdSettings(msgspec.Struct, frozen=True, rename="kebab"):
+    """The server, the project and the image of new containers, and the credential as PEM."""
+
+    url: str
+    project: str
+    image: str
+    client_cert: str
+    client_key: str
+    server_cert: str
+
+    def __repr__(self) -> str:
+        return "LxdSettings(…)"  # The key must reach no log.
+
+    def check(self) -> None:
+        """Raise Invalid unless all settings are well-formed. This does not contact the server."""
+        self.endpoint()
+        if not _PROJECT.fullmatch(self.project):
+            raise Invalid("lxd-project is no project's name: take one from `lxc project list`")
+        if not _IMAGE.fullmatch(self.image):
+            raise Invalid("lxd-image names no image on the server: take an alias or fingerprint from `lxc image list`")
+        self.pinned_certificate()
+        self.tls_context()
+
+    def endpoint(self) -> tuple[str, int]:
+        """Return the server's host and port. Raises Invalid."""
+        invalid = Invalid("lxd-url is no address of LXD: write it as https://HOST:PORT")
+        if not _URL.fullmatch(self.url):
+            raise invalid
+        try:
+            parts = urllib.parse.urlsplit(self.url)
+            return parts.hostname or "", parts.port or _DEFAULT_PORT
+        except ValueError:
+            raise invalid from None
+
+    def pinned_certificate(self) -> bytes:
+        """Return the certificate that the server must show, as DER. In a chain it is the first. Raises Invalid."""
+        first, footer, _ = pem.clean(self.server_cert).partition(ssl.PEM_FOOTER)
+        try:
+            openssl.check_syntax(first + footer)
+            return ssl.PEM_cert_to_DER_cert(first + footer)
+        except (ssl.SSLError, ValueError):
+            raise Invalid("server-cert of lxd-credential is no certificate in PEM: give LXD's server.crt") from None
+
+    def tls_context(self) -> ssl.SSLContext:
+        """Return a context that shows the client's certificate. Raises Invalid.
+
+        The context accepts any server, so the caller must compare the peer with `pinned_certificate`. LXD signs its own
+        certificate, and does not name its addresses in it.
+        """
+        context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+        context.minimum_version = ssl.TLSVersion.TLSv1_3
+        context.check_hostname = False
+        context.verify_mode = ssl.CERT_NONE
+        try:
+            openssl.load_chain(context, f"{pem.clean(self.client_cert)}\n{pem.clean(self.client_key)}".encode())
+        except ssl.SSLError:
+            remedy = "give a certificate and its unencrypted key, in PEM"
+            raise Invalid(f"client-cert and client-key of lxd-credential are no pair: {remedy}") from None
+        return context
+
+
+def read(state_dir: Path) -> LxdSettings | None:
+    """Return the settings, unchecked, or None if there is no file. Raises Invalid."""
+    try:
+        return decoding.from_json((state_dir / FILE_NAME).read_bytes(), LxdSettings)
+    except FileNotFoundError:
+        return None
+    except (OSError, msgspec.DecodeError) as error:
+        raise Invalid(f"{FILE_NAME} cannot be read: {error}") from None

@@ -1,0 +1,120 @@
+"""The LXD provider on a fake server. tests/lxd runs it on a real one."""
+
+import asyncio
+
+import pytest
+from msgspec.structs import replace
+
+from contracts import provider_contract
+from contracts.provider_contract import SPEC, RetryingProvider, fresh
+from controller.domain.providers.interface import NotDone, Refused, TryAgain
+from controller.domain.providers.lxd import guest
+from controller.domain.providers.lxd.tags import Tags
+from fakes import fake_lxd
+
+
+def play(story) -> None:
+    async def with_server() -> None:
+        async with fake_lxd.served() as lxd:
+            await story(lxd)
+
+    asyncio.run(with_server())
+
+
+@pytest.mark.parametrize("check", provider_contract.CHECKS, ids=lambda check: check.__name__)
+def test_the_lxd_provider_keeps_the_contract(check):
+    play(lambda lxd: check(lambda tag: RetryingProvider(lxd.provider(tag))))
+
+
+def test_a_start_that_is_cut_at_any_request_is_completed():
+    async def story(lxd):
+        provider = lxd.provider()
+        await provider.start(fresh(), SPEC)
+        for step in range(1, len(lxd.requests) + 1):
+            lxd.containers.clear()
+            lxd.unanswered = len(lxd.requests) + step
+            uuid = fresh()
+            with pytest.raises(TryAgain) as cut:
+                await provider.start(uuid, SPEC)
+            assert (cut.type is NotDone) == (not lxd.containers)
+
+            started = await provider.start(uuid, SPEC)
+
+            assert list(lxd.containers) == [started.id]
+            assert started.id in lxd.installed
+
+    play(story)
+
+
+def test_a_container_with_our_name_but_without_our_tags_is_not_touched():
+    async def story(lxd):
+        uuid = fresh()
+        lxd.add(Tags("cluster", "model", uuid, "").name, {})
+
+        await lxd.provider().stop(uuid)
+        with pytest.raises(Refused, match="lacks our tags"):
+            await lxd.provider().start(uuid, SPEC)
+
+        assert {request.split()[0] for request in lxd.requests} == {"GET"}
+
+    play(story)
+
+
+def test_an_operators_copy_of_our_container_is_not_listed():
+    async def story(lxd):
+        lxd.add("copy", Tags("cluster", "model", fresh(), "").config)
+
+        assert await lxd.provider().list() == ()
+
+    play(story)
+
+
+def test_a_restored_copy_of_the_cluster_has_its_own_containers():
+    async def story(lxd):
+        uuid = fresh()
+        original = await lxd.provider().start(uuid, SPEC)
+        copy = lxd.provider(cluster="copy")
+
+        assert await copy.list() == ()
+        await copy.start(uuid, SPEC)
+        await copy.stop(uuid)
+
+        assert list(lxd.containers) == [original.id]
+
+    play(story)
+
+
+def test_a_server_with_another_certificate_gets_no_request():
+    async def story(lxd):
+        lxd.settings = replace(lxd.settings, server_cert=fake_lxd.key_pair()[0])
+
+        with pytest.raises(NotDone, match="another certificate than server-cert"):
+            await lxd.provider().start(fresh(), SPEC)
+
+        assert lxd.requests == []
+
+    play(story)
+
+
+@pytest.mark.parametrize("other", [{"architecture": "mips"}, {"type": "virtual-machine"}])
+def test_an_image_of_another_kind_is_named(other):
+    async def story(lxd):
+        lxd.image |= other
+
+        with pytest.raises(NotDone, match=r"the image noble is for a .*: change lxd-image"):
+            await lxd.provider().start(fresh(), SPEC)
+
+    play(story)
+
+
+@pytest.mark.parametrize(("status", "error", "left"), [(guest.UNFIT, Refused, 0), (1, TryAgain, 1)])
+def test_a_failed_installation_deletes_the_container_only_if_the_image_does_not_fit(status, error, left):
+    async def story(lxd):
+        lxd.command_result = (status, "Traceback\nthe cause\n")
+
+        with pytest.raises(error, match=": the cause"):
+            await lxd.provider().start(fresh(), SPEC)
+
+        assert len(lxd.containers) == left
+
+    play(story)
