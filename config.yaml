@@ -90,3 +90,25 @@ options:
     description: |
       A Juju secret with the secrets of jobs. Its key `census-token` is the secret `token` of the job `census`. Run
       `juju grant-secret` first, because a grant runs no hook. `juju update-secret` restarts the jobs that it affects.
+  lxd-url:
+    type: string
+    default: ""
+    description: |
+      The LXD server on which `hactl add-machine` starts containers: `https://HOST:PORT`. It also needs `lxd-credential`
+      and `lxd-image`. While this option is empty, no container is created or deleted.
+  lxd-credential:
+    type: secret
+    description: |
+      A Juju secret with `client-cert` and `client-key`, which LXD trusts, and `server-cert`, which LXD must show. All
+      are PEM. Run `juju grant-secret` first, because a grant runs no hook. `juju update-secret` needs no restart.
+  lxd-project:
+    type: string
+    default: default
+    description: |
+      The LXD project of the containers. Its profile `default` gives them their disk, network and limits.
+  lxd-image:
+    type: string
+    default: ""
+    description: |
+      The alias or fingerprint of the image for new containers. The image must be on the LXD server already. It needs
+      systemd, and the same architecture and minor version of Python as the units.

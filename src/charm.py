@@ -18,6 +18,7 @@ from ops.log import JujuLogHandler
 
 import db_cluster
 import hook_facts
+import lxd_options
 import paths
 import unit_status
 import workload
@@ -157,7 +158,7 @@ class ControllerCharm(ops.CharmBase):
         from tls import certificate_secret
 
         certificate_secret.track_newest_revision(event)
-        if settings_file.is_for_jobs(self.model, event.secret):
+        if settings_file.is_for_jobs(self.model, event.secret) or lxd_options.is_credential(self.model, event.secret):
             self._reconciler.reconcile(event)
         with self._reconciler.status.writing():
             s3_relation.sync(self, self._reconciler.s3_library)

@@ -14,6 +14,7 @@ from charmlibs import systemd
 import control_socket
 import controller_conf
 import hook_facts
+import lxd_options
 import paths
 import publish
 import storage
@@ -78,6 +79,7 @@ class Reconciler:
         problems = facts.options.against(facts.ports)
         with self.status.writing():
             problems += tuple(settings_file.sync(self._charm.model))
+            problems += tuple(lxd_options.sync(self._charm.model))
         # `juju expose` shows these ports to the world. Dqlite's is not among them: units reach each other without it.
         self._unit.set_ports(facts.ports.api, *endpoint.open_ports(facts.metrics))
         relations.publish(self._charm, facts.metrics)

@@ -16,7 +16,7 @@ import ops
 
 import controller_conf
 import paths
-from controller.unit import charm_settings, hold
+from controller.unit import charm_settings, hold, lxd_settings
 from db_cluster import UnitBag
 
 logger = logging.getLogger(__name__)
@@ -67,14 +67,15 @@ def clean(folder: Path) -> None:
     """Remove what belongs to one unit alone: its secrets, and an operator's order to keep controllerd stopped."""
     for secrets in ("tls", REGISTRATIONS):
         shutil.rmtree(folder / secrets, ignore_errors=True)
-    forget_job_settings(folder)
+    forget_settings(folder)
     hold.release(folder)
 
 
-def forget_job_settings(folder: Path) -> None:
-    """Delete the file with the secrets of jobs, and any temporary copy that a killed hook has left."""
-    for file in folder.glob(f"*{charm_settings.FILE_NAME}*"):
-        file.unlink()
+def forget_settings(folder: Path) -> None:
+    """Delete the files with the secrets of jobs and of LXD, and any temporary copy that a killed hook has left."""
+    for name in (charm_settings.FILE_NAME, lxd_settings.FILE_NAME):
+        for file in folder.glob(f"*{name}*"):
+            file.unlink()
 
 
 def absence(model: ops.Model) -> ops.StatusBase | None:

@@ -47,7 +47,7 @@ def take_over(model: ops.Model, facts: Facts) -> Facts:
     if not (reason := objection(facts)):
         return dataclasses.replace(facts, own=own)
     workload.stop()
-    storage.forget_job_settings(paths.STATE_DIR)
+    storage.forget_settings(paths.STATE_DIR)
     target = paths.STATE_DIR / _ASIDE / time.strftime("storage-%Y%m%dT%H%M%SZ", time.gmtime())
     target.mkdir(mode=0o700, parents=True, exist_ok=True)
     for entry in paths.STATE_DIR.iterdir():

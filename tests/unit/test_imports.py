@@ -109,6 +109,7 @@ def test_the_charm_takes_from_lib_only_the_formats_of_files_and_the_socket():
         "controller.unit.failure",
         "controller.unit.charm_settings",
         "controller.unit.confinement",
+        "controller.unit.lxd_settings",
         "controller.plugins.compatibility",
         "controller.plugins.rollout",
         "controller.plugins.wheels",
