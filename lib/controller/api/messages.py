@@ -40,6 +40,9 @@ NO_QUORUM = "no-quorum"
 
 _T = TypeVar("_T")
 
+# The reason with which a controller closes an agent's connection to even out the load. An address follows.
+MOVE_TO = "another controller has fewer agents: move to "
+
 
 class RequestFailed(Exception):
     """A request has no result. This is the base class of all errors that a request can raise."""

@@ -28,6 +28,7 @@ from controller.domain.addresses.published import PublishedAddresses
 from controller.domain.history import events
 from controller.domain.machines.agent_secrets import AgentSecrets
 from controller.domain.models.service import Models
+from controller.domain.presence.reporter import PresenceReporter
 from controller.engine import Bounce
 from controller.node import Databases
 from dbaccessor import errors
@@ -122,6 +123,7 @@ class ApiServer:
             self._controller, self._users, AgentSecrets(models), models, self._addresses, ControllerConfig(database)
         )
         self._server = Server(domain, sources, certificate.context)
+        self._presence = PresenceReporter(database, current.controller_id, self._server.agents, self._server.hand_over)
 
     async def run(self) -> None:
         """Serve until cancelled. Raises OSError, or Bounce (a restart) when the configured address or port changes."""
@@ -132,7 +134,12 @@ class ApiServer:
                 self._listening = str(HostPort(*listener.getsockname()[:2]))
                 log.info("the API is served at %s", self._listening)
                 async with asyncio.TaskGroup() as group:
-                    workers = (self._server.run(listener), self._addresses.run(), self._details.run())
+                    workers = (
+                        self._server.run(listener),
+                        self._addresses.run(),
+                        self._details.run(),
+                        self._presence.run(),
+                    )
                     tasks = [group.create_task(worker) for worker in workers]
                     await self._until_moved()
                     for task in tasks:
@@ -152,6 +159,7 @@ class ApiServer:
             "served": True,
             "listening": [self._listening] if self._listening else [],
             **self._server.report(),
+            "presence-problem": self._presence.problem,
             "newer-epoch-heard": None if newer is None else newer.number,
         }
 

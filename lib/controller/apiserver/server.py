@@ -10,10 +10,12 @@ import contextlib
 import errno
 import functools
 import logging
+import random
 import re
 import select
 import socket
 import ssl
+import time
 from collections import Counter
 from collections.abc import Callable
 from typing import Any
@@ -25,6 +27,7 @@ from controller.apiserver.login import Logins
 from controller.apiserver.pages import Pages, Sources
 from controller.apiserver.session import Session
 from controller.apiserver.stream import Closed, Stream
+from controller.domain.presence.tables import Agent
 from dbaccessor.network.tls.cert_files import BadCredentials
 from dbaccessor.network.tls_stream import accept, until_ready
 from dbaccessor.support import transports
@@ -34,6 +37,8 @@ log = logging.getLogger(__name__)
 _MODEL_PATH = re.compile(r"/model/([0-9a-f-]{1,64})/api")
 _BACKLOG = 512
 _FULL_SECONDS = 0.1
+# Agents ping every five seconds. One that is silent for this long counts as absent, though its connection is open.
+_HEARD_SECONDS = 10.0
 # These errors of accept() mean that this process or host has run out of resources, not that the connection failed.
 _EXHAUSTED = {errno.EMFILE, errno.ENFILE, errno.ENOBUFS, errno.ENOMEM}
 
@@ -76,11 +81,26 @@ class Server:
         return {
             "certificate": self._unusable or "ok",
             "connections": len(self._connections) - len(self._unauthenticated),
+            "agents": len(self._agent_sessions()),
             "not-logged-in": len(self._unauthenticated),
             "refused": dict(sorted(self._counts.items())),
             "failed-logins": self.logins.attempts.failures,
             "failed-logins-held-back": self.logins.attempts.refused,
         }
+
+    def agents(self) -> set[Agent]:
+        """Return the agents that are logged in here, and were heard recently."""
+        return {Agent(session.model_uuid, session.identity.tag) for session in self._agent_sessions()}
+
+    def hand_over(self, count: int, address: str) -> None:
+        """Ask this many agents, chosen at random, to move to the controller at `address`."""
+        sessions = self._agent_sessions()
+        for session in random.sample(sessions, min(count, len(sessions))):
+            session.hand_over(address)
+
+    def _agent_sessions(self) -> list[Session]:
+        since = time.monotonic() - _HEARD_SECONDS
+        return [session for session in self._sessions if session.heard_at > since and session.identity.is_agent]
 
     async def _accept(self, listener: socket.socket, group: asyncio.TaskGroup) -> None:
         while True:

@@ -50,6 +50,8 @@ class Session:
         self._sessions = sessions
         self._on_login = on_login
         self._valid = asyncio.timeout(None)
+        # The close code and reason for the client, if the login or `_valid` times out.
+        self._farewell = CloseCode.POLICY_VIOLATION, "there was no login in time"
         self._identity: Identity | None = None
         self._new_hash: str | None = None
         # The loop time at which the latest check of the login began. The login itself is the first check.
@@ -62,6 +64,11 @@ class Session:
     def identity(self) -> Identity:
         assert self._identity is not None, "not logged in yet"
         return self._identity
+
+    @property
+    def heard_at(self) -> float:
+        """The monotonic time at which the client last sent anything."""
+        return self._stream.heard_at
 
     def is_valid(self, current: Identity | None, before: Identity) -> bool:
         """Return whether the login is still valid.
@@ -108,8 +115,17 @@ class Session:
         """Tell the client to log in again, and end the connection. Do nothing if the connection has ended already."""
         if self in self._sessions:
             log.info("%s from %s is logged out: its login was revoked", self.identity.tag, self.address)
-            self._sessions.discard(self)
-            self._valid.reschedule(0)
+            self._end(CloseCode.POLICY_VIOLATION, _REVOKED)
+
+    def hand_over(self, address: str) -> None:
+        """End the connection, and tell the agent to dial this address first. Do nothing if it has ended already."""
+        if self in self._sessions:
+            self._end(CloseCode.TRY_AGAIN_LATER, f"{messages.MOVE_TO}{address}")
+
+    def _end(self, code: CloseCode, reason: str) -> None:
+        self._farewell = code, reason
+        self._sessions.discard(self)
+        self._valid.reschedule(0)
 
     def add_watcher(self, watcher: Watcher) -> str:
         if len(self._watchers) >= self._limits.watchers:
@@ -145,7 +161,7 @@ class Session:
                 await self._serve()
             return ""
         except TimeoutError:
-            code, reason = CloseCode.POLICY_VIOLATION, _REVOKED if self._identity else "there was no login in time"
+            code, reason = self._farewell
             return reason
         except Closed as closed:
             return str(closed)

@@ -14,6 +14,7 @@ import asyncio
 import contextlib
 import http
 import logging
+import time
 from collections.abc import Iterable
 
 from websockets.frames import CloseCode, Frame, Opcode
@@ -60,6 +61,7 @@ class Stream:
         self._write_seconds = write_seconds
         self._silence_seconds = silence_seconds
         self._pinged = False
+        self.heard_at = time.monotonic()  # When the client last sent anything, even a ping.
         self._sending = asyncio.Lock()
         self._frames: list[Frame] = []
         self._message = bytearray()
@@ -168,6 +170,7 @@ class Stream:
                 raise Closed("it sent too much before the login")
         if data:
             self._pinged = False
+            self.heard_at = time.monotonic()
             self._protocol.receive_data(data)
         else:
             self._protocol.receive_eof()

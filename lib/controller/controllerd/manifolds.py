@@ -24,11 +24,13 @@ from controller.domain.addresses.space_updater import SpaceUpdater
 from controller.domain.addresses.spaces import SpaceService
 from controller.domain.history import recorder
 from controller.domain.machines import provider_tracker
+from controller.domain.machines.agent_census import AgentCensus
 from controller.domain.machines.enrolment import Enrolment
 from controller.domain.machines.provider_tracker import ProviderTracker
 from controller.domain.machines.service import Machines
 from controller.domain.models.model import Model
 from controller.domain.models.service import Models
+from controller.domain.presence.expiry import PresenceExpiry
 from controller.domain.pruner import Pruner
 from controller.engine import Getter, Manifold, Manifolds, Missing, Worker, offer
 from controller.leases import FencedDatabase, Key, Manager
@@ -95,6 +97,8 @@ def controller_manifolds(
         "address-reporter": Manifold(lambda get: _address_reporter(get, own), (domain_schema.NAME,)),
         "space-keeper": once(Manifold(lambda get: _space_keeper(get, own), (domain_schema.NAME,))),
         "api-address-setter": once(Manifold(lambda get: _address_setter(get, own), (domain_schema.NAME,))),
+        "presence-expiry": once(Manifold(lambda get: PresenceExpiry(_fenced(get)), (domain_schema.NAME,))),
+        "agent-census": once(Manifold(_agent_census, (domain_schema.NAME, "models"))),
         "model-worker-manager": Manifold(
             lambda get: _model_worker_manager(get, model_plugins, on_model_start),
             ("models", LEASES, "controller-config", "enrolment", provider_tracker.NAME),
@@ -203,6 +207,10 @@ def _space_keeper(get: Getter, own: Node) -> SpaceUpdater:
 def _provider_tracker(get: Getter, own: Node) -> ProviderTracker:
     config = get("controller-config", ControllerConfig)
     return ProviderTracker(own.state_dir, get(domain_schema.NAME, Databases), config)
+
+
+def _agent_census(get: Getter) -> AgentCensus:
+    return AgentCensus(_fenced(get), get("models", Models))
 
 
 def _model_worker_manager(get: Getter, plugins: Plugins, on_start: Callable[[str], None]) -> ModelWorkerManager:

@@ -70,10 +70,16 @@ def _api(server: Report) -> Iterator[Metric]:
         return
     connections = {"yes": server["connections"], "no": server["not-logged-in"]}
     yield gauge("api_connections", "Connections to the API that are open.", connections, "logged_in")
+    yield gauge("api_agents", "Agents that are connected to this controller.", server["agents"])
     what = "Connections that ended before their first request."
     yield counter("api_connections_refused", what, server["refused"], "why")
     failed = {"denied": server["failed-logins"], "held-back": server["failed-logins-held-back"]}
     yield counter("api_logins_failed", "Logins that failed.", failed, "how")
+
+
+def _agents(census: Report) -> Iterator[Metric]:
+    counts = {(model, state): count for model, states in census["agents"].items() for state, count in states.items()}
+    yield gauge("agents", "The agents of machines, by their presence.", counts, "model", "state")
 
 
 def _leases(manager: Report) -> Iterator[Metric]:
@@ -126,6 +132,7 @@ def _machines(models: Report) -> Iterator[Metric]:
 
 
 _WORKERS = {
+    "agent-census": _agents,
     "api-address-setter": _addresses,
     "api-server": _api,
     "health": _health,

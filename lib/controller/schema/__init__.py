@@ -18,7 +18,8 @@ __all__ = ["LEDGER", "VERSION", "controller_patches", "model_patches"]
 LEDGER: Final = "application"
 
 # The schema version that this program supports. If a release adds a patch with `needs version N`, set N here.
-VERSION: Final = 2
+# Version 3 has no such patch. It tells the other controllers that this one reports the presence of its agents.
+VERSION: Final = 3
 
 
 @functools.cache

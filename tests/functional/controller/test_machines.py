@@ -88,8 +88,8 @@ def test_hactl_adds_and_removes_machines(cluster: Cluster, cloud: Provided):
     hactl.ask(here, "add-machine", "--manual")
     cluster.wait(lambda: "no provider" in machines(cluster, 0)[0]["reason"], "they say what they wait for")
     text = hactl.run(here, "machines").stdout.splitlines()
-    assert text[0].split() == ["MACHINE", "STATE", "INSTANCE", "ADDRESS", "REASON"]
     assert "no provider: set one with hactl controller-config local-provider=URL" in text[1]
+    assert text[0].split() == ["MACHINE", "STATE", "INSTANCE", "ADDRESS", "AGENT", "CONTROLLER", "REASON"]
     assert text[3].endswith("manual: waits for its agent")
 
     # The setting: unknown keys and wrong values name what would do.

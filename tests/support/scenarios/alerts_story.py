@@ -23,8 +23,8 @@ from system.prometheus_server import Prometheus  # noqa: E402
 NAMES = {"model": "prod", "model_uuid": "8d0e0000-0000-4000-8000-000000000000", "application": "controller"}
 TOPOLOGY = {**NAMES, "unit": "controller/0", "charm_name": "ha-controller"}
 HEALTHY_SECONDS = 20
-# These have no series before the first fault.
-FAULTS = ("juju_db_errors_total", "ha_controller_lease_losses_total")
+# These have no series before the first fault, or the first machine.
+FAULTS = ("juju_db_errors_total", "ha_controller_lease_losses_total", "ha_controller_agents")
 
 
 def quick_rules() -> dict[str, Any]:

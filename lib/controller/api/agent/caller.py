@@ -102,6 +102,8 @@ class Caller:
         self._patience = patience or Timeouts()
         self._dice = rng or random.Random()
         self._failures = order.Failures()
+        # The address to which the last controller has sent this agent, "" for none. It counts for one attempt.
+        self._suggested = ""
         # How many calls of `dial` have failed in a row, each with at least one controller that seemed too busy.
         self._too_busy = 0
         self._connected: asyncio.Future[Connected] | None = None
@@ -170,6 +172,8 @@ class Caller:
         """Dial and log in with `conf`. After the login, write `conf` to agent.conf if that still holds `instead_of`."""
         loop = asyncio.get_running_loop()
         ordered = order.for_agent(conf.controllers, self._dice, self._failures.recent(loop.time()))
+        ordered = order.with_suggestion(ordered, conf.controllers, self._suggested)
+        self._suggested = ""
         # If thousands of agents dial at once, no controller can answer all of them in time. So after such a failure,
         # the agent waits longer for each address, and dials fewer addresses at a time.
         pace = self._pace.slower(2 ** min(self._too_busy, _MAX_DOUBLINGS))
@@ -263,7 +267,9 @@ class Caller:
         try:
             done, _ = await asyncio.wait(reasons, return_when=asyncio.FIRST_COMPLETED)
             self._failures.note(connection.address, asyncio.get_running_loop().time())
-            self._report_problem(f"{connection.address}: {next(iter(done)).result()}")
+            reason = next(iter(done)).result()
+            self._suggested = reason.partition(messages.MOVE_TO)[2]
+            self._report_problem(f"{connection.address}: {reason}")
         finally:
             self._connected = None
             for task in reasons:

@@ -48,6 +48,14 @@ def for_agent(
     return tuple(dict.fromkeys([*well, *badly]))
 
 
+def with_suggestion(
+    ordered: Sequence[HostPort], controllers: Iterable[Sequence[HostPort]], suggested: str
+) -> tuple[HostPort, ...]:
+    """Return `ordered`, beginning with the controller that has the suggested address. An unknown one is ignored."""
+    first = next((addresses for addresses in controllers if suggested in map(str, addresses)), ())
+    return tuple(sorted(ordered, key=lambda address: address not in first))
+
+
 def _by_turns(groups: Sequence[Sequence[HostPort]]) -> list[HostPort]:
     longest = max(map(len, groups), default=0)
     return [group[turn] for turn in range(longest) for group in groups if turn < len(group)]

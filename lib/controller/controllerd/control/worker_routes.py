@@ -68,7 +68,7 @@ ROUTES: Final = (
     Route("GET", "/models", "models", Models.all, key="models"),
     Route("POST", "/models/add", "models", Models.add, (_NAME, ("uuid", str, ""))),
     Route("POST", "/models/destroy", "models", Models.destroy, (_MODEL,)),
-    Route("POST", "/machines", "machines", Machines.all, (_OF_MODEL,), key="machines", reads=True),
+    Route("POST", "/machines", "machines", Machines.with_agents, (_OF_MODEL,), key="machines", reads=True),
     Route("POST", "/machines/add", "machines", Machines.add, _ADD_MACHINES, key="machines"),
     Route("POST", "/machines/remove", "machines", Machines.remove, (_NUMBERS, _OF_MODEL), key="machines"),
     Route("POST", "/machines/retry", "machines", Machines.retry, (_NUMBERS, _OF_MODEL), key="machines"),

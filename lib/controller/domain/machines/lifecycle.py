@@ -72,6 +72,13 @@ class Machine(msgspec.Struct, frozen=True, rename="kebab"):
                 assert_never(self.state)
 
 
+class ListedMachine(Machine, frozen=True, rename="kebab"):
+    """A machine with its agent's presence, "" if no agent is expected, and the id of a connected agent's controller."""
+
+    agent: str = ""
+    agent_controller: str = ""
+
+
 class Want(enum.Enum):
     NOTHING = "nothing"
     START = "start"

@@ -6,13 +6,16 @@ import asyncio
 from collections.abc import Awaitable, Callable, Sequence
 from typing import TypeVar
 
+import msgspec
+
 from controller.api import passwords
 from controller.domain.machines import enrolment, lifecycle, tables
 from controller.domain.machines.enrolment import Enrolment
-from controller.domain.machines.lifecycle import Machine, State
+from controller.domain.machines.lifecycle import ListedMachine, Machine, State
 from controller.domain.models import store
 from controller.domain.models.model import Model, check_uuid
 from controller.domain.models.service import Models
+from controller.domain.presence import tables as presence
 from dbaccessor import errors
 from dbaccessor.client import retry
 from dbaccessor.client.aio.database import Transaction
@@ -33,6 +36,27 @@ class Machines:
     async def all(self, model: str) -> tuple[Machine, ...]:
         """Return the model's machines, even stopped ones, in order. `model` is a name or a uuid. Raises Refused."""
         return await self._run(model, tables.listed)
+
+    async def with_agents(self, model: str) -> tuple[ListedMachine, ...]:
+        """Return the same machines as `all`, each with the presence of its agent. Raises Refused."""
+        found = await self._find(model, asyncio.get_running_loop().time() + _DEADLINE_SECONDS)
+
+        async def read(tx: Transaction) -> tuple[tuple[Machine, ...], frozenset[str]]:
+            return await tables.listed(tx), await tables.expected_agents(tx)
+
+        machines, expected = await self._run(found.uuid, read)
+        database = self._models.databases.database(CONTROLLER)
+        sightings = await database.run(lambda tx: presence.sightings(tx, found.uuid), read_only=True)
+
+        def listed(machine: Machine) -> ListedMachine:
+            fields = msgspec.structs.asdict(machine)
+            agent = presence.Agent(found.uuid, enrolment.tag_of(machine))
+            if agent.tag not in expected:
+                return ListedMachine(**fields)
+            controller_id = sightings.controllers.get(agent, "")
+            return ListedMachine(**fields, agent=sightings.presence(agent), agent_controller=controller_id)
+
+        return tuple(map(listed, machines))
 
     async def add(self, model: str, uuids: Sequence[str], *, manual: bool = False) -> tuple[Machine, ...]:
         """Return the machines with these uuids, and add those that do not exist. Raises Refused."""

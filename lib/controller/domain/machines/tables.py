@@ -52,6 +52,16 @@ async def counted(tx: Transaction) -> dict[State, int]:
     return dict.fromkeys(State, 0) | {State(state): count for state, count in found}
 
 
+async def expected_agents(tx: Transaction) -> frozenset[str]:
+    """Return the tags of the agents that should be connected: they have a secret, and their machine should run."""
+    found = await tx.query(
+        "SELECT tag FROM machine JOIN agent_secret ON tag = ? || number"
+        " WHERE state IN ('started', 'lost') OR (state = 'pending' AND manual)",
+        (MACHINE_TAG,),
+    )
+    return frozenset(tag for (tag,) in found.rows)
+
+
 async def forget_stopped(tx: Transaction, keep: int) -> None:
     """Delete the rows of stopped machines, except the latest `keep`. A stopped machine never changes again."""
     await tx.execute(

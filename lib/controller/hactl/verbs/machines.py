@@ -8,7 +8,7 @@ from typing import Annotated, Any
 import typer
 
 from controller import local_machine
-from controller.domain.machines.lifecycle import Machine
+from controller.domain.machines.lifecycle import ListedMachine, Machine
 from controller.domain.models.model import CONTROLLER, new_uuid
 from controller.domain.providers import local
 from controller.hactl import output
@@ -18,6 +18,11 @@ from controller.unit.failure import Failure
 
 _Settings = dict[str, dict[str, str]]
 ModelOption = Annotated[str, typer.Option("--model", "-m", help="The model's name or uuid.")]
+_AGENT_REASONS = {
+    "lost": "no controller reports its agent: check the machine, and the log of agentd there",
+    "not-seen": "its agent has not connected yet; if this stays, see the log of agentd on the machine",
+    "unknown": "its agent may use a controller of an earlier version, which does not report agents",
+}
 
 
 def machines(
@@ -28,13 +33,14 @@ def machines(
 ) -> None:
     """Which machines does a model have?
 
-    Also shows what each machine waits for. Every controller gives the same answer, because it asks the leader.
+    Also shows what each machine waits for, and whether its agent is connected. Every controller gives the same answer,
+    because it asks the leader.
     """
     answer = control_client.ask(context.obj, "POST", "/machines", {"model": model}, control_client.DATABASE_SECONDS)
-    found = control_client.decoded(answer, dict[str, tuple[Machine, ...]])["machines"]
+    found = control_client.decoded(answer, dict[str, tuple[ListedMachine, ...]])["machines"]
     shown = tuple(machine for machine in found if all or machine.state != "stopped")
-    head = ("MACHINE", "STATE", "INSTANCE", "ADDRESS", "REASON")
-    rows = ((str(m.number), m.state, m.instance, m.address, _reason(m)) for m in shown)
+    head = ("MACHINE", "STATE", "INSTANCE", "ADDRESS", "AGENT", "CONTROLLER", "REASON")
+    rows = map(_row, shown)
     output.print_result(format, {"model": model, "machines": shown}, columns(head, rows))
 
 
@@ -150,6 +156,12 @@ def _ask(state_dir: Path, target: str, document: dict[str, Any]) -> tuple[Machin
 def _print(model: str, found: tuple[Machine, ...], format: Format, done: str) -> None:
     lines = (f"machine {m.number} {done}: {m.state}{f', {_reason(m)}' if _reason(m) else ''}" for m in found)
     output.print_result(format, {"model": model, "machines": found}, lines)
+
+
+def _row(machine: ListedMachine) -> tuple[str, ...]:
+    reason = _reason(machine) or _AGENT_REASONS.get(machine.agent, "")
+    agent = machine.agent, machine.agent_controller
+    return str(machine.number), machine.state, machine.instance, machine.address, *agent, reason
 
 
 def _reason(machine: Machine) -> str:

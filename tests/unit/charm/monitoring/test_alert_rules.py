@@ -51,6 +51,11 @@ def job(metric: str, *values: float | str) -> Series:
     return {f'ha_controller_job_{metric}{{name="census",instance="{n}"}}': value for n, value in enumerate(values)}
 
 
+def agents(state: str, *values: float | str) -> Series:
+    """Return how many agents in this state each controller counts."""
+    return {f'ha_controller_agents{{model="web",state="{state}",instance="{n}"}}': v for n, v in enumerate(values)}
+
+
 SITUATIONS: dict[str, tuple[Series, set[str]]] = {
     "healthy": (HEALTHY, set()),
     "an election": (HEALTHY | {'ha_controller_db_has_leader{instance="1"}': "1 1 0 1+0x20"}, set()),
@@ -74,6 +79,14 @@ SITUATIONS: dict[str, tuple[Series, set[str]]] = {
     "a job that has recovered": (HEALTHY | job("failing", *["1+0x9 0+0x10"] * 3), set()),
     "an overdue job": (HEALTHY | job("overdue_seconds", *["0+60x20"] * 3), {"HAControllerJobOverdue"}),
     "old news of a job on one controller": (HEALTHY | job("overdue_seconds", 0, 0, "0+60x20"), set()),
+    "connected agents": (HEALTHY | agents("connected", 9) | agents("lost", 0), set()),
+    "agents of an earlier version's controller": (HEALTHY | agents("unknown", 3), set()),
+    "a machine that reboots": (HEALTHY | agents("lost", "0+0x11 1 1 0+0x5"), set()),
+    "an agent that never came": (HEALTHY | agents("not-seen", 1), {"HAControllerAgentMissing"}),
+    "a lost agent, and a new primary controller": (
+        HEALTHY | agents("lost", "1+0x11 stale", "_x13 1+0x5"),
+        {"HAControllerAgentMissing"},
+    ),
     "a small disk": (
         HEALTHY | {'ha_controller_disk_free_bytes{instance="2"}': 500 << 20},
         {"HAControllerDiskNearlyFull"},

@@ -422,6 +422,7 @@ def test_stopping_server_closes_every_connection_with_a_reason(tmp_path: Path):
             "listening": [],
             "certificate": "ok",
             "connections": 3,
+            "agents": 3,
             "not-logged-in": 1,
             "refused": {},
             "failed-logins": 0,
@@ -443,3 +444,30 @@ def test_contradictory_limits_are_refused():
 
     with pytest.raises(AssertionError):
         replace(Limits(), requests=1)
+
+
+def test_a_silent_agent_is_absent_until_it_is_heard_again(tmp_path: Path):
+    async def play(served: Served) -> None:
+        served.fakes.agents.give("machine-0", SECRET)
+        async with await served.enter("machine-0", SECRET, model_uuid=MODEL_UUID) as agent:
+            (session,) = served.server._sessions
+            session._stream.heard_at -= 11
+            assert served.server.agents() == set()
+            await (await agent._websocket.ping())
+            assert served.server.agents() == {(MODEL_UUID, "machine-0")}
+
+    serve(tmp_path, play)
+
+
+def test_hand_over_names_the_whole_address_and_spares_users(tmp_path: Path):
+    address = "[fd12:3456:789a:bcde:f012:3456:789a:bcde]:17070"
+
+    async def play(served: Served) -> None:
+        served.fakes.users.give("admin", "pw")
+        served.fakes.agents.give("machine-0", SECRET)
+        async with await served.enter() as user, await served.enter("machine-0", SECRET) as agent:
+            served.server.hand_over(2, address)
+            assert (await agent.until_over()).endswith(f"{messages.MOVE_TO}{address}")
+            await user.call("Pinger", 1, "Ping")
+
+    serve(tmp_path, play)

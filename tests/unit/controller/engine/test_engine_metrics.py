@@ -54,6 +54,7 @@ def with_api(**told: Any) -> dict[str, Any]:
     report = {
         "served": True,
         "connections": 3,
+        "agents": 2,
         "not-logged-in": 1,
         "refused": {"no-tls": 2},
         "failed-logins": 5,
@@ -93,3 +94,12 @@ def test_health_series_match_the_reference():
 
     documented = re.findall(r"^\| `(ha_controller_(?:workers|models)_\w+)`", PAGE.read_text(), re.MULTILINE)
     assert [found[name,] for name in documented] == [2, 1]
+
+
+def test_agents_are_counted_by_controller_and_by_presence():
+    census = {"state": "started", "report": {"agents": {"web": {"connected": 5, "lost": 1}}}}
+
+    found = collected({}, {"manifolds": {**with_api()["manifolds"], "agent-census": census}})
+
+    assert found["ha_controller_api_agents",] == 2
+    assert found["ha_controller_agents", "web", "lost"] == 1

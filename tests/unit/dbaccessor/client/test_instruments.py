@@ -313,6 +313,7 @@ def test_exported_series_match_the_metrics_reference():
     above = (
         "ha_controller_engine_",
         "ha_controller_backup_",
+        "ha_controller_agents",
         "ha_controller_api_",
         "ha_controller_job_",
         "ha_controller_lease_",

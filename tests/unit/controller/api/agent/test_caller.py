@@ -385,3 +385,26 @@ def test_a_hundred_agents_spread_over_the_controllers(tmp_path: Path):
         assert len(counts) == 3
 
     asyncio.run(run())
+
+
+def test_agent_moves_to_the_suggested_controller_even_if_that_has_failed_recently(tmp_path: Path):
+    async def script(story: Story) -> None:
+        async with story.running():
+            connected = await story.caller.connected()
+            for n in (0, 1, 0, 2, 1, 0):
+                connected.connection.end(f"it ended the connection: {messages.MOVE_TO}{host(n)}")
+                connected = await story.next_after(connected)
+                assert connected.connection.address == host(n)
+
+    play(tmp_path, script)
+
+
+def test_a_suggested_address_that_agent_conf_lacks_is_not_dialled(tmp_path: Path):
+    async def script(story: Story) -> None:
+        async with story.running():
+            connected = await story.caller.connected()
+            connected.connection.end(f"it ended the connection: {messages.MOVE_TO}{host(9)}")
+            await story.next_after(connected)
+            assert host(9) not in story.world.dialled
+
+    play(tmp_path, script)

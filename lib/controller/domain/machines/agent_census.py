@@ -1,0 +1,107 @@
+"""Counts each model's agents by their presence, for the metrics. It runs on the primary controller.
+
+Only a model's own database says which agents should exist, and there may be a thousand models. So the census keeps each
+model's list, and reads it again after an announced change, while machines start, and otherwise rarely.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import math
+from collections import Counter
+from typing import Any, Final, NamedTuple
+
+from controller import changes
+from controller.domain.machines import tables
+from controller.domain.models.listing import Entry, Watched
+from controller.domain.models.model import ALIVE
+from controller.domain.models.service import Models
+from controller.domain.presence import tables as presence
+from controller.domain.presence.tables import Agent, Presence, Sightings
+from controller.poller import DEADLINE_SECONDS, Poller
+from controller.transactor import Transactor
+from dbaccessor import errors
+from dbaccessor.client.aio.database import Transaction
+
+log = logging.getLogger(__name__)
+
+# A change of machines is announced first, and is written within this time.
+_AGAIN_SECONDS: Final = 15.0
+_IDLE_SECONDS: Final = 600.0
+_MAX_MODELS_AT_ONCE: Final = 20
+
+
+class _Expected(NamedTuple):
+    """The agents that a model should have, its count of announced changes at the read, and when to read again."""
+
+    tags: frozenset[str] = frozenset()
+    machine_changes: int = 0
+    due: float = -math.inf
+
+
+class AgentCensus(Poller):
+    """The worker. It also deletes the presence of removed machines and models from `database`."""
+
+    without = "agents are not counted"
+    poll_seconds = 5.0
+
+    def __init__(self, database: Transactor, models: Models) -> None:
+        self._database = database
+        self._models = models
+        self._expected: dict[str, _Expected] = {}
+        self._sightings = Sightings({}, is_complete=False)
+        self._changes: int | None = None
+        self._counts: dict[str, dict[str, int]] = {}
+
+    async def poll(self) -> bool:
+        self._changes, self._sightings = await self._database.run(self._read_sightings, read_only=True)
+        alive = {uuid: entry for uuid, entry in (await self._models.watched()).items() if entry.model.life == ALIVE}
+        await self._refresh(alive)
+        self._counts = {alive[uuid].model.name: self._count(uuid) for uuid, e in self._expected.items() if e.tags}
+        lost = (agent for agent, controller in self._sightings.controllers.items() if not controller)
+        if removed := [agent for agent in lost if self._is_removed(agent, alive)]:
+            await self._database.run(lambda tx: presence.forget(tx, removed))
+        return bool(removed)
+
+    def report(self) -> dict[str, Any]:
+        return {"agents": self._counts, "problem": self.problem}
+
+    async def _read_sightings(self, tx: Transaction) -> tuple[int, Sightings]:
+        count = await changes.count(tx.query, presence.SUBJECT)
+        if count == self._changes:
+            return count, Sightings(self._sightings.controllers, await presence.is_complete(tx))
+        return count, await presence.sightings(tx)
+
+    async def _refresh(self, alive: Watched) -> None:
+        """Read the lists that are due, the most overdue first. A model without an announcement has no machines."""
+        now = asyncio.get_running_loop().time()
+        known = {uuid: self._expected.get(uuid, _Expected()) for uuid, entry in alive.items() if entry.machine_changes}
+        self._expected = known
+        due = [uuid for uuid, e in known.items() if e.due <= now or e.machine_changes != alive[uuid].machine_changes]
+        for uuid in sorted(due, key=lambda uuid: known[uuid].due)[:_MAX_MODELS_AT_ONCE]:
+            known[uuid] = await self._read_expected(alive[uuid], known[uuid])
+
+    async def _read_expected(self, entry: Entry, before: _Expected) -> _Expected:
+        now = asyncio.get_running_loop().time()
+
+        async def read(tx: Transaction) -> _Expected:
+            is_changing = entry.machine_changes != before.machine_changes or bool(await tables.to_do(tx))
+            due = now + (_AGAIN_SECONDS if is_changing else _IDLE_SECONDS)
+            return _Expected(await tables.expected_agents(tx), entry.machine_changes, due)
+
+        try:
+            return await self._models.database(entry.model).run(read, read_only=True, deadline_seconds=DEADLINE_SECONDS)
+        except errors.Refused as error:  # One model's missing database must not hide the agents of the others.
+            log.debug("model %s: cannot read its machines: %s", entry.model.name, error)
+            return before._replace(due=now + _AGAIN_SECONDS)
+
+    def _count(self, model_uuid: str) -> dict[str, int]:
+        found = Counter(self._sightings.presence(Agent(model_uuid, tag)) for tag in self._expected[model_uuid].tags)
+        return {state.value: found[state] for state in Presence}
+
+    def _is_removed(self, agent: Agent, alive: Watched) -> bool:
+        expected = self._expected.get(agent.model_uuid)
+        if expected is None:
+            return True
+        return expected.machine_changes == alive[agent.model_uuid].machine_changes and agent.tag not in expected.tags

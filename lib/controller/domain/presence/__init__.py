@@ -1,0 +1,1 @@
+"""Which agents are connected, and to which controllers (docs/explanation/agent-connections.md)."""
