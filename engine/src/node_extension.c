@@ -6,6 +6,8 @@
 #include <sqlite3.h>
 #include <string.h>
 
+#include "confinement.h"
+
 /* The name of each node's VFS begins with this. */
 #define NODE_VFS "dqlite-"
 
@@ -20,7 +22,8 @@ static int on_open(sqlite3 *db, char **error, const void *api)
 	if (vfs == NULL || strncmp(vfs->zName, NODE_VFS, strlen(NODE_VFS)) != 0) {
 		return SQLITE_OK;
 	}
-	return node_extension(db, error, api);
+	int code = confinement_define(db);
+	return code == SQLITE_OK ? node_extension(db, error, api) : code;
 }
 
 /* Like sqlite3_auto_extension, but for one extension. Call it before the first node starts. */

@@ -148,7 +148,9 @@ _PRAGMA_TABLE: Final = re.compile(
 # A client registers its connection through these, so that `dqlite.workarounds.interrupts` can find it.
 TOKEN_FUNCTION: Final = "ha_controller_token"
 WRITER_TOKEN_FUNCTION: Final = "ha_controller_writer_token"
-_OWN_FUNCTIONS: Final = (TOKEN_FUNCTION, WRITER_TOKEN_FUNCTION, wide_rows.FUNCTION, counters.FUNCTION)
+# The proxy calls this on the connection of an application (`member.proxy.confinement`).
+CONFINE_FUNCTION: Final = "ha_controller_confine"
+_OWN_FUNCTIONS: Final = (CONFINE_FUNCTION, TOKEN_FUNCTION, WRITER_TOKEN_FUNCTION, wide_rows.FUNCTION, counters.FUNCTION)
 # FTS3's optimize() writes, and fts3_tokenizer() takes an address in the node's memory.
 _FUNCTIONS: Final = frozenset(map(str.upper, ("optimize", "fts3_tokenizer", *_OWN_FUNCTIONS)))
 _AFTER_WITH = frozenset({"SELECT", "VALUES", "INSERT", "REPLACE", "UPDATE", "DELETE"})

@@ -140,6 +140,10 @@ class Advertisement:
             self.dialer.book = dial.AddressBook(addresses=earlier)
         else:
             self.dialer.book = dial.AddressBook(conf.dqlite_port, {**earlier, **conf.db_bind_addresses})
+            self.proxy.applications.addresses = {
+                member: host_port.with_port(address, conf.dqlite_port)
+                for member, address in conf.db_bind_addresses.items()
+            }
         self._update_caller()
 
     def use_latency(self, latency_ms: int) -> None:

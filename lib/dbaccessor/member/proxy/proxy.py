@@ -8,6 +8,7 @@ changes, the proxy replaces only its listener, and the node keeps running.
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import functools
 import logging
 import math
@@ -27,6 +28,7 @@ from dbaccessor.dqlite.workarounds import data_copy, interrupts, raft_aliases
 from dbaccessor.dqlite.workarounds.old_entries import OldEntries
 from dbaccessor.member.proxy import admission, fast_election, listener
 from dbaccessor.member.proxy.admission import Refusal
+from dbaccessor.member.proxy.applications import Applications
 from dbaccessor.member.proxy.fast_election import FastElection
 from dbaccessor.member.proxy.proxy_thread import ProxyThread
 from dbaccessor.member.proxy.pump import Filter, Pump
@@ -37,6 +39,7 @@ from dbaccessor.network.handshake import CLIENT_PURPOSES, Answer, Hello, Members
 from dbaccessor.network.raft_terms import Listener, TermReport, Terms, TermServer
 from dbaccessor.network.tls import tls_contexts
 from dbaccessor.network.tls.cert_files import BadCredentials
+from dbaccessor.network.tls.grants import Grant
 from dbaccessor.network.tls_stream import Stream, accept
 
 log = logging.getLogger(__name__)
@@ -100,7 +103,8 @@ class Proxy:
         # The tasks of connections that have not passed the preamble, oldest first.
         self._strangers: dict[asyncio.Task[None], None] = {}
         self.admitted = Admitted(lambda: self._current_facts(), lambda: self.departed, self._count_and_log)
-        self.thread.background += [self.admitted.watch, self.admitted.watch_writers]
+        self.applications = Applications(self.admitted, lambda: self.keyring.grants() if self.keyring else (), terms)
+        self.thread.background += [self.admitted.watch, self.admitted.watch_writers, self.applications.watch]
         # Asks the local node for its leader. `_current_facts` replaces this object when a node with another id runs.
         self._local = LocalNode(0)
         self._told: dict[tuple[str, str], float] = {}
@@ -175,7 +179,7 @@ class Proxy:
                 self._count_and_log("unknown caller", "not-accepted", f"a connection could not be accepted: {error}")
                 await asyncio.sleep(0.05)
                 continue
-            if len(self.thread.serving) >= _MAX_CONNECTIONS:
+            if self._count_connections() >= _MAX_CONNECTIONS:
                 connection.close()
                 self._count_and_log(ip, "full", f"more than {_MAX_CONNECTIONS} connections; one more was refused")
                 continue
@@ -209,6 +213,9 @@ class Proxy:
         async with asyncio.timeout(_PREAMBLE_SECONDS):
             peer = await self._greet(stream, ip)
             hello = await self._next_hello(stream, ip)
+        if peer is not None and peer.grant is not None:
+            await self._serve_application(stream, ip, peer.grant, hello)
+            return
         self._strangers.pop(_this_task(), None)
         while True:
             guest = Accepted(ip, hello, peer)
@@ -220,7 +227,7 @@ class Proxy:
                 return
             if hello.purpose != "identity":
                 break
-            if not hello.controller_id and len(self.thread.serving) > _MAX_CLIENTS:
+            if not hello.controller_id and self._count_connections() > _MAX_CLIENTS:
                 return  # Close this non-member's connection to leave room for raft. The caller can reconnect.
             try:
                 async with asyncio.timeout(_QUESTION_SECONDS):
@@ -263,6 +270,19 @@ class Proxy:
             interrupts.abandon(hello.token, self.thread.loop)
         if terms is not None and hearing is not None and hearing.end() and self._fast_election is not None:
             await self._fast_election.arrange(terms)
+
+    async def _serve_application(self, stream: Stream, ip: str, grant: Grant, hello: Hello) -> None:
+        task = _this_task()
+        if refusal := self.applications.admit(task, ip, grant):
+            await self.applications.refuse(stream, ip, grant, refusal)
+            return
+        self._strangers.pop(task, None)
+        with contextlib.suppress(TimeoutError):  # The connection was idle.
+            await self.applications.serve(task, stream, hello)
+
+    def _count_connections(self) -> int:
+        """Applications have limits of their own, so that they never take the place of a member or its clients."""
+        return len(self.thread.serving) - len(self.applications.connections)
 
     def _encode_read_index(self, terms: Terms, report: TermReport) -> bytes:
         return terms.indexes.report(report.newest, self.is_changing).encode()

@@ -70,7 +70,9 @@ class Admitted:
         task.add_done_callback(lambda done: self.guests.pop(done, None))
 
     def count_clients(self) -> int:
-        return sum(guest.hello.purpose in CLIENT_PURPOSES for guest in self.guests.values())
+        """Return the number of clients' connections, without those of applications."""
+        ordinary = (guest for guest in self.guests.values() if guest.peer is None or guest.peer.grant is None)
+        return sum(guest.hello.purpose in CLIENT_PURPOSES for guest in ordinary)
 
     async def watch(self) -> None:
         """Close the connections of departed controllers, and of stuck or idle clients. Runs until cancelled."""

@@ -7,6 +7,7 @@
 | key.pem | the certificate's private key, which never leaves the machine |
 | retired.pem | authorities that were replaced and are no longer trusted (optional) |
 | api.pem | a certificate for the API from an outside authority, with its chain and its key (optional) |
+| applications.json | what related applications may open (optional, `dbaccessor.network.tls.grants`) |
 
 When a new authority replaces an old one, the old one signs a certificate for the new one. These certificates are the
 chain. With it, a controller that trusts only the old authority can verify certificates of the new one.
@@ -42,6 +43,9 @@ API = "api.pem"
 # The host name in every controller's certificate. Juju's clients expect this name at every address.
 API_SERVER = "juju-apiserver"
 
+# This URI tells a client that its certificate opens only one database. Members go by the authority instead.
+APPLICATION_URI = "urn:ha-controller:application"
+
 _CONTROLLER = "urn:ha-controller:controller:"
 _BLOCK = re.compile(r"-----BEGIN CERTIFICATE-----[^-]*(?:-----END CERTIFICATE-----)?")
 _MONTHS = ("Jan", "Feb", "Mar", "Apr", "May", "Jun", "Jul", "Aug", "Sep", "Oct", "Nov", "Dec")
@@ -67,6 +71,7 @@ class Credentials:
     authorities: tuple[str, ...]
     retired: tuple[str, ...]
     pem: bytes
+    is_application: bool = False
 
     def at(self, moment: datetime.datetime) -> None:
         """Raise BadCredentials if the certificate is not valid at `moment`, which must have a time zone."""
@@ -125,7 +130,10 @@ def check(files: Mapping[str, bytes], controller_id: str | None) -> Credentials:
         whose = f"of controller {named}" if named else "of no controller"
         raise BadCredentials(f"{CERTIFICATE} is {whose}, and this is controller {controller_id}", _ASK_AGAIN)
     shown = "".join((own, *chain)).encode() + files[KEY]
-    return Credentials(named, _moment(fields["notBefore"]), _moment(fields["notAfter"]), authorities, retired, shown)
+    begins = _moment(fields["notBefore"])
+    ends = _moment(fields["notAfter"])
+    is_application = ("URI", APPLICATION_URI) in fields.get("subjectAltName", ())
+    return Credentials(named, begins, ends, authorities, retired, shown, is_application)
 
 
 def _describe(certificate: str, key: bytes, authorities: Iterable[str]) -> dict[str, Any]:

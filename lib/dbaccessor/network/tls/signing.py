@@ -73,6 +73,15 @@ class Authority:
         return cls(content["key"], pem(own[0]), tuple(map(pem, chain)))
 
 
+@dataclass(frozen=True)
+class ApplicationCredential:
+    """An application's key and certificate, and the certificate of the authority that has signed nothing else."""
+
+    key: str
+    certificate: str
+    authority: str
+
+
 def _name(text: str) -> x509.Name:
     return x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, text)])
 
@@ -145,6 +154,24 @@ def sign(authority: Authority, request_text: str, controller_id: str, now: datet
     until = min(now + LEAF_LIFETIME, issuer.not_valid_after_utc)
     builder = _builder(_NAME, key, issuer.not_valid_before_utc, until, issuer, extensions, authority=False)
     return pem(builder.sign(_load_key(authority.key), hashes.SHA256()))
+
+
+def new_application_credential(now: datetime.datetime) -> ApplicationCredential:
+    """Return a credential with an authority of its own, whose key is discarded.
+
+    The certificate lasts as long as the authority, because removing its grant revokes it at once.
+    """
+    authority = found(now)
+    issuer = x509.load_pem_x509_certificate(authority.certificate.encode())
+    key = ec.generate_private_key(ec.SECP256R1())
+    extensions = (
+        x509.ExtendedKeyUsage([ExtendedKeyUsageOID.CLIENT_AUTH]),
+        x509.SubjectAlternativeName([x509.UniformResourceIdentifier(cert_files.APPLICATION_URI)]),
+    )
+    validity = issuer.not_valid_before_utc, issuer.not_valid_after_utc
+    builder = _builder(_NAME, key.public_key(), *validity, issuer, extensions, authority=False)
+    certificate = builder.sign(_load_key(authority.key), hashes.SHA256())
+    return ApplicationCredential(key_pem(key), pem(certificate), authority.certificate)
 
 
 def extension(certificate: x509.Certificate, kind: type[_Extension]) -> _Extension | None:

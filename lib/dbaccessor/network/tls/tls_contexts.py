@@ -17,13 +17,14 @@ import os
 import ssl
 import stat
 import threading
-from collections.abc import Callable
-from dataclasses import dataclass
+from collections.abc import Callable, Iterable, Mapping
+from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
-from dbaccessor.network.tls import cert_files, openssl
+from dbaccessor.network.tls import cert_files, grants, openssl
 from dbaccessor.network.tls.cert_files import BadCredentials, Credentials
+from dbaccessor.network.tls.grants import Grant
 from dbaccessor.support import files
 from dbaccessor.support.text import pem, reader
 
@@ -50,12 +51,16 @@ class Peer:
     """The owner of the other side's certificate, "" for a program that is no controller.
 
     `retired`: the certificate's authority was replaced. Such a certificate identifies its owner, but permits nothing.
+    `grant`: the certificate is an application's, and permits only this.
     """
 
     controller_id: str
     retired: bool = False
+    grant: Grant | None = None
 
     def __str__(self) -> str:
+        if self.grant is not None:
+            return f"the application of {self.grant.database}"
         return f"controller {self.controller_id}" if self.controller_id else "a client"
 
 
@@ -65,10 +70,13 @@ class Contexts:
     server: ssl.SSLContext
     client: ssl.SSLContext
     _trusted: frozenset[bytes]
+    _grants: Mapping[bytes, Grant] = field(default_factory=dict)
 
     def identify(self, connection: Any) -> Peer:
         """Return the owner of the certificate that the finished handshake has verified."""
         chain = _verified_chain(connection)
+        if (grant := self._grants.get(chain[-1])) is not None:
+            return Peer("", grant=grant)
         try:
             owner = cert_files.controller_of(connection.getpeercert())
         except UnicodeDecodeError:
@@ -91,6 +99,7 @@ class Keyring:
         self._now = now or (lambda: datetime.datetime.now(datetime.UTC))
         self._lock = threading.Lock()
         self._contexts: Contexts | None = None
+        self._grants: tuple[Grant, ...] = ()
         self._bad: BadCredentials | None = None
         self._refused: tuple[object, str, str] = (None, "", "")
         self._signature: tuple[tuple[int, ...], ...] = ()
@@ -107,6 +116,20 @@ class Keyring:
                 raise self._bad
             self._contexts.credentials.at(self._now())
             return self._contexts
+
+    def grants(self) -> tuple[Grant, ...]:
+        """Return the applications' grants as they are now, even while the last good certificates stay in use."""
+        with self._lock:
+            self._reload()
+            return self._grants
+
+    @property
+    def is_application(self) -> bool:
+        """Whether the certificate says that it opens only one database. False while there is no certificate."""
+        with self._lock:
+            if self._contexts is None:
+                self._reload()
+            return self._contexts is not None and self._contexts.credentials.is_application
 
     def problem(self) -> BadCredentials | None:
         """Return what is wrong with the current files, even if the last good ones are still in use."""
@@ -126,9 +149,11 @@ class Keyring:
         signature = tuple(files.stamp(path) for path in _paths(self.directory))
         if signature == self._signature and self._bad is None:
             return
+        if self.controller_id is not None and signature != self._signature:
+            self._grants = grants.read(self.directory)
         try:
             credentials = self._check(self._read())
-            fresh = _contexts(credentials, also_retired=self.controller_id is not None)
+            fresh = _contexts(credentials, self._grants, also_retired=self.controller_id is not None)
             if self._contexts is not None and self._contexts.credentials.holds(self._now()):
                 fresh.credentials.at(self._now())
         except BadCredentials as error:
@@ -174,7 +199,7 @@ class Keyring:
 
 @functools.lru_cache
 def _paths(directory: Path) -> tuple[Path, ...]:
-    return tuple(directory / name for name in cert_files.FILES)
+    return tuple(directory / name for name in (*cert_files.FILES, grants.FILE_NAME))
 
 
 def explain(error: OSError | EOFError) -> str:
@@ -191,7 +216,7 @@ def explain(error: OSError | EOFError) -> str:
     return str(error) or type(error).__name__
 
 
-def _contexts(credentials: Credentials, *, also_retired: bool) -> Contexts:
+def _contexts(credentials: Credentials, granted: Iterable[Grant] = (), *, also_retired: bool) -> Contexts:
     trusted = frozenset(ssl.PEM_cert_to_DER_cert(c) for c in credentials.authorities)
     # Controllers of a retired authority must get through the handshake, to learn that their epoch has ended.
     known = (*credentials.authorities, *(credentials.retired if also_retired else ()))
@@ -203,7 +228,23 @@ def _contexts(credentials: Credentials, *, also_retired: bool) -> Contexts:
     except ssl.SSLError as error:
         raise BadCredentials(f"{cert_files.CERTIFICATE} cannot be used: {error.reason}", "replace the files") from error
     server.num_tickets = 0  # Disable session resumption, because a resumed session skips the certificate checks.
-    return Contexts(credentials, server, client, trusted)
+    return Contexts(credentials, server, client, trusted, _trust_applications(server, granted))
+
+
+def _trust_applications(server: ssl.SSLContext, granted: Iterable[Grant]) -> dict[bytes, Grant]:
+    """Let the applications through the server's handshake. Return each grant by its authority, as DER."""
+    by_authority = {}
+    for grant in granted:
+        try:
+            # Only the first certificate: the server must trust no authority that `identify` does not know.
+            first, footer, _ = grant.authority.partition(ssl.PEM_FOOTER)
+            authority = ssl.PEM_cert_to_DER_cert(first + footer)
+            server.load_verify_locations(cadata=authority)
+        except (ssl.SSLError, ValueError) as error:
+            log.warning("the authority for %s in %s is damaged: %s", grant.database, grants.FILE_NAME, error)
+        else:
+            by_authority[authority] = grant
+    return by_authority
 
 
 def _verified_chain(connection: Any) -> list[bytes]:

@@ -1,0 +1,86 @@
+/* The SQL function ha_controller_confine(MAX_PAGES), which limits a connection to its database until it closes.
+ *
+ * The proxy calls it before an application may send a statement. libdqlite's own authorizer is not enough: it permits
+ * ATTACH with a computed name, and pragmas that lift the size limit or change the whole process.
+ *
+ * SQLite calls an authorizer for each column of a statement, on the thread of raft's loop. So this one must not be in
+ * Python, where each call would wait for the GIL. */
+
+#include "confinement.h"
+
+#include <stdbool.h>
+#include <stddef.h>
+
+#define FUNCTION "ha_controller_confine"
+
+/* The pragmas that dbaccessor.sql.statements accepts, and those that the client, the hooks or SQLite's modules send. */
+static const char *const PRAGMAS_WITH_ANY_VALUE[] = {
+	"application_id", "cache_spill", "defer_foreign_keys", "foreign_key_check", "foreign_key_list", "foreign_keys",
+	"index_info", "index_list", "index_xinfo", "integrity_check", "quick_check", "recursive_triggers",
+	"secure_delete", "table_info", "table_list", "table_xinfo", "user_version", NULL,
+};
+static const char *const PRAGMAS_WITHOUT_VALUE[] = {
+	"collation_list", "compile_options", "data_version", "database_list", "encoding", "freelist_count",
+	"function_list", "module_list", "page_count", "page_size", "pragma_list", "schema_version", NULL,
+};
+/* fts3_tokenizer() takes an address in memory. optimize() writes within a query, which is not replicated. */
+static const char *const DENIED_FUNCTIONS[] = { FUNCTION, "fts3_tokenizer", "load_extension", "optimize", NULL };
+
+static bool is_among(const char *name, const char *const *names)
+{
+	for (; *names != NULL; names++) {
+		if (sqlite3_stricmp(name, *names) == 0) {
+			return true;
+		}
+	}
+	return false;
+}
+
+static bool is_allowed(int action, const char *first, const char *second)
+{
+	switch (action) {
+	case SQLITE_ATTACH: /* VACUUM attaches its target too. */
+	case SQLITE_DETACH:
+		return false;
+	case SQLITE_PRAGMA:
+		return is_among(first, PRAGMAS_WITH_ANY_VALUE) || (second == NULL && is_among(first, PRAGMAS_WITHOUT_VALUE));
+	case SQLITE_FUNCTION:
+		return !is_among(second, DENIED_FUNCTIONS);
+	default: /* An action that a later SQLite adds is refused. */
+		return action <= SQLITE_RECURSIVE;
+	}
+}
+
+static int authorize(void *data, int action, const char *first, const char *second, const char *schema, const char *view)
+{
+	(void)data, (void)schema, (void)view;
+	return is_allowed(action, first, second) ? SQLITE_OK : SQLITE_DENY;
+}
+
+/* Returns 1 to SQL if the connection is confined, and an error otherwise. */
+static void confine(sqlite3_context *context, int count, sqlite3_value **arguments)
+{
+	(void)count;
+	sqlite3 *db = sqlite3_context_db_handle(context);
+	int max_pages = sqlite3_value_int(arguments[0]);
+	char pragma[64];
+	sqlite3_snprintf(sizeof pragma, pragma, "PRAGMA max_page_count = %d", max_pages);
+
+	int code = max_pages > 0 ? sqlite3_exec(db, pragma, NULL, NULL, NULL) : SQLITE_RANGE;
+	if (code == SQLITE_OK) {
+		code = sqlite3_db_config(db, SQLITE_DBCONFIG_DEFENSIVE, 1, NULL);
+	}
+	if (code == SQLITE_OK) {
+		code = sqlite3_set_authorizer(db, authorize, NULL);
+	}
+	if (code == SQLITE_OK) {
+		sqlite3_result_int(context, 1);
+	} else {
+		sqlite3_result_error_code(context, code);
+	}
+}
+
+int confinement_define(sqlite3 *db)
+{
+	return sqlite3_create_function(db, FUNCTION, 1, SQLITE_UTF8 | SQLITE_DIRECTONLY, NULL, confine, NULL, NULL);
+}

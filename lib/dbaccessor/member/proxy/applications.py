@@ -1,0 +1,147 @@
+"""Serves the connections of applications, whose credentials open one database each (`dbaccessor.network.tls.grants`).
+
+The proxy hands such a connection over before it answers the first Hello. So an application reaches none of the code
+that serves members, and the worker never sees its Hello, which could announce a newer epoch.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import functools
+from collections.abc import Callable, Collection, Mapping
+from dataclasses import dataclass, field
+from typing import Any, Final
+
+from dbaccessor.dqlite import local_node
+from dbaccessor.dqlite.protocol import wire
+from dbaccessor.dqlite.protocol.unanswered import PendingResponses
+from dbaccessor.dqlite.workarounds import interrupts
+from dbaccessor.member.proxy import admission, confinement, revocation
+from dbaccessor.member.proxy.admission import Refusal
+from dbaccessor.member.proxy.pump import Pump
+from dbaccessor.member.proxy.revocation import Accepted, Admitted
+from dbaccessor.network import handshake
+from dbaccessor.network.handshake import Answer, Hello, Sighting
+from dbaccessor.network.raft_terms import Terms, TermServer
+from dbaccessor.network.tls.grants import Grant
+from dbaccessor.network.tls.tls_contexts import Peer
+from dbaccessor.network.tls_stream import Stream
+from dbaccessor.support import ticks
+
+# To find the leader, to send it statements, and to confirm a read with the voters.
+PURPOSES: Final = ("identity", "client", "terms")
+_REVOKED: Final = Refusal("lost", "the access of this credential has ended or changed")
+
+
+@dataclass(eq=False)
+class Applications:
+    """The open connections of all applications. Use it on the proxy's loop.
+
+    `grants` returns the grants in force, and `terms` the node's raft terms. `Advertisement` replaces `addresses`.
+    """
+
+    admitted: Admitted
+    grants: Callable[[], Collection[Grant]]
+    terms: Callable[[], Terms | None]
+    addresses: Mapping[str, str] = field(default_factory=dict)
+    connections: dict[asyncio.Task[Any], tuple[str, Grant]] = field(default_factory=dict)
+
+    def admit(self, task: asyncio.Task[Any], ip: str, grant: Grant) -> Refusal | None:
+        """Count the connection that `task` serves, or return why it is refused."""
+        if grant not in self.grants():
+            return _REVOKED
+        if sum(other == grant for _, other in self.connections.values()) >= grant.max_connections:
+            reason = f"{grant.database} has reached its limit of {grant.max_connections} connections: use smaller pools"
+            return Refusal("crowded", reason)
+        self.connections[task] = ip, grant
+        task.add_done_callback(self.connections.pop)
+        return None
+
+    async def refuse(self, stream: Stream, ip: str, grant: Grant, refusal: Refusal) -> None:
+        self._log(ip, grant, refusal)
+        await stream.write(handshake.encode(Answer(accepted=False, reason=refusal.reason)))
+        await stream.close_gracefully()
+
+    async def serve(self, task: asyncio.Task[Any], stream: Stream, hello: Hello) -> None:
+        """Serve an admitted connection from its first Hello to its end. Raises OSError and EOFError."""
+        ip, grant = self.connections[task]
+        peer = Peer("", grant=grant)
+        while True:
+            async with asyncio.timeout(revocation.IDLE_CLIENT_SECONDS):
+                own = await self.admitted.facts()
+                if refusal := _refusal(hello, own, peer):
+                    await self.refuse(stream, ip, grant, refusal)
+                    return
+                await stream.write(handshake.encode(self._answer(own)))
+                if hello.purpose != "identity":
+                    break
+                await asyncio.sleep(0)  # A caller that sends many questions at once must not delay raft.
+                header = await stream.read_exactly(handshake.HEADER.size)
+                hello = handshake.decode(Hello, await stream.read_exactly(handshake.body_length(header)))
+        if hello.purpose == "client":
+            guest = Accepted(ip, hello, peer)
+            self.admitted.add(task, guest)
+            await self._serve_client(stream, guest, grant, own.dqlite_id)
+        elif (terms := self.terms()) is not None and terms.dqlite_id == own.dqlite_id:
+            await TermServer(stream, terms, self.terms).run()
+
+    async def watch(self) -> None:
+        """Close the connections whose grant is gone, or has other limits now. Runs until cancelled."""
+        while True:
+            await ticks.next_tick(revocation.POLL_SECONDS)
+            in_force = self.grants() if self.connections else ()
+            for task, (ip, grant) in self.connections.items():
+                if grant not in in_force:
+                    self._log(ip, grant, _REVOKED)
+                    task.cancel()
+
+    def _answer(self, own: Answer) -> Answer:
+        """Return only what a client needs. With the addresses, it finds a new member before its charm tells it."""
+        return Answer(
+            accepted=True,
+            controller_id=own.controller_id,
+            cluster_uuid=own.cluster_uuid,
+            epoch=own.epoch,
+            name=own.name,
+            running=own.running,
+            leading=own.leading,
+            address=own.address,
+            # A client follows only a sighting that names a process. The real tokens are for members.
+            sightings=tuple(Sighting(member, address, "listed") for member, address in self.addresses.items()),
+        )
+
+    async def _serve_client(self, stream: Stream, guest: Accepted, grant: Grant, dqlite_id: int) -> None:
+        loop = asyncio.get_running_loop()
+        with await local_node.open_socket(dqlite_id) as inner:
+            try:
+                is_open = await confinement.open_database(stream, Stream(inner), grant)
+            except confinement.Forbidden as error:
+                self._log(guest.ip, grant, Refusal("purpose", str(error)))
+                is_open = False
+            if not is_open:
+                await stream.close_gracefully()
+                return
+            owed = PendingResponses(loop.time)
+            owed.asked(memoryview(wire.HELLO))
+            arriving = functools.partial(self._filter, confinement.RequestFilter(), guest.ip, grant)
+            guest.pump = Pump(stream, inner, node=True, owed=owed, arriving=arriving)
+            try:
+                await guest.pump.run()
+            finally:
+                interrupts.abandon(guest.hello.token, loop)
+
+    def _filter(self, requests: confinement.RequestFilter, ip: str, grant: Grant, data: memoryview) -> memoryview:
+        try:
+            return requests.feed(data)
+        except confinement.Forbidden as error:
+            self._log(ip, grant, Refusal("purpose", str(error)))  # The pump ends without a word.
+            raise
+
+    def _log(self, ip: str, grant: Grant, refusal: Refusal) -> None:
+        self.admitted.count_and_log(ip, refusal.label, f"refused {Peer('', grant=grant)}: {refusal.reason}")
+
+
+def _refusal(hello: Hello, own: Answer, peer: Peer) -> Refusal | None:
+    if hello.purpose not in PURPOSES:
+        return Refusal("purpose", "an application's credential opens only its database")
+    return admission.refusal(hello, own, peer)

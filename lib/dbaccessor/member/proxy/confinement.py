@@ -1,0 +1,125 @@
+"""Limits an application's connection to the database of its grant.
+
+`open_database` relays one request at a time, until the application has opened its database and SQLite has confined the
+connection (engine/src/confinement.c). From then on, `RequestFilter` only reads the header of each request.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from typing import Final
+
+from dbaccessor.dqlite.protocol import wire
+from dbaccessor.dqlite.protocol.wire import RequestType
+from dbaccessor.dqlite.workarounds import size_limits
+from dbaccessor.member.proxy.revocation import IDLE_CLIENT_SECONDS
+from dbaccessor.network.tls.grants import Grant
+from dbaccessor.network.tls_stream import Stream
+from dbaccessor.sql import statements, values
+from dbaccessor.sql.values import WORD
+
+# Pairs of type and schema. A confirmed read asks the voters for their leader, and the leader for the members.
+_QUESTIONS: Final = frozenset({(RequestType.LEADER, 0), (RequestType.CLUSTER, 0)})
+_STATEMENTS: Final = frozenset((kind, n) for kind in (RequestType.EXEC_SQL, RequestType.QUERY_SQL) for n in (0, 1))
+_BEFORE_OPEN: Final = _QUESTIONS | {(RequestType.OPEN, 0)}
+# A node closes the database when it loses its leadership. A second Open would then get a connection without limits.
+_AFTER_OPEN: Final = _QUESTIONS | _STATEMENTS
+_MAX_OPEN_BYTES: Final = 256
+_FAILURE: Final = 0  # The type of a response.
+_SQLITE_AUTH: Final = 23
+
+
+class Forbidden(ConnectionError):
+    """An application has sent what its credential does not permit. Its connection must end."""
+
+
+async def open_database(application: Stream, node: Stream, grant: Grant) -> bool:
+    """Relay requests up to the first Open. Return whether the database is open and confined.
+
+    Otherwise the application has been sent the node's error. Raises Forbidden, OSError and EOFError.
+    """
+    async with asyncio.timeout(IDLE_CLIENT_SECONDS):
+        if await application.read_exactly(len(wire.HELLO)) != wire.HELLO:
+            raise Forbidden("it does not speak version 1 of Dqlite's protocol")
+        await node.write(wire.HELLO)
+    while True:
+        async with asyncio.timeout(IDLE_CLIENT_SECONDS):
+            header = await application.read_exactly(wire.HEADER.size)
+            kind, size = _check_header(header, _BEFORE_OPEN, _MAX_OPEN_BYTES)
+            body = await application.read_exactly(size)
+            if kind == RequestType.OPEN:
+                return await _open(application, node, grant, body)
+            await application.write(await _exchange(node, header + body))
+        await asyncio.sleep(0)  # A caller that sends many questions at once must not delay raft.
+
+
+async def _open(application: Stream, node: Stream, grant: Grant, body: bytes) -> bool:
+    if not body.startswith(grant.database.encode() + b"\0"):
+        reason = f"this credential opens only the database {grant.database}"
+        await application.write(_encode_failure(wire.Failure(_SQLITE_AUTH, reason)))
+        raise Forbidden(reason)
+    opened = await _exchange(node, wire.encode(wire.Request(RequestType.OPEN, (grant.database, 0, ""))))
+    response = _decode(opened)
+    failure = response if isinstance(response, wire.Failure) else await _confine(node, grant)
+    await application.write(opened if failure is None else _encode_failure(failure))
+    return failure is None
+
+
+class RequestFilter:
+    """Checks the requests that follow the Open. It holds back only an incomplete header."""
+
+    def __init__(self) -> None:
+        self._header = b""
+        self._body_bytes = 0  # What is still to come of the present request.
+
+    def feed(self, data: memoryview) -> memoryview:
+        """Take the application's next bytes, and return those for the node. Raises Forbidden."""
+        if self._header:
+            data = memoryview(self._header + data)
+        start = self._body_bytes
+        while start + wire.HEADER.size <= len(data):
+            _, size = _check_header(data[start:], _AFTER_OPEN, wire.MAX_BODY_BYTES)
+            start += wire.HEADER.size + size
+        self._header = bytes(data[start:])
+        self._body_bytes = max(0, start - len(data))
+        return data[:start]
+
+
+def _check_header(header: bytes | memoryview, allowed: frozenset[tuple[int, int]], max_bytes: int) -> tuple[int, int]:
+    """Return the request's type and the size of its body. Raises Forbidden."""
+    words, kind, schema, _mark = wire.HEADER.unpack_from(header)
+    if (kind, schema) not in allowed:
+        raise Forbidden(f"a request of type {kind} is not permitted here")
+    if not 0 < words * WORD <= max_bytes:
+        raise Forbidden(f"a request is empty, or larger than {max_bytes} bytes")
+    return kind, words * WORD
+
+
+async def _confine(node: Stream, grant: Grant) -> wire.Failure | None:
+    """Confine the open connection. This fails with a libdqlite other than the engine, which lacks the function."""
+    max_pages = (grant.max_mib << 20) // size_limits.PAGE_BYTES
+    request = wire.Request(RequestType.QUERY_SQL, (0, f"SELECT {statements.CONFINE_FUNCTION}(?)"), (max_pages,))
+    match _decode(await _exchange(node, wire.encode(request))):
+        case wire.RowsPart(rows=((1,),), done=True):
+            return None
+        case wire.Failure() as failure:
+            return failure
+        case _:
+            raise Forbidden("the node has not confirmed the limits of the connection")
+
+
+async def _exchange(node: Stream, request: bytes) -> bytes:
+    await node.write(request)
+    header = await node.read_exactly(wire.HEADER.size)
+    return header + await node.read_exactly(wire.HEADER.unpack(header)[0] * WORD)
+
+
+def _decode(message: bytes) -> wire.Response | None:
+    decoder = wire.Decoder()
+    decoder.feed(message)
+    return decoder.next()
+
+
+def _encode_failure(failure: wire.Failure) -> bytes:
+    body = values.encode_u64(failure.code) + values.encode_text(failure.message)
+    return wire.HEADER.pack(len(body) // WORD, _FAILURE, 0, 0) + body

@@ -1,0 +1,45 @@
+"""The filter of an application's requests, however the network cuts them, and a node that cannot confine."""
+
+import asyncio
+import socket
+
+import pytest
+
+from dbaccessor.dqlite.protocol import wire
+from dbaccessor.dqlite.protocol.wire import Request, RequestType
+from dbaccessor.member.proxy import confinement
+from dbaccessor.network.tls.grants import Grant
+from dbaccessor.network.tls_stream import Stream
+
+REMOVE = wire.encode(Request(RequestType.REMOVE, (7,)))
+ALLOWED = 2 * wire.encode(Request(RequestType.QUERY_SQL, (0, "SELECT ?"), (REMOVE,)))
+
+
+@pytest.mark.parametrize("size", [1, 3, 7, 8, 9, 50, 1000])
+def test_no_byte_of_a_forbidden_request_passes(size):
+    requests = confinement.RequestFilter()
+    passed = bytearray()
+
+    def feed(data):
+        for start in range(0, len(data), size):
+            passed.extend(requests.feed(memoryview(data[start : start + size])))
+
+    feed(ALLOWED)
+    assert passed == ALLOWED
+    with pytest.raises(confinement.Forbidden):
+        feed(ALLOWED + REMOVE)
+    assert (2 * ALLOWED).startswith(passed)
+
+
+def test_the_open_fails_on_a_node_that_cannot_confine():
+    failure = confinement._encode_failure(wire.Failure(1, "no such function"))
+    application, outer = socket.socketpair()
+    node, inner = socket.socketpair()
+    with application, outer, node, inner:
+        application.sendall(wire.HELLO + wire.encode(Request(RequestType.OPEN, ("shop", 0, ""))))
+        node.sendall(wire.HEADER.pack(1, 4, 0, 0) + bytes(8) + failure)
+
+        is_open = asyncio.run(confinement.open_database(Stream(outer), Stream(inner), Grant("shop", "", 1, 1)))
+
+        assert not is_open
+        assert application.recv(1000) == failure
