@@ -294,6 +294,12 @@ class OutsideConnector(Connector):
         self._uuid = cluster_uuid
         self._epoch: Epoch | None = None
 
+    @property
+    def is_application(self) -> bool:
+        """Whether the credential opens only one database, and so cannot read the list of databases."""
+        keyring = self._dialer.keyring
+        return keyring is not None and keyring.is_application
+
     def _addresses_to_ask(self) -> Iterable[str]:
         addresses = dict(self._addresses())
         self._dialer.book = AddressBook(port=self._dialer.book.port, addresses=addresses)

@@ -51,7 +51,7 @@ def connect(
     """Return a DB-API connection to a replicated database. It raises the exceptions of `dbaccessor.dbapi`.
 
     With `directory`, `address` and `members`, this machine is a member: the first call starts it, waits until the
-    cluster serves, and creates the database. With only `directory`, or only `members`, this process is a client.
+    cluster serves, and creates the database. With only `directory`, `members` or `tls`, this process is a client.
     docs/reference/database.md describes the other arguments. From `timeout` on, they are those of sqlite3.
     """
     if uri:
@@ -115,4 +115,4 @@ async def connect_async(
 
 
 async def _require(cluster: clusters.Cluster, database: str, deadline: float) -> None:
-    await asyncio.wrap_future(cluster.client.submit(lambda: cluster.client.databases.require(database, deadline)))
+    await asyncio.wrap_future(cluster.client.submit(lambda: cluster.client.require_database(database, deadline)))

@@ -5,7 +5,7 @@ from __future__ import annotations
 import contextlib
 import json
 import os
-from collections.abc import Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, replace
 from ipaddress import IPv4Address, IPv6Address
 from pathlib import Path
@@ -25,12 +25,15 @@ from dbaccessor.state import known_addresses
 from dbaccessor.state.reading import NewerFile, StateReader
 from dbaccessor.support import decoding
 from dbaccessor.support.text import host_port, pem
+from dbaccessor.support.text import reader as text_reader
 
 Location = str | os.PathLike[str]
 # Addresses, or an address for each id. Text has commas between the entries, and an entry may be ID=ADDRESS.
 Members = str | Iterable[str] | Mapping[str, str] | None
 
 DEFAULT_CLUSTER = "embedded"
+# In the folder `tls` of a client that was given no `members`. It is read again for each search for the leader.
+MEMBERS_FILE = "members"
 _SWITCH = ("false", "true", "0", "1", "off", "on")
 _MAKE_SECRET = "make one with `python -m dbaccessor.authority found DIR`, and copy DIR/authority.json to every member"
 _MAKE_CLIENT = "make a client's files with `python -m dbaccessor.authority client`"
@@ -101,6 +104,10 @@ class Settings:
 
     def connector(self) -> OutsideConnector:
         """Return a new connector to the cluster. Raises Refused."""
+        if self.directory is None and self.tls is not None and not self.members:
+            return FollowingConnector(
+                _follow_file(self.tls / MEMBERS_FILE, self.port), self.port, self.cluster, self.keyring
+            )
         if self.directory is None:
             return FollowingConnector(lambda: dict(self.members), self.port, self.cluster, self.keyring)
         if self.members:
@@ -182,6 +189,29 @@ def check_database(given: object) -> None:
         )
 
 
+def _follow_file(path: Path, port: int) -> Callable[[], Mapping[str, str]]:
+    """Return a function that gives the last valid list of members in this file. Raises Refused if it has none now."""
+
+    def read() -> dict[str, str]:
+        try:
+            if found := _addresses(text_reader.read(path), port):
+                return found
+            problem = "it is empty"
+        except (OSError, text_reader.Unreadable, errors.Refused) as error:
+            problem = str(error)
+        raise errors.Refused(f"give `members`, or write their addresses with commas into {path}: {problem}")
+
+    known = read()
+
+    def addresses() -> Mapping[str, str]:
+        nonlocal known
+        with contextlib.suppress(errors.Refused):
+            known = read()
+        return known
+
+    return addresses
+
+
 def _no_member(directory: Path) -> str:
     call = f"dbaccessor.connect({str(directory)!r}, address='127.0.0.1')"
     return f"no member has run in {directory}: start a cluster of one with {call}, or add `members` for several"
@@ -200,7 +230,8 @@ def _problem(settings: Settings) -> str | None:
     if settings.directory is not None and os.path.isfile(settings.directory):  # noqa: PTH113  # It never raises.
         return f"`directory` takes a folder, but {settings.directory} is a file: `dbaccessor import` loads SQLite files"
     if settings.address is None:
-        if (settings.directory is None) == (not addresses):
+        has_members = bool(addresses) or (settings.directory is None and settings.tls is not None)
+        if (settings.directory is not None) == has_members:
             return "give directory, address and members for a member; for a client, only directory or only members"
         if settings.listen is not None:
             return "only a member listens: give directory and address too, or no `listen`"

@@ -73,6 +73,11 @@ class Client:
         if self._closed.is_set():
             raise errors.Refused(_CLOSED)
 
+    async def require_database(self, database: str, deadline: float) -> None:
+        """Raise NoDatabase unless the database exists. For an application, the leader checks the name instead."""
+        if not self.connector.is_application:
+            await self.databases.require(database, deadline)
+
     def submit(self, work: Callable[[], Awaitable[_T]]) -> Future[_T]:
         """Run `work` on the client's event loop. It must have a deadline."""
 
@@ -172,7 +177,7 @@ class Client:
                 raise errors.NotReady(f"{error}; {trouble}") from error
             raise
         # Opening would create a misspelled database, which no backup would contain.
-        self._call(lambda: self.databases.require(database, deadline))
+        self._call(lambda: self.require_database(database, deadline))
         dialer, token = self.connector.dialer, interrupts.new_token()
         caller = dialer.caller
         try:

@@ -212,3 +212,15 @@ def test_a_new_directory_alone_is_refused_with_the_call_for_one_member(tmp_path)
         settings.parse(tmp_path, None, ()).connector()
 
     assert f"dbaccessor.connect('{tmp_path}', address='127.0.0.1')" in str(refused.value)
+
+
+def test_a_client_with_only_tls_follows_the_last_valid_members_file(tmp_path):
+    parsed = settings.parse(None, None, (), tls=tmp_path)
+    with pytest.raises(errors.Refused, match="give `members`, or write their addresses"):
+        parsed.connector()
+    (tmp_path / "members").write_text("127.0.0.2")
+    connector = parsed.connector()
+
+    for text in ("127.0.0.3:9,127.0.0.4\n", "", "not an address"):
+        (tmp_path / "members").write_text(text)
+        assert set(connector._addresses_to_ask()) == {"127.0.0.3:9", "127.0.0.4"}

@@ -1,0 +1,385 @@
+"""What an application's credential opens on real members: each purpose, each request, and SQL without client guards."""
+
+import asyncio
+import contextlib
+import itertools
+import socket
+import struct
+
+import msgspec
+import pytest
+import sqlalchemy
+
+import dbaccessor
+from clusters.loopback import Cluster
+from dbaccessor import dbapi, errors
+from dbaccessor.client.sync.dialing import read_exactly
+from dbaccessor.dqlite import native
+from dbaccessor.dqlite.protocol import wire
+from dbaccessor.dqlite.protocol.wire import RequestType
+from dbaccessor.network import handshake
+from dbaccessor.network.handshake import Answer, Hello, MembershipRequest
+from dbaccessor.network.tls import grants, signing
+from dbaccessor.network.tls.tls_contexts import Keyring
+from dbaccessor.sql import statements, wide_rows
+from dbaccessor.standalone.program import clusters
+from samples.certificate_authority import NOW, put
+
+pytestmark = pytest.mark.skipif(not native.load().pinned, reason="only the engine can confine a connection")
+
+MEMBERS = range(3)
+NUMBERS = itertools.count()
+# Every request in libdqlite's protocol.h, with valid fields, and one that it does not have.
+REQUESTS = {
+    "leader": (0, (0,)),
+    "client": (1, (7,)),
+    "heartbeat": (2, (7,)),
+    "open": (3, ("controller", 0, "")),
+    "prepare": (4, (0, "SELECT 1")),
+    "exec": (5, (0,)),
+    "query": (6, (0,)),
+    "finalize": (7, (0,)),
+    "exec-sql": (8, (0, "CREATE TABLE t (x)")),
+    "query-sql": (9, (0, "SELECT 1")),
+    "interrupt": (10, (0,)),
+    "connect": (11, (7, "controller-7-7")),
+    "add": (12, (7, "controller-7-7")),
+    "assign": (13, (7, 0)),
+    "remove": (14, (7,)),
+    "dump": (15, ("controller",)),
+    "cluster": (16, (1,)),
+    "transfer": (17, (7,)),
+    "describe": (18, (0,)),
+    "weight": (19, (7,)),
+    "unknown": (20, (0,)),
+}
+
+
+class Link:
+    """One connection under a credential, without any of the client's checks."""
+
+    def __init__(self, stream):
+        self.stream = stream
+
+    def greet(self, hello):
+        self.stream.sendall(handshake.encode(hello))
+        length = handshake.body_length(read_exactly(self.stream, handshake.HEADER.size))
+        return handshake.decode(Answer, read_exactly(self.stream, length))
+
+    def send(self, data):
+        """Return the whole response, or None if the member closes the connection instead."""
+        decoder = wire.Decoder()
+        with contextlib.suppress(EOFError, ConnectionError):
+            self.stream.sendall(data)
+            while True:
+                header = read_exactly(self.stream, 8)
+                decoder.feed(header + read_exactly(self.stream, 8 * wire.HEADER.unpack(header)[0]))
+                if getattr(response := decoder.next(), "done", True):
+                    return response
+        return None
+
+    def ask(self, kind, fields, parameters=()):
+        return self.send(wire.encode(wire.Request(kind, fields, parameters)))
+
+    def execute(self, sql, *parameters):
+        return self.ask(RequestType.EXEC_SQL, (0, sql), parameters)
+
+    def query(self, sql, *parameters):
+        return self.ask(RequestType.QUERY_SQL, (0, sql), parameters)
+
+
+class Application:
+    """A new credential in `folder`, for a new database."""
+
+    def __init__(self, cluster, folder, stack):
+        self.cluster = cluster
+        self.folder = folder
+        self.database = f"app-{next(NUMBERS)}"
+        self._stack = stack
+        self._keyring = Keyring(folder)
+        credential = signing.new_application_credential(NOW)
+        self.grant = grants.Grant(self.database, credential.authority, max_mib=1, max_connections=20)
+        folder.mkdir()
+        put(folder / "ca.pem", "".join([*cluster.authority.trusted, credential.authority]).encode())
+        put(folder / "cert.pem", credential.certificate.encode())
+        put(folder / "key.pem", credential.key.encode())
+        put(folder / "members", ",".join(map(cluster.address, MEMBERS)).encode())
+
+    def dial(self):
+        plain = socket.create_connection((self.cluster.address(self.cluster.leader(0)), 17666), 10)
+        plain.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        context = self._keyring.current().client
+        return Link(self._stack.enter_context(context.wrap_socket(plain)))
+
+    def call(self, purpose, **claims):
+        link = self.dial()
+        found = link.greet(Hello(purpose="identity"))
+        return link, link.greet(Hello(purpose=purpose, cluster_uuid=found.cluster_uuid, epoch=found.epoch, **claims))
+
+    def client(self):
+        link, answer = self.call("client")
+        assert answer.accepted, answer.reason
+        link.stream.sendall(wire.HELLO)
+        return link
+
+    def opened(self):
+        link = self.client()
+        assert link.ask(RequestType.OPEN, (self.database, 0, "")) == wire.Empty()
+        return link
+
+
+def publish(cluster, *granted, content=None):
+    for n in MEMBERS:
+        put(cluster.state_dir(n) / "tls" / grants.FILE_NAME, content or grants.render(granted))
+
+
+@pytest.fixture(scope="module")
+def cluster(tmp_path_factory):
+    with Cluster(tmp_path_factory.mktemp("a"), block=117, tls=True) as cluster:
+        cluster.form(len(MEMBERS))
+        yield cluster
+        assert all(map(cluster.alive, MEMBERS))
+
+
+@pytest.fixture
+def stack():
+    with contextlib.ExitStack() as stack:
+        stack.callback(clusters.close_all)
+        yield stack
+
+
+@pytest.fixture
+def shop(cluster, tmp_path, stack):
+    cluster.wait(lambda: cluster.leader(0) is not None, "a leader")
+    application = Application(cluster, tmp_path / "shop", stack)
+    publish(cluster, application.grant)
+    return application
+
+
+# The handshake
+
+
+@pytest.mark.parametrize("purpose", [*sorted(handshake.PURPOSES), "unknown"])
+def test_only_the_purposes_of_a_remote_client_are_accepted(shop, purpose):
+    _, answer = shop.call(purpose)
+
+    assert answer.accepted == (purpose in ("identity", "client", "terms"))
+
+
+@pytest.mark.parametrize("purpose", sorted(handshake.PURPOSES))
+def test_no_purpose_is_accepted_in_the_name_of_a_member(shop, purpose):
+    leave = MembershipRequest(operation="leave", controller_id="1", dqlite_id=7, name="controller-1-7")
+
+    link, answer = shop.call(purpose, controller_id="1", dqlite_id=7, request=leave)
+
+    assert not answer.accepted
+    assert link.stream.recv(1) == b""
+
+
+def test_an_answer_has_no_log_entry_and_no_token(shop):
+    _, answer = shop.call("identity", entry=1)
+
+    assert answer.entry is None
+    assert answer.process == ""
+
+
+def test_a_newer_epoch_in_a_hello_supersedes_no_member(shop, cluster):
+    link, found = shop.call("identity")
+    newer = msgspec.structs.replace(found.epoch, number=found.epoch.number + 1)
+
+    link.greet(Hello(purpose="identity", cluster_uuid=found.cluster_uuid, epoch=newer))
+    answer = link.greet(Hello(purpose="client", cluster_uuid=found.cluster_uuid, epoch=newer))
+
+    assert not answer.accepted
+    # Each status waits for the worker's loop, which would have heard of the epoch before it.
+    assert {cluster.state(int(found.controller_id)) for _ in range(20)} == {"serving"}
+    assert shop.opened().query("SELECT 1").rows == ((1,),)
+
+
+# Dqlite's protocol
+
+
+@pytest.mark.parametrize("name", REQUESTS)
+def test_each_request_before_the_open(shop, name):
+    expected = {"leader": wire.Server, "cluster": wire.Members, "open": wire.Failure}
+
+    assert type(shop.client().ask(*REQUESTS[name])) is expected.get(name, type(None))
+
+
+@pytest.mark.parametrize("name", REQUESTS)
+def test_each_request_after_the_open(shop, name):
+    expected = {"leader": wire.Server, "cluster": wire.Members, "exec-sql": wire.Result, "query-sql": wire.RowsPart}
+
+    assert type(shop.opened().ask(*REQUESTS[name])) is expected.get(name, type(None))
+
+
+@pytest.mark.parametrize("name", ["controller", "", ":memory:", "{}0", "{}-wal", "file:{}"])
+def test_another_database_is_not_opened(shop, name):
+    link = shop.client()
+
+    failure = link.ask(RequestType.OPEN, (name.format(shop.database), 0, ""))
+
+    assert failure.message == f"this credential opens only the database {shop.database}"
+    assert link.stream.recv(1) == b""
+
+
+def test_another_database_id_leads_nowhere(shop):
+    assert shop.opened().ask(RequestType.QUERY_SQL, (1, "SELECT 1")).message == "no database opened"
+
+
+@pytest.mark.parametrize(("words", "schema"), [(0, 0), (wire.MAX_BODY_BYTES // 8 + 1, 0), (2**32 - 1, 0), (1, 2)])
+def test_an_empty_huge_or_unknown_frame_ends_the_connection(shop, words, schema):
+    assert shop.client().send(wire.HEADER.pack(words, RequestType.OPEN, schema, 0)) is None
+    assert shop.opened().send(wire.HEADER.pack(words, RequestType.EXEC_SQL, schema, 0)) is None
+
+
+def test_another_version_of_the_protocol_ends_the_connection(shop):
+    link, _ = shop.call("client")
+
+    assert link.send(struct.pack("<Q", 0x86104DD760433FE5) + wire.encode(wire.Request(*REQUESTS["leader"]))) is None
+
+
+def test_a_blob_whose_length_overflows_is_not_bound(shop):
+    request = wire.encode(wire.Request(RequestType.QUERY_SQL, (0, "SELECT ?"), (b"",)))
+
+    assert isinstance(shop.opened().send(request[:-8] + b"\xff" * 8), wire.Failure)
+
+
+# SQL
+
+
+@pytest.mark.parametrize(
+    "sql",
+    [
+        "ATTACH 'controller' AS other",
+        "ATTACH 'control' || 'ler' AS other",
+        "ATTACH '' AS other",
+        "VACUUM",
+        "VACUUM INTO 'file:{folder}/copy?vfs=unix'",
+        "PRAGMA max_page_count = 100000",
+        "BEGIN; EXPLAIN /**/ PRAGMA main.'MAX_PAGE_COUNT'(100000)",
+        "PRAGMA temp.soft_heap_limit = 0",
+        "PRAGMA temp_store_directory = '{folder}'",
+        "PRAGMA writable_schema = ON",
+        "PRAGMA schema_version = 1",
+        "PRAGMA journal_mode = OFF",
+        "PRAGMA wal_checkpoint",
+        "BEGIN IMMEDIATE; PRAGMA delete_database",
+        "SELECT * FROM pragma_optimize",
+        "SELECT fts3_tokenizer('simple')",
+        "SELECT load_extension('{folder}/none')",
+        "SELECT ha_controller_confine(100000)",
+    ],
+)
+def test_sql_that_reaches_beyond_the_database_is_not_authorized(shop, tmp_path, sql):
+    failure = shop.opened().execute(sql.format(folder=tmp_path))
+
+    assert "authoriz" in failure.message
+    assert not (tmp_path / "copy").exists()
+
+
+def test_every_pragma_that_the_client_sends_is_authorized(shop):
+    link = shop.opened()
+    names = link.query("SELECT group_concat(name) FROM pragma_pragma_list").rows[0][0].split(",")
+    responses = {}
+
+    for sql in (f"PRAGMA {name}{value}" for name in names for value in ("", " = 1")):
+        with contextlib.suppress(errors.Refused):
+            send = link.query if statements.read(sql).kind is statements.Kind.READ else link.execute
+            responses[sql] = send(sql)
+
+    assert len(responses) > 30
+    assert [sql for sql, response in responses.items() if response is None or "authoriz" in str(response)] == []
+
+
+def test_the_size_limit_holds_until_the_grant_raises_it(shop, cluster):
+    link = shop.opened()
+    link.execute("CREATE TABLE t (x)")
+    insert = "INSERT INTO t VALUES (zeroblob(600000))"
+    assert isinstance(link.execute(insert), wire.Result)
+
+    # This function of ours compiles its argument, and SQLite runs some pragmas while it compiles them.
+    described = link.query(f"SELECT {wide_rows.FUNCTION}('PRAGMA max_page_count = 100000')")
+
+    assert described.rows == ((None,),)
+    assert link.execute(insert).code == errors.FULL
+    publish(cluster, msgspec.structs.replace(shop.grant, max_mib=2))
+    assert isinstance(shop.opened().execute(insert), wire.Result)
+
+
+# Grants
+
+
+def test_the_limit_of_connections_holds_for_one_application_only(shop, cluster, tmp_path, stack):
+    blog = Application(cluster, tmp_path / "blog", stack)
+    publish(cluster, msgspec.structs.replace(shop.grant, max_connections=3), blog.grant)
+    links = [shop.call(purpose)[0] for purpose in ("identity", "client", "terms")]
+
+    assert "limit of 3 connections" in shop.dial().greet(Hello(purpose="identity")).reason
+    assert blog.opened().query("SELECT 1").rows == ((1,),)
+    links[0].stream.close()
+    cluster.wait(lambda: shop.dial().greet(Hello(purpose="identity")).accepted, "a free place")
+
+
+@pytest.mark.parametrize("content", [b"[]", b"[{damaged"], ids=["removed", "damaged"])
+def test_without_its_grant_a_credential_loses_its_connections_and_the_data_stays(shop, cluster, content):
+    links = [shop.opened(), shop.call("terms")[0], shop.call("identity")[0]]
+    links[0].execute("CREATE TABLE t AS SELECT 1; BEGIN; INSERT INTO t VALUES (2)")
+
+    publish(cluster, content=content)
+
+    assert [link.stream.recv(1) for link in links] == [b""] * 3
+    with pytest.raises(OSError, match="UNKNOWN_CA"):
+        shop.call("identity")
+    publish(cluster, shop.grant)
+    assert shop.opened().query("SELECT * FROM t").rows == ((1,),)
+
+
+# Our clients
+
+
+def test_the_client_names_the_only_database(shop):
+    with pytest.raises(dbapi.DatabaseError, match=f"opens only the database {shop.database}"):
+        dbaccessor.connect(tls=shop.folder, database="controller").execute("SELECT * FROM controller_node")
+
+
+def test_the_asynchronous_client_writes_and_reads(shop):
+    async def play():
+        with contextlib.closing(await dbaccessor.connect_async(tls=shop.folder, database=shop.database)) as database:
+            await database.run(lambda tx: tx.execute("CREATE TABLE t AS SELECT 1"))
+            return (await database.read("SELECT * FROM t")).scalar()
+
+    assert asyncio.run(play()) == 1
+
+
+def test_sqlalchemy_reflects_migrates_and_searches(shop, stack):
+    engine = sqlalchemy.create_engine(f"dbaccessor:///{shop.database}?tls={shop.folder}")
+    stack.callback(engine.dispose)
+
+    with engine.begin() as connection:
+        run = connection.exec_driver_sql
+        run("CREATE TABLE t (x)")
+        run("ALTER TABLE t ADD COLUMN y INTEGER CHECK (y > 0)")
+        run("CREATE VIRTUAL TABLE texts USING fts5(body)")
+        run("INSERT INTO texts VALUES ('green tea')")
+
+        assert run("SELECT body FROM texts WHERE texts MATCH 'tea' AND body REGEXP '^g'").scalar() == "green tea"
+        assert [column["name"] for column in sqlalchemy.inspect(connection).get_columns("t")] == ["x", "y"]
+
+
+@pytest.mark.long
+def test_a_client_that_knows_one_member_follows_a_rotation_and_a_failover(shop, cluster):
+    leader = cluster.leader(0)
+    put(shop.folder / "members", cluster.address(leader).encode())
+    connection = dbaccessor.connect(tls=shop.folder, database=shop.database, autocommit=True)
+    connection.execute("CREATE TABLE t AS SELECT 1 AS x")
+
+    cluster.authority.rotate()
+    for n in MEMBERS:
+        cluster.certify(n)
+    cluster.kill(leader)
+    connection.execute("INSERT INTO t VALUES (2)")
+
+    assert connection.execute("SELECT sum(x) FROM t").fetchone()[0] == 3
+    cluster.start(leader)
+    cluster.wait(lambda: cluster.serving(*MEMBERS), "all serve")
