@@ -15,6 +15,7 @@ import controller_conf
 import db_cluster
 import leader
 import paths
+import unit_status
 import workload
 from controller.unit import hold, unix_http
 from dbaccessor.status import Cluster
@@ -39,6 +40,9 @@ def publish(charm: ops.CharmBase, facts: Facts, address: str, status: HookStatus
     if facts.relation is None:
         status.add(ops.WaitingStatus("waiting for the db-cluster peer relation"))
         return Published()
+    if awaited := _awaited_units(facts, address):
+        # Of several waiting statuses, Juju gets the first. This one is the cause of those that follow.
+        status.add(unit_status.awaiting_units(awaited))
     # During a refresh, the other units wait without a limit for a unit that has published the new code's digest.
     # So publish no digest while an operator keeps controllerd stopped. Then they wait at most ten minutes.
     code = "" if hold.is_held(paths.STATE_DIR) else workload.installed_code()
@@ -79,6 +83,17 @@ def publish(charm: ops.CharmBase, facts: Facts, address: str, status: HookStatus
     # Do not set it for a renewed certificate: the wait could be in vain, because the cluster may have no quorum until a
     # later hook writes a new controller.conf.
     return Published(changed or (installed.changed and not facts.own.certificate), certified)
+
+
+def _awaited_units(facts: Facts, address: str) -> frozenset[str]:
+    """Return the units that must enter the relation before the leader publishes this unit's address."""
+    if facts.goal is None or facts.relation is None or facts.controller_id in facts.app.addresses:
+        return frozenset()
+    if early_join.provisional_address(facts, facts.app, address):
+        return frozenset()
+    # Juju shows a new unit its peers one by one. The leader has already seen those in its own list.
+    seen = {facts.unit, *facts.app.units.values(), *(unit.name for unit in facts.relation.units)}
+    return facts.goal.alive - seen
 
 
 def _subnets(facts: Facts) -> tuple[str, ...] | None:

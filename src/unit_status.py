@@ -8,6 +8,7 @@ from __future__ import annotations
 import datetime
 import errno
 from collections import Counter
+from collections.abc import Collection
 from pathlib import Path
 
 import ops
@@ -16,6 +17,7 @@ from control_socket import Status
 from db_cluster import PreviousCluster
 from dbaccessor.state import free_space
 from dbaccessor.status import Cluster, Line, without_node_ids
+from dbaccessor.support import natural_order
 from dbaccessor.support.sanitize import plain
 
 _LOSS_SHOWN = datetime.timedelta(days=7)
@@ -53,6 +55,12 @@ def of_disk(error: OSError, folder: Path) -> ops.StatusBase | None:
 
 def full_disk(folder: object) -> str:
     return f"{free_space.full(folder)}; {free_space.REMEDY}"
+
+
+def awaiting_units(units: Collection[str]) -> ops.StatusBase:
+    """Return the status of a new unit that the leader cannot admit, because these units have not started."""
+    named = ", ".join(natural_order.sort(units))
+    return ops.WaitingStatus(f"waiting for {named} to start; remove a unit whose machine does not come up")
 
 
 def held(unit: str) -> ops.StatusBase:

@@ -196,6 +196,26 @@ def test_unit_waits_until_the_leader_signs_its_certificate(machine: Machine):
     assert own_bag(out).request == REQUEST
 
 
+@pytest.mark.parametrize("leader", [False, True])
+def test_a_new_unit_names_the_unit_whose_machine_delays_its_certificate(machine: Machine, leader: bool):
+    machine.units(0, 1, 2)
+    app = dataclasses.replace(
+        FOUNDED, addresses={"1": "10.0.0.5"}, units={"1": "control/1"}, pki=PublishedCertificates()
+    )
+
+    out = machine.run(machine.context.on.start(), state(relation(app, OWN), "10.0.0.4/24", leader=leader))
+
+    assert out.unit_status.message.startswith("waiting for control/2 to start;")
+
+
+def test_a_member_does_not_wait_for_the_machine_of_a_new_unit(machine: Machine):
+    machine.units(0, 1)
+
+    out = machine.run(machine.context.on.start(), state(relation(FOUNDED, OWN), "10.0.0.4/24", leader=False))
+
+    assert out.unit_status.message == "controllerd does not answer yet"
+
+
 def test_certificate_published_for_another_key_is_not_used(machine: Machine):
     machine.keep_key(key := signing.new_key(), signing.request(key))
 
