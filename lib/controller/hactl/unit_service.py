@@ -1,6 +1,6 @@
 """Stops controllerd on a unit while hactl replaces the data of its state directory.
 
-On a unit, the charm installs a `hactl` that sets the environment variables below. They name the unit, and the state
+On a unit, the charm installs a `hactl` that sets two environment variables. They name the unit, and the state
 directory of its service. Without them, hactl does not know which service to stop, so the operator must stop it.
 """
 
@@ -16,11 +16,8 @@ from pathlib import Path
 
 from controller.hactl import output
 from controller.unit import hold
-from controller.unit.control_client import SERVICE
+from controller.unit.control_client import SERVICE, STATE_DIR, UNIT
 
-# The environment variables that the charm's `hactl` sets.
-STATE_DIR = "HA_CONTROLLER_STATE_DIR"
-UNIT = "HA_CONTROLLER_UNIT"
 _ENDINGS = (signal.SIGTERM, signal.SIGHUP)
 
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import time
 from pathlib import Path
 from typing import TypeVar
@@ -18,6 +19,9 @@ from dbaccessor.status import SCHEMA, Status, without_node_ids
 from dbaccessor.support import decoding
 
 SERVICE = "ha-controller"
+# The environment variables that the charm's `hactl` sets.
+STATE_DIR = "HA_CONTROLLER_STATE_DIR"
+UNIT = "HA_CONTROLLER_UNIT"
 
 # controllerd may need this long for an answer from the database, because it waits for the leader for up to 20 s.
 DATABASE_SECONDS = 25.0
@@ -196,6 +200,9 @@ def unreachable(path: Path, error: NoSocket | SocketTimeout, instead: str = "") 
         return Failure(f"only root may ask controllerd ({path}): run this command with sudo{instead}", REFUSED)
     if isinstance(error, SocketTimeout | ConnectionLost):
         return Failure(f"{error}; journalctl -u {SERVICE} may say why", UNREACHABLE)
+    if (unit := _unit_of(path.parent)) and not _has_files(path.parent):
+        sentence = f"the charm has not started controllerd on {unit} yet"
+        return Failure(f"{sentence}: `juju status {unit}` says what the unit needs", UNREACHABLE)
     if is_controller(path.parent):
         sentence = f"controllerd does not run on this machine (no {path}); is the service running? systemctl status"
         return Failure(f"{sentence} {SERVICE}", UNREACHABLE)
@@ -206,6 +213,16 @@ def unreachable(path: Path, error: NoSocket | SocketTimeout, instead: str = "") 
 def is_controller(state_dir: Path) -> bool:
     """Return whether this is a controller's machine. Raises PermissionError if this user may not read `state_dir`.
 
-    A stopped controllerd leaves no socket, so its lock file and controller.conf count too.
+    A unit of the charm counts even before its controllerd has started.
     """
+    return _has_files(state_dir) or _unit_of(state_dir) is not None
+
+
+def _unit_of(state_dir: Path) -> str | None:
+    """Return the unit that has this state directory, if this process is that unit's `hactl`."""
+    return os.environ.get(UNIT) if os.environ.get(STATE_DIR) == str(state_dir) else None
+
+
+def _has_files(state_dir: Path) -> bool:
+    """Return whether controllerd has files here. A stopped one leaves no socket, but its lock and controller.conf."""
     return any((state_dir / name).exists() for name in (unix_http.CONTROL, directory_lock.LOCK, conf.FILE_NAME))

@@ -172,3 +172,15 @@ def test_a_short_new_password_is_taken_with_a_warning(
 
     assert ("easy to guess" in done.stderr) is warns
     assert "127.0.0.1:1: connection refused" in done.stderr
+
+
+@pytest.mark.parametrize("words", [*ON_A_CONTROLLER, "status"])
+def test_on_a_blocked_unit_a_verb_points_to_juju_status(place: Path, monkeypatch: pytest.MonkeyPatch, words: str):
+    monkeypatch.setenv("HA_CONTROLLER_STATE_DIR", str(place))
+    monkeypatch.setenv("HA_CONTROLLER_UNIT", "controller/1")
+
+    done = hactl(place, words)
+
+    assert done.exit_code == 5
+    assert "`juju status controller/1` says what the unit needs" in done.stderr
+    assert REGISTER not in done.stderr
