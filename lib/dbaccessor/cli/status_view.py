@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import datetime
+import re
 from collections.abc import Iterable, Iterator
 from typing import Final, NamedTuple
 
@@ -13,6 +14,8 @@ from dbaccessor.support import natural_order
 
 HEALTHY, DEGRADED, NO_QUORUM = 0, 3, 4
 
+# The word "controller" in a sentence, but not in the name of a file, a node, a host, a unit or a database.
+_NOUN = re.compile(r"(?<![^\s(])(?<!database )(?<!cluster )controller(?=(s|'s)?[,;:)]?(\s|$))")
 _ABSENT = {"restart": "restarting", "hold": "stopped on purpose"}
 _STYLES: dict[str, str] = {"healthy": "green", "degraded": "yellow", "no-quorum": "red", "down": "red"}
 
@@ -22,6 +25,10 @@ class Words(NamedTuple):
 
     noun: str
     product: str
+
+    def reworded(self, sentence: str) -> str:
+        """Return a sentence of the status document, which may call a member a controller, with this noun."""
+        return _NOUN.sub(self.noun, sentence)
 
 
 CONTROLLER: Final = Words("controller", "ha-controller")
@@ -54,9 +61,9 @@ def _lines(status: Status, now: datetime.datetime, verbose: bool, words: Words) 
     yield _answer(status, f"{words.noun} {status.controller_id}")
     for problem, remedy in _problems(status, now):
         if problem:
-            yield Line(f"  {problem}", style="yellow")
+            yield Line(f"  {words.reworded(problem)}", style="yellow")
         if remedy:
-            yield Line(f"  to do: {remedy}", style="bold")
+            yield Line(f"  to do: {words.reworded(remedy)}", style="bold")
     if status.cluster is not None and status.cluster.members:
         yield Line()
         yield from _members(status.cluster.members, verbose, words)
@@ -139,7 +146,7 @@ def _members(members: Iterable[Member], verbose: bool, words: Words) -> Iterator
         "VERSION": [m.version for m in members],
         "LAG": ["" if m.lag is None else str(m.lag) for m in members],
         "DQLITE ID": [str(m.dqlite_id) if verbose else "" for m in members],
-        "STATE": [_member_state(m) for m in members],
+        "STATE": [words.reworded(_member_state(m)) for m in members],
     }
     head = [title for title, cells in table.items() if any(cells)]
     rows = zip(*([cell or "-" for cell in table[title]] for title in head), strict=True)
@@ -149,7 +156,9 @@ def _members(members: Iterable[Member], verbose: bool, words: Words) -> Iterator
 
 
 def _member_state(member: Member) -> str:
-    words = ["answers" if member.answers else _ABSENT.get(member.absence, "does not answer")]
+    # A problem is known only if the member's process answers.
+    absent = _ABSENT.get(member.absence, "node stopped" if member.problem else "does not answer")
+    words = ["answers" if member.answers else absent]
     words += ["leader"] if member.leader else []
     words += ["here"] if member.here else []
     words += [member.problem] if member.problem else []

@@ -36,6 +36,7 @@ JUJU_COMMANDS: Final = {
 class Remedies:
     """Phrases for advice to operators. `process` names what to stop and start, `status` the command for details."""
 
+    noun: str  # What these operators call a member.
     process: str
     status: str
     conf: str
@@ -54,10 +55,11 @@ class Remedies:
     found: str  # Added to another remedy if this controller has never had data of the cluster.
 
     def revive(self, silent: Iterable[str], *, has_quorum: bool) -> str:
-        return f"revive controller {', '.join(silent)}, or {self.gone_with_quorum if has_quorum else self.gone}"
+        return f"revive {self.noun} {', '.join(silent)}, or {self.gone_with_quorum if has_quorum else self.gone}"
 
 
 CHARM: Final = Remedies(
+    noun="controller",
     process="controllerd",
     status="hactl status",
     conf="see juju status",
@@ -76,6 +78,7 @@ CHARM: Final = Remedies(
     found="; if no data is left, add a unit and remove the old ones: the new unit starts a new cluster",
 )
 IN_PROCESS: Final = Remedies(
+    noun="controller",
     process="the process",
     status="DbAccessor.status()",
     conf="see ownconf.write",
@@ -95,6 +98,7 @@ IN_PROCESS: Final = Remedies(
     " found=True if it calls ownconf.write",
 )
 STANDALONE: Final = Remedies(
+    noun="member",
     process="the member",
     status="dbaccessor status",
     conf="start the member with its own address and directory",
@@ -123,18 +127,19 @@ def silence(
 
     A controller whose unit is being removed cannot be revived, so it is named only if no other controller is silent.
     """
+    noun = of(conf).noun
     leaving = (*conf.departed, *conf.leaving) if conf is not None else ()
     staying = natural_order.sort(i for i in silent if i not in leaving)
     if missing := [i for i in staying if not absences.get(i)]:
         verb = "does" if len(missing) == 1 else "do"
-        return f"controller {', '.join(missing)} {verb} not answer", of(conf).revive(missing, has_quorum=has_quorum)
+        return f"{noun} {', '.join(missing)} {verb} not answer", of(conf).revive(missing, has_quorum=has_quorum)
     if staying:
         units = conf.units if conf is not None else {}
         held = " ".join(units.get(i, "UNIT") for i in staying if absences[i] == "hold")
-        problem = "; ".join(f"controller {i} {_ABSENT.get(absences[i], _ABSENT['stop'])}" for i in staying)
+        problem = "; ".join(f"{noun} {i} {_ABSENT.get(absences[i], _ABSENT['stop'])}" for i in staying)
         return problem, f"to start it: juju run {held} start-service" if held else ""
     verb = "is" if len(silent) == 1 else "are"
-    return f"controller {', '.join(natural_order.sort(silent))} {verb} being removed", ""
+    return f"{noun} {', '.join(natural_order.sort(silent))} {verb} being removed", ""
 
 
 def no_quorum(
@@ -145,18 +150,18 @@ def no_quorum(
     A silent controller that is not in `members` has not joined yet, so it is reported as starting, not as failed.
     """
     if not silent:
-        return "no quorum, though every controller that was not removed answers", of(conf).rebuild
+        return f"no quorum, though every {of(conf).noun} that was not removed answers", of(conf).rebuild
     if lost := [i for i in silent if i in members]:
         reason, remedy = silence(conf, lost, absences, has_quorum=False)
         return f"no quorum: {reason}", remedy
     verb = "has" if len(silent) == 1 else "have"
-    return f"no quorum until controller {', '.join(natural_order.sort(silent))} {verb} started", ""
+    return f"no quorum until {of(conf).noun} {', '.join(natural_order.sort(silent))} {verb} started", ""
 
 
 def split(conf: ControllerConf | None, rivals: Sequence[str]) -> tuple[str, str]:
     """Return the problem and the remedy if these controllers are in a rival epoch."""
     verb = "is" if len(rivals) == 1 else "are"
-    problem = f"the cluster has split: controller {', '.join(rivals)} {verb} in a rival epoch"
+    problem = f"the cluster has split: {of(conf).noun} {', '.join(rivals)} {verb} in a rival epoch"
     return problem, f"stop the writers, and decide which data counts, with {of(conf).recover}"
 
 
@@ -191,8 +196,8 @@ def instead_of(command: str, conf: ControllerConf) -> str | None:
 def no_address(conf: ControllerConf) -> tuple[str, str]:
     me = conf.controller_id
     if me in conf.departed:
-        return f"controller {me} was removed from the cluster", of(conf).after_removal
-    return f"the configuration (generation {conf.generation}) gives controller {me} no address", of(conf).address
+        return f"{of(conf).noun} {me} was removed from the cluster", of(conf).after_removal
+    return f"the configuration (generation {conf.generation}) gives {of(conf).noun} {me} no address", of(conf).address
 
 
 def of(conf: ControllerConf | None) -> Remedies:

@@ -11,6 +11,7 @@ import pytest
 from controller.unit import control_client
 from controller.unit.failure import HEALTHY, Failure
 from dbaccessor.cli import status_view
+from samples.statuses import typed
 
 NOW = datetime.datetime(2026, 11, 22, 10, 5, tzinfo=datetime.UTC)
 
@@ -302,3 +303,23 @@ def test_an_unused_restore_has_dropped_no_member():
     wait = {"for": "restore", "since": "2026-11-22T10:00:00Z", "reason": "the restored data is not used", "remedy": ""}
 
     assert "dropped" not in text(waits=[wait], cluster=cluster(dropped=["1", "2"]))
+
+
+def test_the_status_of_a_member_names_no_controller():
+    members = [member("0"), member("1", answers=False, problem="this controller's disk is full")]
+    told = cluster(health="degraded", problem="controller 2 does not answer", advice="revive controller 2")
+    status = typed({"state": "serving", "cluster": told | {"members": members}})
+
+    text = "\n".join(line.plain for line in status_view.lines(status, NOW, words=status_view.MEMBER))
+
+    assert "to do: revive member 2" in text
+    assert "node stopped, this member's disk is full" in text
+    assert "controller" not in text
+
+
+@pytest.mark.parametrize(
+    "name",
+    ["controller.conf", "/srv/controller", "controller/1", "controller:9000", "controllerd", "database controller"],
+)
+def test_rewording_keeps_names(name: str):
+    assert status_view.MEMBER.reworded(f"all controllers lack {name} now") == f"all members lack {name} now"

@@ -86,3 +86,12 @@ def test_several_members_that_have_not_joined_are_named_in_the_plural(tmp_path):
     advice = remedies.awaited(conf.parse((tmp_path / conf.FILE_NAME).read_text()), ["db1"])
 
     assert advice.startswith("members db2, db3 are listed, but have not joined: if they run, see their status")
+
+
+def test_a_silent_member_is_not_called_a_controller():
+    served = msgspec.structs.replace(NAMED, application="", changes=conf.Changes())
+
+    problem, remedy = remedies.silence(served, ["1"])
+
+    assert problem == "member 1 does not answer"
+    assert remedy.startswith("revive member 1, or")
