@@ -17,10 +17,12 @@ from dbaccessor.dqlite.local_node import MemberFact, Probe
 from dbaccessor.dqlite.protocol.connection import Member, Role
 from dbaccessor.member.policy import epochs
 from dbaccessor.network.handshake import Answer, RolesReport
-from dbaccessor.state.identity import Identity
+from dbaccessor.state.identity import Identity, controller_of
 
 _ROLES = {str(role): role for role in Role}
 _ASTRAY = "it does not follow the leader; if this stays, restart it"
+_UNSETTLED = "it has not heard from the leader yet"
+_OTHER_DATA = "it runs, but does not use its data, for example after a restore; its own status says what to do"
 _LAGGING = "it does not store new writes; if this stays, check its disk, and whether large packets reach it (MTU)"
 _REFUSING = "it refuses new writes, because it waits for a snapshot or for older entries; if this stays, see its log"
 
@@ -31,7 +33,7 @@ class ClusterView:
 
     `answers` has the other controllers' recent answers, by id. `own` is what this controller answers to them.
     `outdated` are the controllers that have not answered since the leader changed: they may name the previous one.
-    `last_answers` and `absences` are those of `PeerWatch`.
+    `last_answers`, `absences` and `unsettled` are those of `PeerWatch`.
     """
 
     identity: Identity | None = None
@@ -42,6 +44,7 @@ class ClusterView:
     outdated: frozenset[str] = frozenset()
     last_answers: Mapping[str, Answer] = field(default_factory=dict)
     absences: Mapping[str, str] = field(default_factory=dict)
+    unsettled: frozenset[str] = frozenset()
 
     @cached_property
     def leader(self) -> str:
@@ -83,8 +86,13 @@ class ClusterView:
     @property
     def ailing(self) -> dict[int, str]:
         """Return why members that answer cannot do their part, by Dqlite id. A member's own report comes first."""
-        current = (a for controller_id, a in self.answers.items() if controller_id not in self.outdated)
-        told = {a.dqlite_id: _ASTRAY for a in current if a.dqlite_id in self.alive and self._is_astray(a)}
+        # An unsettled member needs no help, but the quorum cannot rely on it yet.
+        told = {
+            a.dqlite_id: _UNSETTLED if controller_id in self.unsettled else _ASTRAY
+            for controller_id, a in self.answers.items()
+            if controller_id not in self.outdated and a.dqlite_id in self.alive and self._is_astray(a)
+        }
+        told |= {m.dqlite_id: _OTHER_DATA for m in self.members if self._has_unused_data(m)}
         told |= dict.fromkeys(self.roles.lagging & self.alive, _LAGGING)
         told |= dict.fromkeys(self.roles.refusing & self.alive, _REFUSING)
         if (me := self.identity) is not None:
@@ -157,6 +165,11 @@ class ClusterView:
         """Return whether the answering node follows a different leader from ours, or is a voter that follows none."""
         votes = any(m.dqlite_id == answer.dqlite_id and m.role is Role.VOTER for m in self.members)
         return self.leader != "" and answer.leader != self.leader and (votes or answer.leader != "")
+
+    def _has_unused_data(self, member: Member) -> bool:
+        """Return whether the member's process answers with data but no epoch, as it does after a withdrawn restore."""
+        answer = self.answers.get(controller_of(member.name))
+        return answer is not None and answer.holds_data and answer.epoch is None and not answer.running
 
     def _is_in(self, answer: Answer) -> bool:
         return self.identity is not None and any(m.dqlite_id == self.identity.dqlite_id for m in answer.members)

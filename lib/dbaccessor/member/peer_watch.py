@@ -39,6 +39,7 @@ class _Record:
     answer: Answer | None = None
     asked_at: float = float("-inf")  # When the question for `answer` was sent.
     answered_at: float = float("-inf")
+    steady_since: float = float("inf")  # Since when it has answered without a break, and named the same leader.
     silent_since: float | None = None
     unanswered: int = 0
     problem: str = ""
@@ -115,6 +116,14 @@ class PeerWatch:
     def asked_before(self, moment: float) -> frozenset[str]:
         """Return the ids of the controllers whose last answer was asked for before this monotonic time."""
         return frozenset(i for i, r in self._records.items() if r.asked_at < moment)
+
+    def unsettled(self, leader_since: float) -> frozenset[str]:
+        """Return the controllers that may still be looking for the leader, which this node knows since that time.
+
+        A sound member needs a moment for that after an election, and after its own start or return.
+        """
+        grace = self._dialer.timing.lag_seconds
+        return frozenset(i for i, r in self._records.items() if r.asked_at < max(leader_since, r.steady_since) + grace)
 
     def peers(self, cluster: ClusterIdentity) -> tuple[Peer, ...]:
         now = time.monotonic()
@@ -226,6 +235,8 @@ class PeerWatch:
             record.occupant = answer
             self._silent(record, asked_at, f"{address} is controller {answer.controller_id or '(unknown)'} now")
             return
+        if record.problem or not _is_steady(record.answer, answer):
+            record.steady_since = time.monotonic()
         record.answer, record.asked_at, record.answered_at = answer, asked_at, time.monotonic()
         record.silent_since, record.unanswered, record.problem = None, 0, ""
         if answer.running and not answer.retiring and asked_at > record.absent_since:
@@ -237,6 +248,10 @@ class PeerWatch:
         record.unanswered += 1
         if record.silent_since is None:
             record.silent_since = since
+
+
+def _is_steady(before: Answer | None, after: Answer) -> bool:
+    return before is not None and (before.running, before.leader) == (after.running, after.leader)
 
 
 def _begin_anew(record: _Record) -> None:

@@ -243,7 +243,10 @@ class Worker:
         answers = {i: answer for i, answer in self._peers.answers().items() if not advertisement.is_foreign(answer)}
         last, absences = self._peers.last_answers(), self._peers.absences()
         facts = advertisement.proxy.facts
-        return ClusterView(advertisement.identity, self._own.probe, answers, role, facts, outdated, last, absences)
+        unsettled = self._peers.unsettled(self._own.leader_since)
+        return ClusterView(
+            advertisement.identity, self._own.probe, answers, role, facts, outdated, last, absences, unsettled
+        )
 
     async def _poll(self) -> ClusterView:
         cluster_view = await self._monitor.poll()

@@ -232,6 +232,24 @@ def test_a_restored_member_that_finds_the_others_serving_never_replaces_their_da
 
 
 @pytest.mark.long
+def test_serving_members_say_that_a_member_with_a_withdrawn_restore_runs(members, capsys):
+    backup = members.root / "backup.tar"
+    members.form()
+    wait_until_healthy(members)
+    assert not command(capsys, "backup", members.root / "0", backup)
+    members.kill(0, 1, 2)
+    restore_on(members, capsys, 0, backup)
+    members.start(1, 2)
+    write(members, 1, "later")
+
+    members.start(0)
+    assert is_withdrawn(members, 0)
+
+    status = members.wait_for_status(1, lambda status: "does not use its data" in status["cluster"]["advice"])
+    assert "does not answer" not in status["cluster"]["problem"]
+
+
+@pytest.mark.long
 @pytest.mark.parametrize("choice", ["keep", "replace"])
 def test_both_remedies_for_a_withdrawn_restore_work_beside_an_earlier_release(members, released, capsys, choice):
     backup = members.root / "backup.tar"

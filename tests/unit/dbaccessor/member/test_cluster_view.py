@@ -54,3 +54,20 @@ def test_answer_from_before_a_leader_change_is_not_ailing():
 
     assert ClusterView(ME, probe, answers, outdated=frozenset("12")).ailing == {}
     assert list(ClusterView(ME, probe, answers, outdated=frozenset("2")).ailing) == [101]
+
+
+def test_an_unsettled_member_is_not_relied_on_but_needs_no_restart():
+    answers = {"1": msgspec.structs.replace(answer(1, leader=2), leader=""), "2": answer(2, leader=2)}
+
+    cluster_view = ClusterView(ME, Probe(NAMES[2], MEMBERS), answers, unsettled=frozenset("12"))
+
+    assert cluster_view.ailing == {101: "it has not heard from the leader yet"}
+
+
+def test_a_member_whose_restore_was_withdrawn_is_said_to_run():
+    withdrawn = Answer(accepted=True, controller_id="1", cluster_uuid=ME.cluster_uuid, holds_data=True)
+
+    cluster_view = ClusterView(ME, Probe(NAMES[2], MEMBERS), {"1": withdrawn, "2": answer(2, leader=2)})
+
+    assert 101 not in cluster_view.alive
+    assert cluster_view.ailing[101].startswith("it runs, but does not use its data")

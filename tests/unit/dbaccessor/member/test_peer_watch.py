@@ -209,3 +209,27 @@ def test_absence_ends_on_return_and_only_a_hold_never_expires(says, monkeypatch,
         assert made.absences() == {}
 
     asyncio.run(play())
+
+
+@pytest.mark.parametrize(
+    ("before", "leader_since"),
+    [
+        (said(), 100),
+        (DialError("gone"), 0),
+        (Answer(accepted=True, controller_id="1", leader="the previous one"), 0),
+        (Answer(accepted=True, controller_id="1", running=True), 0),
+    ],
+    ids=["an election", "its return", "it loses its leader", "its node restarts"],
+)
+def test_a_peer_is_unsettled_for_some_seconds(says, monkeypatch, before, leader_since):
+    async def play() -> list[set[str]]:
+        made = watch({"1": "10.0.0.1"})
+        found = []
+        for now, answer in ((0, said()), (50, before), (100, said()), (107, said()), (108, said())):
+            monkeypatch.setattr(peer_watch, "time", SimpleNamespace(monotonic=lambda now=now: now))
+            says["10.0.0.1"] = answer
+            await made._ask("1", "10.0.0.1")
+            found.append(made.unsettled(leader_since))
+        return found[2:]
+
+    assert asyncio.run(play()) == [{"1"}, {"1"}, set()]

@@ -1,0 +1,18 @@
+"""Deliberate bugs in what a status advises."""
+
+from mutation.change import Change
+
+CHANGES = (
+    Change(
+        "the advice is to restart a member right after an election",
+        "dbaccessor.member.peer_watch:PeerWatch.unsettled",
+        "lambda self, leader_since: original(self, 0)",
+        "tests/unit/dbaccessor/member/test_peer_watch.py::test_a_peer_is_unsettled_for_some_seconds",
+    ),
+    Change(
+        "the advice is to register on a blocked unit",
+        "controller.unit.control_client:_unit_of",
+        "lambda state_dir: None",
+        "tests/unit/controller/hactl/test_without_controllerd.py::test_on_a_blocked_unit_a_verb_points_to_juju_status",
+    ),
+)
