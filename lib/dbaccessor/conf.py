@@ -111,7 +111,7 @@ class ControllerConf(msgspec.Struct, frozen=True, rename="kebab", kw_only=True):
     - `metrics` is None if the metrics are only on control.socket and in the API.
     - `application` is the charm's name in Juju, "" without a charm. With `changes`, it determines `mode`.
     - `changes` is None unless `dbaccessor.connect` or `serve` has written the file. The other keys include its effect.
-    - `kept` are the members that stay listed although `members` omits them (`dbaccessor.standalone.member_ids`).
+    - `kept` are the members that stay listed although `members` omits them (`dbaccessor.state.member_list`).
     - `tls` is "required" or "off". It may be "off" only if every address belongs to this machine, so that no
       unencrypted data leaves it. A name then counts only with its loopback addresses.
     """
@@ -271,6 +271,13 @@ class ConfReader:
             self.conf, self.problem = new, None
         else:
             self.problem = f"{self.path} is refused: {problem}"
+
+
+def written_conf(state_dir: Path) -> ControllerConf | None:
+    """Return the controller.conf in a state directory, None if it is missing, unreadable or not valid."""
+    conf_reader = ConfReader(state_dir / FILE_NAME)
+    conf_reader.read()
+    return conf_reader.conf
 
 
 def space_problem(name: str) -> str | None:

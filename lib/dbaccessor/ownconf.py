@@ -16,7 +16,7 @@ import yaml
 
 from dbaccessor import conf, timing
 from dbaccessor.conf import BadConf, ControllerConf
-from dbaccessor.state import known_addresses
+from dbaccessor.state import member_list
 from dbaccessor.state.store import Store
 from dbaccessor.support import files, natural_order
 from dbaccessor.support.text import reader, yaml_text
@@ -69,10 +69,19 @@ def write(
     """
     path = state_dir / conf.FILE_NAME
     store = Store(state_dir)
-    old, members, identity = _read(path), store.members(), store.identity()
-    gone = {*departed, *(old.departed if old else ())} - addresses.keys()
-    # Without `found`, any member's id will do: the founder's id matters only for creating the cluster.
-    founder = controller_id if found else old.bootstrap_controller if old else min(addresses, default="")
+    old = _read(path)
+    members = store.members()
+    identity = store.identity()
+    given = member_list.MemberList(
+        addresses=dict(addresses),
+        departed=frozenset(departed),
+        changes=changes,
+        kept=frozenset(kept),
+        forgotten=frozenset(forgotten),
+    )
+    listed = member_list.decide(given, member_list.Stored(old, members, identity))
+    # Without `found`, any member's id will do, because this id matters only for the bootstrap.
+    any_member = old.bootstrap_controller if old else min(addresses, default="")
     if old is not None:
         is_other = old.controller_id != controller_id and not (changes is not None and store.is_blank())
         if is_other or old.cluster_uuid != cluster:
@@ -80,8 +89,7 @@ def write(
                 f"{path} is of controller {old.controller_id} of cluster {old.cluster_uuid}, not of controller"
                 f" {controller_id} of cluster {cluster}: {_NOT_A_CLONE if is_other else _SAME_NAME}"
             )
-        before = known_addresses.apply(old, members).db_bind_addresses
-        if lost := natural_order.sort(before.keys() - addresses.keys() - gone - {*forgotten}):
+        if lost := natural_order.sort(listed.missing):
             remedy = _LIST_IT if changes is None else _LIST_MEMBER.format(lost[0])
             raise BadConf(f"{path} has controller {lost[0]} as a member: {remedy}")
     elif identity is not None and identity.cluster_uuid != cluster:
@@ -91,7 +99,7 @@ def write(
         )
     if not cluster:
         raise BadConf("the cluster has no name: give it one, the same for all its members")
-    if controller_id not in {*addresses, *gone}:
+    if controller_id not in {*addresses, *listed.departed}:
         raise BadConf(f"controller {controller_id} is not among the members: name its own address as well")
     exists = (old is not None and old.bootstrapped) or identity is not None or cluster in members.held
     extra = {**(old.extra if old else {}), conf.MAX_VALUE_KEY: max_value_mib}
@@ -100,11 +108,11 @@ def write(
     new = msgspec.structs.replace(
         old or ControllerConf(controller_id=controller_id, generation=0, cluster_uuid=cluster),
         controller_id=controller_id,
-        bootstrap_controller=founder,
+        bootstrap_controller=controller_id if found else any_member,
         bootstrapped=exists or not found,
-        db_bind_addresses=dict(addresses),
+        db_bind_addresses=listed.addresses,
         db_unresolved=(),
-        departed=tuple(sorted(gone)),
+        departed=tuple(sorted(listed.departed)),
         tls=tls,
         dqlite_port=dqlite_port,
         network_latency_ms=network_latency_ms,
@@ -112,7 +120,7 @@ def write(
         listen=listen,
         extra=extra,
         changes=changes,
-        kept=tuple(sorted(addresses.keys() & set(kept))) or None,
+        kept=tuple(sorted(listed.kept)) or None,
     )
     if old is None or new.covered() != old.covered() or old.generation < members.generation:
         seen = max(members.generation, members.recorded, new.generation)

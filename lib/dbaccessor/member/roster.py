@@ -13,7 +13,7 @@ from dbaccessor.member.known_members import KnownMembers
 from dbaccessor.member.proxy.advertisement import Advertisement
 from dbaccessor.modes import Rule
 from dbaccessor.network.handshake import Answer
-from dbaccessor.state import known_addresses
+from dbaccessor.state import member_list
 from dbaccessor.state.identity import Move
 
 log = logging.getLogger(__name__)
@@ -37,7 +37,7 @@ class Roster:
     def listed(self) -> Mapping[str, str]:
         """Return the addresses in the file, by the members' real ids."""
         written, unmoved = self._reader.conf, msgspec.structs.replace(self.known.members, moved={})
-        return {} if written is None else known_addresses.apply(written, unmoved).db_bind_addresses
+        return {} if written is None else member_list.corrected(written, unmoved).db_bind_addresses
 
     @property
     def conf_problem(self) -> str | None:
@@ -62,7 +62,7 @@ class Roster:
             log.error("%s", self._reader.problem)
         if self._reader.conf is None:
             return False
-        conf, listed = known_addresses.apply(self._reader.conf, self.known.members), self.listed
+        conf, listed = member_list.corrected(self._reader.conf, self.known.members), self.listed
         log.info("configuration generation %d: %s", conf.generation, conf.db_bind_addresses)
         before = self.known.members
         has_run = self._advertisement.identity is not None and before.generation > 0
@@ -78,7 +78,7 @@ class Roster:
 
     def update_addresses(self) -> None:
         members, written = self.known.members, self._reader.conf
-        corrected = None if written is None else known_addresses.apply(written, members)
+        corrected = None if written is None else member_list.corrected(written, members)
         if corrected != self._conf:
             self._conf = corrected
         earlier = {k.controller_id: k.address for k in members.known if k.address}

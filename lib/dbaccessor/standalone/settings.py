@@ -20,8 +20,7 @@ from dbaccessor.client.following_connector import FollowingConnector
 from dbaccessor.modes import Rule
 from dbaccessor.network.tls import cert_files
 from dbaccessor.network.tls.tls_contexts import Keyring
-from dbaccessor.standalone import member_ids
-from dbaccessor.state import known_addresses
+from dbaccessor.state import member_list
 from dbaccessor.state.reading import NewerFile, StateReader
 from dbaccessor.support import decoding
 from dbaccessor.support.text import host_port, pem
@@ -83,7 +82,11 @@ class Settings:
     def local_id(self) -> str:
         """Return the id that the caller gave, or else the one that the directory has stored, or else the address."""
         assert self.directory is not None
-        return member_ids.own(self.directory, self.listed_id, dict(self.members))
+        if self.listed_id != self.address:
+            return self.listed_id
+        written = conf.written_conf(self.directory)
+        identity = StateReader(self.directory).identity()
+        return member_list.stored_id(self.listed_id, dict(self.members), written, identity)
 
     @property
     def listen_address(self) -> str:
@@ -97,7 +100,7 @@ class Settings:
 
     def count_members(self) -> int:
         """Return how many of `members` have not been removed by a command."""
-        if self.directory is None or (written := member_ids.written_conf(self.directory)) is None:
+        if self.directory is None or (written := conf.written_conf(self.directory)) is None:
             return len(self.members)
         # `departed` has the real id of a member that `members` lists by a later address.
         return min(len(dict(self.members).keys() - set(written.departed)), len(written.db_bind_addresses))
@@ -124,7 +127,7 @@ class Settings:
             reader.read()
             now = reader.conf or first
             with contextlib.suppress(OSError, NewerFile):
-                now = known_addresses.apply(now, store.members())
+                now = member_list.corrected(now, store.members())
             own = {now.controller_id: _from_here(now.listen_address)} if now.listen and now.listen_address else {}
             return now.db_bind_addresses | own
 

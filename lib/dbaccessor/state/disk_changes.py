@@ -51,9 +51,8 @@ def highest_epoch(state_dir: Path) -> int:
     A new epoch needs a higher number. If two clusters had epochs with the same number, neither would give way to the
     other. So the numbers in controller.conf and in data that was put aside count too.
     """
-    configuration = conf.ConfReader(state_dir / conf.FILE_NAME)
-    configuration.read()
-    numbers = [0] if configuration.conf is None else [configuration.conf.db_epoch]
+    configuration = conf.written_conf(state_dir)
+    numbers = [0] if configuration is None else [configuration.db_epoch]
     for file in (state_dir / IDENTITY, *(state_dir / ASIDE).glob(f"*/{IDENTITY}")):
         with contextlib.suppress(NewerFile, OSError):
             own = Store(file.parent).identity()

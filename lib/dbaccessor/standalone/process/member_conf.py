@@ -6,8 +6,9 @@ from collections.abc import Collection
 from pathlib import Path
 
 from dbaccessor import conf, ownconf
-from dbaccessor.standalone import member_ids, overlay
 from dbaccessor.standalone.settings import DEFAULT_CLUSTER, Settings
+from dbaccessor.state import member_list
+from dbaccessor.state.reading import StateReader
 
 
 def write(
@@ -18,13 +19,25 @@ def write(
     news: conf.Changes | None = None,
     nodeless: Collection[str] = (),
 ) -> None:
-    """Raises BadConf, and then leaves the file as it is. `nodeless` is as in `member_ids.assign`."""
-    assigned = member_ids.assign(state_dir, settings.listed_id, dict(settings.members), settings.departed, nodeless)
-    listed = overlay.of(state_dir, settings.local_id, assigned.addresses, assigned.departed, news)
-    _check_secret(settings, state_dir, listed)
+    """Write controller.conf. `news` and `nodeless` are as in `member_list.Arguments`.
+
+    Raises BadConf, and then leaves the file as it is.
+    """
+    arguments = member_list.Arguments(
+        local_id=settings.local_id,
+        listed_id=settings.listed_id,
+        members=dict(settings.members),
+        departed=settings.departed,
+        news=news,
+        nodeless=nodeless,
+    )
+    reader = StateReader(state_dir)
+    written = conf.written_conf(state_dir)
+    listed = member_list.decide(arguments, member_list.Stored(written, reader.members(), reader.identity()))
+    _check_secret(settings, state_dir, written, listed.departed)
     ownconf.write(
         state_dir,
-        settings.local_id,
+        arguments.local_id,
         listed.addresses,
         cluster=settings.cluster or DEFAULT_CLUSTER,
         found=found,
@@ -36,18 +49,18 @@ def write(
         listen=settings.listen,
         max_value_mib=settings.max_value_mib,
         changes=listed.changes,
-        kept=assigned.kept,
-        # An address that has stood in for an id is no member that has departed.
-        forgotten=assigned.forgotten | assigned.addresses.keys(),
+        kept=listed.kept,
+        forgotten=listed.forgotten,
     )
 
 
-def _check_secret(settings: Settings, state_dir: Path, listed: overlay.MemberList) -> None:
+def _check_secret(
+    settings: Settings, state_dir: Path, written: conf.ControllerConf | None, departed: Collection[str]
+) -> None:
     """Refuse the settings from before the cluster had a secret. Only its present list may switch TLS off."""
-    written = member_ids.written_conf(state_dir)
     if settings.secret is not None or written is None or written.tls == "off":
         return
-    others = {a for i, a in written.others.items() if i not in listed.departed}
+    others = {a for i, a in written.others.items() if i not in departed}
     if others and not (settings.address == written.local_address and others <= {a for _, a in settings.members}):
         raise conf.BadConf(
             f"{state_dir} belongs to the member at {written.local_address} of a cluster with TLS, and these settings"

@@ -38,15 +38,15 @@ CHANGES = (
     ),
     Change(
         "a member with a new address among its members does not start a second time",
-        "dbaccessor.standalone.member_ids:assign",
-        "lambda *given: original(*given)._replace(kept=set())",
+        "dbaccessor.state.member_list:decide",
+        "lambda *given: replace(original(*given), kept=frozenset())",
         "tests/unit/dbaccessor/standalone/test_settings.py"
         "::test_arguments_that_were_accepted_once_are_accepted_at_every_restart",
     ),
     Change(
         "a member that `members` omits by mistake is forgotten without a leader's word",
-        "dbaccessor.standalone.member_ids:assign",
-        "lambda *given: original(*given[:4], ['127.0.0.4'])",
+        "dbaccessor.state.member_list:_keep_omitted",
+        "lambda listed, new, given, *rest: original(listed, new, replace(given, nodeless=['127.0.0.4']), *rest)",
         "tests/unit/dbaccessor/standalone/test_settings.py"
         "::test_an_omitted_entry_stays_listed_until_a_leader_has_no_node_of_it",
     ),

@@ -42,8 +42,8 @@ CHANGES = (
     ),
     Change(
         "a restart with the old arguments brings a removed member back",
-        "dbaccessor.standalone.overlay:of",
-        "lambda *given: original(*given[:-1], given[-1] or Changes())",
+        "dbaccessor.state.member_list:_changes_in_force",
+        "lambda given, *rest: original(replace(given, news=given.news or Changes()), *rest)",
         _OVERLAY + "test_old_arguments_neither_drop_an_added_member_nor_bring_a_removed_one_back",
     ),
     Change(
