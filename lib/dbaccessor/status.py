@@ -13,6 +13,7 @@ from typing import Literal
 import msgspec
 
 from dbaccessor.epoch import Epoch
+from dbaccessor.support.majority import quorum
 
 SCHEMA = 1
 NOT_HA = "not HA: may lose 0"  # How `Cluster.advice` begins if the cluster is healthy but not highly available.
@@ -97,7 +98,8 @@ class Cluster(msgspec.Struct, frozen=True, rename="kebab", kw_only=True):
     @property
     def has_quorum_without_this_member(self) -> bool:
         voters = [member for member in self.members if member.role == "voter"]
-        return sum(voter.answers and not voter.problem for voter in voters if not voter.here) > len(voters) // 2
+        healthy = sum(voter.answers and not voter.problem for voter in voters if not voter.here)
+        return healthy >= quorum(len(voters))
 
 
 class Workers(msgspec.Struct, frozen=True):

@@ -23,6 +23,7 @@ from db_cluster import AppBag
 from dbaccessor.state.identity import DbState
 from dbaccessor.status import Member
 from dbaccessor.support import natural_order
+from dbaccessor.support.majority import quorum
 from topology import Goal
 
 
@@ -101,4 +102,4 @@ def holding(view: View) -> ops.StatusBase:
 
 
 def _is_no_quorum(some: Collection[object], voters: Collection[object]) -> bool:
-    return bool(voters) and len(some) < len(voters) // 2 + 1
+    return bool(voters) and len(some) < quorum(len(voters))

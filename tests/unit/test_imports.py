@@ -117,6 +117,7 @@ def test_the_charm_takes_from_lib_only_the_formats_of_files_and_the_socket():
         "dbaccessor.epoch",
         "dbaccessor.errors",
         "dbaccessor.support.files",
+        "dbaccessor.support.majority",
         "dbaccessor.support.natural_order",
         "dbaccessor.support.sanitize",
         "dbaccessor.status",
@@ -207,6 +208,7 @@ def test_agents_and_clients_load_neither_dqlite_nor_the_engine(package: str):
     [
         "dbaccessor.conf",
         "dbaccessor.support.files",
+        "dbaccessor.support.majority",
         "dbaccessor.support.natural_order",
         "dbaccessor.support.sanitize",
         "dbaccessor.status",

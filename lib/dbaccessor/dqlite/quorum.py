@@ -6,6 +6,7 @@ from collections.abc import Collection, Mapping
 from typing import NamedTuple
 
 from dbaccessor.dqlite.protocol.wire import Member, Role
+from dbaccessor.support.majority import quorum as quorum
 
 VOTERS = 3
 STANDBYS = 3
@@ -19,10 +20,6 @@ class Targets(NamedTuple):
     def __str__(self) -> str:
         voters, standbys, spares = (f"{n} {role}{'s' * (n != 1)}" for n, role in zip(self, Role, strict=True))
         return f"{voters}, {standbys} and {spares}"
-
-
-def quorum(voters: int) -> int:
-    return voters // 2 + 1
 
 
 def has_quorum(members: Collection[Member], answering: Collection[int]) -> bool:

@@ -20,6 +20,7 @@ from dbaccessor.state.identity import Epoch, Identity, Known, Members, controlle
 from dbaccessor.state.reading import MARKER, NewerFile
 from dbaccessor.state.store import SUMS, Store
 from dbaccessor.support import natural_order
+from dbaccessor.support.majority import quorum
 
 
 class Undecided(ValueError):
@@ -286,7 +287,7 @@ def _warnings(chosen: Candidate, candidates: tuple[Candidate, ...]) -> Iterable[
     voters = {k.name for k in members_known([chosen]) if k.role == "voter"}
     given = {c.identity.name for c in candidates if c.identity is not None and not c.problem and c.log.complete}
     missing = natural_order.sort(map(controller_of, voters - given))
-    if missing and len(voters & given) * 2 <= len(voters):
+    if missing and len(voters & given) < quorum(len(voters)):
         yield (
             f"the complete data of {len(voters & given)} of {len(voters)} voters is no majority: acknowledged writes"
             f" may be only on controller {', '.join(missing)}"

@@ -27,6 +27,7 @@ from dbaccessor.dqlite.protocol.calls import Call
 from dbaccessor.dqlite.protocol.results import Result
 from dbaccessor.dqlite.protocol.wire import Member, Role
 from dbaccessor.network.raft_terms import TermReport
+from dbaccessor.support.majority import quorum
 
 # How long to wait for the voters' terms after the node has answered.
 BESIDE_SECONDS = 0.05
@@ -165,4 +166,4 @@ def voters_among(members: tuple[Member, ...]) -> frozenset[str]:
 
 def voters_needed(voters: frozenset[str], leader: str) -> int:
     """Return how many other voters make a majority with the leader. The leader itself may no longer be a voter."""
-    return len(voters) // 2 + (leader not in voters)
+    return quorum(len(voters)) - (leader in voters)

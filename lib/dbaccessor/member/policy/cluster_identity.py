@@ -16,6 +16,7 @@ from dbaccessor.member.policy.situation import Peer, View
 from dbaccessor.modes import Rule
 from dbaccessor.state.identity import Epoch, Identity, controller_of
 from dbaccessor.support import natural_order
+from dbaccessor.support.majority import quorum
 
 _REMEDY = (
     "stop the member whose data you do not want, move its state directory away, and start it again;"
@@ -88,7 +89,7 @@ def to_join(conf: ControllerConf, holders: list[Peer]) -> list[Peer] | Wait:
     if conf.has_rule(Rule.NAME_IDENTIFIES_CLUSTER) or len(ids) <= 1:
         return holders
     ((most, count),) = ids.most_common(1)
-    if 2 * count > len(conf.others) and list(ids.values()).count(count) == 1:
+    if count >= quorum(len(conf.others)) and list(ids.values()).count(count) == 1:
         return [peer for peer in holders if peer.epoch is not None and peer.epoch.cluster_id == most]
     named = ", ".join(peer.controller_id for peer in holders)
     return Wait("cluster", f"controller {named} have the data of {len(ids)} clusters with the same name", _REMEDY)

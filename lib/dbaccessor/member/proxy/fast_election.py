@@ -25,6 +25,7 @@ from dbaccessor.dqlite.raft import requests
 from dbaccessor.dqlite.raft.disk_log import LastEntry
 from dbaccessor.network.dial import Conversation, Dialer, DialError
 from dbaccessor.network.raft_terms import Terms
+from dbaccessor.support.majority import quorum
 
 log = logging.getLogger(__name__)
 
@@ -121,7 +122,7 @@ class FastElection:
         if probe is None:
             return None
         voters = {m.dqlite_id: m for m in probe.members if m.role == "voter"}
-        majority = len(voters) // 2 + 1
+        majority = quorum(len(voters))
         old = voters.pop(old_id, None)
         if old is None or old.name != probe.leader or voters.pop(local_id, None) is None or not voters:
             return None

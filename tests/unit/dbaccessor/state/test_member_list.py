@@ -78,7 +78,11 @@ def starts() -> list[Start]:
 
 def test_member_with_a_node_is_never_forgotten(starts: list[Start]):
     for _, old, listed in starts:
-        assert {node.controller_id for node in old.learned.known} <= {*listed.addresses, *listed.departed, *listed.missing}
+        assert {node.controller_id for node in old.learned.known} <= {
+            *listed.addresses,
+            *listed.departed,
+            *listed.missing,
+        }
 
 
 def test_no_member_is_both_listed_and_departed(starts: list[Start]):
