@@ -95,8 +95,8 @@ class ControllerConf(msgspec.Struct, frozen=True, rename="kebab", kw_only=True):
       to those without a port. The charm's file has only IP addresses without a port.
     - `listen` is the address to listen on, if that is not this controller's own.
     - `db_voters`, `db_epoch`, `db_last_index` and `db_last_term` are advisory keys: they can only forbid a node to
-      start or to go on alone. They contain the newest report that any member gave to its charm: the voters and the
-      epoch of the cluster, and the end of the reporting member's log (0: unknown). See
+      start or to become the single member. They contain the newest report that any member gave to its charm: the voters
+      and the epoch of the cluster, and the end of the reporting member's log (0: unknown). See
       `docs/contribute/decisions.md`.
     - `generation` rises when one of the values in `covered()` changes. It stays the same when only other keys change:
       the advisory keys, `leaving`, `units`, and the keys of this controller alone (`controller_id`, the ports, the
@@ -165,8 +165,8 @@ class ControllerConf(msgspec.Struct, frozen=True, rename="kebab", kw_only=True):
 
     @property
     def listen_address(self) -> str | None:
-        own = self.local_address
-        return None if own is None else listen_address(own, self.listen, self.dqlite_port)
+        local = self.local_address
+        return None if local is None else listen_address(local, self.listen, self.dqlite_port)
 
     @property
     def max_value_mib(self) -> int | None:
@@ -300,9 +300,9 @@ def is_loopback(address: str) -> bool:
     return host_port.HostPort(address).is_loopback
 
 
-def listen_address(own: str, listen: str | None, common_port: int) -> str:
-    """Return where the member with the address `own` listens, as HOST:PORT. Raises BadAddress."""
-    return host_port.with_port(listen or own, host_port.split(own, common_port)[1])
+def listen_address(local: str, listen: str | None, common_port: int) -> str:
+    """Return where the member with the address `local` listens, as HOST:PORT. Raises BadAddress."""
+    return host_port.with_port(listen or local, host_port.split(local, common_port)[1])
 
 
 def _load(text: str) -> Mapping[str, Any]:
@@ -359,8 +359,8 @@ def _is_value_limit(given: object) -> bool:
 
 def _check_addresses(conf: ControllerConf) -> None:
     owners: dict[tuple[str, int], str] = {}
-    own = {} if conf.local_address is None else {conf.controller_id: conf.local_address}
-    for controller_id, address in {**conf.db_bind_addresses, **own}.items():
+    local = {} if conf.local_address is None else {conf.controller_id: conf.local_address}
+    for controller_id, address in {**conf.db_bind_addresses, **local}.items():
         place = _address(f"db-bind-addresses of controller {controller_id}", address)
         if conf.has_rule(Rule.IP_ADDRESSES_ONLY) and (place.is_name or place.port is not None):
             raise BadConf(f"db-bind-addresses: {address!r} of controller {controller_id} is no IP address")

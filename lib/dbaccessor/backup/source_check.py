@@ -38,7 +38,9 @@ def objection(manifest: Manifest, listed: Sequence[Known], where: Target, inquir
         if problem := findings.unresolved.get(member):
             return f"{named} cannot be asked whether it serves ({problem})"
         for answer in (answer for i, answer in findings.answers if i == member):
-            is_own = here is not None and answer.name == here.name  # hactl asks before it stops this directory's node.
-            if answer.cluster_uuid == manifest.cluster_uuid and answer.leader and not is_own:
+            is_local = (
+                here is not None and answer.name == here.name
+            )  # hactl asks before it stops this directory's node.
+            if answer.cluster_uuid == manifest.cluster_uuid and answer.leader and not is_local:
                 return f"{named} still serves"
     return None

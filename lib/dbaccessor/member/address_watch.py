@@ -161,8 +161,8 @@ class AddressWatch:
 
     def _counts(self, answer: Answer) -> bool:
         """Return whether the process is of this node's epoch. No other may be the reason to bar a member."""
-        own = self.advertisement.identity
-        return bool(answer.process) and own is not None and answer.epoch == own.epoch
+        identity = self.advertisement.identity
+        return bool(answer.process) and identity is not None and answer.epoch == identity.epoch
 
     async def _accept(self, answer: Answer) -> None:
         if self._counts(answer):

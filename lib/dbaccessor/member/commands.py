@@ -58,7 +58,7 @@ class Commands:
     store: Store
     roster: Roster
     advertisement: Advertisement
-    own: NodeManager
+    node: NodeManager
     peers: PeerWatch
     connector: Connector
     databases: Databases
@@ -78,7 +78,7 @@ class Commands:
         self.departure.stopping = True
         # Read the role first: the leader may replace a retiring voter before the announcement has ended.
         was_voter = self.monitor.cluster_view().local_role == "voter"
-        if self.own.running:
+        if self.node.running:
             self.monitor.publish()  # Until this node is `retiring`, the others would take its answers for its return.
             await self.peers.announce(absence)
         async with self.acting:
@@ -89,8 +89,8 @@ class Commands:
             if voter and cluster_view.leader and len(cluster_view.members) > 1:
                 await self._hand_over(cluster_view)
             self.advertisement.raft_dialer.stop()  # Retries of failed connections would delay the node's stop.
-            ran = self.own.running
-            await self.own.stop()
+            ran = self.node.running
+            await self.node.stop()
             if ran:
                 # Record where the closed segments of the log end, so that the next start notices a missing segment.
                 self.roster.known.save(closed=disk_log.closed_until(self.store.data_dir))
@@ -99,11 +99,11 @@ class Commands:
     async def finish(self) -> None:
         """Wait for a node that was stuck when `stop` returned. Call this if the process keeps running afterwards."""
         self.advertisement.raft_dialer.stop()
-        await self.own.finish(_FINISH_SECONDS)
+        await self.node.finish(_FINISH_SECONDS)
 
     async def leave(self) -> Outcome:
         """Ask the leader to remove this node for good. Idempotent. After a failure, the outcome says why."""
-        identity, local = self.monitor.identity, self.own.local
+        identity, local = self.monitor.identity, self.node.local
         if identity is not None and identity.state == "left":
             return self._have_left(identity, Outcome(True, "left already"))
         if identity is None or local is None:
@@ -161,13 +161,15 @@ class Commands:
             else:
                 voters = frozenset(m.name for m in cluster_view.members if m.role == Role.VOTER)
                 plan = forced_rebuild.plan(self.monitor.view(cluster_view, self.executor.damage), voters, force=force)
-                outcome = Outcome(False, plan) if isinstance(plan, str) else await self._go_on_alone(plan, problem)
+                outcome = (
+                    Outcome(False, plan) if isinstance(plan, str) else await self._become_single_member(plan, problem)
+                )
         level = logging.WARNING if force or outcome.done else logging.INFO
         log.log(level, "rebuild-cluster%s: %s", " with force" if force else "", outcome.reason)
         self.wake.set()
         return outcome
 
-    async def _go_on_alone(self, planned: Reconfigure, connection_problem: str) -> Outcome:
+    async def _become_single_member(self, planned: Reconfigure, connection_problem: str) -> Outcome:
         before = self.monitor.identity
         left_behind = ", ".join(natural_order.sort(planned.dropping)) or "none"
         done = f"this node is the only member now, left behind: {left_behind}"
@@ -176,7 +178,7 @@ class Commands:
         if connection_problem:
             done += f"; perhaps they ran, and only this controller could not reach them: {connection_problem}"
         try:
-            await self.executor.go_on_alone(planned)
+            await self.executor.become_single_member(planned)
         except RuntimeError as error:
             self.failure = error
             return Outcome(False, f"{error}; this process ends, and the next one goes on")
@@ -212,8 +214,8 @@ class Commands:
             return Outcome(False, "the cluster has no leader: see `hactl status`")
         if successor is not None and successor.name == view.leader:
             return Outcome(True, f"{successor.name} leads already")
-        sound = view.alive - view.ailing.keys()
-        fit = {i: m for i, m in members.items() if m.role is Role.VOTER and m.dqlite_id in sound}
+        healthy = view.alive - view.ailing.keys()
+        fit = {i: m for i, m in members.items() if m.role is Role.VOTER and m.dqlite_id in healthy}
         if successor is None or successor not in fit.values():
             choices = ", ".join(units.get(i, i) for i in natural_order.sort(fit))
             return Outcome(False, f"{target} is no sound voter of this cluster; choose one of {choices}")
@@ -228,7 +230,7 @@ class Commands:
 
         Return the new leader, None if none could keep it. Raises DbAccessorError or OSError.
         """
-        identity, local, cluster_view = self.monitor.identity, self.own.local, self.monitor.cluster_view()
+        identity, local, cluster_view = self.monitor.identity, self.node.local, self.monitor.cluster_view()
         if identity is None or local is None or self.departure.stopping:
             return None
         if not quorum.has_quorum(cluster_view.members, cluster_view.alive - {identity.dqlite_id, *cluster_view.ailing}):
@@ -252,7 +254,7 @@ class Commands:
 
     async def _hand_over(self, cluster_view: ClusterView) -> None:
         """Hand over leadership, then the vote. After the first step, the other members can already write again."""
-        identity, local = self.monitor.identity, self.own.local
+        identity, local = self.monitor.identity, self.node.local
         self.monitor.publish()
         began = time.monotonic()
         if cluster_view.leading and identity is not None and local is not None:
@@ -273,12 +275,12 @@ class Commands:
                 return "too-late"
             await asyncio.sleep(_PAUSE_SECONDS)
             await self.peers.round()
-            await self.own.poll()
+            await self.node.poll()
         return "done"
 
 
 def _can_be_replaced(view: ClusterView) -> bool:
-    """Return whether enough sound members stay to be the voters, and whether their leader promotes on request."""
+    """Return whether enough healthy members stay to be the voters, and whether their leader promotes on request."""
     answers = (view.running.get(member.dqlite_id) for member in view.members)
     staying = [answer for answer in answers if answer is not None and not (answer.retiring or answer.ailing)]
     earlier_version = view.leader_answer is not None and view.leader_answer.roles is None
@@ -328,8 +330,8 @@ async def request_removal(
 async def hand_leadership_over(identity: Identity, local: LocalNode, cluster_view: ClusterView) -> str | None:
     """Transfer leadership to a voter that answers, and return its name or None. Raises DbAccessorError or OSError.
 
-    Prefer a sound voter that stays. Among equals the choice is random: otherwise two nodes that leave at the same time
-    could hand leadership to each other forever.
+    Prefer a healthy voter that stays. Among equals the choice is random: otherwise two nodes that leave at the same
+    time could hand leadership to each other forever.
     """
     with closing(await local.connect(1.0)) as connection:
         successors = [

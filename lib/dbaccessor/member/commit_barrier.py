@@ -58,7 +58,7 @@ class CommitBarrier:
 
             if not await log_comparison.contradiction(directory, identity.name, ask):
                 return None
-            # A leader that was replaced has an old log. After the proof its log is current, so compare once more.
+            # A leader that was replaced has an old log. After the commit its log is current, so compare once more.
             await self.require(leader.name)
             return await log_comparison.contradiction(directory, identity.name, ask)
         hold_seconds, peers = self.dialer.timing.hold_seconds, self.peers.peers(ClusterIdentity(identity.cluster_uuid))

@@ -56,9 +56,9 @@ class Executor:
     disk: Disk
     roster: Roster
     advertisement: Advertisement
-    own: NodeManager
+    node: NodeManager
     monitor: Monitor
-    proof: CommitBarrier
+    commit_barrier: CommitBarrier
     records: MemberRecords
     status_record: StatusRecord
     departure: Departure
@@ -115,19 +115,19 @@ class Executor:
             case actions.Join():
                 await self._join(action)
             case actions.Forget():
-                await self.proof.require(action.leader)
+                await self.commit_barrier.require(action.leader)
                 self._forget_identity()
             case actions.Supersede():
                 await self._supersede(action.epoch)
             case actions.PutAside():
                 await self.stop_node()
                 if action.leader:
-                    await self.proof.require(action.leader)
+                    await self.commit_barrier.require(action.leader)
                 where = await _finish_in_thread(self.store.put_aside, action.reason)
                 self._forget_identity()
                 log.warning("data put aside in %s: %s", where, action.reason)
             case actions.Reconfigure():
-                await self.go_on_alone(action)
+                await self.become_single_member(action)
 
     async def _inquire(self, action: actions.Inquire) -> None:
         identity = self.monitor.identity
@@ -167,7 +167,7 @@ class Executor:
             # The identity may be on disk in spite of the error. Use it: otherwise the data would seem to have no owner.
             self.monitor.become(self.store.identity())
             raise
-        self.records.founded(conf.generation)
+        self.records.bootstrapped(conf.generation)
         self.monitor.become(identity)
 
     async def _join(self, action: actions.Join) -> None:
@@ -176,8 +176,8 @@ class Executor:
         identity = self.monitor.identity or await self._new_identity(conf, action.leader)
         if action.anew:
             await self.stop_node()
-            await self.proof.require(action.leader)
-        if not self.own.running:
+            await self.commit_barrier.require(action.leader)
+        if not self.node.running:
             if action.anew or not node_dir.has_data(self.store.data_dir):
                 identity = await self._copy_data(action.leader, identity)
             await self._start_node()
@@ -261,7 +261,7 @@ class Executor:
             await self.advertisement.proxy.drop_connections()
             await self.stop_node()
 
-    async def go_on_alone(self, action: actions.Reconfigure) -> None:
+    async def become_single_member(self, action: actions.Reconfigure) -> None:
         """Make this node the only member, in a new epoch. Raises RuntimeError if only a new process can continue."""
         identity = self.monitor.identity
         assert identity is not None
@@ -269,10 +269,13 @@ class Executor:
         log.warning("this node becomes the only member: %s", action.reason)
         await self.stop_node()
         await self.advertisement.proxy.drop_connections()
-        # Save the members in case an earlier save failed, because `disk_changes.go_on_alone` reads them from disk.
+        # Save the members in case an earlier save failed, because `disk_changes.become_single_member` reads them from
+        # disk.
         self.roster.known.save()
         try:
-            await _finish_in_thread(disk_changes.go_on_alone, self.store, identity, action.dropping, action.new_id)
+            await _finish_in_thread(
+                disk_changes.become_single_member, self.store, identity, action.dropping, action.new_id
+            )
         except (errors.DbAccessorError, OSError) as error:
             if self.store.identity() != identity:
                 raise RuntimeError(
@@ -296,13 +299,13 @@ class Executor:
         self.records.announce_again()
         latency_ms = self._conf.network_latency_ms
         self.advertisement.use_latency(latency_ms)
-        if problem := await self.proof.log_problem(identity):
+        if problem := await self.commit_barrier.log_problem(identity):
             self.damage = problem
             raise errors.Refused(problem)
         try:
             if missing := self.store.missing_entries():
                 raise errors.Refused(missing)
-            await self.own.start(identity, latency_ms, self.advertisement.raft_dialer.connect)
+            await self.node.start(identity, latency_ms, self.advertisement.raft_dialer.connect)
             self.damage = self._refused_without_room = ""
             await self._skip_terms()
         except errors.Refused as error:
@@ -320,8 +323,8 @@ class Executor:
         """
         first, self._has_started = not self._has_started, True
         alone = not any(answer.running for answer in self.monitor.cluster_view().answers.values())
-        if self.own.local is not None and first and alone:
-            await new_term.skip_terms(self.own.local, self.advertisement.dialer.timing)
+        if self.node.local is not None and first and alone:
+            await new_term.skip_terms(self.node.local, self.advertisement.dialer.timing)
 
     def _wait_for_room(self) -> None:
         """Raise NotReady while the disk is too full to retry a start: libdqlite leaks descriptors at each failure."""
@@ -341,11 +344,11 @@ class Executor:
         # Turn off the dialer's retries: a stopping node waits for its attempts to connect, which could take seconds.
         self.advertisement.raft_dialer.stop()
         try:
-            await self.own.stop()
+            await self.node.stop()
         finally:
             self.advertisement.raft_dialer.go_on()
         self.monitor.publish()
-        if self.own.stuck:
+        if self.node.stuck:
             raise RuntimeError("the node did not stop, so its data must not be changed: a new process has to continue")
 
 

@@ -35,7 +35,7 @@ class Monitor:
     disk: Disk
     roster: Roster
     advertisement: Advertisement
-    own: NodeManager
+    node: NodeManager
     peers: PeerWatch
     roles: RoleManager
     departure: Departure
@@ -65,11 +65,11 @@ class Monitor:
 
     def publish(self) -> None:
         """Update what this controller tells other controllers about itself."""
-        running, end = self.own.running, self._log_end.of(self.identity, running=self.own.running)
+        running, end = self.node.running, self._log_end.of(self.identity, running=self.node.running)
         leader = self.cluster_view().leader if running else ""
         if leader:
             self._had_leader_at = time.monotonic()
-        health, fault = self.roles.health, self.own.raft.fault
+        health, fault = self.roles.health, self.node.raft.fault
         state = Answer(
             accepted=True,
             holds_data=running or self.store.has_files(),
@@ -94,17 +94,17 @@ class Monitor:
     async def poll(self) -> ClusterView:
         """Check the disk, probe the local node, and update what peers are told. Return how the cluster looks now."""
         self.disk.poll()
-        await self.own.poll()
-        await self.start_permit.poll(self.identity, running=self.own.running)
+        await self.node.poll()
+        await self.start_permit.poll(self.identity, running=self.node.running)
         cluster_view = self.cluster_view()
-        self.own.record_leader(cluster_view.leader)
+        self.node.record_leader(cluster_view.leader)
         await self._watch_raft(cluster_view)
         removed = cluster_view.removed and self.identity is not None and self.identity.state == "member"
         self._removed_since = min(self._removed_since, time.monotonic()) if removed else math.inf
         await self._log_end.poll(
             self.identity,
             cluster_view.local_role,
-            silent_seconds=self.own.silent_seconds if self.own.running else None,
+            silent_seconds=self.node.silent_seconds if self.node.running else None,
             hold_seconds=self.advertisement.dialer.timing.hold_seconds,
             closed=self.roster.known.members.closed,
         )
@@ -112,11 +112,11 @@ class Monitor:
         return cluster_view
 
     async def _watch_raft(self, cluster_view: ClusterView) -> None:
-        own, answer = self.own, cluster_view.leader_answer
-        if own.local is not None and own.terms is not None:
+        node, answer = self.node, cluster_view.leader_answer
+        if node.local is not None and node.terms is not None:
             leader = None if answer is None else MemberFact(answer.dqlite_id, answer.name, "voter")
-            await own.raft.poll(
-                own.local, own.terms, own.probe, cluster_view.local_role, leader, self.advertisement.dialer.timing
+            await node.raft.poll(
+                node.local, node.terms, node.probe, cluster_view.local_role, leader, self.advertisement.dialer.timing
             )
 
     def view(self, cluster_view: ClusterView, damage: str) -> situation.View:
@@ -130,12 +130,12 @@ class Monitor:
         running = situation.Running(
             cluster_view.local_role,
             cluster_view.leader,
-            self.own.silent_seconds,
+            self.node.silent_seconds,
             self._log_end.of(self.identity, running=True).last,
-            answers=self.own.probe is not None,
+            answers=self.node.probe is not None,
             removed_by=answer.name if answer is not None and is_removed else "",
             co_voter=cluster_view.co_voter,
-            out_of_reach=self.own.terms is not None and self.own.terms.out_of_reach,
+            out_of_reach=self.node.terms is not None and self.node.terms.out_of_reach,
         )
         return situation.View(
             conf=self.roster.conf,
@@ -149,7 +149,7 @@ class Monitor:
                 damage=damage or (end.damage if copied else ""),
                 held=members.held,
             ),
-            running=running if self.own.running else None,
+            running=running if self.node.running else None,
             peers=self.peers.peers(self.advertisement.cluster),
             members=tuple(natural_order.sort(known)),
             strangers=self.advertisement.strangers,
@@ -166,7 +166,7 @@ class Monitor:
 
     def _copied(self) -> bool:
         """Return whether the node is stopped, and its data directory is a copy (`Store.is_copied`)."""
-        return self.identity is not None and not self.own.running and self.store.is_copied(self.identity)
+        return self.identity is not None and not self.node.running and self.store.is_copied(self.identity)
 
     def problems(self) -> Problems:
         """Return the problems of this controller that `decide` does not report."""
@@ -178,10 +178,10 @@ class Monitor:
             self.peers.distrusted(),
             unreachable=self.advertisement.unreachable,
             trust_remedy=remedies.of(self.roster.conf).trust,
-            unparsed=self.own.terms.unparsed if self.own.terms is not None else None,
+            unparsed=self.node.terms.unparsed if self.node.terms is not None else None,
         )
 
     def connection_problem(self) -> tuple[str, str]:
         """Return (problem, remedy) if this controller cannot use its address or its certificate; else ("", "")."""
-        own = self.problems().own()
-        return "; ".join(reason for _, reason, _ in own), "; ".join(remedy for _, _, remedy in own)
+        problems = self.problems().local()
+        return "; ".join(reason for _, reason, _ in problems), "; ".join(remedy for _, _, remedy in problems)

@@ -93,7 +93,7 @@ async def record_joining(database: Database, request: MembershipRequest, generat
     row = (request.controller_id, str(request.dqlite_id), request.name, request.address, generation)
 
     async def write(tx: Transaction) -> None:
-        # In a new cluster, a node may join before the founder has written its own row.
+        # In a new cluster, a node may join before the first member has written its own row.
         if not (await tx.query("PRAGMA table_info(controller_node)")).rows:
             patches = schema.controller_patches()
             await schema.apply(tx, patches, own_version=len(patches), lowest_version=0)

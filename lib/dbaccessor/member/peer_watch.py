@@ -25,7 +25,7 @@ _FRESH_ROUNDS = 3
 # A controller counts as silent only after this many questions without an answer, however long they took.
 _QUESTIONS = 3
 # If a question overran its timeout by this much, this process itself was delayed, so the missing answer proves nothing.
-_OWN_DELAY_SECONDS = 0.25
+_LOCAL_DELAY_SECONDS = 0.25
 # If a round begins this much too late, this process was stopped, or the machine was suspended.
 _PAUSE_SECONDS = 1.0
 # A controller that has announced a restart or a stop counts as failed after this time. A hold has no limit.
@@ -178,7 +178,7 @@ class PeerWatch:
         return sorted(self._records.items(), key=lambda item: natural_order.key(item[0]))
 
     def _peer(
-        self, controller_id: str, record: _Record, answer: Answer | None, own: ClusterIdentity, now: float
+        self, controller_id: str, record: _Record, answer: Answer | None, cluster: ClusterIdentity, now: float
     ) -> Peer:
         if answer is None:
             silent = None if record.silent_since is None else now - record.silent_since
@@ -191,9 +191,9 @@ class PeerWatch:
                 silent_seconds=silent,
                 absence=absence,
                 distrusted=record.distrusted,
-                last_epoch=last.epoch if last is not None and own.includes(last.cluster_uuid, last.epoch) else None,
+                last_epoch=last.epoch if last is not None and cluster.includes(last.cluster_uuid, last.epoch) else None,
             )
-        same = own.includes(answer.cluster_uuid, answer.epoch, answer.name, answer.dropped)
+        same = cluster.includes(answer.cluster_uuid, answer.epoch, answer.name, answer.dropped)
         return Peer(
             controller_id,
             answers=True,
@@ -222,7 +222,7 @@ class PeerWatch:
         try:
             answer = await record.conversation.ask()
         except DialError as error:
-            if time.monotonic() - asked_at > self._dialer.timing.ask_seconds + _OWN_DELAY_SECONDS:
+            if time.monotonic() - asked_at > self._dialer.timing.ask_seconds + _LOCAL_DELAY_SECONDS:
                 record.silent_since, record.unanswered = None, 0
                 asked_at = time.monotonic()
             self._silent(record, asked_at, str(error))

@@ -51,8 +51,8 @@ class MemberRecords:
     def __post_init__(self) -> None:
         self.problem = ""
         self._announced_as: Identity | None = None
-        # If this process has founded the cluster, the generation of its configuration at that time. Otherwise 0.
-        self._founded_at_generation = 0
+        # If this process has bootstrapped the cluster, its configuration's generation at that time. Otherwise 0.
+        self._bootstrapped_at_generation = 0
         # The time since which writing this node's row has been failing, or None after a success.
         self._failing_since: float | None = None
         self._announced_address: str | None = None
@@ -65,8 +65,8 @@ class MemberRecords:
     def announce_again(self) -> None:
         self._announced_as = None
 
-    def founded(self, generation: int) -> None:
-        self._founded_at_generation = generation
+    def bootstrapped(self, generation: int) -> None:
+        self._bootstrapped_at_generation = generation
 
     async def run(self) -> None:
         """Keep both records until cancelled. A failure is logged, and the next round tries again."""
@@ -101,7 +101,7 @@ class MemberRecords:
                 self.database,
                 identity,
                 conf.local_address or "",
-                self._founded_at_generation,
+                self._bootstrapped_at_generation,
                 self.roster.known.dropped,
                 self.application,
             )

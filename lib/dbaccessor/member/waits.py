@@ -64,15 +64,15 @@ class StatusRecord:
     ) -> None:
         """Record a decision and the problems. "serving" requires `announced`: the node is listed in the database."""
         wait = action if isinstance(action, actions.Wait) else getattr(action, "notice", None)
-        own = problems.own()
+        local_problems = problems.local()
         waits = problems.waits()
         # Do not report a missing leader if this machine's own address or certificate may be what cuts it off.
-        if wait is not None and not (own and wait.topic == "leader"):
+        if wait is not None and not (local_problems and wait.topic == "leader"):
             waits.insert(0, (wait.topic, wait.reason, wait.remedy))
         # Some reports show only the first wait. So put problems of this machine first: they may cause the other waits.
         self.show(sorted(waits, key=lambda each: each[0] not in _CAUSES))
-        if own and not (running and leader):
-            self.set_state("waiting", own[0][1])
+        if local_problems and not (running and leader):
+            self.set_state("waiting", local_problems[0][1])
         elif isinstance(action, actions.Wait):
             if not running or not leader:
                 self.set_state("waiting", action.reason)
@@ -155,7 +155,7 @@ class Problems:
     trust_remedy: str = remedies.CHARM.trust
     unparsed: str | None = None  # Why the proxy has ended a raft connection (`Terms.unparsed`).
 
-    def own(self) -> list[tuple[str, str, str]]:
+    def local(self) -> list[tuple[str, str, str]]:
         """Return (topic, reason, remedy) for each local problem that can cut this controller off from its peers."""
         return [w for w in self.waits() if w[0] in ("listen", "certificate")] if self.unreachable else []
 

@@ -98,10 +98,10 @@ class Worker:
         self._store = store = Store(state_dir)
         self._departure = departure = Departure()
         self._status_record = status_record = StatusRecord(state_dir)
-        self._own = own = NodeManager(store.data_dir)
+        self._node = node = NodeManager(store.data_dir)
         self.metrics = metrics = Metrics()
         disk, view = Disk(state_dir), self._cluster_view
-        gate = ChangeGate(lambda: local_leader.connect(own))
+        gate = ChangeGate(lambda: local_leader.connect(node))
 
         # The other controllers.
         self._advertisement = advertisement = Advertisement(
@@ -109,7 +109,7 @@ class Worker:
             self._on_call,
             wake.set,
             state_dir / cert_files.DIRECTORY,
-            terms=lambda: own.terms,
+            terms=lambda: node.terms,
             data_dir=store.data_dir,
             on_refused=metrics.refused,
             is_changing=gate.is_changing,
@@ -120,7 +120,7 @@ class Worker:
         self._addresses = AddressWatch(roster=roster, advertisement=advertisement, peers=peers, cluster_view=view)
 
         # The databases.
-        self._connector = connector = MemberConnector(dialer, lambda: own.local, lambda: own.terms)
+        self._connector = connector = MemberConnector(dialer, lambda: node.local, lambda: node.terms)
         self._confirmer = AsyncLeaderCheck(connector, metrics.confirmed)
         self.databases = Databases(
             connector,
@@ -141,7 +141,9 @@ class Worker:
         )
 
         # What a leader does.
-        leader = LocalLeader(own=own, peers=peers, dialer=dialer, roster=roster, departure=departure, cluster_view=view)
+        leader = LocalLeader(
+            node=node, peers=peers, dialer=dialer, roster=roster, departure=departure, cluster_view=view
+        )
         roles = RoleManager(leader, gate.assign)
         self._membership = Membership(leader, gate, roles, roster, database)
         duties = LeaderDuties(self._membership, roster, connector, disk, view)
@@ -152,7 +154,7 @@ class Worker:
             disk=disk,
             roster=roster,
             advertisement=advertisement,
-            own=own,
+            node=node,
             peers=peers,
             roles=roles,
             departure=departure,
@@ -165,9 +167,9 @@ class Worker:
             disk=disk,
             roster=roster,
             advertisement=advertisement,
-            own=own,
+            node=node,
             monitor=monitor,
-            proof=CommitBarrier(dialer, peers, view, store.data_dir),
+            commit_barrier=CommitBarrier(dialer, peers, view, store.data_dir),
             records=records,
             status_record=status_record,
             departure=departure,
@@ -176,7 +178,7 @@ class Worker:
             store=store,
             roster=roster,
             advertisement=advertisement,
-            own=own,
+            node=node,
             peers=peers,
             connector=connector,
             databases=self.databases,
@@ -187,14 +189,14 @@ class Worker:
             wake=wake,
         )
         wal = WalWatch(
-            own.wal_indexes, own.leads, commands.transfer_leadership, commands.restart_node, metrics.relieved
+            node.wal_indexes, node.leads, commands.transfer_leadership, commands.restart_node, metrics.relieved
         )
 
         # What others are told.
         self._document = status_document.StatusDocument(
             roster=roster,
             dialer=dialer,
-            own=own,
+            node=node,
             disk=disk,
             wal=wal,
             status_record=status_record,
@@ -211,17 +213,17 @@ class Worker:
             notify=request_hook or (lambda: None),
             has_charm=request_hook is not None,
         )
-        snapshots = SnapshotWriting(store.data_dir, own.pace_snapshots)
-        loops = BlockedLoopWatch(own.ask), watchdog.Watchdog(lambda: own.local)
+        snapshots = SnapshotWriting(store.data_dir, node.pace_snapshots)
+        loops = BlockedLoopWatch(node.ask), watchdog.Watchdog(lambda: node.local)
         self._beside = (peers, self._addresses, roles, records, duties, self.charm_hooks, wal, snapshots, *loops)
 
     async def run(self) -> None:
         """Run the node until cancelled. Raises only errors that need an operator or a new process."""
-        advertisement, own_paths = (
+        advertisement, node_paths = (
             self._advertisement,
             (self._store.state_dir / directory_lock.LOCK, self._store.data_dir),
         )
-        with forks.withholding(lambda: forks.NodeResources(own_paths, advertisement.dialer.book.port)):
+        with forks.withholding(lambda: forks.NodeResources(node_paths, advertisement.dialer.book.port)):
             self._monitor.load()
             advertisement.proxy.start()
             try:
@@ -233,19 +235,19 @@ class Worker:
                 self.databases.close()
                 self._confirmer.close()
                 advertisement.raft_dialer.stop()
-                await self._own.stop()
+                await self._node.stop()
                 await advertisement.proxy.stop()
 
     def _cluster_view(self) -> ClusterView:
         advertisement, role = self._advertisement, self._roster.known.members.role
         # The other members hear of a new leader within one heartbeat.
-        outdated = self._peers.asked_before(self._own.leader_since + advertisement.dialer.timing.heartbeat_seconds)
+        outdated = self._peers.asked_before(self._node.leader_since + advertisement.dialer.timing.heartbeat_seconds)
         answers = {i: answer for i, answer in self._peers.answers().items() if not advertisement.is_foreign(answer)}
         last, absences = self._peers.last_answers(), self._peers.absences()
         facts = advertisement.proxy.facts
-        unsettled = self._peers.unsettled(self._own.leader_since)
+        unsettled = self._peers.unsettled(self._node.leader_since)
         return ClusterView(
-            advertisement.identity, self._own.probe, answers, role, facts, outdated, last, absences, unsettled
+            advertisement.identity, self._node.probe, answers, role, facts, outdated, last, absences, unsettled
         )
 
     async def _poll(self) -> ClusterView:
@@ -286,7 +288,7 @@ class Worker:
             record.show([*self._problems().waits(), retry])
 
     async def _step(self) -> None:
-        if not self._own.running and self._store.journal() is not None:
+        if not self._node.running and self._store.journal() is not None:
             self._executor.complete_change()
         self._read_conf()
         await self._advertisement.listen()
@@ -294,13 +296,13 @@ class Worker:
         if self._departure.leaving:
             return
         if (mistaken := self._addresses.wrong_id() or self._addresses.second_process()) is not None:
-            if self._own.running:
+            if self._node.running:
                 log.error("%s; the node stops", mistaken.reason)
                 await self._executor.stop_node()
             self._status_record.decided(mistaken, self._problems(), leader=False, running=False, announced=False)
             return
         view, kept_from_restart = self._monitor.view(cluster_view, self._executor.damage), None
-        if (why := self._own.restart_reason) and not self._advertisement.unreachable:
+        if (why := self._node.restart_reason) and not self._advertisement.unreachable:
             if problem := decide.restart_problem(view):
                 kept_from_restart = f"{why}; the node cannot restart: {problem}"
             else:
@@ -315,7 +317,7 @@ class Worker:
             action,
             self._problems(kept_from_restart),
             leader=bool(cluster_view.leader),
-            running=self._own.running,
+            running=self._node.running,
             announced=self._records.announced,
         )
         if isinstance(action, actions.Wait | actions.Serve):
@@ -412,12 +414,12 @@ class Worker:
     @property
     def stuck(self) -> bool:
         """Return whether a call into libdqlite hangs. If so, the program should exit without waiting for it."""
-        return self._own.stuck
+        return self._node.stuck
 
     def running_node(self) -> tuple[Identity, Terms] | None:
         """Return the identity that the node has started with, and its terms. None while it does not run."""
-        own = self._own
-        return (own.identity, own.terms) if own.running and own.identity and own.terms else None
+        node = self._node
+        return (node.identity, node.terms) if node.running and node.identity and node.terms else None
 
     def status(self) -> Status:
         """Return the worker's part of the status document (docs/reference/control-socket.md).

@@ -55,12 +55,14 @@ def highest_epoch(state_dir: Path) -> int:
     numbers = [0] if configuration is None else [configuration.db_epoch]
     for file in (state_dir / IDENTITY, *(state_dir / ASIDE).glob(f"*/{IDENTITY}")):
         with contextlib.suppress(NewerFile, OSError):
-            own = Store(file.parent).identity()
-            numbers += [] if own is None else [e.number for e in (own.epoch, own.superseded) if e is not None]
+            identity = Store(file.parent).identity()
+            numbers += (
+                [] if identity is None else [e.number for e in (identity.epoch, identity.superseded) if e is not None]
+            )
     return max(numbers)
 
 
-def go_on_alone(store: Store, identity: Identity, dropping: tuple[str, ...], new_id: bool = False) -> None:
+def become_single_member(store: Store, identity: Identity, dropping: tuple[str, ...], new_id: bool = False) -> None:
     """Make this (stopped) node the only member, in a new epoch. Blocking. Afterwards the store has the new identity.
 
     Raises DbAccessorError or OSError. If the store still has the old epoch after that, nothing has changed. If it has
@@ -73,8 +75,8 @@ def go_on_alone(store: Store, identity: Identity, dropping: tuple[str, ...], new
     try:
         store.save_journal(journal)
         # Record the directory's current fingerprint, so that a copied directory counts as the original from now on.
-        alone = msgspec.structs.replace(identity, epoch=epoch, state="member", fingerprint=store.fingerprint())
-        store.save_identity(msgspec.structs.replace(alone, log_ended_at=last.index, backup=""))
+        single = msgspec.structs.replace(identity, epoch=epoch, state="member", fingerprint=store.fingerprint())
+        store.save_identity(msgspec.structs.replace(single, log_ended_at=last.index, backup=""))
     except OSError:
         if store.identity() == identity:
             finish(store)
@@ -139,6 +141,6 @@ def _leave_behind(store: Store, identity: Identity, left: Sequence[Known], befor
     members = store.members()
     addresses = {**members.addresses, **{k.controller_id: k.address for k in left if k.address}}
     gone = [Known(k.controller_id, k.name, addresses.get(k.controller_id, ""), k.role, dropped=True) for k in left]
-    own = Known(identity.controller_id, identity.name, addresses.get(identity.controller_id, ""), "voter")
-    known = merge_known(before, [*gone, own])
+    local = Known(identity.controller_id, identity.name, addresses.get(identity.controller_id, ""), "voter")
+    known = merge_known(before, [*gone, local])
     store.save_members(msgspec.structs.replace(members, role="voter", closed=0, known=known, addresses=addresses))

@@ -35,7 +35,7 @@ class Fault(NamedTuple):
 
 
 class Disk:
-    """`fault` is None while the disk is sound. `free_bytes` is None if it is unknown."""
+    """`fault` is None while the disk is healthy. `free_bytes` is None if it is unknown."""
 
     def __init__(self, directory: Path) -> None:
         self._directory = directory

@@ -50,8 +50,8 @@ class Candidate:
     @property
     def epochs(self) -> tuple[Epoch, ...]:
         """Return every epoch that this directory mentions."""
-        own = self.identity
-        return () if own is None else tuple(e for e in (own.epoch, own.superseded) if e is not None)
+        identity = self.identity
+        return () if identity is None else tuple(e for e in (identity.epoch, identity.superseded) if e is not None)
 
     @property
     def withdrawal(self) -> str | None:
@@ -191,15 +191,15 @@ def _newest(candidates: tuple[Candidate, ...]) -> Candidate:
             f"{nameless[0].path} has data and no identity.json, so its epoch is not known: name the directory that "
             "counts with --use"
         )
-    clusters = sorted({own.cluster_uuid for _, own in known})
+    clusters = sorted({identity.cluster_uuid for _, identity in known})
     if len(clusters) > 1:
         raise Undecided(f"these are of different clusters ({', '.join(clusters)}): name the one that counts with --use")
     if not all(may_be_one_cluster(one, other) for _, one in known for _, other in known):
-        ids = ", ".join(sorted({own.epoch.cluster_id for _, own in known}))
+        ids = ", ".join(sorted({identity.epoch.cluster_id for _, identity in known}))
         raise Undecided(f"these are of different clusters with one name ({ids}): name the one that counts with --use")
     top = max((e for c in usable for e in c.epochs), key=lambda e: e.number)
     tags = sorted({e.tag for c in usable for e in c.epochs if e.number == top.number})
-    at_top = [c for c, own in known if own.epoch.number == top.number]
+    at_top = [c for c, identity in known if identity.epoch.number == top.number]
     if not at_top:
         raise Undecided(
             f"epoch {top} exists, but none of these directories is in it: give a directory of that epoch, or name "
@@ -222,9 +222,9 @@ def may_be_one_cluster(one: Identity, other: Identity) -> bool:
     return one.cluster_uuid == other.cluster_uuid and (earlier.cluster_id == later.cluster_id or later.has_new_id)
 
 
-def of_one_cluster(candidates: Iterable[Candidate], own: Identity | None) -> list[Candidate]:
-    """Return the candidates that are not known to belong to another cluster than `own`."""
-    return [c for c in candidates if own is None or c.identity is None or may_be_one_cluster(own, c.identity)]
+def of_one_cluster(candidates: Iterable[Candidate], identity: Identity | None) -> list[Candidate]:
+    """Return the candidates that are not known to belong to another cluster than `identity`."""
+    return [c for c in candidates if identity is None or c.identity is None or may_be_one_cluster(identity, c.identity)]
 
 
 def _loss(chosen: Candidate, other: Candidate) -> Loss | None:
@@ -262,9 +262,9 @@ def members_known(candidates: Iterable[Candidate]) -> tuple[Known, ...]:
     """Return every member that any of these directories knows, sorted by raft name."""
     found: tuple[Known, ...] = ()
     for candidate in candidates:
-        own, members = candidate.identity, candidate.members
-        if own is not None and not any(k.name == own.name for k in found):
-            found = merge_known(found, [Known(own.controller_id, own.name)])
+        identity, members = candidate.identity, candidate.members
+        if identity is not None and not any(k.name == identity.name for k in found):
+            found = merge_known(found, [Known(identity.controller_id, identity.name)])
         for known in (k for k in members.known if not k.dropped):
             address = known.address or members.addresses.get(known.controller_id, "")
             found = merge_known(found, [msgspec.structs.replace(known, address=address)])
@@ -272,13 +272,13 @@ def members_known(candidates: Iterable[Candidate]) -> tuple[Known, ...]:
 
 
 def _warnings(chosen: Candidate, candidates: tuple[Candidate, ...]) -> Iterable[str]:
-    own = chosen.identity
-    if own is None:
+    identity = chosen.identity
+    if identity is None:
         yield "the identity of the chosen data is not known, so its epoch could not be compared"
         return
     if chosen.withdrawal:
         yield f"{chosen.withdrawal}: the other controllers may have newer writes"
-    higher = [e for c in candidates for e in c.epochs if e.number > own.epoch.number]
+    higher = [e for c in candidates for e in c.epochs if e.number > identity.epoch.number]
     for epoch in sorted({(e.number, e.tag) for e in higher}):
         yield (
             f"epoch {epoch[0]} ({epoch[1]}) exists: its controllers will put their data aside when they reach this "
@@ -292,6 +292,9 @@ def _warnings(chosen: Candidate, candidates: tuple[Candidate, ...]) -> Iterable[
             f"the complete data of {len(voters & given)} of {len(voters)} voters is no majority: acknowledged writes"
             f" may be only on controller {', '.join(missing)}"
         )
-    if chosen.members.known and own.name not in voters:
-        role = next((k.role for k in chosen.members.known if k.name == own.name), "") or "member of unknown role"
-        yield f"{own.name} was a {role}, not a voter, in the last list of members that it received: its log may be old"
+    if chosen.members.known and identity.name not in voters:
+        role = next((k.role for k in chosen.members.known if k.name == identity.name), "") or "member of unknown role"
+        yield (
+            f"{identity.name} was a {role}, not a voter, in the last list of members that it received:"
+            " its log may be old"
+        )

@@ -92,9 +92,9 @@ def target(into: Path, chosen: Identity | None, *, cluster_uuid: str | None = No
     controller_id = next((c.controller_id for c in (configuration, here, chosen) if c is not None), "")
     if not controller_id or not wanted:
         raise CannotRecover(f"{into} has no controller.conf, and the data does not name its controller and cluster")
-    own = here if here is not None and here.cluster_uuid == wanted else None
+    local = here if here is not None and here.cluster_uuid == wanted else None
     # The directory's id may descend from that of the data, and then the other members have it too.
-    source = own if chosen is None or (own is not None and own.epoch.has_new_id) else chosen
+    source = local if chosen is None or (local is not None and local.epoch.has_new_id) else chosen
     cluster_id = "" if source is None else source.epoch.cluster_id
     return Target(store, controller_id, wanted, disk_changes.highest_epoch(into), cluster_id)
 
@@ -193,10 +193,10 @@ def supersede(others: Sequence[Candidate], winner: Identity) -> None:
     if winner.tentative is not None and not winner.tentative.is_forced and _may_leave_quorum(others, winner):
         return
     for other in others:
-        own = other.identity
-        if other.state_dir is not None and own is not None and own.cluster_uuid == winner.cluster_uuid:
+        identity = other.identity
+        if other.state_dir is not None and identity is not None and identity.cluster_uuid == winner.cluster_uuid:
             with contextlib.suppress(OSError):
-                Store(other.state_dir).save_identity(msgspec.structs.replace(own, superseded=winner.epoch))
+                Store(other.state_dir).save_identity(msgspec.structs.replace(identity, superseded=winner.epoch))
 
 
 def _may_leave_quorum(others: Sequence[Candidate], winner: Identity) -> bool:
@@ -227,8 +227,8 @@ def ask_other_controllers(
     addresses |= {k.controller_id: k.address for k in comparison.members_known(candidates) if k.address}
     settings = configuration or ControllerConf(controller_id="", generation=0)
     addresses.update(settings.others)
-    own = settings.local_address
-    asked = {i: a for i, a in addresses.items() if i != where.controller_id and a and a != own}
+    local_address = settings.local_address
+    asked = {i: a for i, a in addresses.items() if i != where.controller_id and a and a != local_address}
     keyring = None
     certificates = where.store.state_dir / cert_files.DIRECTORY
     if certificates.is_dir() if configuration is None else configuration.tls != "off":

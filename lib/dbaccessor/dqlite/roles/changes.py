@@ -18,7 +18,7 @@ from dbaccessor.dqlite.protocol.wire import Member, Role
 
 
 class Health(enum.Enum):
-    SOUND = enum.auto()  # It answers and, unless it is a spare, has caught up with the leader's log.
+    HEALTHY = enum.auto()  # It answers and, unless it is a spare, has caught up with the leader's log.
     UNSURE = enum.auto()  # It is catching up, or has only just failed. It keeps its role, and gets no higher one.
     FAILED = enum.auto()  # It has failed for some time, or is about to stop. Another member should take its role.
 
@@ -28,7 +28,7 @@ class MemberHealth:
     """One member as the leader sees it. `replicates`: it acknowledges new entries. `domain` is "" if unknown."""
 
     member: Member
-    health: Health = Health.SOUND
+    health: Health = Health.HEALTHY
     replicates: bool = True
     domain: str = ""
 
@@ -77,10 +77,10 @@ def next_change(cluster: Sequence[MemberHealth], leader_id: int) -> Change | Non
 
 def _relieve_leader(voters: Sequence[MemberHealth], leader_id: int) -> Transfer | None:
     # The other voters must be a quorum, or the new leader would depend on the member that has failed.
-    sound = _with_health(voters, Health.SOUND)
+    healthy = _with_health(voters, Health.HEALTHY)
     failed = any(voter.member.dqlite_id == leader_id for voter in _with_health(voters, Health.FAILED))
-    if failed and len(sound) >= quorum.quorum(len(voters)):
-        return Transfer(sound[0].member, "the leader has a fault, or is leaving")
+    if failed and len(healthy) >= quorum.quorum(len(voters)):
+        return Transfer(healthy[0].member, "the leader has a fault, or is leaving")
     return None
 
 
@@ -104,7 +104,7 @@ def _fill_voters(cluster: Sequence[MemberHealth]) -> Assign | Wait | None:
     staying = [voter for voter in voters if voter.health is not Health.FAILED]
     if len(staying) >= quorum.VOTERS or len(voters) > quorum.VOTERS:
         return None
-    if ready := _with_health(standbys, Health.SOUND):
+    if ready := _with_health(standbys, Health.HEALTHY):
         domains = Counter(voter.domain for voter in staying)
         chosen = min(ready, key=lambda s: domains[s.domain])
         return Assign(chosen.member, Role.VOTER, f"only {len(staying)} of {quorum.VOTERS} voters are sound")
@@ -116,12 +116,12 @@ def _spread_voters(cluster: Sequence[MemberHealth]) -> Assign | None:
     """If two voters share a domain, promote a member of a domain without a voter. `_drop_surplus` does the rest."""
     voters = _with_role(cluster, Role.VOTER)
     domains = {voter.domain for voter in voters}
-    settled = len(voters) == len(_with_health(voters, Health.SOUND)) == quorum.VOTERS
+    settled = len(voters) == len(_with_health(voters, Health.HEALTHY)) == quorum.VOTERS
     if not settled or "" in domains or len(domains) == len(voters):
         return None
     elsewhere = [s for s in cluster if s.health is not Health.FAILED and s.domain not in {"", *domains}]
     # While a stand-by of such a domain catches up, no spare is promoted beside it.
-    ready = _with_health(_with_role(elsewhere, Role.STANDBY) or elsewhere, Health.SOUND)
+    ready = _with_health(_with_role(elsewhere, Role.STANDBY) or elsewhere, Health.HEALTHY)
     if not ready:
         return None
     member = ready[0].member
@@ -131,7 +131,7 @@ def _spread_voters(cluster: Sequence[MemberHealth]) -> Assign | None:
 
 def _fill_standbys(cluster: Sequence[MemberHealth]) -> Assign | None:
     staying = [s for s in cluster if s.member.role is not Role.SPARE and s.health is not Health.FAILED]
-    spares = _with_health(_with_role(cluster, Role.SPARE), Health.SOUND)
+    spares = _with_health(_with_role(cluster, Role.SPARE), Health.HEALTHY)
     if not spares or len(_with_role(staying, Role.STANDBY)) >= quorum.STANDBYS:
         return None
     domains = Counter(s.domain for s in staying)

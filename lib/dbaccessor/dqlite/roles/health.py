@@ -124,10 +124,10 @@ class HealthWatch:
         elif report is None or faulty:
             health = Health.UNSURE
         elif member.role is Role.SPARE or member.dqlite_id == survey.leader_id:
-            health = Health.SOUND
+            health = Health.HEALTHY
         else:
             is_current = now - record.current_at <= survey.timing.hold_seconds
-            health = Health.SOUND if is_current and set(report.members) == set(survey.members) else Health.UNSURE
+            health = Health.HEALTHY if is_current and set(report.members) == set(survey.members) else Health.UNSURE
         return MemberHealth(
             member, health, report is not None and not lags, report.domain if report is not None else ""
         )

@@ -50,7 +50,7 @@ class ChangeGate:
     async def members(self) -> tuple[Member, ...]:
         """Return the members once the node has committed their latest change. Raises NotReady or NotLeader."""
         self._require_no_change()
-        await self._await_own_commit()
+        await self._await_commit_in_term()
         with closing(await self._connect()) as connection:
             return await connection.cluster()
 
@@ -68,7 +68,7 @@ class ChangeGate:
         self._require_no_change()
         self._proving = True
         try:
-            await self._await_own_commit()
+            await self._await_commit_in_term()
             # Use a connection without a database: libdqlite never closes that database if it stops during a change.
             connection = await self._connect()
             answer = self._answer = asyncio.create_task(connection.ask(request, wire.Empty, math.inf, changes=True))
@@ -86,7 +86,7 @@ class ChangeGate:
         if self.is_changing():
             raise errors.NotReady("an earlier change of members is not committed yet")
 
-    async def _await_own_commit(self) -> None:
+    async def _await_commit_in_term(self) -> None:
         with closing(await self._connect()) as connection:
             try:
                 await connection.open_database(CONTROLLER)

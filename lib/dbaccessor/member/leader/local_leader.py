@@ -34,7 +34,7 @@ class Leading:
 
 @dataclass(frozen=True, kw_only=True)
 class LocalLeader:
-    own: NodeManager
+    node: NodeManager
     peers: PeerWatch
     dialer: Dialer
     roster: Roster
@@ -65,7 +65,7 @@ class LocalLeader:
             )
             for dqlite_id, answer in self.cluster_view().running.items()
         }
-        terms = self.own.terms
+        terms = self.node.terms
         progress = terms.progress if terms is not None and terms.report is not None else None
         return Survey(leading.dqlite_id, leading.members, reports, progress, self.timing)
 
@@ -73,11 +73,11 @@ class LocalLeader:
         await self.peers.round()
 
     async def connect(self) -> Connection:
-        return await connect(self.own)
+        return await connect(self.node)
 
 
-async def connect(own: NodeManager) -> Connection:
+async def connect(node: NodeManager) -> Connection:
     """Return a new connection to the local node. Raises NotReady or OSError."""
-    if own.local is None:
+    if node.local is None:
         raise errors.NotReady("the node has stopped")
-    return await own.local.connect(_CHANGE_SECONDS)
+    return await node.local.connect(_CHANGE_SECONDS)

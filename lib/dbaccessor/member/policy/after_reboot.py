@@ -1,8 +1,8 @@
 """Decides whether a member may start after a reboot, before any hook of the charm has run. Pure.
 
-An operator may remove members by force while their machines are off, and another member then goes on alone. When the
-removed members boot, Juju runs no hook on them, and they must not form a quorum on their old data. So before the first
-hook, a member starts only if all other members answer. docs/explanation/epochs.md has the whole rule.
+An operator may remove members by force while their machines are off, and another member then becomes the single member.
+When the removed members boot, Juju runs no hook on them, and they must not form a quorum on their old data. So before
+the first hook, a member starts only if all other members answer. docs/explanation/epochs.md has the whole rule.
 """
 
 from __future__ import annotations

@@ -26,10 +26,10 @@ COPY: Final = "the data directory is a copy or incomplete, and may lack the newe
 
 
 def decide(view: View, conf: ControllerConf, identity: Identity) -> PutAside | Reconfigure | Wait:
-    own, recover = view.disk.last, remedies.of(conf).recover
+    local_end, recover = view.disk.last, remedies.of(conf).recover
     logs = [p for p in view.peers if p.holds_data and p.epoch == identity.epoch and not p.empty]
     for peer in logs:
-        if peer.running and peer.last >= own > NO_ENTRY:
+        if peer.running and peer.last >= local_end > NO_ENTRY:
             return PutAside(f"{COPY}; controller {peer.controller_id} has all that is in the copy")
     others = tuple(name for name in view.members if controller_of(name) != identity.controller_id)
     wanted = {*map(controller_of, others), *conf.others, *conf.db_unresolved}
@@ -42,19 +42,19 @@ def decide(view: View, conf: ControllerConf, identity: Identity) -> PutAside | R
     if doubt := witnesses.doubt(view, wanted):
         remedy = f"mount its disk or put its data back, and restart it; if that is impossible, use {recover}"
         return cluster_identity.notice(view) or Wait("data", f"{COPY}; {doubt}", remedy)
-    if not own.index or not all(p.last.index for p in logs):
+    if not local_end.index or not all(p.last.index for p in logs):
         remedy = f"if this stays, use {recover}"
         return Wait("data", f"{COPY}; the members are finding out which of them has the newest log", remedy)
     originals = [p.controller_id for p in logs if not p.copied]
-    _, newest = max([(own, identity.controller_id), *((p.last, p.controller_id) for p in logs)])
+    _, newest = max([(local_end, identity.controller_id), *((p.last, p.controller_id) for p in logs)])
     if len(originals) > 1 or newest != identity.controller_id:
         leading = _list(originals) if len(originals) > 1 else newest
         return Wait("data", f"{COPY}; controller {leading} goes on first", f"see {remedies.of(conf).status} there")
     reported = LastEntry(conf.db_last_term, conf.db_last_index)
-    if conf.db_epoch == identity.epoch.number and reported > own:
-        reason = f"{COPY}; the newest log ends at {own}, and the charm was told of {reported}"
+    if conf.db_epoch == identity.epoch.number and reported > local_end:
+        reason = f"{COPY}; the newest log ends at {local_end}, and the charm was told of {reported}"
         return Wait("data", reason, f"find a newer copy; if there is none, use {recover}")
-    reason = f"the data directory is a copy or incomplete, and no member has a newer log ({own})"
+    reason = f"the data directory is a copy or incomplete, and no member has a newer log ({local_end})"
     # The copy of a single member has no witness. Its original may have grown into a cluster since, and must survive.
     return Reconfigure(others, reason, new_id=not others and not conf.has_rule(Rule.NAME_IDENTIFIES_CLUSTER))
 

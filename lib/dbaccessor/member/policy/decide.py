@@ -5,13 +5,13 @@ file, clock or socket. In a situation that it does not understand, it returns a 
 
 Three rules outrank all others:
 
-1. *Bootstrap*: a controller founds the cluster only if controller.conf names it as the founder, nothing shows that the
+1. *Bootstrap*: a controller bootstraps the cluster only if controller.conf names it for that, nothing shows that the
    cluster exists already, and the controller has no identity and no data.
 2. *Reconfigure*: a node without a leader makes itself the only member (`single_member`) if three checks, the
    *witnesses*, pass: the configuration names no other controller that could have data; every other member has been
    silent for `hold_seconds`; nothing shows that this node's log is out of date. There is one exception: if one of two
-   voters answers but can never vote again, the other voter also goes on alone. `witnesses` says when an empty disk
-   counts.
+   voters answers but can never vote again, the other voter also becomes the single member. `witnesses` says when an
+   empty disk counts.
 3. A node starts only on data that certainly belongs to this controller, cluster and epoch. Other data is put aside,
    but data that this cluster may need only after a leader has proved that it does not (`member.commit_barrier`).
 """
@@ -161,7 +161,7 @@ def _last_one_without_data(conf: ControllerConf, *, held: bool) -> Wait:
     return Wait(
         "data",
         f"cluster {conf.cluster_uuid} exists, but its data is not on this controller, the last one",
-        f"put the data back, or use {remedies.of(conf).recover}{'' if held else remedies.of(conf).found}",
+        f"put the data back, or use {remedies.of(conf).recover}{'' if held else remedies.of(conf).bootstrap}",
     )
 
 
@@ -252,7 +252,7 @@ def _join(view: View, conf: ControllerConf, *, resuming: bool) -> Join | Wait:
                 f"start one of the others; if all have put their data aside, use {_recover(view)} with those folders"
             )
         elif conf.bootstrapped:
-            remedy = f"start one of the others{'' if resuming else remedies.of(conf).found}"
+            remedy = f"start one of the others{'' if resuming else remedies.of(conf).bootstrap}"
         else:
             remedy = "the founding controller must run; see its status"
         told = f" (no answer from {silent})" if silent else ""
@@ -301,7 +301,7 @@ def _running(view: View, conf: ControllerConf, identity: Identity, running: Runn
     if not running.answers:
         remedy = f"if this stays, see the log and restart {remedies.of(conf).process}"
         return Wait("node", "this controller's node does not answer", remedy)
-    return single_member.go_on_alone(view, conf, identity, running)
+    return single_member.decide(view, conf, identity, running)
 
 
 def _split(view: View, conf: ControllerConf, identity: Identity) -> Wait | None:

@@ -17,12 +17,12 @@ _ROLES: Final = ("voter", "stand-by", "spare")
 
 
 def of(status: Status) -> Headline:
-    own, cluster = _controller(status), status.cluster
+    local, cluster = _controller(status), status.cluster
     if cluster is None:
-        return Headline(own, Line("waiting", "no cluster yet"))
+        return Headline(local, Line("waiting", "no cluster yet"))
     if not _serves(status) or any(wait.for_ == "listen" for wait in status.waits):
-        return Headline(own, own)  # This controller cannot judge the cluster now, so repeat its own line.
-    return Headline(own, Line("active", _cluster(cluster)))
+        return Headline(local, local)  # This controller cannot judge the cluster now, so repeat its own line.
+    return Headline(local, Line("active", _cluster(cluster)))
 
 
 def _serves(status: Status) -> bool:
@@ -46,13 +46,13 @@ def _controller(status: Status) -> Line:
         return Line("blocked", _sentence(workers.problem, "see `hactl engine`"))
     if not workers.ready:
         return Line("waiting", "the workers are opening their databases")
-    return Line("active", "; ".join(filter(None, [_own_part(cluster), *notes[:1], workers.note])))
+    return Line("active", "; ".join(filter(None, [_local_part(cluster), *notes[:1], workers.note])))
 
 
-def _own_part(cluster: Cluster) -> str:
+def _local_part(cluster: Cluster) -> str:
     members = cluster.members
-    own = next((m for m in members if m.here), None)
-    role = "member" if own is None else "leader" if own.leader else own.role
+    local = next((m for m in members if m.here), None)
+    role = "member" if local is None else "leader" if local.leader else local.role
     text = f"{role}, {sum(m.answers for m in members)}/{len(members)} nodes"
     return f"{text}; {cluster.problem}" if cluster.problem else text
 

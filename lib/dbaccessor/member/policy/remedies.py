@@ -52,7 +52,7 @@ class Remedies:
     grow: str
     spread: str
     trust: str
-    found: str  # Added to another remedy if this controller has never had data of the cluster.
+    bootstrap: str  # Added to another remedy if this controller has never had data of the cluster.
 
     def revive(self, silent: Iterable[str], *, has_quorum: bool) -> str:
         return f"revive {self.noun} {', '.join(silent)}, or {self.gone_with_quorum if has_quorum else self.gone}"
@@ -75,7 +75,7 @@ CHARM: Final = Remedies(
     grow="add units until there are three",
     spread="use three zones",
     trust=_COMPARE_AUTHORITIES,
-    found="; if no data is left, add a unit and remove the old ones: the new unit starts a new cluster",
+    bootstrap="; if no data is left, add a unit and remove the old ones: the new unit starts a new cluster",
 )
 IN_PROCESS: Final = Remedies(
     noun="controller",
@@ -94,7 +94,7 @@ IN_PROCESS: Final = Remedies(
     grow="add members until there are three",
     spread="use three failure domains",
     trust=_COMPARE_AUTHORITIES,
-    found="; if this cluster has never existed, delete the founder's controller.conf and start it again, with"
+    bootstrap="; if this cluster has never existed, delete the founder's controller.conf and start it again, with"
     " found=True if it calls ownconf.write",
 )
 STANDALONE: Final = Remedies(
@@ -114,7 +114,7 @@ STANDALONE: Final = Remedies(
     grow="add members until there are three: dbaccessor add-member",
     spread="use three failure domains",
     trust="give both members the same authority.json as `secret`, and compare their clocks",
-    found="; a new cluster begins when all members run with the same `members`, `cluster` and `secret`, and the one"
+    bootstrap="; a new cluster begins when all members run with the same `members`, `cluster` and `secret`, and the one"
     " with the lowest id was started with an empty directory",
 )
 _BY_MODE: Final = {Mode.CHARM: CHARM, Mode.IN_PROCESS: IN_PROCESS, Mode.STANDALONE: STANDALONE}

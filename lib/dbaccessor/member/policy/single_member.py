@@ -18,7 +18,7 @@ ELECTION: Final = "no leader; an election may be under way"
 _ELECTION_HOLDS = 4
 
 
-def go_on_alone(view: View, conf: ControllerConf, identity: Identity, running: Running) -> Reconfigure | Wait:
+def decide(view: View, conf: ControllerConf, identity: Identity, running: Running) -> Reconfigure | Wait:
     """Return Reconfigure if this node may become the only member, or else a Wait with the first reason why not.
 
     The reason never includes a duration, because every change of its text triggers a charm hook
@@ -174,13 +174,13 @@ def _behind(conf: ControllerConf, identity: Identity, running: Running) -> str |
         return None  # `conf` describes the log of an earlier epoch, which cannot be ahead of this epoch's log.
     if later := epochs.later_epoch(conf, identity):
         return later  # The logs cannot be compared, because raft's terms restart in each epoch.
-    own, newest = running.last, LastEntry(conf.db_last_term, conf.db_last_index)
+    local_end, newest = running.last, LastEntry(conf.db_last_term, conf.db_last_index)
     # This node must be in `db_voters`, unless its log is newer than that report: then it was promoted afterwards.
-    if conf.db_voters and conf.controller_id not in conf.db_voters and not (newest.term and own > newest):
+    if conf.db_voters and conf.controller_id not in conf.db_voters and not (newest.term and local_end > newest):
         return f"the newest known voters were {', '.join(natural_order.sort(conf.db_voters))}, not this controller"
     # Every voter has entries, so NO_ENTRY means here that a newer libdqlite wrote the log in an unknown format.
-    if own == NO_ENTRY:
+    if local_end == NO_ENTRY:
         return "the end of this node's log is not known"
     if conf.db_voters and not newest.term:
         return "the end of the newest log is not known"
-    return f"this node's log ends at {own}, the newest known one at {newest}" if own < newest else None
+    return f"this node's log ends at {local_end}, the newest known one at {newest}" if local_end < newest else None

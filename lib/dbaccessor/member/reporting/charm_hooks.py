@@ -148,7 +148,7 @@ class CharmHooks:
         """
         now, why = time.monotonic(), "" if cluster_view.leader else "no leader"
         if conf is None or not (cluster_view.leader or conf.bootstrapped):
-            why = ""  # The first controller is still founding the cluster.
+            why = ""  # The first controller is still bootstrapping the cluster.
         elif silent := set(conf.others) - set(cluster_view.answers):
             why = f"no answer from controller {', '.join(natural_order.sort(silent))}"
         if not why:
@@ -173,17 +173,17 @@ def db_state(
 
     If nothing but the log index has changed, return `before`. Every hook raises the index, so publishing each new index
     would cause an endless chain of hooks. A voter in `left_behind` is omitted, although it keeps its vote: the report
-    then forbids it to go on alone with its old log.
+    then forbids it to become the single member with its old log.
     """
-    own = next((m for m in members if m.dqlite_id == identity.dqlite_id), None)
-    if own is None or identity.state != "member":
+    local = next((m for m in members if m.dqlite_id == identity.dqlite_id), None)
+    if local is None or identity.state != "member":
         return None
     voters = (m for m in members if m.role == Role.VOTER and m.dqlite_id not in left_behind)
     new = DbState(
         cluster_uuid=identity.cluster_uuid,
         epoch=identity.epoch,
         controller_id=identity.controller_id,
-        role=str(own.role),
+        role=str(local.role),
         voters=tuple(sorted(controller_of(m.name) for m in voters)),
         last_index=0,
     )

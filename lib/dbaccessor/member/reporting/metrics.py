@@ -109,7 +109,7 @@ def state_of(status: Status) -> Iterator[Metric]:
 
 def _cluster(cluster: Cluster | None) -> Iterator[Metric]:
     members = cluster.members if cluster is not None else []
-    own = next((m.role for m in members if m.here), "")
+    local_role = next((m.role for m in members if m.here), "")
     leader = cluster.leader if cluster is not None else None
     leading = any(m.here and m.leader for m in members)
     count = {role: float(sum(m.role == role for m in members)) for role in _ROLES}
@@ -117,7 +117,7 @@ def _cluster(cluster: Cluster | None) -> Iterator[Metric]:
     margin = cluster.may_lose if cluster is not None and leader is not None else -1
     epoch = cluster.epoch.number if cluster is not None else 0
     dropped = len(cluster.dropped) if cluster is not None else 0
-    yield _one_of("db_role", "1 for the role of this node.", "role", _ROLES, own)
+    yield _one_of("db_role", "1 for the role of this node.", "role", _ROLES, local_role)
     yield gauge("db_members", "Members of the cluster, by role.", count, "role")
     yield gauge("db_members_answering", "Members that answer this controller.", answering)
     if leading:

@@ -34,7 +34,7 @@ from dbaccessor.support.text import host_port
 class StatusDocument:
     roster: Roster
     dialer: Dialer
-    own: NodeManager
+    node: NodeManager
     disk: Disk
     wal: WalWatch
     status_record: StatusRecord
@@ -47,7 +47,7 @@ class StatusDocument:
         expiry = self.dialer.keyring.expiry() if self.dialer.keyring is not None else None
         section = None
         if view.identity is not None:
-            verdict = _verdict(view, view.identity, conf, status_record.waits, running=self.own.running)
+            verdict = _verdict(view, view.identity, conf, status_record.waits, running=self.node.running)
             units = conf.units if conf is not None else {}
             section = _section(view, view.identity, verdict, self.dialer.book, self.roster.known.dropped, units)
         in_force = Conf(problem=self.roster.conf_problem)
@@ -172,7 +172,7 @@ def engine_report(status: Status, databases: Mapping[str, Any]) -> dict[str, Any
     section = status.cluster or Cluster()
     members = section.members
     leader = next((m for m in members if m.leader), None)
-    own = next((m for m in members if m.here), None)
+    local = next((m for m in members if m.here), None)
     return {
         "leader": leader.address if leader is not None else "",
         "leader-id": str(leader.dqlite_id) if leader is not None else "",
@@ -180,7 +180,7 @@ def engine_report(status: Status, databases: Mapping[str, Any]) -> dict[str, Any
         "leader-changes": status.leader_changes,
         "state": status.state,
         "reason": status.reason,
-        "role": own.role if own is not None else "",
+        "role": local.role if local is not None else "",
         "members": {str(role): sum(m.role == str(role) for m in members) for role in Role},
         # As in `ha_controller_db_quorum_margin`: -1 if the quorum is lost, 0 if the cluster cannot lose another voter.
         "quorum-margin": section.may_lose if section.leader is not None else -1,

@@ -1,7 +1,7 @@
-"""Decides whether a member founds the cluster, when no operator says so.
+"""Decides whether a member bootstraps the cluster, when no operator says so.
 
 An empty disk proves nothing, because a member that has lost its disk looks like a new one. So only the member with the
-lowest id ever founds, and only after every other member has answered that it belongs to no cluster either.
+lowest id ever bootstraps, and only after every other member has answered that it belongs to no cluster either.
 
 A member that lists only itself has no member to ask, but commands may have added some. So it listens for their calls.
 """
@@ -31,7 +31,7 @@ _LISTEN_ROUNDS = 2
 
 
 async def may_bootstrap(settings: Settings, state_dir: Path, on_wait: Callable[[str], None]) -> bool:
-    """Return whether this member founds the cluster. Waits until that is certain, and tells `on_wait` for what."""
+    """Return whether this member bootstraps the cluster. Waits until that is certain, and tells `on_wait` why."""
     members, store = dict(settings.members), Store(state_dir)
     has_data = store.identity() is not None or (store.data_dir.is_dir() and any(store.data_dir.iterdir()))
     if has_data or natural_order.sort(members)[0] != settings.listed_id:
@@ -55,7 +55,7 @@ def _knows_a_cluster(answer: Answer) -> bool:
 
 
 async def hear_cluster(settings: Settings, on_wait: Callable[[str], None]) -> Changes | None:
-    """Return the changes of a cluster that calls, and counts this member. None if this member may found one after all.
+    """Return the changes of a cluster that calls, and counts this member. None if this member may bootstrap.
 
     Without a secret, all members are on one machine, and have no disks of their own to lose. That start is not delayed.
     """

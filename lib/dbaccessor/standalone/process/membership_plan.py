@@ -31,7 +31,8 @@ class NotYet(errors.Refused):
 class Facts:
     """The cluster at one moment. All members are named by their ids.
 
-    - `nodes` are the members in raft's list. `answering` are those whose nodes run, and `sound` also store new entries.
+    - `nodes` are the members in raft's list. `answering` are those whose nodes run, and `healthy` also store new
+      entries.
     - `earlier` are those that do not follow commands. `remembered` are all that this member knows to have had a node.
     - `departed` is this member's argument of that name. `aliases` are as in `dbaccessor.state.identity.Members`.
     """
@@ -42,7 +43,7 @@ class Facts:
     nodes: frozenset[str]
     voters: frozenset[str]
     answering: frozenset[str]
-    sound: frozenset[str]
+    healthy: frozenset[str]
     earlier: frozenset[str] = frozenset()
     remembered: frozenset[str] = frozenset()
     departed: frozenset[str] = frozenset()
@@ -154,8 +155,8 @@ def _check_quorum(member: str, facts: Facts) -> None:
         raise errors.Refused(f"{member} is the last member, and has the only copy of the data: add another one first")
     if not (staying := facts.voters - {member}):
         raise NotYet(f"member {member} is the only voter: repeat this when another member has caught up")
-    if len(staying & facts.sound) < quorum.quorum(len(staying)):
-        down = ", ".join(natural_order.sort(staying - facts.sound))
+    if len(staying & facts.healthy) < quorum.quorum(len(staying)):
+        down = ", ".join(natural_order.sort(staying - facts.healthy))
         raise errors.Refused(
             f"without member {member}, writes would stop, because member {down} is down or stores nothing: first"
             " revive, replace or remove that one"

@@ -243,7 +243,7 @@ class _Service:
             nodes=frozenset(ids.values()),
             voters=frozenset(ids[member.dqlite_id] for member in view.members if member.role is Role.VOTER),
             answering=frozenset(ids[i] for i in ids.keys() & view.alive),
-            sound=frozenset(ids[i] for i in ids.keys() & view.alive - view.ailing.keys()),
+            healthy=frozenset(ids[i] for i in ids.keys() & view.alive - view.ailing.keys()),
             earlier=frozenset(i for i, a in view.last_answers.items() if a.changes is None and i in ids.values()),
             remembered=frozenset(known.controller_id for known in learned.known),
             departed=self._departed,

@@ -155,18 +155,18 @@ def test_leader_cannot_win_another_term_between_its_commit_and_its_change(
             cluster.start(1, 2)
             await asyncio.to_thread(cluster.wait, lambda: cluster.role_counts(1) == (3, 0, 0), "three voters")
             membership = accessor._running._membership
-            gate, await_own_commit = membership.gate, membership.gate._await_own_commit
+            gate, await_commit_in_term = membership.gate, membership.gate._await_commit_in_term
             own, other, _ = await until(gate.members, "the last promotion")
 
             async def then_lose_the_leadership_and_ask_for_it_again() -> None:
-                await await_own_commit()
+                await await_commit_in_term()
                 await hand_over(other.dqlite_id)
                 with contextlib.suppress(errors.DbAccessorError):
                     await hand_over(own.dqlite_id)
 
             async with membership.roles.lock:
                 with monkeypatch.context() as patch, pytest.raises(errors.NotLeader):
-                    patch.setattr(gate, "_await_own_commit", then_lose_the_leadership_and_ask_for_it_again)
+                    patch.setattr(gate, "_await_commit_in_term", then_lose_the_leadership_and_ask_for_it_again)
                     await gate.add(9, "controller-9-9")
 
             async def leads_again() -> bool:

@@ -63,7 +63,7 @@ def test_a_join_killed_at_any_step_ends_as_one_member_at_the_next_start(tmp_path
     assert enumerate_steps(tmp_path, run) > 4, "the steps of a join were counted"
 
 
-def go_on_alone_and_be_killed(cluster: Cluster, step: int) -> bool:
+def become_single_member_and_be_killed(cluster: Cluster, step: int) -> bool:
     cluster.form(2)
     cluster.kill(0, 1)
     cluster.configure([0], departed=["1"])
@@ -82,7 +82,7 @@ def go_on_alone_and_be_killed(cluster: Cluster, step: int) -> bool:
 
 @pytest.mark.long
 def test_going_on_alone_killed_at_any_step_ends_alone_in_one_new_epoch(tmp_path: Path):
-    assert enumerate_steps(tmp_path, go_on_alone_and_be_killed) > 4, "the steps of going on alone were counted"
+    assert enumerate_steps(tmp_path, become_single_member_and_be_killed) > 4, "the steps of going on alone were counted"
 
 
 def test_going_on_alone_refused_by_libdqlite_is_reported_and_retried(

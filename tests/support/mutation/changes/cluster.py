@@ -64,7 +64,7 @@ def changed(hello, own, *rest):
         "a change of the data directory begins without its journal",
         "dbaccessor.state.store:Store.save_journal",
         "lambda self, journal: None",
-        "tests/unit/dbaccessor/backup/recover/test_reconfigure.py::test_go_on_alone_exceeds_db_epoch_of_the_configuration",
+        "tests/unit/dbaccessor/backup/recover/test_reconfigure.py::test_become_single_member_exceeds_db_epoch_of_the_configuration",
     ),
     Change(
         "the library drops a damaged part of the log by itself",

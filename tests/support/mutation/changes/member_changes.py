@@ -7,7 +7,7 @@ _TESTS = "tests/functional/dbaccessor/member/test_change_gate.py"
 CHANGES = (
     Change(
         "a new leader changes the members before it has committed an entry of its term",
-        "dbaccessor.member.leader.change_gate:ChangeGate._await_own_commit",
+        "dbaccessor.member.leader.change_gate:ChangeGate._await_commit_in_term",
         "lambda self: asyncio.sleep(0)",
         f"{_TESTS}::test_new_leader_changes_nothing_before_it_has_committed_an_entry",
     ),

@@ -45,9 +45,9 @@ def commands(store: Store) -> Commands:
     )
     return Commands(
         store=store,
-        own=SimpleNamespace(local=SimpleNamespace()),
+        node=SimpleNamespace(local=SimpleNamespace()),
         monitor=monitor,
-        executor=SimpleNamespace(stop_node=never, go_on_alone=never, damage=""),
+        executor=SimpleNamespace(stop_node=never, become_single_member=never, damage=""),
         departure=Departure(),
         wake=asyncio.Event(),
         **{
@@ -74,7 +74,7 @@ def test_rebuild_outcome_names_the_epoch_that_it_gives_up(tmp_path: Path, monkey
     planned = Reconfigure(("controller-1-2",), "on a word", "epoch 2 was begun elsewhere")
     monkeypatch.setattr(forced_rebuild, "plan", lambda *_, force: planned)
     made = commands(Store(tmp_path))
-    made.executor.go_on_alone = lambda _: asyncio.sleep(0)
+    made.executor.become_single_member = lambda _: asyncio.sleep(0)
 
     outcome = asyncio.run(made.rebuild(force=True))
 
@@ -99,7 +99,7 @@ def test_rebuild_with_an_own_connection_problem_needs_force(tmp_path: Path, monk
     monkeypatch.setattr(forced_rebuild, "plan", plan)
     made = commands(Store(tmp_path))
     made.monitor.connection_problem = lambda: (EXPIRED, RENEW)
-    made.executor.go_on_alone = lambda _: asyncio.sleep(0)
+    made.executor.become_single_member = lambda _: asyncio.sleep(0)
 
     refused = asyncio.run(made.rebuild(force=False))
 
@@ -120,12 +120,12 @@ def test_rebuild_is_done_once_the_epoch_changed_even_if_start_fails(
     monkeypatch.setattr(forced_rebuild, "plan", lambda *_, force: Reconfigure(("controller-1-2",), "on a word"))
     made = commands(Store(tmp_path))
 
-    async def go_on_alone(_: Reconfigure) -> None:
+    async def become_single_member(_: Reconfigure) -> None:
         if raised:
             made.monitor.identity = msgspec.structs.replace(ME, epoch=Epoch(2, "b"))
         raise errors.NotReady("the disk is full")
 
-    made.executor.go_on_alone = go_on_alone
+    made.executor.become_single_member = become_single_member
 
     outcome = asyncio.run(made.rebuild(force=False))
 
@@ -155,7 +155,7 @@ def test_stop_records_the_handover_of_a_voter_replaced_during_the_announcement(t
     made = commands(Store(tmp_path))
     view = SimpleNamespace(local_role=role, leader="controller-1-2", leading=False, members=range(4))
     made.monitor.cluster_view = lambda: view
-    made.own = SimpleNamespace(local=None, running=True, stop=AsyncMock())
+    made.node = SimpleNamespace(local=None, running=True, stop=AsyncMock())
     made.peers.announce = AsyncMock(side_effect=lambda _: setattr(view, "local_role", "stand-by"))
     made.advertisement.dialer.timing.handover_seconds = 5
     made.status_record = StatusRecord(tmp_path)

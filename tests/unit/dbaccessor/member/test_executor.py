@@ -63,11 +63,11 @@ def executor(tmp_path: Path, disk: DiskOf, own: RefusedNode, monkeypatch: pytest
     return Executor(
         store=Store(tmp_path),
         disk=disk,
-        own=own,
+        node=own,
         roster=SimpleNamespace(conf=SimpleNamespace(network_latency_ms=10)),
         advertisement=Mock(),
         monitor=SimpleNamespace(identity=ME, publish=lambda: None, cluster_view=ClusterView),
-        proof=SimpleNamespace(log_problem=AsyncMock(return_value="")),
+        commit_barrier=SimpleNamespace(log_problem=AsyncMock(return_value="")),
         records=Mock(),
         status_record=Mock(),
         departure=Departure(),
@@ -144,7 +144,7 @@ def test_repair_changes_nothing_without_the_leader_proof(executor, own, repair):
     store, steps = executor.store, AsyncMock()
     steps.prove.side_effect = errors.NotReady("no commit")
     own.stop, own.stuck, own.running = steps.stop, False, False
-    executor.proof.require = steps.prove
+    executor.commit_barrier.require = steps.prove
     store.make_data_dir(ME.dqlite_id)
     store.save_identity(ME)
 

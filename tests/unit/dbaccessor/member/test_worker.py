@@ -170,7 +170,7 @@ def test_an_orderly_stop_does_not_wait_for_attempts_to_reach_others(tmp_path: Pa
     stops: list[str] = []
 
     async def steps(worker: Worker) -> None:
-        worker._own._node = NodeThatRuns(stops, worker)  # type: ignore[assignment]
+        worker._node._node = NodeThatRuns(stops, worker)  # type: ignore[assignment]
         await worker.commands.stop()
 
     play(tmp_path, lambda worker: worker._cluster_view(), steps)
@@ -196,8 +196,8 @@ def test_faulty_node_is_stopped_only_if_it_would_start_again(
     async def steps(worker: Worker) -> None:
         worker._executor.execute = execute  # type: ignore[method-assign]
         worker._peers.asked = lambda _: True  # type: ignore[method-assign]
-        worker._own._node = NodeThatRuns(stops, worker)  # type: ignore[assignment]
-        worker._own.raft._is_present = True
+        worker._node._node = NodeThatRuns(stops, worker)  # type: ignore[assignment]
+        worker._node.raft._is_present = True
         worker._status_record.set_state("serving", "")
         await worker._step()
         if not kept_by:
@@ -226,7 +226,7 @@ def test_restart_node_stops_only_if_the_node_would_start_again(
 
     async def steps(worker: Worker) -> None:
         worker._peers.asked = lambda _: True  # type: ignore[method-assign]
-        worker._own._node = NodeThatRuns(stops, worker)  # type: ignore[assignment]
+        worker._node._node = NodeThatRuns(stops, worker)  # type: ignore[assignment]
         worker._advertisement.listen_problem = listen_problem
         worker._read_conf()
         if kept_by:

@@ -139,50 +139,50 @@ def full(*_: object) -> None:
 
 
 @pytest.mark.parametrize("meets_the_end", ["save_journal", "save_identity"])
-def test_go_on_alone_on_a_full_disk_changes_nothing(survivor, recovered, monkeypatch, meets_the_end):
+def test_become_single_member_on_a_full_disk_changes_nothing(survivor, recovered, monkeypatch, meets_the_end):
     with monkeypatch.context() as small:
         small.setattr(survivor, meets_the_end, full)
         with pytest.raises(OSError, match="no space"):
-            disk_changes.go_on_alone(survivor, ME, ("controller-1-101",))
+            disk_changes.become_single_member(survivor, ME, ("controller-1-101",))
 
     assert (survivor.identity(), survivor.journal(), recovered) == (ME, None, [])
 
-    disk_changes.go_on_alone(survivor, ME, ("controller-1-101",))
+    disk_changes.become_single_member(survivor, ME, ("controller-1-101",))
     assert (survivor.identity().epoch.number, survivor.journal(), recovered) == (2, None, [ME.name])
 
 
-def test_go_on_alone_exceeds_db_epoch_of_the_configuration(survivor, recovered):
+def test_become_single_member_exceeds_db_epoch_of_the_configuration(survivor, recovered):
     """Two epochs of one number are two clusters, and neither supersedes the other."""
     (survivor.state_dir / "controller.conf").write_text('controller-id: "0"\ngeneration: 3\ndb-epoch: 5\n')
 
-    disk_changes.go_on_alone(survivor, ME, ("controller-1-101",))
+    disk_changes.become_single_member(survivor, ME, ("controller-1-101",))
 
     assert (survivor.identity().epoch.number, survivor.journal(), recovered) == (6, None, [ME.name])
 
 
-def test_go_on_alone_exceeds_the_epoch_of_put_aside_data(survivor, recovered):
+def test_become_single_member_exceeds_the_epoch_of_put_aside_data(survivor, recovered):
     survivor.save_identity(msgspec.structs.replace(ME, epoch=Epoch(7, "gg")))
     survivor.put_aside("it was replaced")
     survivor.make_data_dir(100)
     survivor.save_identity(ME)
 
-    disk_changes.go_on_alone(survivor, ME, ())
+    disk_changes.become_single_member(survivor, ME, ())
 
     assert (survivor.identity().epoch.number, recovered) == (8, [ME.name])
 
 
-def test_go_on_alone_is_undone_if_the_journal_sync_fails(survivor, recovered, monkeypatch):
+def test_become_single_member_is_undone_if_the_journal_sync_fails(survivor, recovered, monkeypatch):
     monkeypatch.setattr(survivor, "save_journal", unsynced(survivor.save_journal))
     with pytest.raises(OSError, match="cannot be synced"):
-        disk_changes.go_on_alone(survivor, ME, ())
+        disk_changes.become_single_member(survivor, ME, ())
 
     assert (survivor.identity(), survivor.journal(), recovered) == (ME, None, [])
 
 
-def test_go_on_alone_keeps_the_journal_if_the_identity_sync_fails(survivor, recovered, monkeypatch):
+def test_become_single_member_keeps_the_journal_if_the_identity_sync_fails(survivor, recovered, monkeypatch):
     monkeypatch.setattr(survivor, "save_identity", unsynced(survivor.save_identity))
     with pytest.raises(OSError, match="cannot be synced"):
-        disk_changes.go_on_alone(survivor, ME, ())
+        disk_changes.become_single_member(survivor, ME, ())
 
     assert (survivor.identity().epoch, recovered) == (survivor.journal().epoch, [])
 

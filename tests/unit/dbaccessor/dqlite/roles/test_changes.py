@@ -24,7 +24,7 @@ def cluster_of(text):
     for number, word in enumerate(text.split()):
         state, _, domain = word.partition(":")
         member = Member(number, f"controller-{number}-{number}", ROLES[state[0]])
-        cluster.append(MemberHealth(member, *STATES.get(state[1:], (Health.SOUND, True)), domain))
+        cluster.append(MemberHealth(member, *STATES.get(state[1:], (Health.HEALTHY, True)), domain))
     return cluster
 
 
@@ -113,18 +113,18 @@ def test_changes_keep_the_quorum_and_promote_only_sound_standbys(cluster):
         assert sum(voter.replicates for voter in voters) >= quorum.quorum(len(voters))
         assert len(voters) >= min(len(voters_of(before)), quorum.VOTERS)
         if isinstance(change, Assign) and change.role is Role.VOTER:
-            assert (before[change.member.dqlite_id].health, change.member.role) == (Health.SOUND, Role.STANDBY)
+            assert (before[change.member.dqlite_id].health, change.member.role) == (Health.HEALTHY, Role.STANDBY)
         before = after
 
 
 @settings(max_examples=300)
 @given(clusters(["", "", "", "!"], ["a", "b", "c", "d"]))
 def test_voters_end_sound_and_spread_over_failure_domains(cluster):
-    voters, sound = voters_of(cluster), [s for s in cluster if s.health is Health.SOUND]
+    voters, sound = voters_of(cluster), [s for s in cluster if s.health is Health.HEALTHY]
     if sum(voter.replicates for voter in voters) < quorum.quorum(len(voters)) or len(sound) < quorum.VOTERS:
         return
 
     voters = voters_of([cluster, *(after for _, after in steps(cluster))][-1])
 
-    assert [voter.health for voter in voters] == [Health.SOUND] * quorum.VOTERS
+    assert [voter.health for voter in voters] == [Health.HEALTHY] * quorum.VOTERS
     assert len({voter.domain for voter in voters}) == min(quorum.VOTERS, len({s.domain for s in sound}))

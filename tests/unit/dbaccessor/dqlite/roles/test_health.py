@@ -36,7 +36,7 @@ class Follower:
             reports = {1: Report(), **({2: self.report} if self.report else {})}
             survey = Survey(1, self.members, reports, self.progress, timing.for_latency())
             leader, standing = self.watch.judge(survey, self._now)
-            assert leader.health is Health.SOUND
+            assert leader.health is Health.HEALTHY
         return standing
 
 
@@ -46,7 +46,7 @@ def test_a_member_is_sound_only_after_it_has_acknowledged_the_end_of_the_log():
     assert follower.after(2).health is Health.UNSURE
 
     follower.stores = True
-    assert follower.after(1).health is Health.SOUND
+    assert follower.after(1).health is Health.HEALTHY
 
 
 def test_a_member_whose_log_lacks_the_present_configuration_is_not_sound():
@@ -62,7 +62,7 @@ def test_a_voter_has_failed_when_its_fault_has_lasted_for_the_hold_time(report):
     sound, follower.report = follower.report, report
     assert follower.after(2).health is Health.UNSURE
     follower.report = sound
-    assert follower.after(1).health is Health.SOUND
+    assert follower.after(1).health is Health.HEALTHY
 
     follower.report = report
     assert follower.after(2).health is Health.UNSURE
@@ -96,7 +96,7 @@ def test_a_retiring_member_has_failed_at_once_but_still_replicates():
 def test_member_that_answers_but_acknowledges_nothing_is_lagging(fault, leader_writes, role, health):
     follower = Follower(role)
     follower.leader_writes = leader_writes
-    assert follower.after(20).health is Health.SOUND
+    assert follower.after(20).health is Health.HEALTHY
 
     setattr(follower, fault, False)
     assert follower.after(5).replicates
@@ -105,7 +105,7 @@ def test_member_that_answers_but_acknowledges_nothing_is_lagging(fault, leader_w
     assert (standing.health, standing.replicates, follower.watch.lagging) == (health, False, {2})
 
     setattr(follower, fault, True)
-    assert follower.after(1).health is Health.SOUND
+    assert follower.after(1).health is Health.HEALTHY
     assert follower.watch.lagging == set()
 
 
@@ -117,7 +117,7 @@ def test_a_stand_by_that_stores_nothing_has_failed_after_the_stall_time():
     assert follower.after(55).health is Health.UNSURE
     assert follower.after(10).health is Health.FAILED
     follower.stores = True
-    assert follower.after(1).health is Health.SOUND
+    assert follower.after(1).health is Health.HEALTHY
 
 
 def test_a_stand_by_that_is_far_behind_but_advances_has_not_failed():
@@ -144,14 +144,14 @@ def test_a_spare_gets_no_entries_and_does_not_lag():
     follower = Follower(Role.SPARE)
     follower.hears = False
 
-    assert follower.after(20).health is Health.SOUND
+    assert follower.after(20).health is Health.HEALTHY
 
 
 def test_member_is_sound_by_its_configuration_without_raft_progress():
     follower = Follower(Role.STANDBY)
     follower.progress = None
 
-    assert follower.after(20).health is Health.SOUND
+    assert follower.after(20).health is Health.HEALTHY
 
 
 def test_progress_reads_the_leaders_last_index_and_accepted_results_from_raft_messages():

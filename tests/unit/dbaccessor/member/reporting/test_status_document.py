@@ -97,7 +97,7 @@ def section_of(view: Any, dropped: Iterable[str] = (), **more: Any) -> Cluster:
     document = status_document.StatusDocument(
         roster=SimpleNamespace(conf=more.get("conf"), conf_problem=None, known=SimpleNamespace(dropped=left_behind)),
         dialer=SimpleNamespace(book=AddressBook(), keyring=None),
-        own=SimpleNamespace(running=True),
+        node=SimpleNamespace(running=True),
         disk=SimpleNamespace(free_bytes=None),
         wal=SimpleNamespace(frames=None),
         status_record=SimpleNamespace(section=lambda: typed({"state": "serving", "waits": more.get("waits", ())})),

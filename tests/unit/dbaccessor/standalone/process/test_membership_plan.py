@@ -15,7 +15,7 @@ from samples.situations import NAMED, conf
 ALL, TWO = frozenset("012"), frozenset("01")
 NEW = "10.0.0.13"
 HEALTHY = membership_plan.Facts(NAMED, Changes(), 1, ALL, ALL, ALL, ALL)
-DOWN = {"answering": TWO, "sound": TWO}
+DOWN = {"answering": TWO, "healthy": TWO}
 REMOVED = {
     "conf": conf(db_bind_addresses={"0": "10.0.0.10", "1": "10.0.0.11"}, departed=("2",)),
     "changes": Changes("c", {"2": Change(4, "10.0.0.12", removed=True)}),
@@ -63,7 +63,7 @@ def test_command_changes_only_what_is_not_so_yet(request_, facts, changes):
     ("request_", "facts", "said"),
     [
         (remove("1"), DOWN, "writes would stop, because member 2 is down"),
-        (remove("1"), {"sound": TWO}, "member 2 is down or stores nothing"),
+        (remove("1"), {"healthy": TWO}, "member 2 is down or stores nothing"),
         (remove("1"), REMOVED, "member 2 is still being removed"),
         (remove("0"), {"nodes": frozenset("0"), "voters": frozenset("0")}, "the last member"),
         (remove("0"), {"voters": frozenset("0")}, "the only voter"),
