@@ -268,7 +268,8 @@ class ConfReader:
         if new.generation < self._floor:
             problem = f"generation {new.generation} is older than {self._floor}, which was already seen"
         if problem is None:
-            self.conf, self.problem = new, None
+            self.conf = new
+            self.problem = None
         else:
             self.problem = f"{self.path} is refused: {problem}"
 

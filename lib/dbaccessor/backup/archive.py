@@ -87,7 +87,8 @@ def ending(manifest: Manifest) -> bytes:
 
 def _header(name: str, size: int) -> bytes:
     info = tarfile.TarInfo(name)
-    info.size, info.mode = size, 0o600
+    info.size = size
+    info.mode = 0o600
     return info.tobuf(tarfile.GNU_FORMAT)
 
 

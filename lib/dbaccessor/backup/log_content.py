@@ -110,7 +110,8 @@ class _Reader:
             if (part := next(self._parts, None)) is None:
                 raise ValueError("a snapshot ends too early")
             self._rest += part
-        taken, self._rest = self._rest[:size], self._rest[size:]
+        taken = self._rest[:size]
+        self._rest = self._rest[size:]
         return taken
 
     def words(self, count: int) -> tuple[int, ...]:

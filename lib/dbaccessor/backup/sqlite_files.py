@@ -29,7 +29,8 @@ _LARGE_BYTES = 16 << 20
 
 def to_backup(source: Path, name: str, manifest: Manifest, folder: Path) -> Path:
     """Write a backup into `folder`, with `source` as the database `name`, and return it. Raises Refused or OSError."""
-    copy, backup = folder / "import.sqlite", folder / "import.tar"
+    copy = folder / "import.sqlite"
+    backup = folder / "import.tar"
     try:
         _copy(source.resolve(), copy)
         _vacuum_if_possible(name, copy)

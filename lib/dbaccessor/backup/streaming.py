@@ -55,7 +55,8 @@ async def stream(
         for name in wanted:
             path = content.databases.get(name, folder / "empty")
             path.touch()
-            size, digest = path.stat().st_size, hashlib.sha256()
+            size = path.stat().st_size
+            digest = hashlib.sha256()
             yield archive.header(name, size)
             with path.open("rb") as file:
                 while part := await asyncio.to_thread(_read_part, file, digest.update):

@@ -13,6 +13,8 @@ STANDBYS = 3
 
 
 class Targets(NamedTuple):
+    """A number of members for each role."""
+
     voters: int
     standbys: int
     spares: int
@@ -43,7 +45,8 @@ def targets(answering_members: int) -> Targets:
 def off_target(members: Collection[Member]) -> str | None:
     """Return a sentence that says how the roles differ from `targets`, or None. Assumes that all members answer."""
     found = [m.role for m in members]
-    have, want = Targets(*map(found.count, Role)), targets(len(found))
+    have = Targets(*map(found.count, Role))
+    want = targets(len(found))
     return None if have == want else f"there are {have}, and there should be {want}"
 
 

@@ -37,7 +37,7 @@ _ONLY_ONE = "run each member only once: stop the process that is not wanted"
 
 @dataclass(kw_only=True)
 class AddressWatch:
-    """Use this on the worker's loop."""
+    """Follows members that have moved, and bars a second process of a member. Use this on the worker's loop."""
 
     roster: Roster
     advertisement: Advertisement
@@ -79,7 +79,8 @@ class AddressWatch:
         is_led = any(answer.leading for answer in self._answers(conf).values())
         if not (ids := self._ids_here(lambda answer: answer.leading if is_led else bool(answer.leader))):
             return None
-        real, address = min(ids), conf.local_address
+        real = min(ids)
+        address = conf.local_address
         reason = f"the cluster knows {address} as member {real}, not as {conf.controller_id}"
         return Wait("id", reason, f"if this stays, restart this member with {real}={address} in `members`")
 
@@ -100,7 +101,9 @@ class AddressWatch:
         """Return a Wait if this process must not run the node now, because another process is or was this member."""
         if (conf := self._conf) is None:
             return None
-        me, process, answers = conf.controller_id, self.advertisement.dialer.process, self._answers(conf)
+        me = conf.controller_id
+        process = self.advertisement.dialer.process
+        answers = self._answers(conf)
         self._barred_by = self._barred_by or next((i for i, answer in answers.items() if process in answer.barred), "")
         if self._barred_by:
             reason = f"controller {self._barred_by} has accepted another process as controller {me}"
@@ -176,7 +179,8 @@ class AddressWatch:
         nodes = {known.controller_id for known in self.roster.known.members.known}
         nodes |= {controller_of(member.name) for member in self.cluster_view().members}
         for guess, answer in self.peers.occupants().items():
-            real, is_guess = answer.controller_id, conf.others.get(guess) == guess and guess not in nodes
+            real = answer.controller_id
+            is_guess = conf.others.get(guess) == guess and guess not in nodes
             if not is_guess or real in ("", conf.controller_id, *conf.departed):
                 continue
             is_rival = real in conf.others and not (
@@ -191,7 +195,9 @@ class AddressWatch:
         """Look for each silent member where it has called from, where others reach it, and where the file lists it."""
         if (conf := self._conf) is None:
             return
-        now, answers, places = time.monotonic(), self._answers(conf), []
+        now = time.monotonic()
+        answers = self._answers(conf)
+        places = []
         self._silent_since = {i: self._silent_since.get(i, now) for i in self.peers.silent() & conf.others.keys()}
         for member in self._silent_since:
             addresses = {call.address for call in calls.values() if call.controller_id == member}
@@ -204,7 +210,8 @@ class AddressWatch:
         self._not_followed = {}
         if not found or conf is not self.roster.conf:
             return
-        evidence, hold_seconds = self._evidence(conf, found), self.advertisement.dialer.timing.hold_seconds
+        evidence = self._evidence(conf, found)
+        hold_seconds = self.advertisement.dialer.timing.hold_seconds
         for member in found.keys() & self.peers.silent():
             address, answer = found[member]
             obstacle = moves.obstacle(member, evidence, is_long_silent=now - self._silent_since[member] >= hold_seconds)
@@ -240,7 +247,9 @@ class AddressWatch:
 
 def _id_at_local_address(conf: ControllerConf, answer: Answer) -> str | None:
     """Return the other id that the answering member has for this one's address, None if it has none."""
-    me, address, book = conf.controller_id, conf.local_address or "", AddressBook(conf.dqlite_port)
+    me = conf.controller_id
+    address = conf.local_address or ""
+    book = AddressBook(conf.dqlite_port)
     nodes = {controller_of(member.name) for member in answer.members}
     for seen in answer.sightings:
         is_guess = seen.controller_id == seen.address and seen.controller_id not in nodes

@@ -103,7 +103,8 @@ class Commands:
 
     async def leave(self) -> Outcome:
         """Ask the leader to remove this node for good. Idempotent. After a failure, the outcome says why."""
-        identity, local = self.monitor.identity, self.node.local
+        identity = self.monitor.identity
+        local = self.node.local
         if identity is not None and identity.state == "left":
             return self._have_left(identity, Outcome(True, "left already"))
         if identity is None or local is None:
@@ -207,7 +208,8 @@ class Commands:
         )
 
     async def _switch_to(self, target: str) -> Outcome:
-        view, units = self.monitor.cluster_view(), self.roster.conf.units if self.roster.conf is not None else {}
+        view = self.monitor.cluster_view()
+        units = self.roster.conf.units if self.roster.conf is not None else {}
         members = {controller_of(member.name): member for member in view.members}
         successor = members.get(next((i for i, unit in units.items() if unit == target), target))
         if not view.leader:
@@ -230,7 +232,9 @@ class Commands:
 
         Return the new leader, None if none could keep it. Raises DbAccessorError or OSError.
         """
-        identity, local, cluster_view = self.monitor.identity, self.node.local, self.monitor.cluster_view()
+        identity = self.monitor.identity
+        local = self.node.local
+        cluster_view = self.monitor.cluster_view()
         if identity is None or local is None or self.departure.stopping:
             return None
         if not quorum.has_quorum(cluster_view.members, cluster_view.alive - {identity.dqlite_id, *cluster_view.ailing}):
@@ -254,7 +258,8 @@ class Commands:
 
     async def _hand_over(self, cluster_view: ClusterView) -> None:
         """Hand over leadership, then the vote. After the first step, the other members can already write again."""
-        identity, local = self.monitor.identity, self.node.local
+        identity = self.monitor.identity
+        local = self.node.local
         self.monitor.publish()
         began = time.monotonic()
         if cluster_view.leading and identity is not None and local is not None:

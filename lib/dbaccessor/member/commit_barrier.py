@@ -27,7 +27,10 @@ from dbaccessor.state.identity import Identity
 
 @dataclasses.dataclass(frozen=True)
 class CommitBarrier:
-    """Use this only while the local node is stopped."""
+    """Waits for a commit by the leader, which shows that the cluster works without this node.
+
+    Use this only while the local node is stopped.
+    """
 
     dialer: Dialer
     peers: PeerWatch
@@ -44,13 +47,15 @@ class CommitBarrier:
         try:
             await require(Connector(client), leader, self.dialer.timing.hold_seconds)
         except errors.NotReady as error:
-            refusal, me = error.__cause__, self.dialer.caller.controller_id
+            refusal = error.__cause__
+            me = self.dialer.caller.controller_id
             if not (isinstance(refusal, RefusedByPeer) and admission.is_expelled(me, refusal.answer)):
                 raise
 
     async def log_problem(self, identity: Identity) -> str | None:
         """Return why the node must not start with its log, or None. Raises NotReady or DialError if it cannot tell."""
-        leader, directory = self.cluster_view().leader_answer, self.data_dir
+        leader = self.cluster_view().leader_answer
+        directory = self.data_dir
         if leader is not None and (address := self.dialer.book.addresses.get(leader.controller_id)) is not None:
 
             async def ask(index: int) -> log_comparison.Entry | None:
@@ -61,7 +66,8 @@ class CommitBarrier:
             # A leader that was replaced has an old log. After the commit its log is current, so compare once more.
             await self.require(leader.name)
             return await log_comparison.contradiction(directory, identity.name, ask)
-        hold_seconds, peers = self.dialer.timing.hold_seconds, self.peers.peers(ClusterIdentity(identity.cluster_uuid))
+        hold_seconds = self.dialer.timing.hold_seconds
+        peers = self.peers.peers(ClusterIdentity(identity.cluster_uuid))
         unclear = [p.controller_id for p in peers if not p.answers and (p.silent_seconds or 0.0) < hold_seconds]
         if unclear and await asyncio.to_thread(membership.voters, directory) == (identity.name,):
             # The node's log lists it as the only voter, so it would lead at once. But if its disk was rolled back, the

@@ -36,7 +36,9 @@ class _Event(ctypes.Structure):
 
 
 class CpuTimer:
-    """On expiry, writes the stacks of all threads and `message` to stderr, and exits with status 1.
+    """A timer that counts CPU time.
+
+    On expiry, writes the stacks of all threads and `message` to stderr, and exits with status 1.
 
     Keep this object for as long as the process runs. The constructor raises OSError.
     """

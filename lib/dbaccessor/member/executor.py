@@ -50,7 +50,10 @@ _T = TypeVar("_T")
 
 @dataclass(kw_only=True)
 class Executor:
-    """`damage` is why libdqlite refused to start the node on its data, or "" if it has not refused."""
+    """Applies each Action to the local node and its state directory.
+
+    `damage` is why libdqlite refused to start the node on its data, or "" if it has not refused.
+    """
 
     store: Store
     disk: Disk
@@ -68,7 +71,8 @@ class Executor:
         # Why libdqlite refused to start the node while the disk was full, or "". This does not count as damaged data.
         self._refused_without_room = ""
         # The error that leaves an interrupted change on disk to a new process, or "". If set, exit at `_ends_at`.
-        self._needs_new_process, self._ends_at = "", 0.0
+        self._needs_new_process = ""
+        self._ends_at = 0.0
         self._has_started = False
         self._inquiry_wait: actions.Wait | None = None  # Why the last inquiry has decided nothing.
 
@@ -85,7 +89,8 @@ class Executor:
             except errors.Refused as error:
                 # libdqlite now keeps the directory locked, so this process has to end. Pause first, so that an operator
                 # can read the reason, and the service manager does not restart the process in a tight loop.
-                self._needs_new_process, self._ends_at = str(error), clock.time() + _NEW_PROCESS_SECONDS
+                self._needs_new_process = str(error)
+                self._ends_at = clock.time() + _NEW_PROCESS_SECONDS
             except (errors.DbAccessorError, OSError) as error:
                 raise errors.NotReady(f"{_INTERRUPTED}: {str(error) or type(error).__name__}") from error
             finally:
@@ -321,7 +326,8 @@ class Executor:
 
         `new_term.skip_terms` says why. Later starts must not do this: a node in a newer term deposes the leader.
         """
-        first, self._has_started = not self._has_started, True
+        first = not self._has_started
+        self._has_started = True
         alone = not any(answer.running for answer in self.monitor.cluster_view().answers.values())
         if self.node.local is not None and first and alone:
             await new_term.skip_terms(self.node.local, self.advertisement.dialer.timing)

@@ -29,7 +29,7 @@ from dbaccessor.support import natural_order
 
 @dataclass(kw_only=True)
 class Monitor:
-    """Use this on the worker's loop."""
+    """Polls the local disk and node, and builds the View for `decide`. Use this on the worker's loop."""
 
     store: Store
     disk: Disk
@@ -65,11 +65,13 @@ class Monitor:
 
     def publish(self) -> None:
         """Update what this controller tells other controllers about itself."""
-        running, end = self.node.running, self._log_end.of(self.identity, running=self.node.running)
+        running = self.node.running
+        end = self._log_end.of(self.identity, running=self.node.running)
         leader = self.cluster_view().leader if running else ""
         if leader:
             self._had_leader_at = time.monotonic()
-        health, fault = self.roles.health, self.node.raft.fault
+        health = self.roles.health
+        fault = self.node.raft.fault
         state = Answer(
             accepted=True,
             holds_data=running or self.store.has_files(),
@@ -112,7 +114,8 @@ class Monitor:
         return cluster_view
 
     async def _watch_raft(self, cluster_view: ClusterView) -> None:
-        node, answer = self.node, cluster_view.leader_answer
+        node = self.node
+        answer = cluster_view.leader_answer
         if node.local is not None and node.terms is not None:
             leader = None if answer is None else MemberFact(answer.dqlite_id, answer.name, "voter")
             await node.raft.poll(
@@ -122,7 +125,9 @@ class Monitor:
     def view(self, cluster_view: ClusterView, damage: str) -> situation.View:
         """Return everything that `decide` needs to know. `damage` is why the node could not start on its data."""
         self.roster.remember_answers(self.peers.answers())
-        members, marked_id, copied = self.roster.known.members, self.store.marked_id(), self._copied()
+        members = self.roster.known.members
+        marked_id = self.store.marked_id()
+        copied = self._copied()
         end = self._log_end.of(self.identity, running=False)
         known = {k.name for k in members.known if not k.dropped} | {m.name for m in cluster_view.members}
         answer = cluster_view.leader_answer

@@ -112,7 +112,8 @@ class NodeManager:
         terms.indexes.consult(node)
         terms.begin(node.stored_term)
         self._node = node
-        self._name, self._latency_ms = identity.name, latency_ms
+        self._name = identity.name
+        self._latency_ms = latency_ms
         self.local = LocalNode(identity.dqlite_id)
         self._silent_since = math.inf
         log.info("node %s runs", identity.name)
@@ -146,12 +147,15 @@ class NodeManager:
 
     async def stop(self, limit_seconds: float = _STOP_SECONDS) -> None:
         """Stop the node, and wait for its threads. On a timeout, `stuck` becomes true. Raises DbAccessorError."""
-        node, self._node = self._node, None
+        node = self._node
+        self._node = None
         if self.local is not None:
             self.local.close()
         if self.terms is not None:
             self.terms.end()
-        self.local, self.probe, self.terms = None, None, None
+        self.local = None
+        self.probe = None
+        self.terms = None
         self.raft.record_stop()
         watchdog.rest()
         if node is None or self.stuck:
@@ -166,7 +170,8 @@ class NodeManager:
 
     async def finish(self, limit_seconds: float) -> None:
         """Wait for a hanging libdqlite call, then stop its node. On a timeout, abandon the node, but never free it."""
-        call, node = self._late, self._late_node
+        call = self._late
+        node = self._late_node
         if call is None or node is None:
             return
         await asyncio.wait({call}, timeout=limit_seconds)
@@ -181,7 +186,8 @@ class NodeManager:
 
     def _call(self, node: Node, function: Callable[[], Any]) -> asyncio.Future[Any]:
         """Start a call that may never return. It runs in a daemon thread, as asyncio's threads would block the exit."""
-        self._late, self._late_node = _in_thread(function), node
+        self._late = _in_thread(function)
+        self._late_node = node
         return self._late
 
     def _came_back(self) -> None:

@@ -31,6 +31,8 @@ _ROWS = (
 
 @dataclass(frozen=True)
 class NodeRow:
+    """A member's row in the table `controller_node`."""
+
     controller_id: str
     name: str
     address: str

@@ -35,6 +35,8 @@ _ANNOUNCE_SECONDS = 0.25
 
 @dataclass
 class _Record:
+    """One peer's last answer, or how long and why it has been silent."""
+
     conversation: Conversation
     answer: Answer | None = None
     asked_at: float = float("-inf")  # When the question for `answer` was sent.
@@ -85,12 +87,14 @@ class PeerWatch:
 
     async def _ask_all(self) -> bool:
         """Return whether there is news: a changed or missing answer, or a change in the controllers or addresses."""
-        last_round, self._last_round = self._last_round, time.clock_gettime(time.CLOCK_BOOTTIME)
+        last_round = self._last_round
+        self._last_round = time.clock_gettime(time.CLOCK_BOOTTIME)
         expected = self._dialer.timing.watch_seconds + self._dialer.timing.ask_seconds
         if self._last_round - last_round > expected + _PAUSE_SECONDS:
             for record in self._records.values():
                 _begin_anew(record)
-        before, asked_before = self.answers(), self._asked_all
+        before = self.answers()
+        asked_before = self._asked_all
         targets = dict(self._targets())
         for gone in set(self._records) - set(targets):
             self._records.pop(gone).conversation.close()
@@ -149,7 +153,8 @@ class PeerWatch:
         """Restart the silence timer of a controller that has connected to us. This does not count as an answer."""
         record = self._records.get(hello.controller_id)
         if record is not None and hello.absence:
-            record.absence, record.absent_since = hello.absence, time.monotonic()
+            record.absent_since = time.monotonic()
+            record.absence = hello.absence
         if record is not None and record.silent_since is not None:
             self._loop.call_soon_threadsafe(_begin_anew, record)
 
@@ -223,12 +228,17 @@ class PeerWatch:
             answer = await record.conversation.ask()
         except DialError as error:
             if time.monotonic() - asked_at > self._dialer.timing.ask_seconds + _LOCAL_DELAY_SECONDS:
-                record.silent_since, record.unanswered = None, 0
+                record.silent_since = None
+                record.unanswered = 0
                 asked_at = time.monotonic()
             self._silent(record, asked_at, str(error))
-            record.distrusted, record.cause, record.occupant = isinstance(error, Distrusted), error.__cause__, None
+            record.distrusted = isinstance(error, Distrusted)
+            record.cause = error.__cause__
+            record.occupant = None
             return
-        record.distrusted, record.cause, record.occupant = False, None, None
+        record.distrusted = False
+        record.cause = None
+        record.occupant = None
         if answer.controller_id != controller_id:
             # Another controller has this address, or had it when the connection was opened. So connect again next time.
             record.conversation.look_elsewhere()
@@ -237,10 +247,15 @@ class PeerWatch:
             return
         if record.problem or not _is_steady(record.answer, answer):
             record.steady_since = time.monotonic()
-        record.answer, record.asked_at, record.answered_at = answer, asked_at, time.monotonic()
-        record.silent_since, record.unanswered, record.problem = None, 0, ""
+        record.answered_at = time.monotonic()
+        record.answer = answer
+        record.asked_at = asked_at
+        record.silent_since = None
+        record.unanswered = 0
+        record.problem = ""
         if answer.running and not answer.retiring and asked_at > record.absent_since:
-            record.absence, record.absent_since = "", float("-inf")
+            record.absent_since = float("-inf")
+            record.absence = ""
 
     @staticmethod
     def _silent(record: _Record, since: float, problem: str) -> None:
@@ -257,4 +272,5 @@ def _is_steady(before: Answer | None, after: Answer) -> bool:
 def _begin_anew(record: _Record) -> None:
     """Measure the silence of this controller from zero again, if the controller is silent."""
     if record.silent_since is not None:
-        record.silent_since, record.unanswered = time.monotonic(), 0
+        record.silent_since = time.monotonic()
+        record.unanswered = 0

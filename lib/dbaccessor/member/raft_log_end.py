@@ -64,8 +64,10 @@ class LogEnd:
         """
         running = silent_seconds is not None
         if (identity, running) != self._of:
-            self._of, self._end = (identity, running), UNKNOWN
-            self._since, self._read = self._loop.time(), False
+            self._of = (identity, running)
+            self._end = UNKNOWN
+            self._since = self._loop.time()
+            self._read = False
         if silent_seconds is not None:
             # Reading the log's segment files on every call would be too expensive, so wait for `hold_seconds` first.
             leaderless = silent_seconds >= hold_seconds
@@ -76,9 +78,11 @@ class LogEnd:
             except OSError as error:
                 if str(error) != self._trouble:
                     log.warning("cannot find the end of the log: %s; trying again", error)
-                self._trouble, self._since = str(error), self._loop.time()
+                self._trouble = str(error)
+                self._since = self._loop.time()
                 return
-            self._read, self._end = True, _end(LastEntry(found.term, found.index), role)
+            self._end = _end(LastEntry(found.term, found.index), role)
+            self._read = True
             if not found.complete:
                 log.warning("cannot find the end of the log: %s", found.damage)
                 self._end = End(damage=found.damage)

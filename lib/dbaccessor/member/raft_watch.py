@@ -35,11 +35,15 @@ _IGNORING_SECONDS = 2.0
 _MESSAGES = 10
 _REFUSALS = 100
 # The pause between restarts doubles from the first value to the second, because a fault may return each time.
-_MIN_PAUSE_SECONDS, _MAX_PAUSE_SECONDS = 10.0, 600.0
+_MIN_PAUSE_SECONDS = 10.0
+_MAX_PAUSE_SECONDS = 600.0
 
 
 class RaftWatch:
-    """Outlives the runs of the node. `fault` is "" or one of the sentences above, and stays until the node follows."""
+    """Detects a node that runs, but can no longer follow a leader.
+
+    Outlives the runs of the node. `fault` is "" or one of the sentences above, and stays until the node follows.
+    """
 
     def __init__(self, clock: Callable[[], float] = time.monotonic) -> None:
         self.fault = ""
@@ -64,7 +68,9 @@ class RaftWatch:
                 min(2 * self._pause_seconds, _MAX_PAUSE_SECONDS) if is_repeated else _MIN_PAUSE_SECONDS
             )
             self._restart_at = now + self._pause_seconds
-        self._is_present, self._leaderless, self._mute = False, None, None
+        self._is_present = False
+        self._leaderless = None
+        self._mute = None
 
     async def poll(
         self, node: LocalNode, terms: Terms, probe: Probe | None, role: str, leader: MemberFact | None, timing: Timing
@@ -78,7 +84,8 @@ class RaftWatch:
         is_leaderless = self._stays_leaderless(terms.spoken if votes and not probe.leader else None)
         is_mute = await self._stays_mute(node, following, None if votes else leader, timing)
         if fault := STOPPED if is_leaderless or is_mute else _fault_in(following, timing):
-            self.fault, self._is_present = fault, True
+            self.fault = fault
+            self._is_present = True
         elif not self._is_present or following.unanswered < _MESSAGES:
             self._is_present = False
             leads = any(m.dqlite_id == terms.dqlite_id and m.name == probe.leader for m in probe.members)

@@ -75,11 +75,13 @@ class MemberRecords:
             soon = not self.announced and not _is_final(failure)
             await ticks.next_tick(_UNANNOUNCED_SECONDS if soon else _PAUSE_SECONDS)
             cluster_view = self.cluster_view()
-            identity, conf = cluster_view.identity, self.roster.conf
+            identity = cluster_view.identity
+            conf = self.roster.conf
             writable = cluster_view.leader and not self.departure.stopping
             if identity is None or conf is None or identity.state != "member" or not writable:
                 # The row cannot be written now. That is not a `problem`: the status already reports the cause.
-                self.problem, self._failing_since = "", None
+                self.problem = ""
+                self._failing_since = None
                 continue
             try:
                 if not self.announced or conf.local_address != self._announced_address:
@@ -110,8 +112,10 @@ class MemberRecords:
             if _is_final(error) or loop.time() - since >= _QUIET_SECONDS:
                 self.problem = f"its row cannot be written into the database: {error}"
             raise
-        self.problem, self._failing_since = "", None
-        self._announced_as, self._announced_address = identity, conf.local_address
+        self.problem = ""
+        self._failing_since = None
+        self._announced_as = identity
+        self._announced_address = conf.local_address
         self.on_announced()
 
     async def remember(self, identity: Identity, cluster_view: ClusterView, conf: ControllerConf) -> None:
@@ -157,9 +161,11 @@ class MemberRecords:
             closed=disk_log.closed_until(self.data_dir),
             addresses={i: a for i, a in addresses.items() if i in listed or i not in conf.departed},
         )
+        if not cluster_view.leading:
+            return
         # A leader may have removed a member, and died before it deleted the member's row. So delete such rows here.
         # They would block each schema patch that needs a newer version, and clients would still get the old address.
-        for row in rows if cluster_view.leading else ():
+        for row in rows:
             if row.controller_id in conf.departed and row.name not in current:
                 await node_rows.delete(self.database, row.name)
                 log.info("deleted the row that departed member %s left behind", row.name)

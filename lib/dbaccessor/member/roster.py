@@ -36,7 +36,8 @@ class Roster:
     @property
     def listed(self) -> Mapping[str, str]:
         """Return the addresses in the file, by the members' real ids."""
-        written, unmoved = self._reader.conf, msgspec.structs.replace(self.known.members, moved={})
+        written = self._reader.conf
+        unmoved = msgspec.structs.replace(self.known.members, moved={})
         return {} if written is None else member_list.corrected(written, unmoved).db_bind_addresses
 
     @property
@@ -62,7 +63,8 @@ class Roster:
             log.error("%s", self._reader.problem)
         if self._reader.conf is None:
             return False
-        conf, listed = member_list.corrected(self._reader.conf, self.known.members), self.listed
+        conf = member_list.corrected(self._reader.conf, self.known.members)
+        listed = self.listed
         log.info("configuration generation %d: %s", conf.generation, conf.db_bind_addresses)
         before = self.known.members
         has_run = self._advertisement.identity is not None and before.generation > 0
@@ -77,7 +79,8 @@ class Roster:
         return True
 
     def update_addresses(self) -> None:
-        members, written = self.known.members, self._reader.conf
+        members = self.known.members
+        written = self._reader.conf
         corrected = None if written is None else member_list.corrected(written, members)
         if corrected != self._conf:
             self._conf = corrected
@@ -103,7 +106,8 @@ class Roster:
 
     def remember_move(self, controller_id: str, address: str) -> None:
         """Reach this controller at `address`, until it moves again or the file gives it another address."""
-        members, listed = self.known.members, self.listed.get(controller_id, address)
+        members = self.known.members
+        listed = self.listed.get(controller_id, address)
         moved = {i: move for i, move in members.moved.items() if i != controller_id}
         if address != listed:
             moved[controller_id] = Move(listed, address)

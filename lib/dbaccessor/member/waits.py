@@ -52,7 +52,8 @@ class StatusRecord:
         if state != self.state:
             log.info("state %s: %s", state, reason)
             self._since = time.time()
-        self.state, self._reason = state, reason
+        self.state = state
+        self._reason = reason
         if state != "serving":
             self._not_serving_since = self._not_serving_since or time.monotonic()
         elif self._not_serving_since is not None:

@@ -59,7 +59,10 @@ def rest() -> None:
 
 
 class Watchdog:
-    """`node` returns the running node, or None. Does nothing unless `enable` was called."""
+    """Ends the process if one of its loops spins.
+
+    `node` returns the running node, or None. Does nothing unless `enable` was called.
+    """
 
     def __init__(self, node: Callable[[], LocalNode | None]) -> None:
         self._node = node

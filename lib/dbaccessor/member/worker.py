@@ -100,7 +100,8 @@ class Worker:
         self._status_record = status_record = StatusRecord(state_dir)
         self._node = node = NodeManager(store.data_dir)
         self.metrics = metrics = Metrics()
-        disk, view = Disk(state_dir), self._cluster_view
+        disk = Disk(state_dir)
+        view = self._cluster_view
         gate = ChangeGate(lambda: local_leader.connect(node))
 
         # The other controllers.
@@ -219,10 +220,8 @@ class Worker:
 
     async def run(self) -> None:
         """Run the node until cancelled. Raises only errors that need an operator or a new process."""
-        advertisement, node_paths = (
-            self._advertisement,
-            (self._store.state_dir / directory_lock.LOCK, self._store.data_dir),
-        )
+        advertisement = self._advertisement
+        node_paths = (self._store.state_dir / directory_lock.LOCK, self._store.data_dir)
         with forks.withholding(lambda: forks.NodeResources(node_paths, advertisement.dialer.book.port)):
             self._monitor.load()
             advertisement.proxy.start()
@@ -239,11 +238,13 @@ class Worker:
                 await advertisement.proxy.stop()
 
     def _cluster_view(self) -> ClusterView:
-        advertisement, role = self._advertisement, self._roster.known.members.role
+        advertisement = self._advertisement
+        role = self._roster.known.members.role
         # The other members hear of a new leader within one heartbeat.
         outdated = self._peers.asked_before(self._node.leader_since + advertisement.dialer.timing.heartbeat_seconds)
         answers = {i: answer for i, answer in self._peers.answers().items() if not advertisement.is_foreign(answer)}
-        last, absences = self._peers.last_answers(), self._peers.absences()
+        last = self._peers.last_answers()
+        absences = self._peers.absences()
         facts = advertisement.proxy.facts
         unsettled = self._peers.unsettled(self._node.leader_since)
         return ClusterView(
@@ -256,7 +257,8 @@ class Worker:
         return cluster_view
 
     def _problems(self, restart: str | None = None) -> Problems:
-        problems, addresses = self._monitor.problems(), self._addresses.waits()
+        problems = self._monitor.problems()
+        addresses = self._addresses.waits()
         return dataclasses.replace(problems, registry=self._records.problem, restart=restart, addresses=addresses)
 
     async def _keep_deciding(self) -> None:
@@ -301,7 +303,8 @@ class Worker:
                 await self._executor.stop_node()
             self._status_record.decided(mistaken, self._problems(), leader=False, running=False, announced=False)
             return
-        view, kept_from_restart = self._monitor.view(cluster_view, self._executor.damage), None
+        view = self._monitor.view(cluster_view, self._executor.damage)
+        kept_from_restart = None
         if (why := self._node.restart_reason) and not self._advertisement.unreachable:
             if problem := decide.restart_problem(view):
                 kept_from_restart = f"{why}; the node cannot restart: {problem}"
@@ -372,7 +375,8 @@ class Worker:
             epoch=identity.epoch,
             port=self._advertisement.dialer.book.port,
         )
-        dialer, data_dir = self._advertisement.dialer, self._store.data_dir
+        dialer = self._advertisement.dialer
+        data_dir = self._store.data_dir
         return streaming.stream(self._connector, dialer, data_dir, wanted, listed, manifest)
 
     @property

@@ -92,7 +92,8 @@ def replace_data(
     `identity` has a new id and a new epoch. `build` returns the members that are left behind (`_leave_behind`). The old
     data is put aside. Raises DbAccessorError, OSError, or any error of `build`.
     """
-    before, epoch = store.identity(), identity.epoch
+    before = store.identity()
+    epoch = identity.epoch
     journal = Journal(operation=operation, dqlite_id=identity.dqlite_id, epoch=epoch, replaced=before)
     try:
         store.save_journal(journal)
@@ -112,7 +113,8 @@ def finish(store: Store) -> str | None:
     journal = store.journal()
     if journal is None:
         return None
-    operation, identity = journal.operation, store.identity()
+    operation = journal.operation
+    identity = store.identity()
     if operation not in ("reconfigure", *_REPLACING):
         raise RuntimeError(f"journal.json names the unknown operation {operation!r}: refresh this unit or program")
     done = identity is not None and identity.epoch == journal.epoch

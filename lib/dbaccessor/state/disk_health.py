@@ -30,12 +30,17 @@ _REPAIR = "repair the disk, and then restart this controller"
 
 
 class Fault(NamedTuple):
+    """What is wrong with the disk, and what an operator can do."""
+
     problem: str
     remedy: str
 
 
 class Disk:
-    """`fault` is None while the disk is healthy. `free_bytes` is None if it is unknown."""
+    """Checks that the state directory's disk has room, and takes writes.
+
+    `fault` is None while the disk is healthy. `free_bytes` is None if it is unknown.
+    """
 
     def __init__(self, directory: Path) -> None:
         self._directory = directory
@@ -72,11 +77,13 @@ class Disk:
         seconds = time.monotonic() - self._began
         if self._writing is None:
             if seconds >= _WRITE_PERIOD_SECONDS:
-                self._began, self._writing = time.monotonic(), futures.Future()
+                self._began = time.monotonic()
+                self._writing = futures.Future()
                 # A daemon thread, because a write that hangs must not keep the process from exiting.
                 threading.Thread(target=self._write, args=(self._writing,), name="disk-check", daemon=True).start()
         elif self._writing.done():
-            self._write_fault, self._writing = self._writing.result(), None
+            self._write_fault = self._writing.result()
+            self._writing = None
         elif seconds >= _HANG_SECONDS:
             return Fault(
                 f"the disk of {self._directory} hangs: a write takes over {_HANG_SECONDS:g} s", "check the disk"

@@ -42,7 +42,10 @@ def withdrawal(objection: str) -> tuple[str, str]:
 
 
 class Identity(msgspec.Struct, frozen=True, rename="kebab", kw_only=True):
-    """`state` is "joining" until the leader has confirmed the membership, then "member", and "left" after leaving."""
+    """The content of identity.json: which node this is, in which cluster and epoch.
+
+    `state` is "joining" until the leader has confirmed the membership, then "member", and "left" after leaving.
+    """
 
     cluster_uuid: str
     controller_id: str

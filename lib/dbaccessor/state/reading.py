@@ -30,6 +30,8 @@ _T = TypeVar("_T", Identity, Members, Journal, DbState)
 
 
 class StateReader:
+    """Reads the files of one state directory. A damaged file counts as missing."""
+
     def __init__(self, state_dir: Path) -> None:
         self.state_dir = state_dir
         self.data_dir = state_dir / DATA

@@ -60,7 +60,8 @@ class Store(StateReader):
         The identity's cluster (or `cluster_uuid`, if there is no identity) is first added to `Members.held`. The
         recorded role is cleared too, because the next identity begins without a vote and without a log.
         """
-        identity, members = self.identity(), self.members()
+        identity = self.identity()
+        members = self.members()
         cluster = identity.cluster_uuid if identity is not None else cluster_uuid
         held = tuple(dict.fromkeys((*members.held, cluster)))
         without = msgspec.structs.replace(members, role="", closed=0, held=held, foreign=(), unheard=())

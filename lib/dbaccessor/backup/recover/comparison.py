@@ -68,6 +68,8 @@ class Candidate:
 
 @dataclass(frozen=True)
 class Loss:
+    """What a recovery loses of the data in one directory."""
+
     path: Path
     sentence: str
     entries: int = 0
@@ -75,7 +77,9 @@ class Loss:
 
 @dataclass(frozen=True)
 class Plan:
-    """`chosen` becomes the only member, in epoch `epoch_number`. If no directory can be chosen, `refusal` says why.
+    """What a recovery would do.
+
+    `chosen` becomes the only member, in epoch `epoch_number`. If no directory can be chosen, `refusal` says why.
 
     `absent` are the members whose directories were not given: their data may be newer. `needs_force` is true if another
     controller has a leader or newer data. The last warning then names that controller.
@@ -105,10 +109,14 @@ def _inspect(path: Path) -> Candidate:
     data_dir = path if bare else store.data_dir
     if not path.is_dir():
         return Candidate(path, data_dir, problem="it is no directory")
-    problem, notes = "", []
-    identity, journal, members = None, None, Members()
+    problem = ""
+    notes = []
+    identity = None
+    journal = None
+    members = Members()
     try:
         # A directory under aside/ has a copy of identity.json, but no members.json and no journal.json.
+        # This is one assignment, so that no file counts if any of them is of a newer version.
         identity, journal, members = store.identity(), store.journal(), store.members()
     except NewerFile as error:
         problem = str(error)
@@ -229,7 +237,8 @@ def of_one_cluster(candidates: Iterable[Candidate], identity: Identity | None) -
 
 def _loss(chosen: Candidate, other: Candidate) -> Loss | None:
     """Return what `chosen` lacks of the data in `other`, None if `chosen` certainly has all of it."""
-    mine, its = chosen.identity, other.identity
+    mine = chosen.identity
+    its = other.identity
     if other is chosen:
         if chosen.log.complete:
             return None
@@ -262,7 +271,8 @@ def members_known(candidates: Iterable[Candidate]) -> tuple[Known, ...]:
     """Return every member that any of these directories knows, sorted by raft name."""
     found: tuple[Known, ...] = ()
     for candidate in candidates:
-        identity, members = candidate.identity, candidate.members
+        identity = candidate.identity
+        members = candidate.members
         if identity is not None and not any(k.name == identity.name for k in found):
             found = merge_known(found, [Known(identity.controller_id, identity.name)])
         for known in (k for k in members.known if not k.dropped):

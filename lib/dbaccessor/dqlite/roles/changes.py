@@ -18,6 +18,8 @@ from dbaccessor.dqlite.protocol.wire import Member, Role
 
 
 class Health(enum.Enum):
+    """The leader's verdict on a member."""
+
     HEALTHY = enum.auto()  # It answers and, unless it is a spare, has caught up with the leader's log.
     UNSURE = enum.auto()  # It is catching up, or has only just failed. It keeps its role, and gets no higher one.
     FAILED = enum.auto()  # It has failed for some time, or is about to stop. Another member should take its role.
@@ -35,6 +37,8 @@ class MemberHealth:
 
 @dataclass(frozen=True)
 class Assign:
+    """Give `member` this role."""
+
     member: Member
     role: Role
     reason: str
@@ -100,7 +104,8 @@ def _drop_surplus(holders: Sequence[MemberHealth], wanted: int, leader_id: int, 
 
 
 def _fill_voters(cluster: Sequence[MemberHealth]) -> Assign | Wait | None:
-    voters, standbys = _with_role(cluster, Role.VOTER), _with_role(cluster, Role.STANDBY)
+    voters = _with_role(cluster, Role.VOTER)
+    standbys = _with_role(cluster, Role.STANDBY)
     staying = [voter for voter in voters if voter.health is not Health.FAILED]
     if len(staying) >= quorum.VOTERS or len(voters) > quorum.VOTERS:
         return None

@@ -45,6 +45,8 @@ class Survey:
 
 @dataclass
 class _Record:
+    """What the leader remembers of one member's progress and faults."""
+
     # The index that the member has to acknowledge next, and since when.
     due_index: int = 0
     due_since: float = math.inf
@@ -57,7 +59,9 @@ class _Record:
 
 
 class HealthWatch:
-    """Call `judge` about twice a second. It updates these attributes, which name members by Dqlite id:
+    """Judges the members' health from a series of surveys.
+
+    Call `judge` about twice a second. It updates these attributes, which name members by Dqlite id:
 
     - `lagging`: the members that answer, but store no new entries
     - `refusing`: those of them that keep refusing the leader's messages, so neither disk nor network is the cause
@@ -76,7 +80,8 @@ class HealthWatch:
     def judge(self, survey: Survey, now: float) -> list[MemberHealth]:
         """Return the standing of each member at the monotonic time `now`."""
         term, last_index = survey.progress.sent if survey.progress is not None else (0, 0)
-        earlier, self._term = self._records if term == self._term else {}, term
+        earlier = self._records if term == self._term else {}
+        self._term = term
         self._records = {m.dqlite_id: earlier.get(m.dqlite_id) or _Record() for m in survey.members}
         for member in survey.members:
             self._measure(member, survey, last_index, now)
@@ -97,23 +102,30 @@ class HealthWatch:
         return cluster
 
     def _measure(self, member: Member, survey: Survey, last_index: int, now: float) -> None:
-        dqlite_id, record = member.dqlite_id, self._records[member.dqlite_id]
+        dqlite_id = member.dqlite_id
+        record = self._records[member.dqlite_id]
         if dqlite_id not in survey.reports or member.role is Role.SPARE:
-            record.due_since, record.current_at = math.inf, -math.inf
+            record.due_since = math.inf
+            record.current_at = -math.inf
         elif dqlite_id == survey.leader_id or survey.progress is None:
-            record.due_since, record.current_at = math.inf, now
+            record.due_since = math.inf
+            record.current_at = now
         else:
             # Require a new acknowledgement even if the log has not grown: heartbeats must reach the member too.
             stored = survey.progress.stored.get(dqlite_id)
             if stored is not None and stored.last_index != record.stored_index:
-                record.stored_index, record.moved_at = stored.last_index, now
+                record.stored_index = stored.last_index
+                record.moved_at = now
             if stored is not None and stored.at >= record.due_since and stored.last_index >= record.due_index:
-                record.due_since, record.current_at = math.inf, record.due_since
+                record.current_at = record.due_since
+                record.due_since = math.inf
             if record.due_since == math.inf:
-                record.due_index, record.due_since = last_index, now
+                record.due_index = last_index
+                record.due_since = now
 
     def _standing(self, member: Member, survey: Survey, now: float) -> MemberHealth:
-        record, report = self._records[member.dqlite_id], survey.reports.get(member.dqlite_id)
+        record = self._records[member.dqlite_id]
+        report = survey.reports.get(member.dqlite_id)
         lags = member.dqlite_id in self.lagging
         # A stand-by that lags may be receiving a large snapshot. Its replacement would have to start from zero.
         stalls = now - max(record.due_since, record.moved_at) >= survey.timing.stall_seconds

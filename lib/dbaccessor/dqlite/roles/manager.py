@@ -38,7 +38,9 @@ class Leader(Protocol):
 
 
 class RoleManager:
-    """Hold `lock` to add or remove a member, because raft accepts only one change of the configuration at a time.
+    """Assigns the roles while the local node leads.
+
+    Hold `lock` to add or remove a member, because raft accepts only one change of the configuration at a time.
 
     `pending` says which change is under way or what it waits for, and is "" if there is none. `health` has the
     latest judgement of the members, and is empty while the node does not lead. `assign` gives the member with

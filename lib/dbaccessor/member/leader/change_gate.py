@@ -32,7 +32,9 @@ _ANSWER_SECONDS = 5.0
 
 
 class ChangeGate:
-    """`connect` returns a new connection to the local node, whose deadline limits the wait for the term's first commit.
+    """Sends changes of members and roles to the local node, once it has committed an entry of its term.
+
+    `connect` returns a new connection to the local node, whose deadline limits the wait for the term's first commit.
 
     Each change raises NotReady, NotLeader or Refused if nothing was changed, and Indefinite if that is unknown.
     """

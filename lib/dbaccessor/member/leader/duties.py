@@ -59,11 +59,14 @@ class LeaderDuties:
         of the leader's unit is down, take over after a new node has waited for some seconds.
         Only a voter with a newer configuration takes leadership, so two voters cannot take it from each other in turn.
         """
-        view, clock = self.cluster_view(), asyncio.get_running_loop().time()
-        identity, conf = view.identity, self.roster.conf
+        view = self.cluster_view()
+        clock = asyncio.get_running_loop().time()
+        identity = view.identity
+        conf = self.roster.conf
         if identity is None or conf is None or view.leader in ("", identity.name) or view.local_role != "voter":
             return
-        answer, waiting = view.leader_answer, view.alive - {m.dqlite_id for m in view.members}
+        answer = view.leader_answer
+        waiting = view.alive - {m.dqlite_id for m in view.members}
         behind = answer is not None and answer.generation < conf.generation
         keeps_out = behind and any(i in conf.others and a.dqlite_id in waiting for i, a in view.answers.items())
         self._kept_out_since = min(self._kept_out_since, clock) if keeps_out else math.inf

@@ -34,6 +34,8 @@ class Leading:
 
 @dataclass(frozen=True, kw_only=True)
 class LocalLeader:
+    """The local node as a leader, with the answers of its peers."""
+
     node: NodeManager
     peers: PeerWatch
     dialer: Dialer
@@ -47,7 +49,8 @@ class LocalLeader:
 
     def leading(self) -> Leading | None:
         """Return None if this node does not lead, or is about to stop."""
-        view, conf = self.cluster_view(), self.roster.conf
+        view = self.cluster_view()
+        conf = self.roster.conf
         if self.departure.stopping or view.identity is None or conf is None or not view.leading:
             return None
         return Leading(view.identity.dqlite_id, conf, view.members, view.alive)

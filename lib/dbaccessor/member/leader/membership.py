@@ -90,7 +90,8 @@ class Membership:
         leading = self.leader.leading()
         if leading is None:
             return Outcome(False, "this node does not lead now")
-        conf, controller_id = leading.conf, request.controller_id
+        conf = leading.conf
+        controller_id = request.controller_id
         if request.operation == "join" and controller_id in conf.departed:
             return Outcome(False, f"controller {controller_id} departed (generation {conf.generation})")
         # Under the charm, the certificate is proof enough: only units of the application get one. The leader's file

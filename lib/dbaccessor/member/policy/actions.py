@@ -44,6 +44,8 @@ class Bootstrap:
 
 @dataclass(frozen=True)
 class Start:
+    """Start the node on the data that it has."""
+
     reason: str
 
 

@@ -26,7 +26,9 @@ _REMEDY = (
 
 @dataclass(frozen=True)
 class ClusterIdentity:
-    """`epoch` is None if the name is enough: the charm draws it at random, or this node has joined no cluster.
+    """What tells this node's cluster from others.
+
+    `epoch` is None if the name is enough: the charm draws it at random, or this node has joined no cluster.
 
     `nodes` are the raft names of the members that this node remembers, and `local_node` is its own.
     """

@@ -26,7 +26,8 @@ COPY: Final = "the data directory is a copy or incomplete, and may lack the newe
 
 
 def decide(view: View, conf: ControllerConf, identity: Identity) -> PutAside | Reconfigure | Wait:
-    local_end, recover = view.disk.last, remedies.of(conf).recover
+    local_end = view.disk.last
+    recover = remedies.of(conf).recover
     logs = [p for p in view.peers if p.holds_data and p.epoch == identity.epoch and not p.empty]
     for peer in logs:
         if peer.running and peer.last >= local_end > NO_ENTRY:

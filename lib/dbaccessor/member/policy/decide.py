@@ -80,7 +80,8 @@ def restart_problem(view: View) -> str | None:
     In many situations, `decide` lets a running node continue, but would not start a stopped one.
     """
     action = decide(dataclasses.replace(view, running=None))
-    identity, conf = view.disk.identity, view.conf
+    identity = view.disk.identity
+    conf = view.conf
     if identity is None or conf is None or not isinstance(action, Start | Join):
         return action.reason
     later = epochs.later_epoch(conf, identity)

@@ -21,7 +21,9 @@ def plan(view: View, voters: frozenset[str], *, force: bool) -> Reconfigure | st
 
     `voters` are the raft names of the voters in this node's own log.
     """
-    identity, running, told = view.disk.identity, view.running, remedies.of(view.conf)
+    identity = view.disk.identity
+    running = view.running
+    told = remedies.of(view.conf)
     if identity is None or identity.state != "member" or identity.superseded is not None:
         return "this node is no member of a cluster: choose one that is"
     if running is None or not running.answers:

@@ -17,7 +17,8 @@ _ROLES: Final = ("voter", "stand-by", "spare")
 
 
 def of(status: Status) -> Headline:
-    local, cluster = _controller(status), status.cluster
+    local = _controller(status)
+    cluster = status.cluster
     if cluster is None:
         return Headline(local, Line("waiting", "no cluster yet"))
     if not _serves(status) or any(wait.for_ == "listen" for wait in status.waits):
@@ -30,7 +31,8 @@ def _serves(status: Status) -> bool:
 
 
 def _controller(status: Status) -> Line:
-    cluster, waits = status.cluster, status.waits
+    cluster = status.cluster
+    waits = status.waits
     notes = [_sentence(wait.reason, wait.remedy) for wait in waits]
     blocked = bool(waits) and waits[0].for_ in _BLOCKING
     if cluster is None or not _serves(status):

@@ -66,7 +66,8 @@ def _why_only_this_node_votes(view: View, conf: ControllerConf, identity: Identi
 
 def _is_older(peer: Peer, view: View) -> bool:
     """Return whether `peer` answers, is in this node's epoch, and has an older log than this node."""
-    identity, running = view.disk.identity, view.running
+    identity = view.disk.identity
+    running = view.running
     same_epoch = peer.answers and peer.same_cluster and identity is not None and peer.epoch == identity.epoch
     return same_epoch and peer.superseded is None and running is not None and NO_ENTRY < peer.last < running.last
 
@@ -113,7 +114,8 @@ def _configuration_names_others(view: View, conf: ControllerConf) -> Wait | None
         silent = [i for i in asked if not view.peer(i).answers]
         if not silent and (doubt := witnesses.doubt(view, named)):
             return Wait("leader", f"no quorum: {doubt}", witnesses.REMEDY)
-        members, absences = [controller_of(name) for name in view.members], {i: view.peer(i).absence for i in silent}
+        members = [controller_of(name) for name in view.members]
+        absences = {i: view.peer(i).absence for i in silent}
         return Wait("leader", *remedies.no_quorum(conf, silent, members, absences))
     # Require a configuration newer than the last join, or it might omit the controller that joined. Accept the same
     # generation if the configuration names all controllers that joined in it: they have no data, as checked above.
@@ -174,7 +176,8 @@ def _behind(conf: ControllerConf, identity: Identity, running: Running) -> str |
         return None  # `conf` describes the log of an earlier epoch, which cannot be ahead of this epoch's log.
     if later := epochs.later_epoch(conf, identity):
         return later  # The logs cannot be compared, because raft's terms restart in each epoch.
-    local_end, newest = running.last, LastEntry(conf.db_last_term, conf.db_last_index)
+    local_end = running.last
+    newest = LastEntry(conf.db_last_term, conf.db_last_index)
     # This node must be in `db_voters`, unless its log is newer than that report: then it was promoted afterwards.
     if conf.db_voters and conf.controller_id not in conf.db_voters and not (newest.term and local_end > newest):
         return f"the newest known voters were {', '.join(natural_order.sort(conf.db_voters))}, not this controller"

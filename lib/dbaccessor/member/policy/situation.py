@@ -92,6 +92,8 @@ class Peer:
 
 @dataclass(frozen=True)
 class View:
+    """The whole input of `decide`: the configuration, the disk, the local node and the peers."""
+
     conf: ControllerConf | None
     # What is wrong with the configuration file. This matters only if there has never been a good file.
     conf_problem: str | None = None

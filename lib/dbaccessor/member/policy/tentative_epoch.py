@@ -36,6 +36,8 @@ class Other:
 
 @dataclass(frozen=True)
 class Announce:
+    """Announce the epoch, so that it supersedes the earlier ones."""
+
     reason: str = "no other member objects to the restored data"
 
 

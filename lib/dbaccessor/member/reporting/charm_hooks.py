@@ -129,7 +129,8 @@ class CharmHooks:
     def compare(self, present: Headline) -> None:
         """Request a hook if the last hook's results have been out of date for some time. Call this regularly."""
         now = time.monotonic()
-        shown, clients = self._shown, self.present_clients
+        shown = self._shown
+        clients = self.present_clients
         told = None in (shown.clients, clients) or shown.clients == clients
         agrees = told and shown.controller == present.controller and shown.cluster in (None, present.cluster)
         self._differs_since = math.inf if agrees else min(self._differs_since, now)
@@ -146,13 +147,15 @@ class CharmHooks:
         `remove-unit --force`, and runs no hook on the other units when it is finally gone. So only a requested hook can
         notice that. The pauses between requests grow, so a machine that is merely down causes few hooks.
         """
-        now, why = time.monotonic(), "" if cluster_view.leader else "no leader"
+        now = time.monotonic()
+        why = "" if cluster_view.leader else "no leader"
         if conf is None or not (cluster_view.leader or conf.bootstrapped):
             why = ""  # The first controller is still bootstrapping the cluster.
         elif silent := set(conf.others) - set(cluster_view.answers):
             why = f"no answer from controller {', '.join(natural_order.sort(silent))}"
         if not why:
-            self._pause, self._due = _FIRST_PAUSE_SECONDS, None
+            self._pause = _FIRST_PAUSE_SECONDS
+            self._due = None
             return
         patient = cluster_view.leader and not (conf and conf.leaving)
         longest = _MAX_PAUSE_SECONDS if patient else _MAX_PAUSE_IN_NEED_SECONDS

@@ -32,6 +32,8 @@ from dbaccessor.support.text import host_port
 
 @dataclass(frozen=True, kw_only=True)
 class StatusDocument:
+    """Builds the status of this member from the parts of its worker."""
+
     roster: Roster
     dialer: Dialer
     node: NodeManager
@@ -43,7 +45,9 @@ class StatusDocument:
 
     def build(self) -> Status:
         """Return the worker's part of the status document. Call this on the worker's loop."""
-        conf, status_record, view = self.roster.conf, self.status_record.section(), self.cluster_view()
+        conf = self.roster.conf
+        status_record = self.status_record.section()
+        view = self.cluster_view()
         expiry = self.dialer.keyring.expiry() if self.dialer.keyring is not None else None
         section = None
         if view.identity is not None:
@@ -80,7 +84,8 @@ def _verdict(
     running: bool,
 ) -> tuple[Health, str, str]:
     """Return the cluster's health, its problem, and the advice."""
-    members, ailing = sorted(view.members, key=lambda m: natural_order.key(m.name)), view.ailing
+    members = sorted(view.members, key=lambda m: natural_order.key(m.name))
+    ailing = view.ailing
     absent = [m for m in members if m.dqlite_id not in view.alive]
     if not running:
         return "down", "", "the database node of this controller does not run"
@@ -130,8 +135,12 @@ def _section(
 ) -> Cluster:
     members = sorted(view.members, key=lambda m: natural_order.key(m.name))
     health, problem, advice = verdict
-    leader, ailing, ids, addresses = view.leader, view.ailing, view.alive, book.addresses
-    lags, last = dict(view.roles.lags), {a.dqlite_id: a for a in view.last_answers.values()} | view.running
+    leader = view.leader
+    ailing = view.ailing
+    ids = view.alive
+    addresses = book.addresses
+    lags = dict(view.roles.lags)
+    last = {a.dqlite_id: a for a in view.last_answers.values()} | view.running
     may_lose = quorum.may_lose(members, ids - ailing.keys()) if leader else 0
     return Cluster(
         uuid=identity.cluster_uuid,

@@ -32,7 +32,8 @@ _LISTEN_ROUNDS = 2
 
 async def may_bootstrap(settings: Settings, state_dir: Path, on_wait: Callable[[str], None]) -> bool:
     """Return whether this member bootstraps the cluster. Waits until that is certain, and tells `on_wait` why."""
-    members, store = dict(settings.members), Store(state_dir)
+    members = dict(settings.members)
+    store = Store(state_dir)
     has_data = store.identity() is not None or (store.data_dir.is_dir() and any(store.data_dir.iterdir()))
     if has_data or natural_order.sort(members)[0] != settings.listed_id:
         return False
@@ -50,7 +51,10 @@ async def may_bootstrap(settings: Settings, state_dir: Path, on_wait: Callable[[
 
 
 def _knows_a_cluster(answer: Answer) -> bool:
-    """A member without data may have heard of members that commands have added, and that this one does not list."""
+    """Return whether the answer shows that a cluster exists.
+
+    A member without data may have heard of members that commands have added, and that this one does not list.
+    """
     return bool(answer.cluster_uuid or answer.holds_data or (answer.changes and answer.changes.members))
 
 
@@ -61,13 +65,16 @@ async def hear_cluster(settings: Settings, on_wait: Callable[[str], None]) -> Ch
     """
     if len(settings.members) > 1 or settings.secret is None:
         return None
-    loop, local_id, heard = asyncio.get_running_loop(), settings.local_id, asyncio.Queue[Changes]()
+    loop = asyncio.get_running_loop()
+    local_id = settings.local_id
+    heard = asyncio.Queue[Changes]()
 
     def on_hello(hello: Hello) -> None:
         if hello.controller_id and hello.changes is not None and _counts(hello, settings, local_id):
             loop.call_soon_threadsafe(heard.put_nowait, hello.changes)
 
-    proxy, times = Proxy(_refuse, on_hello), timing.for_latency(settings.network_latency_ms)
+    proxy = Proxy(_refuse, on_hello)
+    times = timing.for_latency(settings.network_latency_ms)
     proxy.keyring = settings.keyring
     proxy.start()
     try:
@@ -84,7 +91,8 @@ def _counts(hello: Hello, settings: Settings, local_id: str) -> bool:
     """Return whether the caller's cluster has this member's name, and a member with its id or address."""
     if hello.cluster_uuid != settings.cluster or hello.changes is None:
         return False
-    book, members = AddressBook(settings.port), hello.changes.members.items()
+    book = AddressBook(settings.port)
+    members = hello.changes.members.items()
     return any(not c.removed and (i == local_id or book.is_same(c.address, settings.address or "")) for i, c in members)
 
 

@@ -60,7 +60,10 @@ class Facts:
 
 @dataclass(frozen=True)
 class Plan:
-    """`goes` and `comes` are ids, "" for none. `changes` is empty if the list is right already."""
+    """What a command changes in the list of members.
+
+    `goes` and `comes` are ids, "" for none. `changes` is empty if the list is right already.
+    """
 
     goes: str
     comes: str
@@ -68,7 +71,10 @@ class Plan:
 
 
 def plan(request: Request, facts: Facts) -> Plan:
-    """`request.address` must be a valid address, or "". Raises Refused with the remedy."""
+    """Return what a command changes in the list of members.
+
+    `request.address` must be a valid address, or "". Raises Refused with the remedy.
+    """
     goes = "" if request.command == "add-member" else _find(request.member, facts)
     if earlier := natural_order.sort(facts.earlier - {goes}):
         raise errors.Refused(
@@ -88,7 +94,8 @@ def whole_list(planned: Plan, facts: Facts) -> dict[str, Change]:
 
     Otherwise a member whose `members` lacks some of them could be left with a list of only itself, and go on alone.
     """
-    recorded, listed = facts.changes.members, facts.conf.db_bind_addresses
+    recorded = facts.changes.members
+    listed = facts.conf.db_bind_addresses
     news = [i for i in facts.nodes & listed.keys() if i not in recorded or recorded[i].address != listed[i]]
     return {**recorded, **{i: _next(i, listed[i], facts, removed=False) for i in news}, **planned.changes}
 
@@ -115,7 +122,8 @@ def _replace(goes: str, request: Request, facts: Facts) -> Plan:
 
 
 def _add(member: str, address: str, facts: Facts, instead_of: str = "") -> dict[str, Change]:
-    conf, owner = facts.conf, facts.listed_at(address)
+    conf = facts.conf
+    owner = facts.listed_at(address)
     if owner == member:
         return {}
     if not _ID.fullmatch(member):

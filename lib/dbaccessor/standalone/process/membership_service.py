@@ -55,7 +55,10 @@ _WRITE: Final = (
 
 
 class _Row(msgspec.Struct, frozen=True):
-    """The row counts only in its epoch. One from a backup may remove a member that the operator has listed since."""
+    """The commands' changes, as the database stores them.
+
+    The row counts only in its epoch. One from a backup may remove a member that the operator has listed since.
+    """
 
     epoch: Epoch
     changes: Changes
@@ -77,6 +80,8 @@ async def run(accessor: DbAccessor, state_dir: Path, departed: Collection[str], 
 
 
 class _Service:
+    """Executes the commands that change the members, and saves the changes that other members report."""
+
     def __init__(self, worker: Worker, state_dir: Path, departed: Collection[str], save: Save) -> None:
         self._worker = worker
         self._state_dir = state_dir
@@ -109,14 +114,16 @@ class _Service:
     def _from_row(self, rows: Collection[Collection[object]]) -> Changes:
         for (value,) in rows:
             with contextlib.suppress(msgspec.DecodeError):
-                row, identity = decoding.from_json(str(value), _Row), self._worker.identity
+                row = decoding.from_json(str(value), _Row)
+                identity = self._worker.identity
                 if identity is not None and row.epoch == identity.epoch:
                     return row.changes
         return Changes()
 
     def _learn(self, *more: Changes) -> bool:
         """Save what the other members have told, and `more`. Return whether all of it is in force already."""
-        conf, identity = self._worker.conf, self._worker.identity
+        conf = self._worker.conf
+        identity = self._worker.identity
         if conf is None or conf.changes is None:
             return False
         advertisement = self._worker.advertisement
@@ -130,7 +137,8 @@ class _Service:
         else:
             return False
         self._known = Changes.of_cluster(cluster_id, [conf.changes, self._known, *heard, *more])
-        is_in_force, nodeless = self._known.members == conf.changes.members, self._nodeless(conf)
+        is_in_force = self._known.members == conf.changes.members
+        nodeless = self._nodeless(conf)
         if is_in_force and not nodeless:
             return True
         try:
