@@ -1,7 +1,7 @@
 """Counts the requests to each database: how many there were, how they ended, and how long they took.
 
 Every request passes through this module, so it must be fast. It only increments numbers. A counter of prometheus_client
-would need a lock and six calls for each increment. `dbaccessor.member.reporting.database_metrics` converts them.
+would need a lock and six calls for each increment. `dbaccessor.member.reporting.metrics` converts them.
 """
 
 from __future__ import annotations

@@ -13,10 +13,15 @@ from contextlib import contextmanager
 from typing import Any
 
 from prometheus_client.exposition import CONTENT_TYPE_PLAIN_0_0_4, generate_latest
-from prometheus_client.metrics_core import CounterMetricFamily, GaugeMetricFamily, InfoMetricFamily, Metric
+from prometheus_client.metrics_core import (
+    CounterMetricFamily,
+    GaugeMetricFamily,
+    HistogramMetricFamily,
+    InfoMetricFamily,
+    Metric,
+)
 
 from dbaccessor.client.instruments import Namespace
-from dbaccessor.member.reporting.database_metrics import families
 from dbaccessor.status import Cluster, Status
 from dbaccessor.support.sanitize import plain
 
@@ -25,6 +30,16 @@ CONTENT_TYPE = CONTENT_TYPE_PLAIN_0_0_4
 _STATES = ("waiting", "starting", "bootstrapping", "joining", "serving", "reconfiguring", "leaving", "stopped")
 _ROLES = ("voter", "stand-by", "spare")
 _ACTIONS = ("bootstrap", "start", "join", "reconfigure", "put-aside", "supersede", "forget")
+
+# The metrics that have one number for each namespace. The last column is the attribute of Namespace with that number.
+_DATABASE_NUMBERS: tuple[tuple[type[GaugeMetricFamily | CounterMetricFamily], str, str, str], ...] = (
+    (GaugeMetricFamily, "juju_db_requests_total", "Requests that are under way.", "active"),
+    (CounterMetricFamily, "juju_db_success", "Requests that ended well.", "success"),
+    (CounterMetricFamily, "juju_db_txn_requests", "Attempts at transactions and reads, retries included.", "attempts"),
+    (CounterMetricFamily, "juju_db_txn_retries", "Attempts that were not the first.", "retries"),
+    (GaugeMetricFamily, "ha_controller_db_queue_length", "Transactions that wait for their turn here.", "queue"),
+    (CounterMetricFamily, "ha_controller_db_connections", "Connections to a leader that were opened.", "connections"),
+)
 
 # A metric's values by label (such as "voter") or by tuple of labels. A metric without labels has a plain number.
 Values = Mapping[Any, float] | float
@@ -65,7 +80,7 @@ class Metrics:
         relieved = "What was done when a write-ahead log had become too long."
         confirmed = "Rounds in which other voters were asked to confirm reads."
         counted = (
-            *families(dict(self.databases)),
+            *_database_families(dict(self.databases)),
             counter("db_actions", "What the worker did to its node.", self._actions, "action", "result"),
             counter("db_connections_refused", "Connections that were refused or closed.", refused, "reason"),
             counter("db_log_relieved", relieved, self._relieved, "how"),
@@ -165,3 +180,23 @@ def _one_of(name: str, what: str, label: str, words: Iterable[str], word: str) -
 
 def _kebab(name: str) -> str:
     return "".join(f"-{letter.lower()}" if letter.isupper() else letter for letter in name).lstrip("-")
+
+
+def _database_families(namespaces: Mapping[str, Namespace]) -> Iterator[Metric]:
+    """Yield the six database metrics that Juju defines, and our own. Each has the label "namespace"."""
+    for kind, name, what, field in _DATABASE_NUMBERS:
+        family = kind(name, what, labels=["namespace"])
+        for namespace, space in namespaces.items():
+            family.add_metric([namespace], getattr(space, field))
+        yield family
+    durations = HistogramMetricFamily(
+        "juju_db_duration_seconds", "How long requests took, retries included.", labels=["namespace", "result"]
+    )
+    ended = CounterMetricFamily("juju_db_errors", "Requests that ended in an error.", labels=["namespace", "error"])
+    for namespace, space in namespaces.items():
+        for result, taken in (("success", space.succeeded), ("error", space.failed)):
+            durations.add_metric([namespace, result], taken.buckets(), taken.seconds)
+        for label, count in space.errors.items():
+            ended.add_metric([namespace, label], count)
+    yield durations
+    yield ended
