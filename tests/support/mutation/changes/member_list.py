@@ -5,7 +5,7 @@ from __future__ import annotations
 from mutation.change import Change
 
 _PLANNING = "tests/unit/dbaccessor/standalone/process/test_membership_plan.py::"
-_OVERLAY = "tests/unit/dbaccessor/standalone/test_overlay.py::"
+_MEMBER_CONF = "tests/unit/dbaccessor/standalone/process/test_member_conf.py::"
 _REFUSED = _PLANNING + "test_command_that_could_cost_the_quorum_or_data_is_refused"
 
 CHANGES = (
@@ -44,13 +44,13 @@ CHANGES = (
         "a restart with the old arguments brings a removed member back",
         "dbaccessor.state.member_list:_changes_in_force",
         "lambda given, *rest: original(replace(given, news=given.news or Changes()), *rest)",
-        _OVERLAY + "test_old_arguments_neither_drop_an_added_member_nor_bring_a_removed_one_back",
+        _MEMBER_CONF + "test_old_arguments_neither_drop_an_added_member_nor_bring_a_removed_one_back",
     ),
     Change(
         "a command in another cluster removes a member of this one",
         "dbaccessor.conf:Changes.of_cluster",
         "staticmethod(lambda own, told: original(own, [Changes(own, changes.members) for changes in told]))",
-        _OVERLAY + "test_latest_change_of_the_own_cluster_counts_in_any_order",
+        _MEMBER_CONF + "test_latest_change_of_the_own_cluster_counts_in_any_order",
     ),
     Change(
         "a member that has lost its disk founds a cluster beside the members that commands have added",
