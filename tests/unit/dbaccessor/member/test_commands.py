@@ -46,13 +46,12 @@ def commands(store: Store) -> Commands:
     return Commands(
         store=store,
         node=SimpleNamespace(local=SimpleNamespace()),
+        roster=Mock(conf=None),
         monitor=monitor,
         executor=SimpleNamespace(stop_node=never, become_single_member=never, damage=""),
         departure=Departure(),
         wake=asyncio.Event(),
-        **{
-            unused: Mock() for unused in ("roster", "advertisement", "peers", "connector", "databases", "status_record")
-        },
+        **{unused: Mock() for unused in ("advertisement", "peers", "connector", "databases", "status_record")},
     )
 
 
