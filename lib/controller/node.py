@@ -118,6 +118,7 @@ class Databases:
         self.permanent = worker.databases.permanent
         self.names = worker.databases.names
         self.create = worker.databases.create
+        self.finish_creation = worker.databases.finish_creation
         self.delete = worker.databases.delete
         self.forget = worker.databases.forget
 

@@ -11,6 +11,7 @@ from controller.apiserver import apiserver
 from controller.apiserver.apiserver import ApiServer
 from controller.apiserver.users import UserStore
 from controller.controllerd.control.routes import Route
+from controller.domain import application_databases, domain_schema
 from controller.domain.addresses.controller_config import ControllerConfig
 from controller.domain.addresses.spaces import SpaceService
 from controller.domain.history import recorder
@@ -29,6 +30,7 @@ from controller.scheduler.service import Jobs
 _NAME: Final = ("name", str)
 _FILE: Final = ("file", str)
 _USER: Final = ("user", str)
+_OWNER: Final = ("owner", Annotated[str, msgspec.Meta(min_length=1)])
 _ACCESS: Final = ("access", Literal["login", "superuser"], "login")
 _SETTING: Final = (("key", str), ("value", str))
 _MODEL: Final = ("model", str)  # A model's name or uuid.
@@ -84,6 +86,14 @@ ROUTES: Final = (
     Route("POST", "/users/enable", "users", partial(UserStore.disable, disabled=False), (_USER,)),
     Route("POST", "/users/remove", "users", UserStore.remove, (_USER,)),
     Route("POST", "/users/add-application", "users", UserStore.add_application, (_USER, ("password", str))),
+    Route(
+        "POST",
+        "/databases/add-application",
+        domain_schema.NAME,
+        application_databases.add,
+        (_NAME, _OWNER),
+        key="owner",
+    ),
     Route("GET", "/client-details", apiserver.NAME, ApiServer.client_details),
     Route("POST", "/registration", apiserver.NAME, ApiServer.open_registration, ((*_USER, "admin"),)),
 )
