@@ -67,6 +67,12 @@ options:
       The port of the metrics for Prometheus, over HTTP and without a login. 0 switches the metrics off. By default,
       only programs on the unit's machine can read them. With the relation `metrics-endpoint`, the network of this
       relation can read them too.
+  application-database-mib:
+    type: int
+    default: 1024
+    description: |
+      The size to which the database of each related application may grow, 1 to 5120 MiB. Voters and stand-bys keep all
+      databases in memory. A change closes the applications' connections once, and their clients connect again.
   backup-schedule:
     type: string
     default: ""

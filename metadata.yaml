@@ -9,7 +9,7 @@ description: |
 
   The charm adds units to the cluster and removes them, and signs their certificates. It makes scheduled backups of the
   database, on the units and in S3. A refresh restarts one unit after the other. Prometheus gets metrics and alert
-  rules. Each related application gets its own user for the API.
+  rules. Each related application gets its own user for the API, and a database if it asks for one.
 
   Each unit uses its local-cloud address on the binding `db-cluster`. If there are several such addresses, the charm
   does not guess: the unit is blocked, and its status names the `juju bind` command that solves this.
@@ -37,7 +37,7 @@ provides:
   controller:
     interface: controller
     optional: true
-    description: An application gets the API's addresses, the authorities to trust, and a user of its own.
+    description: An application gets a user for the API, and a database of its own if it asks for one.
   metrics-endpoint:
     interface: prometheus_scrape
     optional: true

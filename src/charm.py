@@ -94,6 +94,7 @@ class ControllerCharm(ops.CharmBase):
             agent.relation_created,
             agent.relation_joined,
             application.relation_created,
+            application.relation_changed,
             application.relation_broken,
         ):
             framework.observe(event, self._on_event)

@@ -14,6 +14,7 @@ import msgspec
 
 from addresses import management_space
 from dbaccessor import conf
+from dbaccessor.network.tls import grants
 
 LATENCY = "network-latency-ms"
 LATENCY_RANGE = range(5, 1001)
@@ -36,6 +37,9 @@ SCHEDULE = "backup-schedule"
 KEEP = "backup-keep"
 KEEP_RANGE = range(1, 1001)
 PORT_RANGE = range(1, 65536)
+APPLICATION_MIB = "application-database-mib"
+APPLICATION_MIB_RANGE = range(1, grants.MAX_MIB + 1)
+APPLICATION_MIB_DEFAULT = 1024
 HOSTNAMES = "api-hostnames"
 ROOT_CA = "api-root-ca"
 _TIME_OF_DAY = re.compile(r"([01]?[0-9]|2[0-3]):([0-5][0-9])(?::00)?(?: ?utc)?")
@@ -75,6 +79,7 @@ class Options:
     lease_seconds: int = LEASE_DEFAULT
     pause: str = PAUSES[0]  # A refresh pauses after no unit, the first or all. An invalid value counts as `all`.
     hostnames: tuple[str, ...] | None = ()
+    application_mib: int | None = APPLICATION_MIB_DEFAULT
 
     @property
     def for_start(self) -> str:
@@ -140,4 +145,17 @@ def read(given: Mapping[str, object], *, latency_ms: int, lease_seconds: int, lo
     if odd := [name for name in names if not _HOSTNAME.fullmatch(name)]:
         problems.append(f"option {HOSTNAMES} has {odd[0] or '.'}: give host names such as api.example.com")
     hosts = None if odd else names
-    return Options(latency_ms, level, space, ports, tuple(problems), backups, metrics_port, lease_seconds, pause, hosts)
+    application_mib = number(APPLICATION_MIB, APPLICATION_MIB_DEFAULT, APPLICATION_MIB_RANGE, 0) or None
+    return Options(
+        latency_ms,
+        level,
+        space,
+        ports,
+        tuple(problems),
+        backups,
+        metrics_port,
+        lease_seconds,
+        pause,
+        hosts,
+        application_mib,
+    )

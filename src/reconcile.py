@@ -21,7 +21,7 @@ import storage
 import unit_status
 import workload
 from addresses import bind_address
-from applications import client_relation
+from applications import client_relation, databases
 from backup import hook_work, s3_relation, schedule
 from controller.unit import hold
 from hook_facts import Facts
@@ -96,6 +96,8 @@ class Reconciler:
             self._node = control_socket.status(paths.STATE_DIR)
         publish.publish_node(self._charm, facts, self._node)
         clients = client_relation.sync(self._charm, self._node, self.status)
+        if not databases.sync(self._charm, facts, self.status, serves=self._node is not None and self._node.serves):
+            clients = ""  # controllerd then requests another hook.
         api_note = None
         with self.status.writing():
             api_note = api_certificate.sync(self._charm, facts.app.pki, self._node, facts.options.hostnames)

@@ -99,7 +99,7 @@ INCONSISTENT: Final = {
 }
 _FULL = (
     "a database has at most 5 GiB: delete rows, or move tables to another database; if it is smaller, make room in the"
-    " leader's temporary directory"
+    " leader's temporary directory; for a related application, raise the charm's option application-database-mib"
 )
 _TOO_BIG = (
     "the statement builds or reads a value or row above the limit: check its joins and aggregates, or raise"

@@ -53,7 +53,7 @@ def sync(charm: ops.CharmBase, node: control_socket.Status | None, status: HookS
     """
     if not charm.unit.is_leader():
         return None
-    relations = [relation for relation in charm.model.relations[ENDPOINT] if _exists(charm, relation)]
+    relations = existing(charm)
     if node is None or not node.serves:
         return "" if relations else None  # When the node serves again, controllerd requests a hook.
     told: str | None = ""
@@ -66,6 +66,11 @@ def sync(charm: ops.CharmBase, node: control_socket.Status | None, status: HookS
         if not (isinstance(error, Failure) and error.code in (NO_QUORUM, UNREACHABLE)):  # The node's status says that.
             status.add(ops.WaitingStatus(f"related applications wait for access to the API: {problem}"))
     return told
+
+
+def existing(charm: ops.CharmBase) -> list[ops.Relation]:
+    """Return the relations of the endpoint. Only the leader unit may call this."""
+    return [relation for relation in charm.model.relations[ENDPOINT] if _exists(charm, relation)]
 
 
 def _exists(charm: ops.CharmBase, relation: ops.Relation) -> bool:

@@ -129,6 +129,7 @@ def test_the_charm_takes_from_lib_only_the_formats_of_files_and_the_socket():
         "dbaccessor.support.text.reader",
         "dbaccessor.support.text.yaml_text",
         "controller.api.external_ca",
+        "dbaccessor.network.tls.grants",
         "dbaccessor.network.tls.signing",
         "dbaccessor.network.tls.cert_files",
     }

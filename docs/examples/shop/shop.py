@@ -1,4 +1,4 @@
-"""A FastAPI service with SQLAlchemy and Alembic. DATABASE_URL is a `dbaccessor:///…` URL for this machine's member.
+"""A FastAPI service with SQLAlchemy and Alembic. DATABASE_URL is a `dbaccessor:///…` URL.
 
 Start `uvicorn shop:app` on every machine. Then run `alembic upgrade head` on one of them.
 """
@@ -29,7 +29,7 @@ class Order(Base):
 
 @contextlib.asynccontextmanager
 async def lifespan(_: FastAPI) -> AsyncIterator[None]:
-    async with engine.connect():  # This starts the member.
+    async with engine.connect():  # This starts the member, if the URL names one.
         pass
     yield
     await engine.dispose()

@@ -23,6 +23,7 @@ from dbaccessor.network.tls import grants, signing
 from dbaccessor.network.tls.tls_contexts import Keyring
 from dbaccessor.sql import statements, wide_rows
 from dbaccessor.standalone.program import clusters
+from samples import releases
 from samples.certificate_authority import NOW, put
 
 pytestmark = pytest.mark.skipif(not native.load().pinned, reason="only the engine can confine a connection")
@@ -383,3 +384,21 @@ def test_a_client_that_knows_one_member_follows_a_rotation_and_a_failover(shop, 
     assert connection.execute("SELECT sum(x) FROM t").fetchone()[0] == 3
     cluster.start(leader)
     cluster.wait(lambda: cluster.serving(*MEMBERS), "all serve")
+
+
+@pytest.mark.long
+def test_after_a_rollback_to_0_4_0_the_credential_opens_nothing(tmp_path, stack):
+    releases.unpack("bd6b14e0", tmp_path, "lib")
+    cluster = stack.enter_context(Cluster(tmp_path, block=119, tls=True))
+    cluster.form(1)
+    shop = Application(cluster, tmp_path / "shop", stack)
+    put(cluster.state_dir(0) / "tls" / grants.FILE_NAME, grants.render([shop.grant]))
+    assert shop.opened().query("SELECT 1").rows == ((1,),)
+
+    cluster.terminate(0)
+    cluster.paths = [tmp_path / "lib"]
+    cluster.start(0)
+    cluster.wait(lambda: cluster.serving(0), "0.4.0 serves")
+
+    with pytest.raises(OSError, match="UNKNOWN_CA"):
+        shop.call("identity")

@@ -3,6 +3,7 @@
 from mutation.change import Change
 
 _MEMBERS = "tests/functional/dbaccessor/member/test_applications.py::"
+_CHARM = "tests/unit/charm/applications/test_databases.py::"
 _PROXY = "dbaccessor.member.proxy."
 
 CHANGES = (
@@ -41,5 +42,18 @@ CHANGES = (
         _PROXY + "applications:Applications.watch",
         "lambda self: asyncio.sleep(0)",
         _MEMBERS + "test_without_its_grant_a_credential_loses_its_connections_and_the_data_stays",
+    ),
+    Change(
+        "an application of another model gets the database of its namesake",
+        "applications.databases:_owner",
+        "lambda model, relation: relation.app.name",
+        _CHARM + "test_the_same_name_in_another_model_gets_another_database",
+    ),
+    Change(
+        "an application gets a database that has another owner",
+        "controller.domain.application_databases:_find_owner",
+        "lambda tx, name: original(tx, '')",
+        "tests/functional/controller/test_application_databases.py"
+        "::test_a_database_belongs_to_its_first_owner_and_keeps_its_data",
     ),
 )

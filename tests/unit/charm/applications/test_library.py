@@ -1,0 +1,74 @@
+"""The charm library for applications, and the example that uses it."""
+
+import dataclasses
+from pathlib import Path
+
+import ops
+import pytest
+from ops import testing
+
+import dbaccessor
+from charms.ha_controller.v0.database import Database, DatabaseRequires
+
+EXAMPLE = Path(__file__).parents[4] / "docs" / "examples" / "shop"
+SECRET = testing.Secret({"tls-cert": "CERT", "tls-key": "KEY"})
+TOLD = {"database": "app-shop", "endpoints": "10.0.0.4:1,[fd00::5]:1", "tls-ca": "CA", "secret-tls": SECRET.id}
+RELATION = testing.Relation("db", remote_app_data=TOLD)
+DATABASE = Database("app-shop", ("10.0.0.4:1", "[fd00::5]:1"), "CA", "CERT", "KEY")
+
+
+class Consumer(ops.CharmBase):
+    def __init__(self, framework):
+        super().__init__(framework)
+        self.seen = []
+        self.controller = DatabaseRequires(self, "db")
+        framework.observe(self.controller.on.database_changed, self._record)
+        framework.observe(self.controller.on.database_gone, self._record)
+
+    def _record(self, event):
+        self.seen.append((event.handle.kind, self.controller.get_database()))
+
+
+@pytest.fixture
+def context():
+    return testing.Context(Consumer, meta={"name": "shop", "requires": {"db": {"interface": "controller"}}})
+
+
+def seen(context, event, secrets=(SECRET,)):
+    with context(event, testing.State(relations={event.relation}, secrets=secrets)) as manager:
+        manager.run()
+        return manager.charm.seen
+
+
+@pytest.mark.parametrize("is_leader", [True, False])
+def test_the_leader_asks_also_on_a_relation_that_is_older_than_the_library(context, is_leader):
+    for event in (context.on.relation_created(RELATION), context.on.upgrade_charm()):
+        out = context.run(event, testing.State(relations={RELATION}, leader=is_leader))
+
+        assert out.get_relation(RELATION.id).local_app_data == ({"database": "shop"} if is_leader else {})
+
+
+def test_the_events_follow_the_relation(context):
+    assert seen(context, context.on.relation_changed(RELATION, remote_unit=0)) == [("database_changed", DATABASE)]
+    assert seen(context, context.on.relation_broken(RELATION)) == [("database_gone", None)]
+
+
+def test_there_is_no_event_without_the_fields_or_the_secret(context):
+    only_api = dataclasses.replace(RELATION, remote_app_data={"user": "shop"})
+
+    assert seen(context, context.on.relation_changed(only_api, remote_unit=0)) == []
+    assert seen(context, context.on.relation_changed(RELATION, remote_unit=0), secrets=()) == []
+
+
+def test_write_leaves_private_files_and_returns_the_url(tmp_path):
+    url = DATABASE.write(tmp_path / "a&b")
+
+    assert url == f"dbaccessor:///app-shop?tls={tmp_path}/a%26b"
+    assert {path.name: path.read_text() for path in (tmp_path / "a&b").iterdir()} == DATABASE.files
+    assert (tmp_path / "a&b" / "key.pem").stat().st_mode & 0o777 == 0o600
+    assert "KEY" not in repr(DATABASE)
+
+
+def test_the_example_is_short_and_requires_this_version():
+    assert len((EXAMPLE / "src" / "charm.py").read_text().splitlines()) < 100
+    assert f"dbaccessor-{dbaccessor.__version__}-" in (EXAMPLE / "requirements.txt").read_text()
