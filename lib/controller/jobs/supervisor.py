@@ -29,9 +29,8 @@ import tempfile
 from typing import Final
 
 from controller.jobs import messages, processes
-from controller.jobs.job_log import JobLog
+from controller.jobs.job_log import JobLog, Redactor
 from controller.jobs.messages import Ending, Order
-from controller.jobs.redaction import Redactor
 from dbaccessor.support.sanitize import MAX_REASON_CHARACTERS, plain
 
 _TICK_SECONDS: Final = 0.25

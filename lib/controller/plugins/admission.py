@@ -18,7 +18,7 @@ from typing import Any, TypeVar, cast
 from controller.domain.models.service import Models
 from controller.engine import Missing
 from controller.node import Databases
-from controller.plugins import crashes, loaded, loader
+from controller.plugins import crashes, loader
 from controller.plugins.folder import Folder
 from controller.plugins.isolation import Isolation
 from controller.plugins.patches import Patcher
@@ -43,7 +43,7 @@ class Admission(Poller):
     def __init__(self, folder: Folder, bounce: Callable[[str, bool], None]) -> None:
         self._folder = folder
         self._bounce = bounce
-        self._dependencies = loaded.dependencies(folder.loaded_path)
+        self._dependencies = loader.dependencies(folder.loaded_path)
         self._crashes = crashes.Crashes(folder.path, folder.loaded)
         self._packages: dict[str, _Package] = {}
         self._rollout = Rollout()
@@ -52,7 +52,7 @@ class Admission(Poller):
         """Learn from the previous process's crash, and watch for one of this process."""
         points = [point for group in loader.GROUPS for point in metadata.entry_points(group=group)]
         names = set(map(loader.package_of, points))
-        places = {**loaded.places(points), **{Isolation(name).file: name for name in names}}
+        places = {**loader.places(points), **{Isolation(name).file: name for name in names}}
         if len(self._dependencies) == 1:
             places[f"{self._folder.loaded_path}/"] = next(iter(self._dependencies))
         self._crashes.examine({} if self._folder.has_lost_trial else places)

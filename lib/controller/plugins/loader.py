@@ -6,10 +6,13 @@ A plugin that cannot be used is left out, and the log and the engine's report sa
 from __future__ import annotations
 
 import contextlib
+import email.parser
 import logging
+import re
 from collections.abc import Callable, Collection, Iterable, Mapping
 from dataclasses import dataclass, field
 from importlib import metadata
+from pathlib import Path
 from typing import Any, Final
 
 from packaging.utils import canonicalize_name
@@ -162,3 +165,34 @@ def _load(entry_point: metadata.EntryPoint, compartment: Isolation) -> _Plugin:
     except Exception as error:  # noqa: BLE001 - As above.
         plugin.make, plugin.why = None, _sentence(error)
     return plugin
+
+
+def dependencies(folder: Path | None) -> dict[str, set[str]]:
+    """Return for each plugin package among these unpacked wheels the names of the wheels that it may use, and its own.
+
+    Wheels need not declare what they import. So every package may use a library that no package asks for.
+    """
+    found: dict[str, set[str]] = {}
+    used: dict[str, list[str]] = {}
+    for file in folder.glob("*.dist-info/METADATA") if folder else ():
+        fields = email.parser.HeaderParser().parsestr(file.read_text("utf-8-sig", "replace"))
+        name: str = canonicalize_name(fields.get("Name", "").strip())
+        lines = fields.get_all("Requires-Dist", [])
+        found[name] = {canonicalize_name(re.split(r"[^\w.-]", line.strip())[0]) for line in lines}
+        if any(point.group in GROUPS for point in metadata.PathDistribution(file.parent).entry_points):
+            used[name] = [name]
+    for names in used.values():
+        for name in names:  # It grows.
+            names.extend(found.get(name, set()).difference(names))
+    unasked = set(found).difference(*used.values())
+    return {name: {*names, *unasked} for name, names in used.items()}
+
+
+def places(points: Iterable[metadata.EntryPoint]) -> dict[str, str]:
+    """Return the beginnings of the file names of these plugins' modules, each with its package."""
+    return {
+        f"{point.dist.locate_file(re.split('[.:]', point.value)[0].strip())}{end}": package_of(point)
+        for point in points
+        for end in ("/", ".py")
+        if point.dist is not None
+    }

@@ -5,16 +5,16 @@ from __future__ import annotations
 import sys
 from pathlib import Path
 
-from dbaccessor.cli import grammar, interrupts, positionals, readiness
+from dbaccessor.cli import grammar, interrupts, readiness
 
 
 def main(arguments: list[str] | None = None) -> int:
     parser = grammar.make_parser()
     options, rest = parser.parse_known_args(arguments)
-    if problem := positionals.place(options, rest):
+    if problem := grammar.place_positionals(options, rest):
         parser.error(problem)
     if not options.directory:
-        print(f"dbaccessor: give the member's state directory, or set {positionals.VARIABLE}", file=sys.stderr)
+        print(f"dbaccessor: give the member's state directory, or set {grammar.DIRECTORY_VARIABLE}", file=sys.stderr)
         return 1
     if options.command == "ready":
         try:

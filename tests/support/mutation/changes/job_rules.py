@@ -32,7 +32,7 @@ CHANGES = (
     ),
     Change(
         "a job's error shows its secret",
-        "controller.jobs.redaction:Redactor.redact",
+        "controller.jobs.job_log:Redactor.redact",
         "lambda self, text: text",
         f"{_LAUNCHER}::test_secret_reaches_neither_the_log_nor_the_error",
     ),

@@ -3,12 +3,15 @@
 from __future__ import annotations
 
 import logging
+from importlib import metadata
 from importlib.metadata import EntryPoint
 
 import pytest
 
 from controller.engine import Manifold, offer
+from controller.plugins import loader, wheels
 from controller.plugins.loader import CONTROLLER_GROUP, MODEL_GROUP, Plugins
+from samples import wheel_files
 
 TABLE = {"base": offer(lambda _: 1)}
 
@@ -124,3 +127,17 @@ def test_a_plugin_for_models_gets_the_model():
     assert sorted(found.merge(TABLE, "x")) == ["base", "of-x"]
     assert sorted(found.merge(TABLE, "y")) == ["base", "of-y"]
     assert found.manifolds(["for-a-model"]) == {"of-x", "of-y"}
+
+
+def test_dependencies_are_transitive_and_survive_metadata_that_is_no_utf_8(tmp_path):
+    made = (
+        wheel_files.plugin(tmp_path, "a", "1", fields="Requires-Dist: Lib.One (>=1)\n"),
+        wheel_files.plugin(tmp_path, "b", "1"),
+        wheel_files.wheel(tmp_path, "lib_one", "1", {}, "Requires-Dist: two;python_version>'3'\nRequires-Dist: a\n"),
+    )
+    wheels.unpack([path.read_bytes() for path in made], out := tmp_path / "out")
+    (out / "b-1.dist-info" / "METADATA").write_bytes(b"Name: b\nAuthor: Ren\xe9\n")
+
+    assert loader.dependencies(out) == {"a": {"a", "lib-one", "two"}, "b": {"b"}}
+    points = [point for each in metadata.distributions(path=[str(out)]) for point in each.entry_points]
+    assert sorted(map(loader.package_of, points)) == ["a", "b"]

@@ -4,7 +4,7 @@ import urllib.parse
 
 import pytest
 
-from controller.jobs.redaction import Redactor
+from controller.jobs.job_log import Redactor
 
 SECRET = "hunter2 'ü\"/\\+&secret"
 

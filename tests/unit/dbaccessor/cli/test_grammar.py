@@ -6,7 +6,7 @@ import shlex
 
 import pytest
 
-from dbaccessor.cli import dispatch, entry_point, positionals
+from dbaccessor.cli import dispatch, entry_point, grammar
 
 
 @pytest.fixture
@@ -17,7 +17,7 @@ def parse(monkeypatch, tmp_path):
 
     def parse(line, variable=""):
         found = []
-        monkeypatch.setenv(positionals.VARIABLE, variable)
+        monkeypatch.setenv(grammar.DIRECTORY_VARIABLE, variable)
         monkeypatch.setattr(dispatch, "_execute", found.append)
         entry_point.main(shlex.split(line))
         return {name: value if value is None else str(value) for name, value in vars(found[0]).items()}
