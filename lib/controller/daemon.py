@@ -92,7 +92,7 @@ class Daemon:
         notifier = Notifier(shlex.split(os.environ.get("HA_CONTROLLER_NOTIFY", "")))
         admission = Admission(folder, lambda package, only_missing: self._health.bounce(package, only_missing))
         admission.prepare()
-        self._plugins, model_plugins = (Plugins(group, None, admission.compartment) for group in loader.GROUPS)
+        self._plugins, model_plugins = (Plugins(group, None, admission.isolation) for group in loader.GROUPS)
         self._health: Health = Health(lambda: self._engine, (self._plugins, model_plugins))
         self._node = own = Node(state_dir, start_permit, notifier.ask, self._workers)
         code = os.environ.get("HA_CONTROLLER_CODE", "")

@@ -321,14 +321,14 @@ class Engine:
         began = loop.time()
         limits = {name: began + self._abandon_seconds(name) for name in tasks}
         while waiting := {n: t for n, t in tasks.items() if not t.done() and n not in self.abandoned}:
-            patience = max(0.0, min(_TIMEOUT_SECONDS, min(limits[name] for name in waiting) - loop.time()))
-            _, late = await asyncio.wait(waiting.values(), timeout=patience)
+            wait_seconds = max(0.0, min(_TIMEOUT_SECONDS, min(limits[name] for name in waiting) - loop.time()))
+            _, late = await asyncio.wait(waiting.values(), timeout=wait_seconds)
             names = sorted(name for name, task in waiting.items() if task in late)
             for name in names:
                 if loop.time() >= limits[name]:
                     log.error("%s has not stopped after %g s: stopping its inputs anyway", name, loop.time() - began)
                     self.abandoned += (name,)
-                elif patience == _TIMEOUT_SECONDS:
+                elif wait_seconds == _TIMEOUT_SECONDS:
                     log.warning("told to stop and still running after %g s: %s", loop.time() - began, name)
 
     def output(self, name: str) -> object:

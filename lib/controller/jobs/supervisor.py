@@ -75,14 +75,14 @@ class Supervisor:
 
     def _run_process(self, home: str, files: tuple[int, int, int]) -> int:
         (output, printed), (lifeline, _held_until_exit) = os.pipe(), os.pipe()
-        own = {"PATH": _PATH, "LANG": "C.UTF-8", "HOME": home, "TMPDIR": home, "USER": "job"}
+        fixed_variables = {"PATH": _PATH, "LANG": "C.UTF-8", "HOME": home, "TMPDIR": home, "USER": "job"}
         process = subprocess.Popen(
             [sys.executable, "-s", "-S", "-P", "-u", "-m", "controller.jobs.runner", *map(str, (*files, lifeline))],
             stdin=subprocess.DEVNULL,
             stdout=printed,
             stderr=printed,
             cwd=home,
-            env={**self._order.environment, **own, "PYTHONPATH": os.environ["PYTHONPATH"]},
+            env={**self._order.environment, **fixed_variables, "PYTHONPATH": os.environ["PYTHONPATH"]},
             pass_fds=(*files, lifeline),
             start_new_session=True,
         )

@@ -60,7 +60,7 @@ class FencedDatabase:
 
     def __init__(self, database: Database, holding: Holding) -> None:
         self._database = database
-        self._holding = holding
+        self._responsibility = holding
         self._raised = False
         self._raising = asyncio.Lock()
         self._closed = False
@@ -86,10 +86,10 @@ class FencedDatabase:
         await self._raise(deadline)
 
         async def fenced(tx: Transaction) -> _T:
-            self._holding.check()
+            self._responsibility.check()
             await self._check_fence(tx)
             result = await fn(tx)
-            self._holding.check()
+            self._responsibility.check()
             return result
 
         return await self._guarded(fenced, deadline, read_only=read_only, foreign_keys=foreign_keys)
@@ -109,7 +109,7 @@ class FencedDatabase:
         return await self._database.read(sql, params, consistency=consistency, deadline_seconds=deadline_seconds)
 
     async def _raise(self, deadline: float) -> None:
-        self._holding.check()
+        self._responsibility.check()
         self._check_open()
         if self._raised:
             return
@@ -119,8 +119,8 @@ class FencedDatabase:
                 self._raised = True
 
     async def _write_fence(self, tx: Transaction) -> None:
-        self._holding.check()
-        mine, name = self._holding, str(self._holding.key)
+        self._responsibility.check()
+        mine, name = self._responsibility, str(self._responsibility.key)
         await tx.execute(_TABLE)
         found = await _found(tx, name)
         if found is not None and found[1] >= mine.token:
@@ -130,14 +130,14 @@ class FencedDatabase:
 
     async def _check_fence(self, tx: Transaction) -> None:
         try:
-            self._check_token(await _found(tx, str(self._holding.key)))
+            self._check_token(await _found(tx, str(self._responsibility.key)))
         except errors.Refused as error:
             if "no such table" not in str(error):
                 raise
             self._check_token(None)
 
     def _check_token(self, found: tuple[str, Token, str] | None) -> None:
-        mine = self._holding
+        mine = self._responsibility
         if found is None:
             self._check_open()  # If `close` was called meanwhile, the deletion is intended: raise Missing instead.
             raise Fenced(f"the fence of {mine.key} is gone: the database {self._database.name} was emptied")
@@ -153,7 +153,7 @@ class FencedDatabase:
         try:
             return await self._database.run(fn, deadline_seconds=retry.left(deadline), **options)
         except Fenced as error:
-            self._holding.end(str(error))
+            self._responsibility.end(str(error))
             raise
 
 

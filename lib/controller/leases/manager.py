@@ -203,16 +203,16 @@ class Manager:
         """Return the controller that held this lease at the last read, "" if it was free or had expired."""
         if self.held(key) is not None:
             return self.holder
-        row, polled_at = self._observer.sightings.row(key), self._observer.polled_at or 0.0
+        row, polled_at = self._observer.observed.row(key), self._observer.polled_at or 0.0
         if row is None or row.incarnation == self.incarnation:  # Workers here may still be stopping.
             return "" if row is None else row.holder
-        return row.holder if self._observer.sightings.free_at(key) > polled_at else ""
+        return row.holder if self._observer.observed.free_at(key) > polled_at else ""
 
     def is_vacant(self, key: Key) -> bool:
         """Return whether the last successful read showed that no controller holds this lease."""
-        polled_at, sightings = self._observer.polled_at, self._observer.sightings
-        is_known = sightings.complete and not self._observer.problem
-        return is_known and polled_at is not None and self.held(key) is None and sightings.free_at(key) <= polled_at
+        polled_at, observed = self._observer.polled_at, self._observer.observed
+        is_known = observed.complete and not self._observer.problem
+        return is_known and polled_at is not None and self.held(key) is None and observed.free_at(key) <= polled_at
 
     def report(self) -> dict[str, Any]:
         """Return all leases as this controller last read them, which of them it holds, and the counters."""
@@ -230,9 +230,7 @@ class Manager:
             "lookups": dict(self._observer.lookups),
             "take-overs": self._takeovers.report(),
             **({} if self._renewer.least_left is None else {"least-seconds-left": round(self._renewer.least_left, 3)}),
-            "leases": [
-                self._report_of(row) for row in sorted(self._observer.sightings.rows(), key=lambda row: row.key)
-            ],
+            "leases": [self._report_of(row) for row in sorted(self._observer.observed.rows(), key=lambda row: row.key)],
         }
 
     async def _acquire(self, key: Key, duration_ms: int, deadline: float, doubt: retry.Doubt) -> Responsibility:
@@ -242,15 +240,15 @@ class Manager:
         attempts: dict[Token, Attempt] = {}
         while True:
             self._check_running()
-            sightings = self._observer.sightings
-            if not self._observer.is_current() or (not fresh and sightings.free_at(key) > self._clock.monotonic()):
+            observed = self._observer.observed
+            if not self._observer.is_current() or (not fresh and observed.free_at(key) > self._clock.monotonic()):
                 await self._observer.poll_now(deadline)
                 fresh = True
-            row = sightings.row(key)
-            if row is not None and sightings.free_at(key) > self._clock.monotonic():
+            row = observed.row(key)
+            if row is not None and observed.free_at(key) > self._clock.monotonic():
                 raise Denied(key, row.holder)
             if row is None or row.incarnation != self.incarnation:
-                unchanged_since = sightings.unchanged_since(key)
+                unchanged_since = observed.unchanged_since(key)
             elif row.token in attempts:
                 # The attempt with this token has committed, even if its answer was lost, so do not send another one.
                 # If answers kept getting lost, new attempts would keep changing the row. That would block the other
@@ -300,7 +298,7 @@ class Manager:
         return Attempt(row, self._clock.boottime())
 
     def _note(self, key: Key, row: Row | None) -> None:
-        self._observer.sightings.note(key, row, self._clock.monotonic())
+        self._observer.observed.note(key, row, self._clock.monotonic())
 
     def _check_running(self) -> None:
         if self._ended:
@@ -356,10 +354,10 @@ class Manager:
             await asyncio.sleep(_TOGETHER_SECONDS)
             self._given_up.clear()
             deadline = asyncio.get_running_loop().time() + self.timing.attempt_seconds
-            own = [
-                row for row in self._observer.sightings.own_rows(self._renewer.held) if row.key not in self._claiming
+            local_rows = [
+                row for row in self._observer.observed.local_rows(self._renewer.held) if row.key not in self._claiming
             ]
-            free = [row for row in own if self._renewer.may_free(row)]
+            free = [row for row in local_rows if self._renewer.may_free(row)]
             for start in range(0, len(free), _MAX_TOGETHER):
                 part = free[start : start + _MAX_TOGETHER]
                 freeing = (self._renewer.free(row, "this controller does not hold it", deadline) for row in part)
@@ -368,7 +366,7 @@ class Manager:
                         log.debug("cannot yet free a lease that this controller no longer holds: %s", outcome)
                     elif outcome is not None:
                         raise outcome
-            if len(free) < len(own):
+            if len(free) < len(local_rows):
                 self._given_up.set()
 
     async def _stop(self) -> None:
@@ -387,6 +385,6 @@ class Manager:
             "token": str(row.token),
             "since": row.since,
             "duration-seconds": row.duration_seconds,
-            "late-renewals": self._observer.sightings.late(row),
+            "late-renewals": self._observer.observed.late(row),
             **({} if held is None else {"held-here-seconds": round(held.responsibility.seconds_left, 3)}),
         }

@@ -43,7 +43,7 @@ class ObservedState:
         self._incarnation = incarnation
         self._known: dict[Key, _Seen] = {}
         # The leases whose rows named this process when they were last read. Some of these rows may be gone.
-        self._own: set[Key] = set()
+        self._local_keys: set[Key] = set()
         # For each incarnation: the number of its latest heartbeat, and when this number was first seen.
         self._beats: dict[str, tuple[int, float]] = {}
         self._late: dict[str, int] = {}
@@ -91,7 +91,7 @@ class ObservedState:
         known = self._known.get(row.key)
         if known is None or not row.is_state_of(known.row):
             self._known[row.key] = _Seen(row, now)
-            (self._own.add if row.incarnation == self._incarnation else self._own.discard)(row.key)
+            (self._local_keys.add if row.incarnation == self._incarnation else self._local_keys.discard)(row.key)
 
     def _note_beats(self, incarnation: str, beats: int, now: float) -> None:
         if incarnation not in self._beats or self._beats[incarnation][0] != beats:
@@ -107,12 +107,12 @@ class ObservedState:
     def rows(self) -> list[Row]:
         return [known.row for known in self._known.values()]
 
-    def own_rows(self, but: Collection[Key]) -> list[Row]:
+    def local_rows(self, but: Collection[Key]) -> list[Row]:
         """Return the rows that name this process, except the rows of the leases in `but`."""
-        if len(self._own) == len(but):
+        if len(self._local_keys) == len(but):
             # Assume that sets of equal size are equal, as usual. This saves comparing thousands of keys each second.
             return []
-        return [self._known[key].row for key in self._own.difference(but) if key in self._known]
+        return [self._known[key].row for key in self._local_keys.difference(but) if key in self._known]
 
     def late(self, row: Row) -> int:
         """Return how many renewals of the row's holder were late.

@@ -56,7 +56,7 @@ class Observer:
         clock: Clock,
         renewer: Renewer,
     ) -> None:
-        self.sightings = ObservedState(incarnation)
+        self.observed = ObservedState(incarnation)
         self.problem = "the leases have not been read yet"
         self.polled_at: float | None = None
         self.lookups = Counter({"done": 0, "failed": 0})
@@ -105,7 +105,7 @@ class Observer:
             del self._waiting[waiter]
 
     async def poll_now(self, deadline: float) -> None:
-        """Read the leases now, and wait until the result is in `sightings`.
+        """Read the leases now, and wait until the result is in `observed`.
 
         Raises NotReady at the deadline, and if the observer has ended.
         """
@@ -134,8 +134,8 @@ class Observer:
 
     def is_current(self) -> bool:
         """Return whether all leases have been read in the current epoch. Discard what was read in an earlier one."""
-        self.sightings.set_epoch(self._epoch())
-        return self.sightings.complete
+        self.observed.set_epoch(self._epoch())
+        return self.observed.complete
 
     @property
     def waiting(self) -> int:
@@ -143,9 +143,9 @@ class Observer:
 
     async def _poll(self) -> None:
         asked, epoch, claimed = list(self._asked), self._epoch(), self._renewer.claimed
-        self.sightings.set_epoch(epoch)
+        self.observed.set_epoch(epoch)
         seconds = max(1.0, self._timing.failover_seconds)
-        mark = self.sightings.mark if self._clock.monotonic() < self._all_due else 0
+        mark = self.observed.mark if self._clock.monotonic() < self._all_due else 0
         try:
             changes = await self._ask(mark, seconds)
         except errors.DbAccessorError as error:
@@ -156,7 +156,7 @@ class Observer:
             self.lookups["failed"] += 1
             self.problem = "the cluster's epoch changed while the leases were read"
             return
-        self.sightings.take(changes, self._clock.monotonic())
+        self.observed.take(changes, self._clock.monotonic())
         self._renewer.compare(claimed, changes)
         self.polled_at, self.problem = self._clock.monotonic(), ""
         if changes.rows or changes.complete:
@@ -188,16 +188,16 @@ class Observer:
             self._next_expiry = -math.inf
         if self._next_expiry > -math.inf:
             # No row has changed. Check only the few holders' heartbeats, instead of thousands of waiters.
-            renewed_until = min(map(self.sightings.renewed_until, self._holders), default=math.inf)
+            renewed_until = min(map(self.observed.renewed_until, self._holders), default=math.inf)
             self._next_expiry = max(self._next_expiry, renewed_until)
         if self.polled_at < self._next_expiry:
             return
         self._next_expiry, self._holders, free = math.inf, set(), []
         for waiter, key in self._waiting.items():
-            free_at = self.sightings.free_at(key)
+            free_at = self.observed.free_at(key)
             if free_at > self.polled_at:
                 self._next_expiry = min(self._next_expiry, free_at)
-                self._holders.add(self.sightings.holder(key))
+                self._holders.add(self.observed.holder(key))
             elif not waiter.done():
                 free.append(waiter)
         self._has_more_to_tell = len(free) > TOLD_AT_ONCE

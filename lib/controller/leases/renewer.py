@@ -38,7 +38,7 @@ class Renewer:
     """The leases that this process holds. The lease manager calls `run`, which keeps them renewed.
 
     `is_current` returns whether the leases were read in the cluster's current epoch. If not, heartbeats renew nothing.
-    `note` is called with each row that the keeper has freed.
+    `note` is called with each row that the renewer has freed.
     """
 
     def __init__(

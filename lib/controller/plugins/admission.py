@@ -59,7 +59,7 @@ class Admission(Poller):
         if points:
             self._crashes.watch(places)
 
-    def compartment(self, name: str) -> Isolation:
+    def isolation(self, name: str) -> Isolation:
         if name not in self._packages:
             problem = None
             if are_too_many(self._crashes.times.get(name, ())):
@@ -159,7 +159,7 @@ class _Package(Isolation):
         if self.patcher is None or not isinstance(found, Databases):
             return found
         if self._databases is None or self._databases[0] is not found:  # A gate compares its inputs by identity.
-            own = copy.copy(found)
-            own.create = functools.partial(self.patcher.create, cast(Any, found))
-            self._databases = found, own
+            patched = copy.copy(found)
+            patched.create = functools.partial(self.patcher.create, cast(Any, found))
+            self._databases = found, patched
         return cast(_T, self._databases[1])

@@ -49,7 +49,7 @@ class Folder:
         self.loaded = ""
         self.wheels: tuple[Wheel, ...] | None = ()
         self.has_lost_trial = False
-        self.own_path = list(sys.path)  # Without the release.
+        self.base_path = list(sys.path)  # Without the release.
         self.path = state_dir / NAME
         try:
             self._state = decoding.from_json((self.path / _STATE).read_bytes(), _State)

@@ -93,10 +93,14 @@ class Installer(Poller):
     @property
     def workers(self) -> Workers:
         """What the status says about the rollout."""
-        own, rejection = self._rollout.controllers.get(self._id, Progress()), self._rollout.rejection
-        if own.note is not None:
-            text = f"the installed workers do not run here: {own.note}"
-            return Workers(problem=text) if own.has_failed else Workers(note=f"new workers wait: {own.note}")
+        local_progress, rejection = self._rollout.controllers.get(self._id, Progress()), self._rollout.rejection
+        if local_progress.note is not None:
+            text = f"the installed workers do not run here: {local_progress.note}"
+            return (
+                Workers(problem=text)
+                if local_progress.has_failed
+                else Workers(note=f"new workers wait: {local_progress.note}")
+            )
         is_recent = rejection is not None and time.time() - rejection.time < _REJECTION_SHOWN_SECONDS
         if rejection is not None and is_recent and rejection.controller_id == self._id:
             return Workers(note=f"went back from {rejection.release}: {rejection.reason}")

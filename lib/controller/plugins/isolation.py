@@ -28,8 +28,8 @@ _F = TypeVar("_F", bound=Callable[..., Any])
 # A cancelled worker waits this long for its threads. Its lease is not freed meanwhile, but may expire.
 _THREADS_SECONDS = 10.0
 
-# The compartment whose code runs, and the calls that its worker has in threads. New tasks inherit both.
-_INSIDE: Final = contextvars.ContextVar[tuple["Isolation", set[Future[Any]]]]("compartment")
+# The Isolation whose code runs, and the calls that its worker has in threads. New tasks inherit both.
+_INSIDE: Final = contextvars.ContextVar[tuple["Isolation", set[Future[Any]]]]("isolation")
 _ALL_CALLS: Final[set[Future[Any]]] = set()
 
 
@@ -69,7 +69,7 @@ class Isolation:
             return self._call(function, *arguments)
 
     def house(self, manifold: Manifold) -> Manifold:
-        """Return the manifold, with all of its code inside this compartment."""
+        """Return the manifold, with all of its code inside this Isolation."""
 
         def start(get: Getter) -> Worker:
             def adapted(name: str, kind: type[_T]) -> _T:
@@ -130,7 +130,7 @@ class Isolation:
 
 
 def run(main: Coroutine[Any, Any, _T]) -> _T:
-    """Like asyncio.run, with a thread pool for each compartment. An exit in another task or a callback ends only that.
+    """Like asyncio.run, with a thread pool for each Isolation. An exit in another task or a callback ends only that.
 
     Handle SIGINT yourself, because KeyboardInterrupt counts as such an exit.
     """
@@ -161,14 +161,14 @@ class _Pools(ThreadPoolExecutor):
 
 
 class _Housed:
-    def __init__(self, compartment: Isolation, worker: Worker) -> None:
+    def __init__(self, isolation: Isolation, worker: Worker) -> None:
         self.worker = worker
-        self._compartment = compartment
+        self._isolation = isolation
         report = getattr(worker, "report", None)
-        self.report = (lambda: compartment.call(report)) if callable(report) else None
+        self.report = (lambda: isolation.call(report)) if callable(report) else None
 
     async def run(self) -> None:
-        await self._compartment.run(self.worker)
+        await self._isolation.run(self.worker)
 
 
 def _no_inputs(name: str, kind: type[_T]) -> _T:

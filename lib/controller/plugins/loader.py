@@ -34,7 +34,7 @@ class _Plugin:
 
     name: str
     source: str
-    compartment: Isolation
+    isolation: Isolation
     make: Callable[..., Any] | None = None
     why: str = ""
     manifolds: tuple[str, ...] = ()
@@ -44,18 +44,18 @@ class _Plugin:
 
 
 class Plugins:
-    """The plugins of one group, imported once. `compartment` returns the Isolation for a package's name."""
+    """The plugins of one group, imported once. `isolation` returns the Isolation for a package's name."""
 
     def __init__(
         self,
         group: str,
         entry_points: Iterable[metadata.EntryPoint] | None = None,
-        compartment: Callable[[str], Isolation] = Isolation,
+        isolation: Callable[[str], Isolation] = Isolation,
     ) -> None:
         found = metadata.entry_points(group=group) if entry_points is None else entry_points
         self._group = group
         ordered = sorted(found, key=lambda point: (point.name, point.value))
-        self._plugins = [_load(point, compartment(package_of(point))) for point in ordered]
+        self._plugins = [_load(point, isolation(package_of(point))) for point in ordered]
         for plugin in self._plugins:
             if plugin.why:
                 self._log_refusal(plugin)
@@ -82,15 +82,15 @@ class Plugins:
             f"plugin {plugin.name} is not used: {plugin.why}"
             for plugin in self._plugins
             if plugin.why
-            and (packages is None or plugin.compartment.package in packages or (packages and plugin.is_in_conflict))
+            and (packages is None or plugin.isolation.package in packages or (packages and plugin.is_in_conflict))
         ]
 
     def switched_off(self) -> list[str]:
-        reasons = ((plugin.name, plugin.compartment.switched_off) for plugin in self._plugins)
+        reasons = ((plugin.name, plugin.isolation.switched_off) for plugin in self._plugins)
         return [f"plugin {name} is switched off: {reason}" for name, reason in reasons if reason is not None]
 
     def manifolds(self, packages: Collection[str]) -> set[str]:
-        return {name for each in self._plugins if each.compartment.package in packages for name in each.of_all_tables}
+        return {name for each in self._plugins if each.isolation.package in packages for name in each.of_all_tables}
 
     def report(self) -> dict[str, dict[str, Any]]:
         return {
@@ -100,19 +100,19 @@ class Plugins:
                 "manifolds": list(plugin.manifolds),
                 **({"why": why} if why else {}),
             }
-            for plugin, why in ((each, each.compartment.switched_off or each.why) for each in self._plugins)
+            for plugin, why in ((each, each.isolation.switched_off or each.why) for each in self._plugins)
         }
 
     def _make(self, plugin: _Plugin, arguments: tuple[object, ...]) -> dict[str, Manifold] | None:
         if plugin.make is None:
             return None
         try:
-            offered = plugin.compartment.call(plugin.make, *arguments)
+            offered = plugin.isolation.call(plugin.make, *arguments)
             if not isinstance(offered, Mapping) or not all(
                 isinstance(name, str) and isinstance(manifold, Manifold) for name, manifold in offered.items()
             ):
                 raise TypeError(f"it returned {type(offered).__name__}, not a mapping of names to Manifolds")
-            return {name: plugin.compartment.house(manifold) for name, manifold in offered.items()}
+            return {name: plugin.isolation.house(manifold) for name, manifold in offered.items()}
         except Exception as error:  # noqa: BLE001 - An error in a plugin leaves out only that plugin.
             plugin.why = _sentence(error)
             self._log_refusal(plugin, error)
@@ -154,12 +154,12 @@ def _sentence(error: Exception) -> str:
     return str(error) if isinstance(error, Exited) else engine.sentence(error)
 
 
-def _load(entry_point: metadata.EntryPoint, compartment: Isolation) -> _Plugin:
-    plugin = _Plugin(entry_point.name, entry_point.value, compartment, why=compartment.import_problem or "")
+def _load(entry_point: metadata.EntryPoint, isolation: Isolation) -> _Plugin:
+    plugin = _Plugin(entry_point.name, entry_point.value, isolation, why=isolation.import_problem or "")
     if plugin.why:
         return plugin
     try:
-        plugin.make = compartment.call(entry_point.load)
+        plugin.make = isolation.call(entry_point.load)
         if not callable(plugin.make):
             raise TypeError(f"{entry_point.value} is no function")
     except Exception as error:  # noqa: BLE001 - As above.

@@ -58,9 +58,9 @@ class Packages:
                 return present
             if present.installed != before.installed or (present.candidate and present.turn is not None):
                 raise errors.Refused("another change of the workers is under way: see `hactl workers`, and try again")
-            sound = {i: Progress(progress.digest) for i, progress in present.controllers.items()}
+            healthy = {i: Progress(progress.digest) for i, progress in present.controllers.items()}
             crashes = {w.sha256: present.crashes[w.sha256] for w in untouched if w.sha256 in present.crashes}
-            present = replace(present, controllers=sound, crashes=crashes, patches={})
+            present = replace(present, controllers=healthy, crashes=crashes, patches={})
             # A removal needs no trial, so its manifolds stop even while no controller can restart. With the same
             # wheels, the new id makes a controller that has failed try again.
             if {*release.wheels} <= {*present.installed.wheels}:
@@ -74,7 +74,7 @@ class Packages:
         try:
             if new:
                 old = {wheel: contents.get(wheel) or await self._content_if_whole(wheel) for wheel in installed.wheels}
-                await asyncio.to_thread(self._check_fitness, contents, {w: c for w, c in old.items() if c})
+                await asyncio.to_thread(self._check_compatibility, contents, {w: c for w, c in old.items() if c})
             with self._folder.scratch() as folder:
                 await asyncio.to_thread(wheels.unpack, list(contents.values()), folder)
                 await import_check.check(folder, self._folder.loaded_path, needs_plugins=bool(new))
@@ -89,8 +89,8 @@ class Packages:
         except errors.Refused:  # A damaged wheel can be replaced.
             return None
 
-    def _check_fitness(self, contents: Mapping[Wheel, bytes], installed: Mapping[Wheel, bytes]) -> None:
-        compatibility.check(contents, compatibility.distributions(self._folder.own_path), installed)
+    def _check_compatibility(self, contents: Mapping[Wheel, bytes], installed: Mapping[Wheel, bytes]) -> None:
+        compatibility.check(contents, compatibility.distributions(self._folder.base_path), installed)
         replaced = {wheel.name: content for wheel, content in installed.items() if wheel not in contents}
         for wheel, content in contents.items():
             if wheel.name in replaced and _has_plugins(replaced[wheel.name]) and not _has_plugins(content):

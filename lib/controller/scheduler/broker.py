@@ -65,13 +65,13 @@ class _RollBack(Exception):
 async def serving(database: FencedDatabase | None = None, limits: Limits | None = None) -> AsyncIterator[socket.socket]:
     """Yield the job's end of the dial socket. The end of the block rolls back what is still open."""
     loop, tasks, writing = asyncio.get_running_loop(), set[asyncio.Task[None]](), asyncio.Lock()
-    own, other = socket.socketpair(type=socket.SOCK_SEQPACKET)
+    local_end, remote_end = socket.socketpair(type=socket.SOCK_SEQPACKET)
 
     def accept() -> None:
         with contextlib.suppress(OSError):
-            data, descriptors, _, _ = socket.recv_fds(own, 1, 1)
+            data, descriptors, _, _ = socket.recv_fds(local_end, 1, 1)
             if not data and not descriptors:
-                loop.remove_reader(own)  # The job has shut the socket down.
+                loop.remove_reader(local_end)  # The job has shut the socket down.
             for descriptor in descriptors:
                 if database is None or limits is None or len(tasks) >= MAX_CONNECTIONS:
                     os.close(descriptor)
@@ -80,13 +80,13 @@ async def serving(database: FencedDatabase | None = None, limits: Limits | None 
                 tasks.add(task := loop.create_task(_Connection(database, limits, writing).serve(descriptor)))
                 task.add_done_callback(tasks.discard)
 
-    with own, other:
-        own.setblocking(False)
-        loop.add_reader(own, accept)
+    with local_end, remote_end:
+        local_end.setblocking(False)
+        loop.add_reader(local_end, accept)
         try:
-            yield other
+            yield remote_end
         finally:
-            loop.remove_reader(own)
+            loop.remove_reader(local_end)
             await asyncio.sleep(0)  # A task that has not begun would not close its socket.
             for task in tasks:
                 task.cancel()

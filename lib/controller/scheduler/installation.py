@@ -47,7 +47,7 @@ _JOB_NAME: Final = re.compile(r"(?=.{1,40}$)[a-z][a-z0-9]*(-[a-z0-9]+)*")
 # A job's process has these from us, in controllerd's version.
 _PROVIDED: Final = {"ha-controller": controller.__version__, "dbaccessor": controller.__version__}
 _MODULE_REMEDY: Final = "; in pyproject.toml, name your modules in `py-modules`, and others' in `dependencies`"
-_OWN_MODULES: Final = re.compile(r"(controller|dbaccessor)(/|\.py$)")
+_RESERVED_MODULES: Final = re.compile(r"(controller|dbaccessor)(/|\.py$)")
 
 
 class Installation:
@@ -144,8 +144,8 @@ class Installation:
         return definitions
 
     async def _rehearse(self, name: str, definition: Definition) -> None:
-        own = re.compile(rf"job-{name.replace('-', '_')}{'-[0-9a-f]{12}' if definition.per_model else ''}")
-        for database in filter(own.fullmatch, await self._databases.names()):
+        database_pattern = re.compile(rf"job-{name.replace('-', '_')}{'-[0-9a-f]{12}' if definition.per_model else ''}")
+        for database in filter(database_pattern.fullmatch, await self._databases.names()):
             try:
                 await patches.apply(self._databases.database(database), definition, _REHEARSAL_SECONDS, rehearse=True)
             except errors.NoDatabase:
@@ -161,7 +161,7 @@ def _check_wheels(used: Mapping[Wheel, bytes]) -> None:
     compatibility.check(used, _PROVIDED)
     for wheel, content in used.items():
         with zipfile.ZipFile(io.BytesIO(content)) as packed:
-            if found := next(filter(None, map(_OWN_MODULES.match, packed.namelist())), None):
+            if found := next(filter(None, map(_RESERVED_MODULES.match, packed.namelist())), None):
                 raise errors.Refused(f"{wheel} has a module {found[1]}, which would get ours instead: rename it")
 
 

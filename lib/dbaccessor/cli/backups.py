@@ -153,8 +153,8 @@ def _check_user(directory: Path) -> None:
 
 async def _back_up(directory: Path, file: Path, only: str | None) -> Manifest:
     connector = settings.parse(directory, None, ()).connector()
-    own = force_new_cluster.configuration_of(directory)
-    assert own is not None
+    local_conf = force_new_cluster.configuration_of(directory)
+    assert local_conf is not None
     with (
         contextlib.closing(AsyncLeaderCheck(connector)) as confirmer,
         contextlib.closing(Databases(connector, confirmer, defaultdict(Namespace))) as databases,
@@ -165,9 +165,11 @@ async def _back_up(directory: Path, file: Path, only: str | None) -> Manifest:
     caller = connector.dialer.caller
     assert caller.epoch is not None
     # Only a member may copy the leader's files. This process shows the certificate of the member in `directory`.
-    dialer = dataclasses.replace(connector.dialer, caller=dataclasses.replace(caller, controller_id=own.controller_id))
-    manifest = _manifest(own.controller_id, caller.cluster_uuid, caller.epoch)
-    manifest = msgspec.structs.replace(manifest, port=own.dqlite_port)
+    dialer = dataclasses.replace(
+        connector.dialer, caller=dataclasses.replace(caller, controller_id=local_conf.controller_id)
+    )
+    manifest = _manifest(local_conf.controller_id, caller.cluster_uuid, caller.epoch)
+    manifest = msgspec.structs.replace(manifest, port=local_conf.dqlite_port)
     parts = streaming.stream(connector, dialer, directory, listed if only is None else [only], listed, manifest)
     async with contextlib.aclosing(cast("AsyncGenerator[bytes, None]", parts)):
         return await streaming.to_file(file, parts)

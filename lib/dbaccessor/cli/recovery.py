@@ -105,13 +105,13 @@ def document(result: Result) -> dict[str, Any]:
 
 
 def _entry(candidate: Candidate, chosen: bool) -> dict[str, Any]:
-    own = candidate.identity
+    identity = candidate.identity
     return {
         "directory": str(candidate.path),
-        "controller-id": None if own is None else own.controller_id,
-        "cluster-uuid": None if own is None else own.cluster_uuid,
-        "epoch": None if own is None else {"number": own.epoch.number, "tag": own.epoch.tag},
-        "superseded": None if own is None or own.superseded is None else own.superseded.number,
+        "controller-id": None if identity is None else identity.controller_id,
+        "cluster-uuid": None if identity is None else identity.cluster_uuid,
+        "epoch": None if identity is None else {"number": identity.epoch.number, "tag": identity.epoch.tag},
+        "superseded": None if identity is None or identity.superseded is None else identity.superseded.number,
         "term": candidate.log.term,
         "index": candidate.log.index,
         "first": candidate.log.first,
@@ -156,11 +156,13 @@ def lines(result: Result, next_step: Callable[[], str], on_loss: str = "") -> It
 
 
 def _found(candidate: Candidate, chosen: bool) -> Iterator[Line]:
-    own = candidate.identity
+    identity = candidate.identity
     yield Line(f"{candidate.path}  <- this one", "bold green") if chosen else Line(f"{candidate.path}", "bold")
-    if own is not None:
-        past = f", superseded by epoch {own.superseded}" if own.superseded is not None else ""
-        yield Line(f"  {own.name} of cluster {own.cluster_uuid}, {own.state}, epoch {own.epoch}{past}")
+    if identity is not None:
+        past = f", superseded by epoch {identity.superseded}" if identity.superseded is not None else ""
+        yield Line(
+            f"  {identity.name} of cluster {identity.cluster_uuid}, {identity.state}, epoch {identity.epoch}{past}"
+        )
     if candidate.problem:
         yield Line(f"  cannot be used: {candidate.problem}", style="red")
     if candidate.has_entries:

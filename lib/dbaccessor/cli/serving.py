@@ -70,7 +70,7 @@ def serve(options: argparse.Namespace) -> NoReturn:
     parsed.directory.mkdir(mode=0o700, parents=True, exist_ok=True)
     with contextlib.ExitStack() as locks:
         _take_directory(parsed.directory, locks)
-        (parsed.directory / launcher.CRASH_FILE).unlink(missing_ok=True)  # Users would take it for this member's.
+        (parsed.directory / launcher.CRASH_FILE).unlink(missing_ok=True)  # Clients would take it for this member's.
         asyncio.run(_run(parsed, parsed.directory, locks, databases))
 
 
@@ -103,12 +103,12 @@ async def _run(parsed: Settings, directory: Path, locks: contextlib.ExitStack, d
     member = Member(parsed, directory, None)
     member.also_waits_for = "the databases are not created yet"
 
-    async def beside() -> None:
+    async def companion() -> None:
         async with asyncio.TaskGroup() as group:
             group.create_task(_create(member, parsed, databases))
             group.create_task(_tell_systemd(member))
 
-    await member.run(locks, sockets.listen(directory, locks), udf_loader.installed(), beside)
+    await member.run(locks, sockets.listen(directory, locks), udf_loader.installed(), companion)
 
 
 async def _create(member: Member, parsed: Settings, names: list[str]) -> None:
@@ -139,7 +139,7 @@ async def _tell_systemd(member: Member) -> None:
     with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as stream:
         stream.setblocking(False)
         while True:
-            state, stops = member.state(), member.users.must_stop.is_set()
+            state, stops = member.state(), member.clients.must_stop.is_set()
             news = "STOPPING=1\n" if stops else "READY=1\n" if state.is_ready else ""
             news += f"STATUS={' '.join(state.waits_for.split()) or 'serving'}"
             with contextlib.suppress(OSError):
@@ -148,4 +148,4 @@ async def _tell_systemd(member: Member) -> None:
                     told = news
             if stops:
                 return
-            await ticks.next_tick(_READY_SECONDS if state.is_ready else _PAUSE_SECONDS, member.users.must_stop)
+            await ticks.next_tick(_READY_SECONDS if state.is_ready else _PAUSE_SECONDS, member.clients.must_stop)

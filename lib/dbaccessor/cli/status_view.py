@@ -71,20 +71,20 @@ def _lines(status: Status, now: datetime.datetime, verbose: bool, words: Words) 
     yield from _details(status, now, verbose, words)
 
 
-def _answer(status: Status, own: str) -> Line:
+def _answer(status: Status, local_name: str) -> Line:
     cluster = status.cluster
     is_out = status.controller_id in status.conf.departed or any(w.for_ in ("removed", "left") for w in status.waits)
     if is_out and (cluster is None or cluster.leader is None):
-        return Line(f"{own} was removed from its cluster", "bold yellow")
+        return Line(f"{local_name} was removed from its cluster", "bold yellow")
     if cluster is None:
-        return Line(f"{own} is in no cluster", "bold yellow")
+        return Line(f"{local_name} is in no cluster", "bold yellow")
     if cluster.health == "degraded" and cluster.leader is None:  # A member without a leader says "no-quorum".
-        return Line(f"{own} has not joined its cluster yet", "bold yellow")
+        return Line(f"{local_name} has not joined its cluster yet", "bold yellow")
     text, style = f"cluster {cluster.health}", f"bold {_STYLES[cluster.health]}"
     if cluster.health == "down" or not cluster.members:
-        return Line(f"{text}, as {own} sees it", style)
+        return Line(f"{text}, as {local_name} sees it", style)
     if cluster.health == "healthy" and status.state != "serving":
-        return Line(f"{text}{_margin(cluster)}, but {own} is {status.state}", "bold yellow")
+        return Line(f"{text}{_margin(cluster)}, but {local_name} is {status.state}", "bold yellow")
     return Line(f"{text}{_margin(cluster)}", style)
 
 

@@ -1,7 +1,7 @@
 """The program that `launching` runs: `python launcher.py DIRECTORY`. It leaves a member behind, and exits at once.
 
 It takes the directory's lock before it imports anything large, because all workers of a server may run it together.
-It prints the member's pid, or 0 if the lock is taken. An error goes to stderr. Its stdin leads to the first user.
+It prints the member's pid, or 0 if the lock is taken. An error goes to stderr. Its stdin leads to the first client.
 
 The member is no child of the program, so a program that waits for all its children does not wait for the member.
 """
@@ -48,11 +48,11 @@ def _main(state_dir: Path) -> None:
             return
         except OSError as error:
             sys.exit(str(error))
-        first_user = socket.socket(fileno=os.dup(0))
+        first_client = socket.socket(fileno=os.dup(0))
         _redirect_streams(state_dir)
         from dbaccessor.standalone.process import member
 
-        member.run_for_users(state_dir, lock, listener, first_user)
+        member.run_for_clients(state_dir, lock, listener, first_client)
 
 
 def _import_package(search_path: list[str]) -> None:

@@ -1,4 +1,4 @@
-"""Talks to a member's process without being its user. Health checks load this module, so it imports little."""
+"""Talks to a member's process without being its client. Health checks load this module, so it imports little."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ def ask(state_dir: Path) -> State | None:
 
 
 def tell(state_dir: Path, message: Message, seconds: float) -> Generator[Message | None]:
-    """Send a message without being a user, and yield the answers until the member is gone, or silent for so long."""
+    """Send a message without being a client, and yield the answers until the member is gone, or silent for so long."""
     with socket.socket(socket.AF_UNIX) as stream, contextlib.suppress(OSError):
         if sockets.connect(state_dir, stream):
             stream.settimeout(seconds)

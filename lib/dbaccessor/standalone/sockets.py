@@ -1,4 +1,4 @@
-"""The lock of a member's process, and the socket on which its users reach it. Needs only the standard library."""
+"""The lock of a member's process, and the socket on which its clients reach it. Needs only the standard library."""
 
 from __future__ import annotations
 

@@ -67,7 +67,7 @@ class CopyWorld(World):
             member.is_pinned = member.number in pinned
             member.indexes.consult(member)
         self.servers = list(self.members)
-        self._keepers: dict[int, Iterator[None]] = {}
+        self._appliers: dict[int, Iterator[None]] = {}
         self._just_stored = 0
 
     def happen(self) -> None:
@@ -82,8 +82,8 @@ class CopyWorld(World):
                 self._take(member, next(message for message in member.inbox if message.source == source))
             if member.state == "leader" and self.random.random() < (0.01 if member.is_slow else 0.2):
                 self.store(member)
-            if self.random.random() < 0.3 and next(self._keepers.get(member.number, iter(())), "over") == "over":
-                self._keepers[member.number] = self.advance(member, *member.indexes.committed)
+            if self.random.random() < 0.3 and next(self._appliers.get(member.number, iter(())), "over") == "over":
+                self._appliers[member.number] = self.advance(member, *member.indexes.committed)
 
     def advance(self, member: Member, term: int, last: int) -> Iterator[None]:
         """Do what `member.replica.log_tail` does. The log may change between two steps."""

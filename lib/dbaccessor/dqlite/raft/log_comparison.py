@@ -96,12 +96,12 @@ async def contradiction(directory: Path, name: str, ask: Callable[[int], Awaitab
             return None  # The leader has this entry only in a snapshot, and will send the snapshot.
         if theirs is None or theirs.index < committed:
             break
-        own = await asyncio.to_thread(find, directory, theirs.index)
-        if own is None and theirs.index > committed:
+        local_entry = await asyncio.to_thread(find, directory, theirs.index)
+        if local_entry is None and theirs.index > committed:
             return None  # The node's own log is unreadable. Let the node start: the library will report why.
-        if own is None or own.term == theirs.term:
-            if theirs.term == committed_term if own is None else own.checksum == theirs.checksum:
+        if local_entry is None or local_entry.term == theirs.term:
+            if theirs.term == committed_term if local_entry is None else local_entry.checksum == theirs.checksum:
                 return None
             break
-        index = (own if own.term > theirs.term else theirs).begin - 1
+        index = (local_entry if local_entry.term > theirs.term else theirs).begin - 1
     return "its log contradicts the leader's log, as after a disk was set back to an old state"

@@ -35,7 +35,7 @@ MAX_KEPT_ENTRIES: Final = 8192
 MIN_BYTES: Final = 32 << 20
 MIN_KEPT_BYTES: Final = 128 << 20
 _SMALL_BYTES: Final = 8 << 20
-# Even a sound follower is some entries behind, however large they are.
+# Even a healthy follower is some entries behind, however large they are.
 _MIN_KEPT_ENTRIES: Final = 16
 
 

@@ -121,14 +121,14 @@ class Applier:
         """Serve the readers until the members change."""
         identity, changed = self._identity, replica.changed
         offer = Offer(replica.folder.name, identity.cluster_uuid, identity.epoch, identity.name, replica.voters)
-        with contextlib.closing(_Desk(self._home, offer)) as desk:
-            self.terms.watch(desk.board.show_term)
-            desk.board.position, self.reason, tick_at = replica.position, "", 0.0
+        with contextlib.closing(_OfferServer(self._home, offer)) as server:
+            self.terms.watch(server.shared.show_term)
+            server.shared.position, self.reason, tick_at = replica.position, "", 0.0
             while True:
-                caller, request = desk.receive(tick_at - time.monotonic())
+                caller, request = server.receive(tick_at - time.monotonic())
                 if request[:1] == shared_state.CHECK_MARK:
                     file = replica.files.get(request[1:].decode(errors="replace"))
-                    desk.answer(caller, file is not None and _is_intact(file))
+                    server.answer(caller, file is not None and _is_intact(file))
                     continue
                 if len(request) == shared_state.ADVANCE.size:
                     replica.advance(*shared_state.ADVANCE.unpack(request)[1:])
@@ -137,8 +137,8 @@ class Applier:
                     tick_at = time.monotonic() + _TICK_SECONDS
                 if replica.changed != changed:
                     return
-                desk.board.position = replica.position
-                desk.answer(caller, True)
+                server.shared.position = replica.position
+                server.answer(caller, True)
                 replica.checkpoint()
 
     def _tick(self, replica: Replica) -> None:
@@ -160,7 +160,7 @@ def _is_intact(file: WalFile) -> bool:
     return True
 
 
-class _Desk:
+class _OfferServer:
     """The socket and the Board of one Offer."""
 
     def __init__(self, home: Path, offer: Offer) -> None:
@@ -168,7 +168,7 @@ class _Desk:
         with contextlib.ExitStack() as opened:
             self._descriptor = shared_state.new_descriptor()
             opened.callback(os.close, self._descriptor)
-            self.board = SharedState(self._descriptor)
+            self.shared = SharedState(self._descriptor)
             self._listener = opened.enter_context(
                 unix_sockets.listening(home, shared_state.SOCKET, socket.SOCK_SEQPACKET)
             )
@@ -179,7 +179,7 @@ class _Desk:
         self._ready: list[socket.socket] = []
 
     def close(self) -> None:
-        self.board.position = 0
+        self.shared.position = 0
         for key in self._events.get_map().values():
             key.data.close()
         self._opened.close()

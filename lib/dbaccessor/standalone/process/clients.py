@@ -1,6 +1,6 @@
-"""The member's side of its users' connections: it tells them its state and its log, and decides when to stop.
+"""The member's side of its clients' connections: it tells them its state and its log, and decides when to stop.
 
-A member that a program has started runs with that program's arguments and code. It stops when no user is left, or when
+A member that a program has started runs with that program's arguments and code. It stops when no client is left, or when
 all that are left ask for others. They then start their own.
 """
 
@@ -22,26 +22,26 @@ from dbaccessor.standalone import messages
 from dbaccessor.standalone.messages import Afterwards, Ask, Ending, Goodbye, Hello, Log, Replace, State
 from dbaccessor.state.socket_server import Caller
 
-# How long a member waits for the worker that replaces its last user.
+# How long a member waits for the worker that replaces its last client.
 LINGER_SECONDS: Final = 10.0
 _MAX_KEPT_LOGS: Final = 100
 _CREDENTIALS: Final = struct.Struct("iII")
 
 
 class Clients:
-    """Runs on the member's loop. `own` is the Hello that the member was started for, None under `dbaccessor serve`."""
+    """Runs on the member's loop. `first_hello` is the Hello that the member was started for, None under `dbaccessor serve`."""
 
     def __init__(
-        self, own: Hello | None, state: Callable[[], State], transfer_leadership: Callable[[], Awaitable[None]]
+        self, first_hello: Hello | None, state: Callable[[], State], transfer_leadership: Callable[[], Awaitable[None]]
     ) -> None:
         self.must_stop = asyncio.Event()
         self.changed = asyncio.Event()
-        """Set when a user has come or gone."""
-        self._own = own
+        """Set when a client has come or gone."""
+        self._first_hello = first_hello
         self._state = state
         self._transfer_leadership = transfer_leadership
         self._loop = asyncio.get_running_loop()
-        self._hellos: dict[Caller, Hello] = {}  # The oldest user is first.
+        self._hellos: dict[Caller, Hello] = {}  # The oldest client is first.
         self._told: dict[Caller, State] = {}
         self._connected: set[Caller] = set()
         self._functions: set[str] = set()
@@ -54,7 +54,7 @@ class Clients:
 
     @property
     def is_settled(self) -> bool:
-        """Return whether the member is needed, and no user waits for it to become ready."""
+        """Return whether the member is needed, and no client waits for it to become ready."""
         return not self.is_unused and all(self._told.get(caller, State()).is_ready for caller in self._hellos)
 
     async def load(self, frameworks: tuple[str, ...]) -> None:
@@ -76,7 +76,7 @@ class Clients:
                         await self._admit(caller, hello)
                     case Goodbye(afterwards):
                         break
-                    case Replace() if self._own is not None:
+                    case Replace() if self._first_hello is not None:
                         self.must_stop.set()
                     case Ask():
                         caller.send_line(self._present_state())
@@ -99,7 +99,7 @@ class Clients:
         writer.close()
 
     def tick(self) -> None:
-        """Tell each user what has changed, and stop if the last user has been gone for long enough."""
+        """Tell each client what has changed, and stop if the last client has been gone for long enough."""
         if self._loop.time() >= self._stop_at:
             self.must_stop.set()
         if self._hellos and not self.must_stop.is_set():
@@ -109,16 +109,16 @@ class Clients:
                     self._told[caller] = state
 
     def log(self, entry: Log) -> None:
-        """Send the entry to one user, so that a server's log has it once. Without a user, keep it for the next."""
+        """Send the entry to one client, so that a server's log has it once. Without a client, keep it for the next."""
         callers = self._hellos or (self._connected if self.must_stop.is_set() else ())
         if not any(caller.send_line(entry) for caller in callers) and entry.level >= logging.WARNING:
             self._kept_logs.append(entry)
 
     def end(self, ending: Ending) -> None:
-        """Announce the exit. A failure is news only to the users whose arguments the member had."""
+        """Announce the exit. A failure is news only to the clients whose arguments the member had."""
         for caller in self._connected:
             hello = self._hellos.get(caller)
-            is_meant = hello is not None and self._own is not None and hello.asks_the_same(self._own)
+            is_meant = hello is not None and self._first_hello is not None and hello.asks_the_same(self._first_hello)
             caller.send_line(ending if is_meant else Ending())
 
     async def _admit(self, caller: Caller, hello: Hello) -> None:
@@ -133,13 +133,13 @@ class Clients:
 
     def _review(self) -> None:
         self.changed.set()
-        if self._own is None:
+        if self._first_hello is None:
             return
         if not self._hellos:
             self._stop_at = min(self._stop_at, self._loop.time() + LINGER_SECONDS)
             return
         self._stop_at = math.inf
-        if not any(map(self._own.asks_the_same, self._hellos.values())):
+        if not any(map(self._first_hello.asks_the_same, self._hellos.values())):
             self.must_stop.set()
 
     def _present_state(self) -> State:
@@ -148,13 +148,13 @@ class Clients:
 
 
 class LogSender(logging.Handler):
-    """Passes the records of all threads to `users`."""
+    """Passes the records of all threads to `clients`."""
 
-    def __init__(self, users: Clients) -> None:
+    def __init__(self, clients: Clients) -> None:
         super().__init__()
-        self._users = users
+        self._clients = clients
         self._loop = asyncio.get_running_loop()
 
     def emit(self, record: logging.LogRecord) -> None:
         with contextlib.suppress(Exception):
-            self._loop.call_soon_threadsafe(self._users.log, Log(record.name, record.levelno, self.format(record)))
+            self._loop.call_soon_threadsafe(self._clients.log, Log(record.name, record.levelno, self.format(record)))

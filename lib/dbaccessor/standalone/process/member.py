@@ -1,4 +1,4 @@
-"""The member's process: it runs the node of one state directory until its users or SIGTERM tell it to stop."""
+"""The member's process: it runs the node of one state directory until its clients or SIGTERM tell it to stop."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ from dbaccessor.support.text import host_port
 log = logging.getLogger(__name__)
 
 _TICK_SECONDS = 0.1
-# Once a member is ready, its users need its state only for the text of an error.
+# Once a member is ready, its clients need its state only for the text of an error.
 _SETTLED_SECONDS = 2.0
 # A killed process may release its lock a moment before its port.
 _PORT_SECONDS = 2.0
@@ -43,35 +43,35 @@ _RENEWAL_SECONDS = 24 * 3600.0
 _STOP_SECONDS = 40.0
 
 
-def run_for_users(
-    state_dir: Path, lock: contextlib.ExitStack, users_socket: socket.socket | None, first_user: socket.socket
+def run_for_clients(
+    state_dir: Path, lock: contextlib.ExitStack, clients_socket: socket.socket | None, first_client: socket.socket
 ) -> NoReturn:
-    """Run the member that the first user asks for, and then end this process."""
+    """Run the member that the first client asks for, and then end this process."""
 
     async def run() -> NoReturn:
-        caller = Caller(*await asyncio.open_unix_connection(sock=first_user))
+        caller = Caller(*await asyncio.open_unix_connection(sock=first_client))
         hello = None
         with contextlib.suppress(TimeoutError):  # A frozen program must not keep the directory from the others.
             hello = messages.decode(await caller.read_first_line())
         if not isinstance(hello, Hello):
             os._exit(1)
         member = Member(unpack(hello.settings), state_dir, hello)
-        await member.run(lock, users_socket, hello.functions, lambda: member.users.serve(caller, hello))
+        await member.run(lock, clients_socket, hello.functions, lambda: member.clients.serve(caller, hello))
 
     logging.getLogger("dbaccessor").setLevel(logging.INFO)
     asyncio.run(run())
 
 
 class Member:
-    """`own` is the first user's Hello, None under `dbaccessor serve`. Create this object on the event loop."""
+    """`first_hello` is the first client's Hello, None under `dbaccessor serve`. Create this object on the event loop."""
 
-    def __init__(self, settings: Settings, state_dir: Path, own: Hello | None) -> None:
-        self.users = Clients(own, self.state, self._transfer_leadership)
+    def __init__(self, settings: Settings, state_dir: Path, first_hello: Hello | None) -> None:
+        self.clients = Clients(first_hello, self.state, self._transfer_leadership)
         self.also_waits_for = ""
         """If set, the member is not ready even if its node serves."""
         self._settings = settings
         self._state_dir = state_dir
-        self._is_for_users = own is not None
+        self._is_for_clients = first_hello is not None
         self._wait = "the member starts"
         self._listens = self.has_served = False
         self._accessor: DbAccessor | None = None
@@ -80,7 +80,7 @@ class Member:
         self._port_socket = f"\0dbaccessor/{os.geteuid()}/{settings.listen_address}"[:100]
 
     def state(self) -> State:
-        if self.users.must_stop.is_set():
+        if self.clients.must_stop.is_set():
             return State(self._listens, waits_for="the member stops")
         try:
             status = self._accessor.describe() if self._accessor else None
@@ -94,22 +94,22 @@ class Member:
     async def run(
         self,
         lock: contextlib.ExitStack,
-        users_socket: socket.socket | None,
+        clients_socket: socket.socket | None,
         functions: tuple[str, ...],
-        beside: Callable[[], Coroutine[None, None, None]],
+        companion: Callable[[], Coroutine[None, None, None]],
     ) -> NoReturn:
-        """Run the node and `beside`. Then end this process: with 0 after a handover, with 1 after a failure."""
+        """Run the node and `companion`. Then end this process: with 0 after a handover, with 1 after a failure."""
         loop, ending = asyncio.get_running_loop(), Ending()
         for number in (signal.SIGTERM, signal.SIGINT):
-            loop.add_signal_handler(number, self.users.must_stop.set)
+            loop.add_signal_handler(number, self.clients.must_stop.set)
         signal.signal(signal.SIGHUP, signal.SIG_IGN)
-        logging.getLogger().addHandler(LogSender(self.users))
+        logging.getLogger().addHandler(LogSender(self.clients))
         try:
             async with asyncio.TaskGroup() as group:
-                # The first user is known before another one is, and before the node can fail.
-                others = [group.create_task(beside()), group.create_task(self._answer(users_socket))]
+                # The first client is known before another one is, and before the node can fail.
+                others = [group.create_task(companion()), group.create_task(self._answer(clients_socket))]
                 node = group.create_task(self._run_node(functions))
-                await self.users.must_stop.wait()
+                await self.clients.must_stop.wait()
                 self._exit_if_moved()
                 threading.Timer(_STOP_SECONDS, os._exit, (1,)).start()
                 node.cancel()
@@ -119,7 +119,7 @@ class Member:
         except Exception as error:  # noqa: BLE001
             ending = self._report(errors.unwrap_group(error))
         await asyncio.sleep(0)  # Let the last lines of the log pass.
-        self.users.end(ending)
+        self.clients.end(ending)
         if not ending.error:  # After a failure, the node may still run. The lock then ends with the process.
             lock.close()
         logging.shutdown()
@@ -134,27 +134,27 @@ class Member:
             ending = Ending(type(error).__name__, str(error))
         else:
             ending = Ending("Refused", f"the member cannot start: {error}")
-        if not self._is_for_users:
+        if not self._is_for_clients:
             log.error("%s", ending.text)
         return ending
 
-    async def _answer(self, users_socket: socket.socket | None) -> None:
-        servers = [] if users_socket is None else [await socket_server.start(users_socket, self.users.serve)]
+    async def _answer(self, clients_socket: socket.socket | None) -> None:
+        servers = [] if clients_socket is None else [await socket_server.start(clients_socket, self.clients.serve)]
         while True:
             self._exit_if_moved()
-            self.users.changed.clear()
-            self.users.tick()
-            if self.users.is_unused and len(servers) == 1:
+            self.clients.changed.clear()
+            self.clients.tick()
+            if self.clients.is_unused and len(servers) == 1:
                 with contextlib.suppress(OSError):
-                    servers.append(await asyncio.start_unix_server(self.users.make_room, self._port_socket))
-            await ticks.next_tick(_SETTLED_SECONDS if self.users.is_settled else _TICK_SECONDS, self.users.changed)
+                    servers.append(await asyncio.start_unix_server(self.clients.make_room, self._port_socket))
+            await ticks.next_tick(_SETTLED_SECONDS if self.clients.is_settled else _TICK_SECONDS, self.clients.changed)
 
     def _exit_if_moved(self) -> None:
         """Exit if the last program has gone, and the directory was deleted or moved.
 
         An orderly stop would write files, perhaps into a new directory of the same name.
         """
-        if self.users.is_unused:
+        if self.clients.is_unused:
             with contextlib.suppress(OSError):
                 if os.path.samestat(self._lock_file, (self._state_dir / sockets.LOCK).stat()):
                     return
@@ -163,7 +163,7 @@ class Member:
     async def _run_node(self, functions: tuple[str, ...]) -> None:
         native.load()
         os.chdir("/")  # The program's directory may be a mount, or a release that is about to be deleted.
-        await self.users.load(functions)
+        await self.clients.load(functions)
         await self._check_port()
         self._sign()
         self._listens = True

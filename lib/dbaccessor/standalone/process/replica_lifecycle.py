@@ -1,4 +1,4 @@
-"""Starts and stops the keeper as the member's node and its cluster change, and says whether reads are local."""
+"""Starts and stops the applier as the member's node and its cluster change, and says whether reads are local."""
 
 from __future__ import annotations
 
@@ -45,7 +45,7 @@ class CopyingAccessor(DbAccessor):
     def __init__(self, state_dir: Path, is_wanted: bool) -> None:
         super().__init__(state_dir, ready_seconds=math.inf)
         self._is_wanted = is_wanted
-        self._keeper: Applier | None = None
+        self._applier: Applier | None = None
 
     def describe(self) -> Status:
         status = super().describe()
@@ -59,14 +59,14 @@ class CopyingAccessor(DbAccessor):
                 node = self._worker.running_node() if self._worker is not None else None
                 if node is not None and self._obstacle():
                     node = None
-                if self._keeper is not None and (node is None or self._keeper.terms is not node[1]):
-                    await self._stop_keeper()
-                elif self._keeper is None and node is not None:
-                    self._keeper = Applier(self._state_dir, *node)
+                if self._applier is not None and (node is None or self._applier.terms is not node[1]):
+                    await self._stop_applier()
+                elif self._applier is None and node is not None:
+                    self._applier = Applier(self._state_dir, *node)
                 else:
                     await ticks.next_tick(_LOOK_SECONDS)
         finally:
-            await self._stop_keeper()
+            await self._stop_applier()
 
     def _obstacle(self) -> str | None:
         identity = self._running.identity
@@ -81,9 +81,9 @@ class CopyingAccessor(DbAccessor):
             return LocalReads(False, "no leader is known")
         if any(member.leader and member.version.startswith(_WITHOUT_READ_INDEX) for member in cluster.members):
             return LocalReads(False, "the leader runs a version before 0.4.0")
-        reason = BUILDING if self._keeper is None else self._keeper.reason
+        reason = BUILDING if self._applier is None else self._applier.reason
         return LocalReads(not reason, reason)
 
-    async def _stop_keeper(self) -> None:
-        if self._keeper is not None and await asyncio.to_thread(self._keeper.stop, _STOP_SECONDS):
-            self._keeper = None
+    async def _stop_applier(self) -> None:
+        if self._applier is not None and await asyncio.to_thread(self._applier.stop, _STOP_SECONDS):
+            self._applier = None

@@ -24,10 +24,10 @@ class Cluster:
     def __init__(self, settings: Settings) -> None:
         connector = settings.connector()
         self.settings = settings
-        self.keeper = keeper = (
+        self.supervisor = supervisor = (
             Supervisor(settings, settings.directory) if settings.directory and settings.address else None
         )
-        self.client = Client(connector, lambda: keeper.trouble if keeper else "")
+        self.client = Client(connector, lambda: supervisor.trouble if supervisor else "")
         directory = settings.directory if settings.local_reads else None
         self.reader = None if directory is None else LocalReader(directory, self.client)
         self._created: set[str] = set()
@@ -39,11 +39,11 @@ class Cluster:
         """
         check_database(database)
         deadline = time.monotonic() + wait_seconds
-        while (keeper := self.keeper) is not None:
-            is_prepared = keeper.is_prepared()
-            if database in self._created and not keeper.lacks_functions():
+        while (supervisor := self.supervisor) is not None:
+            is_prepared = supervisor.is_prepared()
+            if database in self._created and not supervisor.lacks_functions():
                 return
-            if (failure := keeper.failure) is not None and not self._created:
+            if (failure := supervisor.failure) is not None and not self._created:
                 self.close("stop")
                 raise failure
             try:
@@ -53,7 +53,7 @@ class Cluster:
                 self._create(database, min(deadline, time.monotonic() + creation.ATTEMPT_SECONDS))
             except creation.PASSING as error:
                 if time.monotonic() + _PAUSE_SECONDS >= deadline:
-                    reason = keeper.waits_for() or error
+                    reason = supervisor.waits_for() or error
                     raise errors.NotReady(f"the cluster does not serve after {wait_seconds:g} s: {reason}") from error
                 time.sleep(_PAUSE_SECONDS)
             else:
@@ -65,16 +65,16 @@ class Cluster:
 
     def close(self, afterwards: Afterwards) -> None:
         """Close the client, and leave the member. The client's connections can no longer be used."""
-        own = _own()
-        with own.lock:
-            if own.clusters.get(self.settings) is not self:
+        process = _this_process()
+        with process.lock:
+            if process.clusters.get(self.settings) is not self:
                 return
-            del own.clusters[self.settings]
+            del process.clusters[self.settings]
         self.client.close()
         if self.reader is not None:
             self.reader.close()
-        if self.keeper is not None:
-            self.keeper.leave(afterwards)
+        if self.supervisor is not None:
+            self.supervisor.leave(afterwards)
 
     def _create(self, database: str, deadline: float) -> None:
         client, members = self.client, self.settings.count_members()
@@ -92,21 +92,21 @@ class _Process:
 _processes: dict[int, _Process] = {}
 
 
-def _own() -> _Process:
+def _this_process() -> _Process:
     return _processes.get(os.getpid()) or _processes.setdefault(os.getpid(), _Process())
 
 
 def get(settings: Settings) -> Cluster:
     """Return this process's Cluster for these settings. The first call starts it. Raises Refused."""
-    own = _own()
-    with own.lock:
-        if settings not in own.clusters:
-            if settings.address and any(s.address and s.directory == settings.directory for s in own.clusters):
+    process = _this_process()
+    with process.lock:
+        if settings not in process.clusters:
+            if settings.address and any(s.address and s.directory == settings.directory for s in process.clusters):
                 raise errors.Refused(
                     f"this process runs a member in {settings.directory} already, with other arguments"
                 )
-            own.clusters[settings] = Cluster(settings)
-        return own.clusters[settings]
+            process.clusters[settings] = Cluster(settings)
+        return process.clusters[settings]
 
 
 def close_all() -> None:
@@ -118,7 +118,7 @@ def close_all() -> None:
 
 
 def _close_all(afterwards: Afterwards) -> None:
-    for cluster in list(_own().clusters.values()):
+    for cluster in list(_this_process().clusters.values()):
         with contextlib.suppress(errors.DbAccessorError):
             cluster.close(afterwards)
 

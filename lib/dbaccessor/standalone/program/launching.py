@@ -34,7 +34,7 @@ _KEPT: Final = (
 def launch(
     settings: Settings, state_dir: Path, connection: socket.socket, no_fork: AbstractContextManager[object]
 ) -> int | None:
-    """Start a member with `connection` to its first user. Return its pid, or None if another one has the directory.
+    """Start a member with `connection` to its first client. Return its pid, or None if another one has the directory.
 
     `no_fork` keeps other threads from forking while a child would inherit the launcher's pipes. Raises Refused.
     """

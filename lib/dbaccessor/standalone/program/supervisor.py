@@ -1,6 +1,6 @@
 """A program's side of its member: finds the process or starts it, starts it again after a crash, and relays its log.
 
-The open connection makes the program a user. The kernel closes it when the program dies, so the member always notices.
+The open connection makes the program a client. The kernel closes it when the program dies, so the member always notices.
 """
 
 from __future__ import annotations
@@ -55,7 +55,7 @@ class Supervisor:
         self._leaving = threading.Event()
         self._sending = threading.Lock()
         self._stream = self._attach()
-        self._thread = threading.Thread(target=self._keep, name="dbaccessor-keeper", daemon=True)
+        self._thread = threading.Thread(target=self._supervise, name="dbaccessor-keeper", daemon=True)
         self._thread.start()
 
     def is_prepared(self) -> bool:
@@ -75,7 +75,7 @@ class Supervisor:
         return "; ".join(filter(None, (self.trouble, self._state.waits_for)))
 
     def leave(self, afterwards: Afterwards) -> None:
-        """Stop being a user, and wait until the member has done what `afterwards` says."""
+        """Stop being a client, and wait until the member has done what `afterwards` says."""
         self._afterwards = afterwards
         self._leaving.set()
         self._send(Goodbye(afterwards))
@@ -100,7 +100,7 @@ class Supervisor:
         stream.close()
         with contextlib.suppress(OSError):  # The launcher reports it.
             if any(directory_lock.is_owned(self._state_dir, name) for name in (sockets.LOCK, sockets.SERVE_LOCK)):
-                # A program of version 0.3.0 runs the member in a thread, and has no socket for users.
+                # A program of version 0.3.0 runs the member in a thread, and has no socket for clients.
                 self._state = State(listens=True)
                 return None
         self._state = State()
@@ -115,7 +115,7 @@ class Supervisor:
                 stream.close()
         return None if self._member_pid is None else stream
 
-    def _keep(self) -> None:
+    def _supervise(self) -> None:
         pause = _PAUSE_SECONDS
         while True:
             began = time.monotonic()
@@ -137,7 +137,7 @@ class Supervisor:
             pause = min(2 * pause, _MAX_PAUSE_SECONDS)
 
     def _follow(self, stream: socket.socket) -> None:
-        """Be the member's user until the connection ends."""
+        """Be the member's client until the connection ends."""
         ending, has_spoken, self._state = None, False, State()
         with stream:
             stream.settimeout(None)
@@ -195,7 +195,7 @@ def _relay(name: str, level: int, text: str) -> None:
 
 
 class _Forks:
-    """Closes the connections to members in a forked child, which is a user only once it connects by itself."""
+    """Closes the connections to members in a forked child, which is a client only once it connects by itself."""
 
     def __init__(self) -> None:
         self.lock = threading.RLock()

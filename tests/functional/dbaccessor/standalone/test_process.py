@@ -143,7 +143,7 @@ def test_close_all_stops_the_member_unless_another_program_uses_it(start, direct
 
 
 @pytest.mark.long
-def test_the_member_ends_after_kill_of_its_user_whose_forked_child_lives_on(start, directory):
+def test_the_member_ends_after_kill_of_its_client_whose_forked_child_lives_on(start, directory):
     program = start("connect(); os.fork() and print('ready'); sys.stdin.read()")
     assert says(program) == "ready"
 
@@ -153,7 +153,7 @@ def test_the_member_ends_after_kill_of_its_user_whose_forked_child_lives_on(star
     os.killpg(program.pid, 0)
 
 
-def test_a_forked_child_is_no_user_until_it_connects(start, directory):
+def test_a_forked_child_is_no_client_until_it_connects(start, directory):
     code = """
 connect()
 if os.fork():

@@ -22,54 +22,54 @@ def seen(*rows: Row, at: float = 10.0) -> ObservedState:
 
 
 def test_unchanged_row_is_free_after_its_duration():
-    sightings = seen(ROW)
+    observed = seen(ROW)
     for at, complete in ((12.0, False), (13.0, True), (14.0, False)):
-        sightings.take(Changes((ROW,), 1, complete=complete), at)
-    assert sightings.free_at(KEY) == 15
+        observed.take(Changes((ROW,), 1, complete=complete), at)
+    assert observed.free_at(KEY) == 15
 
 
 def test_changed_row_restarts_the_expiry():
     changes = ({"renewals": 8}, {"token": Token(0, 5)}, {"incarnation": "another"}, {"token": Token(1, 4)})
     for changed in changes:
-        sightings = seen(ROW)
-        sightings.note(KEY, dataclasses.replace(ROW, **changed), 12.0)
-        assert sightings.free_at(KEY) == 17
+        observed = seen(ROW)
+        observed.note(KEY, dataclasses.replace(ROW, **changed), 12.0)
+        assert observed.free_at(KEY) == 17
 
 
-def heard(sightings: ObservedState, beats: int, at: float, *, by: str = "theirs") -> None:
+def heard(observed: ObservedState, beats: int, at: float, *, by: str = "theirs") -> None:
     heartbeats = (Heartbeat(by, beats, 0),) if beats else ()
-    sightings.take(Changes((), 1, complete=False, heartbeats=heartbeats), at)
+    observed.take(Changes((), 1, complete=False, heartbeats=heartbeats), at)
 
 
 def test_heartbeat_of_the_holder_restarts_the_expiry():
-    sightings = seen(ROW)
+    observed = seen(ROW)
     for beats, at, free_at in ((1, 11.0, 16.0), (1, 12.0, 16.0), (2, 13.0, 18.0), (2, 17.9, 18.0)):
-        heard(sightings, beats, at)
-        assert sightings.free_at(KEY) == free_at
-    heard(sightings, 9, 17.9, by="another")
-    assert sightings.free_at(KEY) == 22.9, "a heartbeat that is gone has changed"
+        heard(observed, beats, at)
+        assert observed.free_at(KEY) == free_at
+    heard(observed, 9, 17.9, by="another")
+    assert observed.free_at(KEY) == 22.9, "a heartbeat that is gone has changed"
 
 
 def test_expiry_counts_from_a_claim_after_the_last_heartbeat():
-    sightings = seen()
-    heard(sightings, 7, 1.0)
-    sightings.note(KEY, ROW, 12.0)
-    assert sightings.free_at(KEY) == 17
+    observed = seen()
+    heard(observed, 7, 1.0)
+    observed.note(KEY, ROW, 12.0)
+    assert observed.free_at(KEY) == 17
 
 
 def test_beats_in_a_claim_answer_restart_the_expiry():
-    sightings = seen(ROW)
-    heard(sightings, 3, 10.0)
-    sightings.note(KEY, dataclasses.replace(ROW, beats=4), 14.9)
-    assert sightings.free_at(KEY) == pytest.approx(19.9)
-    row = sightings.row(KEY)
+    observed = seen(ROW)
+    heard(observed, 3, 10.0)
+    observed.note(KEY, dataclasses.replace(ROW, beats=4), 14.9)
+    assert observed.free_at(KEY) == pytest.approx(19.9)
+    row = observed.row(KEY)
     assert row is not None and row.beats == 4
 
 
 def test_expiry_uses_the_duration_of_the_row():
-    sightings = seen(ROW)
-    sightings.note(KEY, dataclasses.replace(ROW, renewals=8, duration_ms=60_000), 12.0)
-    assert sightings.free_at(KEY) == 72
+    observed = seen(ROW)
+    observed.note(KEY, dataclasses.replace(ROW, renewals=8, duration_ms=60_000), 12.0)
+    assert observed.free_at(KEY) == 72
 
 
 def test_unheld_or_own_lease_is_free_at_once():
@@ -79,14 +79,14 @@ def test_unheld_or_own_lease_is_free_at_once():
 
 
 def test_new_epoch_clears_all_sightings():
-    sightings = seen(ROW)
-    sightings.set_epoch("epoch")
-    assert sightings.complete and sightings.row(KEY) == ROW
-    sightings.set_epoch("the next")
-    assert not sightings.complete and sightings.row(KEY) is None and sightings.mark == 0
+    observed = seen(ROW)
+    observed.set_epoch("epoch")
+    assert observed.complete and observed.row(KEY) == ROW
+    observed.set_epoch("the next")
+    assert not observed.complete and observed.row(KEY) is None and observed.mark == 0
 
 
 def test_complete_answer_removes_absent_rows():
-    sightings = seen(ROW)
-    sightings.take(Changes((), 0, complete=True), 12.0)
-    assert sightings.rows() == []
+    observed = seen(ROW)
+    observed.take(Changes((), 0, complete=True), 12.0)
+    assert observed.rows() == []

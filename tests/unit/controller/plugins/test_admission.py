@@ -55,7 +55,7 @@ class Process:
             self.folder.accept()
         self.bounced = []
         self.admission = Admission(self.folder, lambda *told: self.bounced.append(told))
-        self.packages = {name: self.admission.compartment(name) for name in ("a", "b", "of-the-environment")}
+        self.packages = {name: self.admission.isolation(name) for name in ("a", "b", "of-the-environment")}
         self.store = Store(Rollout(self.release))
         self.following = asyncio.create_task(self.admission.follow(self.store))
 

@@ -1,4 +1,4 @@
-"""What a plugin does to its process stays in its compartment."""
+"""What a plugin does to its process stays in its Isolation."""
 
 import asyncio
 import sys

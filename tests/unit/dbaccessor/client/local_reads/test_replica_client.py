@@ -1,4 +1,4 @@
-"""When a program may read the copy. The applier's desk is real; the answers of the other members are given."""
+"""When a program may read the copy. The applier's server is real; the answers of the other members are given."""
 
 from __future__ import annotations
 
@@ -34,11 +34,11 @@ class Machine:
     def __init__(self, state_dir: Path, name: str, patch: pytest.MonkeyPatch, ending: contextlib.ExitStack) -> None:
         (state_dir / shared_state.FOLDER).mkdir()
         offer = shared_state.Offer("copy", "u", EPOCH, name, frozenset((LEADER, SECOND, THIRD)))
-        self.desk, self.terms = applier._Desk(state_dir / shared_state.FOLDER, offer), Terms(1)
-        ending.callback(self.desk._opened.close)
+        self.server, self.terms = applier._OfferServer(state_dir / shared_state.FOLDER, offer), Terms(1)
+        ending.callback(self.server._opened.close)
         self.terms.begin(7)
-        self.terms.watch(self.desk.board.show_term)
-        self.desk.board.position = 10
+        self.terms.watch(self.server.shared.show_term)
+        self.server.shared.position = 10
         self.dialer = Dialer(Caller("u", EPOCH), AddressBook(), timing.for_latency())
         self.others: dict[str, socket.socket] = {}
 
@@ -49,10 +49,10 @@ class Machine:
 
         patch.setattr(dialing, "open_socket", open_socket)
         patch.setattr(replica_client, "_APPLIER_SECONDS", 0.001)
-        (accepting := threading.Thread(target=self.desk.receive, args=(30,))).start()
+        (accepting := threading.Thread(target=self.server.receive, args=(30,))).start()
         self.replica = ending.enter_context(contextlib.closing(ReplicaClient(state_dir, self.dialer)))
         accepting.join()
-        self.callers = [ending.enter_context(key.data) for key in self.desk._events.get_map().values()]
+        self.callers = [ending.enter_context(key.data) for key in self.server._events.get_map().values()]
 
     def is_fresh(self, answer: ReadIndex = AT_TEN, witness_term: int = 7) -> bool:
         if not self.others:
@@ -96,7 +96,7 @@ def test_the_shared_words_count_only_while_they_are_kept(machine: Machine, event
     {
         "the node stops": machine.terms.end,
         "the process dies": machine.callers[-1].close,
-        "the offer is withdrawn": lambda: setattr(machine.desk.board, "position", 0),
+        "the offer is withdrawn": lambda: setattr(machine.server.shared, "position", 0),
         "a new epoch": lambda: setattr(machine.dialer, "caller", Caller("u", Epoch(2, "a-b"))),
     }[event]()
 
@@ -112,7 +112,7 @@ def test_a_copy_of_another_epoch_than_the_leaders_is_not_used(machine: Machine):
 
 def test_a_late_answer_of_the_applier_answers_no_later_request(machine: Machine):
     assert not machine.replica.has_files("main")
-    machine.desk.answer(machine.desk.receive(30)[0], True)
+    machine.server.answer(machine.server.receive(30)[0], True)
 
     assert not machine.replica.has_files("main")
     assert machine.is_fresh()

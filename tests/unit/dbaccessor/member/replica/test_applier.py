@@ -1,4 +1,4 @@
-"""The keeper gives its copy up with a reason, and never takes the node's room."""
+"""The applier gives its copy up with a reason, and never takes the node's room."""
 
 from __future__ import annotations
 
