@@ -112,7 +112,8 @@ class Engine:
         self._nodes = {name: _Node(manifold) for name, manifold in manifolds.items()}
         for name, node in self._nodes.items():
             if node.manifold.constant:
-                node.worker, node.starts = node.manifold.start(self._inputs_of(name, node.manifold)), 1
+                node.worker = node.manifold.start(self._inputs_of(name, node.manifold))
+                node.starts = 1
                 self._set_state(node, "started", "")
         self._delays = delays or Delays()
         self._is_fatal = is_fatal
@@ -201,8 +202,10 @@ class Engine:
                 # Treat this as a failure, so that the restart is delayed. Otherwise it could repeat in a tight loop.
                 error = self._filtered(node, EngineError("cancelled by other code than the engine"))
         told_to_stop = node.stopping or not self._running
-        was_running, node.worker = node.worker is not None, None
-        node.task, node.stopping = None, False
+        was_running = node.worker is not None
+        node.worker = None
+        node.task = None
+        node.stopping = False
         self._ended(name, node, error, told_to_stop=told_to_stop)
         if was_running and self._running:
             self._bounce_dependants(name)
@@ -211,7 +214,8 @@ class Engine:
         node.started_at = asyncio.get_running_loop().time()
         try:
             worker = node.manifold.start(self._inputs_of(name, node.manifold))
-            node.worker, node.starts = worker, node.starts + 1
+            node.worker = worker
+            node.starts = node.starts + 1
             self._set_state(node, "started", "")
             log.debug("%s started", name)
             self._on_start(name)
@@ -356,7 +360,9 @@ class Engine:
     def _set_state(node: _Node, state: str, why: str) -> None:
         why = why.encode(errors="replace").decode()  # An error may name a file whose name is not UTF-8.
         if (node.state, node.why) != (state, why):
-            node.state, node.why, node.since = state, why, time.time()
+            node.state = state
+            node.why = why
+            node.since = time.time()
 
     @staticmethod
     def _report_of(node: _Node) -> dict[str, Any]:

@@ -33,7 +33,7 @@ class _Statements:
     query = read
 
     async def one(self, sql: str, params: Parameters = ()) -> Row:
-        """Raises LookupError unless there is exactly one row."""
+        """Return the query's only row. Raises LookupError unless there is exactly one row."""
         return (await self.read(sql, params)).one()
 
     async def scalar(self, sql: str, params: Parameters = ()) -> Any:
@@ -61,7 +61,7 @@ class AsyncTransaction(_Statements):
 
 
 class AsyncDatabase(_Statements):
-    """Each statement is committed by itself, except in `transaction`."""
+    """A job's database for coroutines. Each statement is committed by itself, except in `transaction`."""
 
     def __init__(self, connect: Callable[[], Connection]) -> None:
         self._connect = connect

@@ -83,7 +83,8 @@ def job(
     """
     if function is not None and not callable(function):
         raise TypeError("name the arguments of `job`, as in @job(every=60)")
-    every_seconds, timeout_seconds = _seconds("every", every), _seconds("timeout", timeout)
+    every_seconds = _seconds("every", every)
+    timeout_seconds = _seconds("timeout", timeout)
     if every_seconds is not None and not every_seconds.is_integer():
         raise ValueError("`every` must be a whole number of seconds")
     if timeout is None and (every is not None or cron is not None):

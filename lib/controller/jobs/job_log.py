@@ -27,6 +27,8 @@ _MAX_LINE_BYTES: Final = 1 << 16
 
 
 class JobLog:
+    """Writes what a job's processes print to stderr, as plain lines with a time and without secrets."""
+
     def __init__(self, title: str, redactor: Redactor) -> None:
         self._title = title
         self._redactor = redactor
@@ -37,13 +39,16 @@ class JobLog:
         """Take the next bytes. b"" ends the last line."""
         *lines, self._pending = (self._pending + (data or b"\n")).split(b"\n")
         if lines and self._skips:
-            lines, self._skips = lines[1:], False
+            lines = lines[1:]
+            self._skips = False
         texts = [self._redactor.redact(line.decode(errors="replace")) for line in lines]
         if len(self._pending) > _MAX_LINE_BYTES + 4 * self._redactor.longest:
             text = self._redactor.redact(self._pending.decode(errors="replace"))
             # The line may end in the first part of a secret.
-            texts += [] if self._skips else [text[: max(0, len(text) - self._redactor.longest)]]
-            self._pending, self._skips = b"", True
+            if not self._skips:
+                texts.append(text[: max(0, len(text) - self._redactor.longest)])
+            self._pending = b""
+            self._skips = True
         self.write(*filter(str.strip, texts))
 
     def write(self, *texts: str) -> None:

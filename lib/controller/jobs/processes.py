@@ -78,8 +78,9 @@ def kill_descendants() -> None:
 
 
 def use_more_memory_than(limit_bytes: int) -> bool:
-    """Return whether all descendants together do."""
-    children, found = _children(), [(os.getpid(), 0)]
+    """Return whether this process's descendants together use more than `limit_bytes`."""
+    children = _children()
+    found = [(os.getpid(), 0)]
     for parent, _ in found:  # It grows.
         found += children.pop(parent, ())
     if sum(pages for _, pages in found[1:]) * os.sysconf("SC_PAGE_SIZE") <= limit_bytes:

@@ -73,7 +73,8 @@ class Run:
     @contextlib.contextmanager
     def checking_writes(self) -> Iterator[None]:
         """Raise RuntimeError after the block if it has forgotten an `await` or a `commit`. The runner calls this."""
-        show, forgotten = warnings.showwarning, []
+        show = warnings.showwarning
+        forgotten = []
 
         def note(message: Warning | str, *where: Any, **more: Any) -> None:
             forgotten.extend(re.findall(_NEVER_AWAITED, str(message)))

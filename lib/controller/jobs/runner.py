@@ -40,7 +40,8 @@ class Stopped(SystemExit):
 
 def main(order_file: int, dial: int, ending_file: int, lifeline: int) -> None:
     processes.kill_group_at_hangup(lifeline)
-    order, pid = Order(**json.loads(os.pread(order_file, os.fstat(order_file).st_size, 0))), os.getpid()
+    order = Order(**json.loads(os.pread(order_file, os.fstat(order_file).st_size, 0)))
+    pid = os.getpid()
     os.close(order_file)
     _prepare(order)
     try:

@@ -17,6 +17,8 @@ _LOCK_SECONDS = 10
 
 
 class SqliteChannel:
+    """A job's connection to a SQLite file."""
+
     def __init__(self, file: Path, *, foreign_keys: bool = True) -> None:
         self._file = file
         self._foreign_keys = foreign_keys
@@ -60,7 +62,8 @@ class SqliteChannel:
 
 def apply_patches(file: Path, patches: tuple[tuple[str, str], ...]) -> None:
     """Run the patches that this file lacks, all or none. Raises ValueError with the name of the patch."""
-    connection, name = JobConnection(JobSession(SqliteChannel(file, foreign_keys=False)), autocommit=True), str(file)
+    connection = JobConnection(JobSession(SqliteChannel(file, foreign_keys=False)), autocommit=True)
+    name = str(file)
     try:
         with connection:
             connection.execute("CREATE TABLE IF NOT EXISTS fence (name TEXT)")  # The cluster needs these two names.

@@ -42,6 +42,8 @@ _LEASE_ENDED: Final = Ending("the lease has ended", was_stopped=True)
 
 
 class Supervisor:
+    """Starts the process of one run, watches its limits, and ends it."""
+
     def __init__(self, control: socket.socket, order: Order) -> None:
         self._control = control
         self._order = order
@@ -61,7 +63,8 @@ class Supervisor:
                 return _LEASE_ENDED
         if self._verdict is not None or self._deadline - _EARLY_SECONDS <= processes.boottime():
             return self._verdict or _LEASE_ENDED
-        home, ending_file = tempfile.mkdtemp(prefix="job-"), os.memfd_create("ending")
+        home = tempfile.mkdtemp(prefix="job-")
+        ending_file = os.memfd_create("ending")
         try:
             status = self._run_process(home, (order_file, dial, ending_file))
         finally:
@@ -74,7 +77,8 @@ class Supervisor:
         return Ending(error, ending.was_stopped)
 
     def _run_process(self, home: str, files: tuple[int, int, int]) -> int:
-        (output, printed), (lifeline, _held_until_exit) = os.pipe(), os.pipe()
+        (output, printed) = os.pipe()
+        (lifeline, _held_until_exit) = os.pipe()
         fixed_variables = {"PATH": _PATH, "LANG": "C.UTF-8", "HOME": home, "TMPDIR": home, "USER": "job"}
         process = subprocess.Popen(
             [sys.executable, "-s", "-S", "-P", "-u", "-m", "controller.jobs.runner", *map(str, (*files, lifeline))],
@@ -103,8 +107,11 @@ class Supervisor:
 
     def _watch(self, pid: int, output: int) -> None:
         """Return when the job's process has ended, or must be killed."""
-        control, ended, now = self._control.fileno(), os.pidfd_open(pid), processes.boottime()
-        too_long_at, look_at = now + (self._order.timeout_seconds or math.inf), now + _TICK_SECONDS
+        control = self._control.fileno()
+        ended = os.pidfd_open(pid)
+        now = processes.boottime()
+        too_long_at = now + (self._order.timeout_seconds or math.inf)
+        look_at = now + _TICK_SECONDS
         is_told = False
         while True:
             until = min(self._deadline - _EARLY_SECONDS, self._kill_at, look_at)
@@ -134,7 +141,8 @@ class Supervisor:
 
     def _stop(self, verdict: Ending) -> None:
         if self._verdict is None:
-            self._verdict, self._kill_at = verdict, processes.boottime() + messages.GRACE_SECONDS
+            self._verdict = verdict
+            self._kill_at = processes.boottime() + messages.GRACE_SECONDS
 
     def _read_control(self) -> bool:
         """Take what controllerd has sent. Return False if it has closed the socket."""

@@ -120,7 +120,8 @@ class FencedDatabase:
 
     async def _write_fence(self, tx: Transaction) -> None:
         self._responsibility.check()
-        mine, name = self._responsibility, str(self._responsibility.key)
+        mine = self._responsibility
+        name = str(self._responsibility.key)
         await tx.execute(_TABLE)
         found = await _found(tx, name)
         if found is not None and found[1] >= mine.token:

@@ -120,7 +120,8 @@ class Manager:
         - Indefinite if the lease may have been claimed. Claim it again. If you do not, this manager frees the lease.
         """
         self._check_key(key)
-        shortest, longest = self.timing.shortest_seconds, self.timing.longest_seconds
+        shortest = self.timing.shortest_seconds
+        longest = self.timing.longest_seconds
         if not shortest <= duration_seconds <= longest:
             raise InvalidLease(f"{key} for {duration_seconds:g} s: a lease lasts {shortest:g} to {longest:g} s")
         self._check_running()
@@ -203,14 +204,16 @@ class Manager:
         """Return the controller that held this lease at the last read, "" if it was free or had expired."""
         if self.held(key) is not None:
             return self.holder
-        row, polled_at = self._observer.observed.row(key), self._observer.polled_at or 0.0
+        row = self._observer.observed.row(key)
+        polled_at = self._observer.polled_at or 0.0
         if row is None or row.incarnation == self.incarnation:  # Workers here may still be stopping.
             return "" if row is None else row.holder
         return row.holder if self._observer.observed.free_at(key) > polled_at else ""
 
     def is_vacant(self, key: Key) -> bool:
         """Return whether the last successful read showed that no controller holds this lease."""
-        polled_at, observed = self._observer.polled_at, self._observer.observed
+        polled_at = self._observer.polled_at
+        observed = self._observer.observed
         is_known = observed.complete and not self._observer.problem
         return is_known and polled_at is not None and self.held(key) is None and observed.free_at(key) <= polled_at
 
@@ -253,7 +256,8 @@ class Manager:
                 # The attempt with this token has committed, even if its answer was lost, so do not send another one.
                 # If answers kept getting lost, new attempts would keep changing the row. That would block the other
                 # controllers, which can take over a lease only after its row has stayed unchanged.
-                done, doubt.error = attempts[row.token], None
+                done = attempts[row.token]
+                doubt.error = None
                 attempts.clear()
                 self._doubtful.pop(key, None)
                 if (mine := await self._granted(done, unchanged_since)) is not None:
@@ -280,7 +284,8 @@ class Manager:
             # Now that this attempt was answered, a delayed earlier attempt can only fail: the state that it expects is
             # gone. The next pass of the loop sees from the row's token which attempt has committed, if any.
             del self._doubtful[key]
-            doubt.error, fresh = None, True
+            doubt.error = None
+            fresh = True
             self._note(key, current)
 
     def _attempt(self, key: Key, seen: Row | None, duration_ms: int) -> Attempt:

@@ -57,7 +57,8 @@ class ObservedState:
             self._epoch = epoch
             self._known.clear()
             self._beats.clear()
-            self.mark, self.complete = 0, False
+            self.mark = 0
+            self.complete = False
 
     def take(self, changes: Changes, now: float) -> None:
         """Record the leases and heartbeats that a query returned at the time `now`.

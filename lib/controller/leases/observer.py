@@ -142,7 +142,9 @@ class Observer:
         return len(self._waiting)
 
     async def _poll(self) -> None:
-        asked, epoch, claimed = list(self._asked), self._epoch(), self._renewer.claimed
+        asked = list(self._asked)
+        epoch = self._epoch()
+        claimed = self._renewer.claimed
         self.observed.set_epoch(epoch)
         seconds = max(1.0, self._timing.failover_seconds)
         mark = self.observed.mark if self._clock.monotonic() < self._all_due else 0
@@ -158,7 +160,8 @@ class Observer:
             return
         self.observed.take(changes, self._clock.monotonic())
         self._renewer.compare(claimed, changes)
-        self.polled_at, self.problem = self._clock.monotonic(), ""
+        self.polled_at = self._clock.monotonic()
+        self.problem = ""
         if changes.rows or changes.complete:
             self._next_expiry = -math.inf
         if changes.complete:
@@ -192,7 +195,9 @@ class Observer:
             self._next_expiry = max(self._next_expiry, renewed_until)
         if self.polled_at < self._next_expiry:
             return
-        self._next_expiry, self._holders, free = math.inf, set(), []
+        self._next_expiry = math.inf
+        self._holders = set()
+        free = []
         for waiter, key in self._waiting.items():
             free_at = self.observed.free_at(key)
             if free_at > self.polled_at:

@@ -83,7 +83,8 @@ class Renewer:
     def grant(self, claim: Attempt, responsibility: Responsibility) -> Held:
         """Record that this process now holds the lease of the successful `claim`, and start renewing it."""
         held = self.held[claim.row.key] = Held(claim.row, responsibility, self.claimed)
-        seconds, before = claim.row.duration_seconds, self._renewed_at
+        seconds = claim.row.duration_seconds
+        before = self._renewed_at
         lasts = seconds - self._timing.margin_seconds(seconds)
 
         # One heartbeat renews hundreds of leases, so it only sets `_renewed_at`, which `ends_at` reads. Heartbeats
@@ -114,7 +115,8 @@ class Renewer:
         """
         rows = {row.key: row for row in changes.rows}
         for key in list(self.held) if changes.complete else self.held.keys() & rows.keys():
-            held, row = self.held[key], rows.get(key)
+            held = self.held[key]
+            row = rows.get(key)
             if held.number >= claimed:
                 continue
             if row is None or row.free:
@@ -171,7 +173,8 @@ class Renewer:
         If a worker does not end, free the row only when the lease's time has run out. Returns within `seconds`.
         """
         self.end(held, why)
-        row, deadline = held.row, asyncio.get_running_loop().time() + seconds
+        row = held.row
+        deadline = asyncio.get_running_loop().time() + seconds
         runs_out = max(0.0, self._runs_out_in(row, held.responsibility)) + 0.001
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(min(seconds, runs_out)):
@@ -223,7 +226,8 @@ class Renewer:
             self.end(held, why)
         while True:
             in_use = {key: former for key, former in self._former.items() if not former.is_unused}
-            since, left = int(self._clock.wall()), retry.left(deadline)
+            since = int(self._clock.wall())
+            left = retry.left(deadline)
             freed = await self._store.free_all(self._incarnation, since, in_use, deadline_seconds=left)
             self.counters["given-up"] += freed
             if freed:
@@ -280,7 +284,8 @@ class Renewer:
 
     def _lose_over(self) -> None:
         """Treat as lost the leases that have expired, and those that a FencedDatabase has ended."""
-        ended, self._ended = self._ended, []
+        ended = self._ended
+        self._ended = []
         late = self._earliest_end <= self._clock.boottime()
         for held in list(self.held.values()) if late else ended:
             self.end_if_over(held)
@@ -294,6 +299,7 @@ class Renewer:
             if self._earliest_end <= self._clock.boottime():
                 self._lose_over()
             self._former = {key: former for key, former in self._former.items() if not former.is_unused}
-            left, now = self._earliest_end - self._clock.boottime(), asyncio.get_running_loop().time()
+            left = self._earliest_end - self._clock.boottime()
+            now = asyncio.get_running_loop().time()
             # Wake up every tick: a suspend of the machine pauses `asyncio.sleep`, but leases still expire meanwhile.
             await asyncio.sleep(max(0.001, min(ticks.following(now, _TICK_SECONDS) - now, left)))

@@ -87,7 +87,8 @@ class Responsibility:
 
         `on_end` is called when the responsibility has ended for any reason.
         """
-        self._ends_at, self._on_end = ends_at, on_end
+        self._ends_at = ends_at
+        self._on_end = on_end
 
     def end(self, why: str) -> None:
         """End the responsibility. If it is over already, the first reason stays."""

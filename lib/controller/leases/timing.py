@@ -42,7 +42,8 @@ class Timing:
 
     def __post_init__(self) -> None:
         duration = self.duration_seconds
-        renew, margin = self.renew_seconds(duration), self.margin_seconds(duration)
+        renew = self.renew_seconds(duration)
+        margin = self.margin_seconds(duration)
         needed = renew + max(2 * self.attempt(duration) + self.failover_seconds, self.silence_seconds)
         if needed + margin > duration:
             raise ValueError(

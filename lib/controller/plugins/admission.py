@@ -36,7 +36,10 @@ _UNKNOWN = "the installed release is not known yet"
 
 
 class Admission(Poller):
-    """`bounce` is `Health.bounce`. Call `prepare` before plugins are imported."""
+    """Allows or refuses each plugin package in this process.
+
+    `bounce` is `Health.bounce`. Call `prepare` before plugins are imported.
+    """
 
     without = "no manifold of an installed package can start"
 
@@ -87,14 +90,17 @@ class Admission(Poller):
             if (times := self._crashes.times.get(wheel.name)) is not None:
                 rollout = await self._store.change(functools.partial(Rollout.add_crashes, wheel=wheel, times=times))
                 self._crashes.forget(wheel.name)
-        self._rollout, self.poll_seconds = rollout, 1.0 if rollout.turn is None else 0.25
+        self._rollout = rollout
+        self.poll_seconds = 1.0 if rollout.turn is None else 0.25
         self._decide()
         return True
 
     def _decide(self) -> None:
         """Stop and start the packages' manifolds, by the rollout that was just read."""
         fresh_until = asyncio.get_running_loop().time() + _FRESH_SECONDS
-        rollout, trial, wheels = self._rollout, self._folder.trial, self._folder.wheels
+        rollout = self._rollout
+        trial = self._folder.trial
+        wheels = self._folder.wheels
         is_tried = trial is not None and rollout.candidate == trial
         allowed = (rollout.target if is_tried else rollout.installed).wheels
         outdated = self.affected_by(self._dependencies if wheels is None else [w.name for w in {*wheels} - {*allowed}])
@@ -102,14 +108,16 @@ class Admission(Poller):
         for name, package in self._packages.items():
             if package.patcher is None:
                 continue
-            package.fresh_until, package.is_crashing = fresh_until, name in crashing - outdated
+            package.fresh_until = fresh_until
+            package.is_crashing = name in crashing - outdated
             refusal = "this version is not the installed one" if name in outdated else package.switched_off
             if refusal not in (None, package.refusal):
                 log.warning("the manifolds of %s do not run: %s", name, refusal)
             if has_due_patches := bool(package.patcher.waiting) and self._is_settled():
                 package.patcher.waiting.clear()  # The restarted worker calls `create` again.
             if refusal != package.refusal or package.has_met_old_reading or has_due_patches:
-                package.refusal, package.has_met_old_reading = refusal, False
+                package.refusal = refusal
+                package.has_met_old_reading = False
                 self._bounce(name, refusal is None and not has_due_patches)
 
     def _is_settled(self) -> bool:
@@ -122,7 +130,10 @@ class Admission(Poller):
 
 
 class _Package(Isolation):
-    """A package from controllerd's own environment has no `patcher`, and is no part of any release."""
+    """The Isolation of one package, which starts its manifolds only while it is admitted.
+
+    A package from controllerd's own environment has no `patcher`, and is no part of any release.
+    """
 
     def __init__(self, name: str, import_problem: str | None, patcher: Patcher | None) -> None:
         super().__init__(name)

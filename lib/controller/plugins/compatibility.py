@@ -85,7 +85,8 @@ def _platform_problem(content: bytes) -> str | None:
 
 
 def _python_problem(fields: Message) -> str | None:
-    needed, here = SpecifierSet(fields.get("Requires-Python", "")), platform.python_version().rstrip("+")
+    needed = SpecifierSet(fields.get("Requires-Python", ""))
+    here = platform.python_version().rstrip("+")
     if needed.contains(here, prereleases=True):
         return None
     return f"needs Python {needed}, but this controller has {here}: build the wheels with that Python"

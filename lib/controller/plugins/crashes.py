@@ -27,6 +27,8 @@ _STACK: Final = re.compile(r"^Current thread .*\n((?:  .*\n?)*)", re.MULTILINE)
 
 
 class _Noted(msgspec.Struct, frozen=True):
+    """The content of crashes.json."""
+
     digest: str = ""  # Of the release that was loaded.
     times: dict[str, tuple[float, ...]] = {}
 
@@ -42,7 +44,10 @@ def culprit(dump: str, places: Mapping[str, str]) -> str | None:
 
 
 class Crashes:
-    """`times` has the crashes of each package in the release `digest`. A disk error only costs this knowledge."""
+    """This controller's record of the crashes that plugins have caused.
+
+    `times` has the crashes of each package in the release `digest`. A disk error only costs this knowledge.
+    """
 
     def __init__(self, folder: Path, digest: str) -> None:
         self.file = folder / "crashes.json"
@@ -57,7 +62,8 @@ class Crashes:
     def examine(self, places: Mapping[str, str]) -> None:
         """Copy the previous process's dump into the log, and count it against its culprit."""
         try:
-            dump, time = self._dump.read_text(errors="replace"), self._dump.stat().st_mtime
+            dump = self._dump.read_text(errors="replace")
+            time = self._dump.stat().st_mtime
             self._dump.unlink()
         except OSError:
             return
@@ -77,7 +83,8 @@ class Crashes:
         except OSError as error:
             log.warning("a plugin that crashes controllerd cannot be switched off: %s", error)
             return
-        pid, original = os.getpid(), os._exit
+        pid = os.getpid()
+        original = os._exit
 
         def leave(status: int) -> NoReturn:
             stack = (frame.f_code.co_filename for frame, _ in traceback.walk_stack(sys._getframe()))

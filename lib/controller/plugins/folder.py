@@ -32,6 +32,8 @@ _STATE: Final = "state.json"
 
 
 class _State(msgspec.Struct, frozen=True, rename="kebab"):
+    """The stored record of the current release, and of the one on trial."""
+
     current: str = ""  # A release's digest.
     trial: Release | None = None
     is_started: bool = False
@@ -40,7 +42,9 @@ class _State(msgspec.Struct, frozen=True, rename="kebab"):
 
 
 class Folder:
-    """`loaded` is the digest of the release in this process, and `wheels` are its wheels if they are known.
+    """The unpacked releases on this controller's disk.
+
+    `loaded` is the digest of the release in this process, and `wheels` are its wheels if they are known.
 
     `has_lost_trial` says whether the previous process has died during a trial. Methods that write raise OSError.
     """

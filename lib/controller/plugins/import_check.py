@@ -30,7 +30,8 @@ async def check(folder: Path, running: Path | None = None, *, needs_plugins: boo
 
 async def _problems(folder: Path) -> list[str] | None:
     """Return why plugins cannot be imported, or None if there are no plugins."""
-    silent, pipe = asyncio.subprocess.DEVNULL, asyncio.subprocess.PIPE
+    silent = asyncio.subprocess.DEVNULL
+    pipe = asyncio.subprocess.PIPE
     # A manifold was promised root, and may need it already when it is imported.
     command = confinement.outside((sys.executable, "-P", "-m", __name__, str(folder)), _LIMIT_SECONDS)
     process = await asyncio.create_subprocess_exec(*command, stdin=silent, stdout=pipe, stderr=silent)
@@ -59,7 +60,10 @@ def main(folder: str) -> None:
     points = [point for point in found if point.group in loader.GROUPS]
     refusals = loader.Plugins("", points).refusals()
     os.write(verdict, "\0".join(refusals).replace("is not used", "cannot be imported").encode(errors="replace"))
-    os._exit(1 if refusals else 0 if points else _NO_PLUGINS)  # A package may have started threads.
+    # An ordinary exit would wait for the threads that a package may have started.
+    if refusals:
+        os._exit(1)
+    os._exit(0 if points else _NO_PLUGINS)
 
 
 if __name__ == "__main__":

@@ -61,7 +61,10 @@ class Health(Protocol):
 
 
 class Installer(Poller):
-    """`status` returns the status document. `restart` makes controllerd stop in order, and start again."""
+    """The worker that brings this controller to the release in the database.
+
+    `status` returns the status document. `restart` makes controllerd stop in order, and start again.
+    """
 
     without = "the installed workers are not up to date"
 
@@ -93,7 +96,8 @@ class Installer(Poller):
     @property
     def workers(self) -> Workers:
         """What the status says about the rollout."""
-        local_progress, rejection = self._rollout.controllers.get(self._id, Progress()), self._rollout.rejection
+        local_progress = self._rollout.controllers.get(self._id, Progress())
+        rejection = self._rollout.rejection
         if local_progress.note is not None:
             text = f"the installed workers do not run here: {local_progress.note}"
             return (
@@ -112,10 +116,12 @@ class Installer(Poller):
             await super().run()
 
     async def poll(self) -> bool:
-        rollout, now = await self._store.read(), asyncio.get_running_loop().time()
+        rollout = await self._store.read()
+        now = asyncio.get_running_loop().time()
         if (rollout.turn, rollout.target) != (self._rollout.turn, self._rollout.target):
             self._turn_since = now
-        self._rollout, target = rollout, rollout.target
+        self._rollout = rollout
+        target = rollout.target
         self.poll_seconds = _IDLE_POLL_SECONDS if rollout.turn is None else _BUSY_POLL_SECONDS
         self._defer_to_current(rollout, now)
         if (trial := self._folder.trial) is not None:
@@ -152,7 +158,8 @@ class Installer(Poller):
         return self._status().cluster or Cluster()
 
     async def _yield_to(self, rollout: Rollout, now: float) -> None:
-        leases, other = self._health.leases, rollout.turn
+        leases = self._health.leases
+        other = rollout.turn
         if rollout.attempt not in (None, self._stepped_aside_for) and leases is not None:
             log.info("giving up all leases, so that controller %s can try %s", other, rollout.candidate)
             self._stepped_aside_for = rollout.attempt
@@ -195,7 +202,8 @@ class Installer(Poller):
         """End the trial of this process, unless its workers are still starting."""
         # Only the packages that the trial changes count. So the outage of another package does not veto it.
         changed = self._admission.affected_by(self._folder.changed)
-        rollout, problem = self._rollout, self._health.import_problem(changed)
+        rollout = self._rollout
+        problem = self._health.import_problem(changed)
         is_first = rollout.candidate == trial and rollout.turn == self._id
         if not is_first and trial != rollout.installed:
             problem = "the change was given up meanwhile"
@@ -218,10 +226,12 @@ class Installer(Poller):
     async def _watch_plugins(self, packages: set[str]) -> str | None:
         """Return the first failure of a plugin, until the probation ends. It begins with the first lease."""
         clock = asyncio.get_running_loop()
-        end, has_held = clock.time() + _LEASE_SECONDS, False
+        end = clock.time() + _LEASE_SECONDS
+        has_held = False
         while (problem := self._health.plugin_problem(packages)) is None and clock.time() < end:
             if not has_held and (leases := self._health.leases) is not None and leases.holds_any:
-                end, has_held = clock.time() + _PROBATION_SECONDS, True
+                end = clock.time() + _PROBATION_SECONDS
+                has_held = True
             await asyncio.sleep(_BUSY_POLL_SECONDS)
         if problem is None and not has_held:
             return "no lease was given up, so the workers could not be tried; all controllers must run 0.3.0 or later"

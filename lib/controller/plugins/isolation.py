@@ -38,12 +38,13 @@ class Exited(Exception):
 
 
 class Isolation:
-    """Lets every manifold of the package start. A subclass can decide otherwise."""
+    """Runs the code of one plugin package, and contains its faults. A subclass may keep a manifold from starting."""
 
     def __init__(self, package: str) -> None:
         self.package = package
         self.file = f"<plugin {package}>"
-        self._call, self._run = _in_file(_call, self.file), _in_file(_run, self.file)
+        self._call = _in_file(_call, self.file)
+        self._run = _in_file(_run, self.file)
         self._pool = ThreadPoolExecutor(thread_name_prefix=f"plugin {package}")
 
     @property
@@ -153,6 +154,8 @@ def has_busy_threads() -> bool:
 
 
 class _Pools(ThreadPoolExecutor):
+    """The loop's default executor. It passes a plugin's calls to the thread pool of its package."""
+
     def submit(self, fn: Callable[..., _T], /, *args: Any, **kwargs: Any) -> Future[_T]:
         inside = _INSIDE.get(None)
         if inside is None:
@@ -161,6 +164,8 @@ class _Pools(ThreadPoolExecutor):
 
 
 class _Housed:
+    """A plugin's worker, whose methods run inside the package's Isolation."""
+
     def __init__(self, isolation: Isolation, worker: Worker) -> None:
         self.worker = worker
         self._isolation = isolation

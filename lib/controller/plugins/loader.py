@@ -134,11 +134,13 @@ class Plugins:
             check({**merged, **offered})
         except Exception as error:  # noqa: BLE001 - A plugin's Manifold may have wrong values, such as None for inputs.
             plugin.why = str(error) if isinstance(error, EngineError) else engine.sentence(error)
-            plugin.manifolds, plugin.is_in_conflict = (), bool(taken)
+            plugin.manifolds = ()
+            plugin.is_in_conflict = bool(taken)
             return False
         merged.update(offered)
         plugin.of_all_tables.update(offered)
-        plugin.why, plugin.manifolds = "", tuple(sorted(offered))
+        plugin.why = ""
+        plugin.manifolds = tuple(sorted(offered))
         return True
 
 
@@ -163,7 +165,8 @@ def _load(entry_point: metadata.EntryPoint, isolation: Isolation) -> _Plugin:
         if not callable(plugin.make):
             raise TypeError(f"{entry_point.value} is no function")
     except Exception as error:  # noqa: BLE001 - As above.
-        plugin.make, plugin.why = None, _sentence(error)
+        plugin.make = None
+        plugin.why = _sentence(error)
     return plugin
 
 
@@ -172,9 +175,11 @@ def dependencies(folder: Path | None) -> dict[str, set[str]]:
 
     Wheels need not declare what they import. So every package may use a library that no package asks for.
     """
+    if folder is None:
+        return {}
     found: dict[str, set[str]] = {}
     used: dict[str, list[str]] = {}
-    for file in folder.glob("*.dist-info/METADATA") if folder else ():
+    for file in folder.glob("*.dist-info/METADATA"):
         fields = email.parser.HeaderParser().parsestr(file.read_text("utf-8-sig", "replace"))
         name: str = canonicalize_name(fields.get("Name", "").strip())
         lines = fields.get_all("Requires-Dist", [])

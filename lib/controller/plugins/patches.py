@@ -30,7 +30,10 @@ _COLUMNS = (
 
 
 class Patcher:
-    """`is_settled` says whether all controllers run this release. `note` gets what became of a patch before that."""
+    """Applies one plugin package's schema patches.
+
+    `is_settled` says whether all controllers run this release. Until they do, `note` gets the outcome of each patch.
+    """
 
     def __init__(self, is_settled: Callable[[], bool], note: Callable[[str, str | None], Awaitable[None]]) -> None:
         self.waiting: set[str] = set()  # The databases with a patch that waits.

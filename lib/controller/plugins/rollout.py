@@ -21,6 +21,8 @@ def are_too_many(crashes: Sequence[float]) -> bool:
 
 
 class Wheel(msgspec.Struct, frozen=True):
+    """The description of a wheel, without its content. `name` is normalized as in PEP 503."""
+
     name: str
     version: str
     sha256: str
@@ -114,7 +116,10 @@ class Rollout(msgspec.Struct, frozen=True, rename="kebab"):
         return replace(self, patches={s: t for s, t in {**self.patches, subject: text}.items() if t is not None})
 
     def add_crashes(self, wheel: Wheel, times: tuple[float, ...]) -> Rollout:
-        """Idempotent. Once a wheel is switched off, later crashes change nothing."""
+        """Return the rollout with these crashes added.
+
+        Idempotent. Once a wheel is switched off, later crashes change nothing.
+        """
         known = self.crashes.get(wheel.sha256, ())
         if wheel not in self.installed.wheels or are_too_many(known):
             return self

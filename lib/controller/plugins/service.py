@@ -17,7 +17,9 @@ from dbaccessor import errors
 
 
 class Packages:
-    """Only control.socket offers this, never the API: a package runs with controllerd's rights.
+    """Installs and removes plugin packages.
+
+    Only control.socket offers this, never the API, because a package runs with controllerd's rights.
 
     The caller chooses the `id` of a change, so that a repeated request changes nothing. Methods raise Refused.
     """
@@ -31,13 +33,15 @@ class Packages:
 
     async def install(self, id: str, file: str) -> Rollout:
         """Add the wheels in `file`. Each replaces the installed wheel of its name."""
-        new, before = await asyncio.to_thread(wheels.read, Path(file)), await self._store.read()
+        new = await asyncio.to_thread(wheels.read, Path(file))
+        before = await self._store.read()
         by_name = {wheel.name: wheel for wheel in (*before.installed.wheels, *new)}
         wheels.check_size(sum(wheel.size for wheel in by_name.values()), f"{file} and the installed wheels")
         return await self._propose(before, Release(id, tuple(by_name[name] for name in sorted(by_name))), new)
 
     async def remove(self, id: str, names: Sequence[str]) -> Rollout:
-        before, unwanted = await self._store.read(), {canonicalize_name(name.strip()) for name in names}
+        before = await self._store.read()
+        unwanted = {canonicalize_name(name.strip()) for name in names}
         known = [wheel.name for wheel in (*before.installed.wheels, *before.target.wheels)]
         if (unknown := sorted(unwanted.difference(known))) and not _has(before, id):
             raise errors.Refused(f"{', '.join(unknown)} is not installed; packages with manifolds: {before.installed}")

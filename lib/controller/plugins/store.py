@@ -25,7 +25,10 @@ _READ: Final = f"{_STATE}, json_group_array(controller_id) FROM controller_node"
 
 
 class RolloutStore:
-    """The rollouts that it returns have an entry in `controllers` for exactly the cluster's controllers."""
+    """Reads and changes the rollout in the controller database.
+
+    The rollouts that it returns have an entry in `controllers` for exactly the cluster's controllers.
+    """
 
     def __init__(self, database: Transactor) -> None:
         self._database = database

@@ -40,12 +40,17 @@ _ROLLED_BACK: Final = "the transaction was rolled back, so call rollback() and r
 
 @dataclass(frozen=True)
 class _Request:
+    """One step of a job's connection, with its statement and parameters."""
+
     step: str
     sql: str
     values: tuple[Value, ...]
 
     async def statement(self) -> Statement:
-        """Raises Refused. A long statement takes seconds, so a thread reads it. The other layers find it cached."""
+        """Return the parsed statement. Raises Refused.
+
+        A long statement takes seconds, so a thread parses it. The other layers then find it in the cache.
+        """
         if len(self.sql) <= statements.MAX_SHORT_CHARACTERS:
             return statements.read(self.sql)
         return await asyncio.get_running_loop().run_in_executor(_PARSER, statements.read, self.sql)
@@ -64,7 +69,9 @@ class _RollBack(Exception):
 @contextlib.asynccontextmanager
 async def serving(database: FencedDatabase | None = None, limits: Limits | None = None) -> AsyncIterator[socket.socket]:
     """Yield the job's end of the dial socket. The end of the block rolls back what is still open."""
-    loop, tasks, writing = asyncio.get_running_loop(), set[asyncio.Task[None]](), asyncio.Lock()
+    loop = asyncio.get_running_loop()
+    tasks = set[asyncio.Task[None]]()
+    writing = asyncio.Lock()
     local_end, remote_end = socket.socketpair(type=socket.SOCK_SEQPACKET)
 
     def accept() -> None:
@@ -77,7 +84,8 @@ async def serving(database: FencedDatabase | None = None, limits: Limits | None 
                     os.close(descriptor)
                     continue
                 os.set_inheritable(descriptor, False)
-                tasks.add(task := loop.create_task(_Connection(database, limits, writing).serve(descriptor)))
+                task = loop.create_task(_Connection(database, limits, writing).serve(descriptor))
+                tasks.add(task)
                 task.add_done_callback(tasks.discard)
 
     with local_end, remote_end:
@@ -94,6 +102,8 @@ async def serving(database: FencedDatabase | None = None, limits: Limits | None 
 
 
 class _Connection:
+    """Serves one database connection of a job's process."""
+
     def __init__(self, database: FencedDatabase, limits: Limits, writing: asyncio.Lock) -> None:
         self._database = database
         self._limits = limits
@@ -203,7 +213,8 @@ class _Connection:
         if isinstance(outcome, errors.DbAccessorError):
             await self._send({"error": type(outcome).__name__, "reason": str(outcome), "code": outcome.code})
         elif outcome is not None:
-            columns, rows = outcome.returned.columns, outcome.returned.rows
+            columns = outcome.returned.columns
+            rows = outcome.returned.rows
             for start in range(0, len(rows), _ROWS_IN_A_LINE):
                 await self._send([messages.encode_values(row) for row in rows[start : start + _ROWS_IN_A_LINE]])
             await self._send({"id": outcome.last_insert_id, "count": outcome.rows_affected, "columns": columns})

@@ -59,7 +59,9 @@ _UNUSED_SECONDS = 300.0
 
 
 class Cache:
-    """Create it when controllerd starts: a refresh replaces our code on the disk, and jobs must get this version.
+    """The folder with the jobs' unpacked wheels, and with a copy of our code.
+
+    Create it when controllerd starts: a refresh replaces our code on the disk, and jobs must get this version.
 
     Methods raise OSError.
     """
@@ -93,7 +95,8 @@ class Cache:
 
     async def sweep(self, digests: Collection[str]) -> None:
         """Delete what no job has needed for some minutes."""
-        now, kept = time.monotonic(), {self._folder(digest) for digest in digests}
+        now = time.monotonic()
+        kept = {self._folder(digest) for digest in digests}
         if not self._writing.locked():
             async with self._writing:
                 for folder in {*self._packages.glob("*")} - kept:

@@ -51,7 +51,10 @@ _RESERVED_MODULES: Final = re.compile(r"(controller|dbaccessor)(/|\.py$)")
 
 
 class Installation:
-    """Only control.socket offers this. The caller chooses the `id` of a change. Methods raise Refused."""
+    """Installs and removes job packages.
+
+    Only control.socket offers this. The caller chooses the `id` of a change. Methods raise Refused.
+    """
 
     def __init__(self, manifolds: Packages, databases: Databases, launcher: Launcher) -> None:
         self._manifolds = manifolds
@@ -71,7 +74,8 @@ class Installation:
                 remedy = f"{compatibility.GROUP_REMEDY}; to end its jobs, remove {min(lost)}"
                 raise errors.Refused(f"nothing was changed: {min(lost)} has no entry point in {GROUP} now: {remedy}")
             return Changed.of(await self._manifolds.install(id, file), restarts=True)
-        rollout, names = await self._manifolds.rollout(), ", ".join(map(str, with_jobs))
+        rollout = await self._manifolds.rollout()
+        names = ", ".join(map(str, with_jobs))
         try:
             if any(found.keys() & {loader.CONTROLLER_GROUP, loader.MODEL_GROUP} for found in groups.values()):
                 raise errors.Refused("the file has jobs and manifolds: put them into two packages, and install each")
@@ -91,10 +95,8 @@ class Installation:
 
     async def remove(self, id: str, names: Sequence[str]) -> Changed:
         catalogue = await self._database.run(store.catalogue, read_only=True)
-        unwanted, installed = (
-            {canonicalize_name(name.strip()) for name in names},
-            [package.wheel for package in catalogue.packages],
-        )
+        unwanted = {canonicalize_name(name.strip()) for name in names}
+        installed = [package.wheel for package in catalogue.packages]
         removed = await self._database.run(lambda tx: store.changed_by(tx, id), read_only=True)
         with_jobs = unwanted & {*removed, *(wheel.name for wheel in installed)}
         try:
@@ -117,7 +119,8 @@ class Installation:
         async def contents() -> list[bytes]:
             return [used[wheel] for wheel in ordered]
 
-        folder, packages = await self._launcher.cache.fill(Release(wheels=ordered).digest, contents), []
+        folder = await self._launcher.cache.fill(Release(wheels=ordered).digest, contents)
+        packages = []
         for wheel, points in with_jobs.items():
             entry_points = {_job_name(name): target for name, target in points.items()}
             packages.append(Package(wheel, ordered, entry_points, await self._describe(folder, entry_points)))

@@ -26,7 +26,10 @@ _NO_ANSWER: Final = "its supervisor has ended without an answer, perhaps for lac
 
 
 class Launcher:
-    """With `activation`, systemd starts a supervisor for each connection to that socket. Else this process does."""
+    """Starts the supervisor of each run.
+
+    With `activation`, systemd starts a supervisor for each connection to that socket. Else this process does.
+    """
 
     def __init__(self, cache: Cache, activation: Path | None) -> None:
         self.cache = cache
@@ -83,15 +86,22 @@ class Launcher:
 
 async def _attend(control: socket.socket, seconds_left: Callable[[], float], must_stop: Callable[[], bool]) -> bytes:
     """Return the supervisor's answer. Without one, return b"" once it has died, or its last deadline has passed."""
-    boottime, reading = Clock().boottime, asyncio.ensure_future(_read_answer(control))
-    promised, sent, last_until = 0.0, 0.0, math.inf
+    boottime = Clock().boottime
+    reading = asyncio.ensure_future(_read_answer(control))
+    promised = 0.0
+    sent = 0.0
+    last_until = math.inf
     try:
         while not reading.done():
-            now, lines = boottime(), b""
+            now = boottime()
+            lines = b""
             if last_until == math.inf and must_stop():
-                last_until, lines = now + messages.GRACE_SECONDS + _KILL_SECONDS, messages.STOP
+                last_until = now + messages.GRACE_SECONDS + _KILL_SECONDS
+                lines = messages.STOP
             if abs((until := min(now + seconds_left(), last_until)) - sent) > 0.01 and (until > now or sent > now):
-                promised, sent, lines = max(promised, until), until, messages.deadline_line(until) + lines
+                promised = max(promised, until)
+                sent = until
+                lines = messages.deadline_line(until) + lines
             if now > promised + _KILL_SECONDS:
                 return b""
             with contextlib.suppress(OSError):  # The supervisor has ended, or it hangs until its last deadline.

@@ -12,7 +12,10 @@ MAX_STATEMENTS: Final = 16
 
 
 class Limits:
-    """`runs` limits scheduled runs, and `changes` the writes of records, which share a queue with the operator's."""
+    """The semaphores that bound one job's concurrent work.
+
+    `runs` limits scheduled runs, and `changes` the writes of records, which share a queue with the operator's.
+    """
 
     def __init__(self, all_statements: asyncio.Semaphore) -> None:
         self.runs = asyncio.Semaphore(4)

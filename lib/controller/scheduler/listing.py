@@ -14,7 +14,10 @@ State = Literal["running", "scheduled", "waiting", "moving", "stopping", "paused
 
 
 class JobStatus(msgspec.Struct, frozen=True, rename="kebab"):
-    """Times are in UTC. "" stands for none. `reason` says why the job waits, or how it has failed."""
+    """One job, as `hactl jobs` shows it.
+
+    Times are in UTC. "" stands for none. `reason` says why the job waits, or how it has failed.
+    """
 
     name: str
     model: str
@@ -33,7 +36,10 @@ class JobStatus(msgspec.Struct, frozen=True, rename="kebab"):
 
 
 class SettingStatus(msgspec.Struct, frozen=True, rename="kebab"):
-    """`value` is None for a secret, and for a key that is not set. Only the latter has no `source`."""
+    """One setting, as `hactl job-config` shows it.
+
+    `value` is None for a secret, and for a key that is not set. Only the latter has no `source`.
+    """
 
     key: str
     value: str | None

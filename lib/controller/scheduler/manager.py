@@ -57,13 +57,18 @@ _PROXY: Final = tuple(form for name in ("http", "https", "no") for form in (f"{n
 
 @dataclass
 class _Running:
+    """The engine that this controller runs for one job, and the assignment of its worker."""
+
     assignment: Assignment
     engine: Engine
     seen: object = None
 
 
 class JobManager:
-    """`status` returns the status document. `problem` and `note` are for that document."""
+    """The worker that runs an engine for each job that this controller may hold.
+
+    `status` returns the status document. `problem` and `note` are for that document.
+    """
 
     def __init__(
         self, models: Models, leases: Manager, launcher: Launcher, state_dir: Path, status: Callable[[], Status]
@@ -113,7 +118,8 @@ class JobManager:
             await self._leases.refresh()
         per_model = any(each.per_model for p in self.mirror.catalogue.packages for each in p.definitions.values())
         models = [entry.model for entry in (await self._models.watched()).values()] if per_model else []
-        alive, packages = {m.uuid: m.name for m in models if m.life == ALIVE}, self.mirror.catalogue.jobs
+        alive = {m.uuid: m.name for m in models if m.life == ALIVE}
+        packages = self.mirror.catalogue.jobs
         if packages:
             self._read_charm_settings()
         self._setups = {name: self._setup(name, package) for name, package in packages.items()}
@@ -144,7 +150,9 @@ class JobManager:
 
     def status_of(self, job: JobId) -> JobStatus:
         package, definition = self._definitions[job.name]
-        record, holder, now = self.mirror.record(job), self.holder(job), time.time()
+        record = self.mirror.record(job)
+        holder = self.holder(job)
+        now = time.time()
         state, reason = self._state(job, definition, record, holder)
         next_run = None
         if definition.is_scheduled and not record.is_paused:
@@ -185,12 +193,15 @@ class JobManager:
 
     def _read_charm_settings(self) -> None:
         try:
-            self.charm, self._charm_problem = charm_settings.read(self._state_dir), None
+            self.charm = charm_settings.read(self._state_dir)
+            self._charm_problem = None
         except (OSError, msgspec.DecodeError) as error:  # msgspec quotes no value.
             self._charm_problem = f"{charm_settings.FILE_NAME} cannot be read: {error}"
 
     def _setup(self, name: str, package: Package) -> Setup | str:
-        definition, catalogue, digest = package.definitions[name], self.mirror.catalogue, package.digest
+        definition = package.definitions[name]
+        catalogue = self.mirror.catalogue
+        digest = package.digest
         given = settings.given(name, definition, catalogue, self.charm)
         try:
             values = definition.resolve({key: each.text for key, each in given.items()})
@@ -204,10 +215,14 @@ class JobManager:
         return Setup(definition, digest, folder, package.entry_points[name], values, hidden, proxy, catalogue.revision)
 
     def _start_and_stop(self, group: asyncio.TaskGroup) -> None:
-        now, moves = asyncio.get_running_loop().time(), {}
+        now = asyncio.get_running_loop().time()
+        moves = {}
         for job in {*self._jobs, *self._running}:
-            record, running = self.mirror.record(job), self._running.get(job)
-            setup, expired, is_for_another = self._setups.get(job.name), None, False
+            record = self.mirror.record(job)
+            running = self._running.get(job)
+            setup = self._setups.get(job.name)
+            expired = None
+            is_for_another = False
             if (move := record.move) is not None:
                 if move.id not in self._moves and move.to == self._leases.holder and isinstance(setup, str):
                     log.warning("job %s is moved here, but cannot start yet: %s", job.name, setup)
@@ -221,7 +236,8 @@ class JobManager:
             if running is None:
                 running = self._running[job] = self._new_engine(job, setup)
                 group.create_task(self._run_engine(running), name=running.assignment.title)
-            running.assignment.setup, running.assignment.expired_move = setup, expired
+            running.assignment.setup = setup
+            running.assignment.expired_move = expired
             if running.seen != (seen := (record, setup, setup.revision, expired)):
                 running.seen = seen
                 running.assignment.changed.set()
@@ -250,7 +266,9 @@ class JobManager:
             self.databases.forget(job.database)
 
     async def _unpack_for_ever(self) -> None:
-        database, loop, again_at = self.databases.database(CONTROLLER), asyncio.get_running_loop(), 0.0
+        database = self.databases.database(CONTROLLER)
+        loop = asyncio.get_running_loop()
+        again_at = 0.0
         while True:
             packages = {package.digest: package for package in self.mirror.catalogue.packages}
             for digest, package in packages.items():
@@ -288,7 +306,9 @@ class JobManager:
         if self._jobs and self._charm_problem is not None:
             yield self._charm_problem
         for job, model_name in self._jobs.items():
-            record, setup, named = self.mirror.record(job), self._setups[job.name], title(job.name, model_name)
+            record = self.mirror.record(job)
+            setup = self._setups[job.name]
+            named = title(job.name, model_name)
             if record.is_paused:
                 continue
             if record.problem is not None:

@@ -20,6 +20,8 @@ _NEW: Final = (0, Record())
 
 
 class Mirror:
+    """A cache of the catalogue and the jobs' records. It may be out of date until `refresh`."""
+
     def __init__(self, database: Database, epoch: Callable[[], object]) -> None:
         self.catalogue = Catalogue()
         self._database = database
@@ -46,7 +48,9 @@ class Mirror:
 
     async def _refresh(self, confirmed: bool) -> None:
         if (epoch := self._epoch()) != self._read_in:  # A new epoch may have set the counters back.
-            self._read_in, self._records, self._counters = epoch, {}, (-1, 0)
+            self._read_in = epoch
+            self._records = {}
+            self._counters = (-1, 0)
         known = self._counters
         counters = await self._database.read(
             _COUNTERS, consistency="linearizable" if confirmed else "leader", deadline_seconds=DEADLINE_SECONDS
@@ -60,6 +64,7 @@ class Mirror:
             return catalogue, await store.records_after(tx, known[1]), (revision, changed)
 
         catalogue, records, now = await self._database.run(read, read_only=True, deadline_seconds=DEADLINE_SECONDS)
-        self.catalogue, self._counters = catalogue or self.catalogue, now
+        self.catalogue = catalogue or self.catalogue
+        self._counters = now
         for job, (changed, record) in records.items():
             self.note(job, changed, record)

@@ -21,7 +21,7 @@ _LEDGER: Final = "job"
 
 
 def parse(definition: Definition) -> tuple[Patch, ...]:
-    """Raises ValueError."""
+    """Return the job's schema patches. Raises ValueError."""
     patches = tuple(schema.parse(name, text) for name, text in definition.patches)
     schema.check_numbers(patches)
     return patches

@@ -19,7 +19,10 @@ _GONE: Final = "SELECT name, model FROM controller_job WHERE model != '' AND mod
 
 
 class JobPruner(Poller):
-    """A job has its record before its database, and no database is created for a deleted model. So none is missed."""
+    """Deletes the jobs' databases and records of deleted models.
+
+    A job has its record before its database, and no database is created for a deleted model. So none is missed.
+    """
 
     without = "the jobs' databases of deleted models stay"
 

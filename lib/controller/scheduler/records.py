@@ -34,10 +34,13 @@ class JobId(NamedTuple):
     @property
     def database(self) -> str:
         # With hyphens, a name could end in -wal. The end of a uuid has 48 random bits.
-        return f"job-{self.name.replace('-', '_')}{self.model and f'-{self.model[-12:]}'}"
+        suffix = f"-{self.model[-12:]}" if self.model else ""
+        return f"job-{self.name.replace('-', '_')}{suffix}"
 
 
 class Started(msgspec.Struct, frozen=True):
+    """The start of a run."""
+
     id: str
     controller: str
     digest: str  # Of the package.
@@ -46,6 +49,8 @@ class Started(msgspec.Struct, frozen=True):
 
 
 class Ended(msgspec.Struct, frozen=True):
+    """A finished run with its outcome."""
+
     run: Started
     outcome: Outcome
     time: float
@@ -53,12 +58,17 @@ class Ended(msgspec.Struct, frozen=True):
 
 
 class Move(msgspec.Struct, frozen=True):
+    """A request to move the job to the controller `to`."""
+
     id: str
     to: str
 
 
 class Record(msgspec.Struct, frozen=True, rename="kebab"):
-    """`cursor`: no slot up to this time may start. `failures` counts the runs in a row that left work undone."""
+    """The stored state of one job.
+
+    No slot up to the time `cursor` may start. `failures` counts the consecutive runs that left work undone.
+    """
 
     is_paused: bool = False
     move: Move | None = None
@@ -116,7 +126,7 @@ class Record(msgspec.Struct, frozen=True, rename="kebab"):
         return replace(self, failures=0, last_success=now)
 
     def resume(self, now: float) -> Record:
-        """The slots of the pause are skipped."""
+        """Return the record with its pause ended. The slots of the pause are skipped."""
         if not self.is_paused:
             return self
         cursor = now if self.is_ahead(now) else max(self.cursor, now)

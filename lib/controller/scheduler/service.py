@@ -26,7 +26,9 @@ MAX_VALUE_BYTES: Final = 1 << 16
 
 
 class Jobs:
-    """For a job of each model, a command without `model` applies to all models. Methods raise Refused.
+    """Executes the operator's commands for jobs.
+
+    For a job of each model, a command without `model` applies to all models. Methods raise Refused.
 
     The caller chooses the `id` of a command, so that a repeated request changes nothing.
     """
@@ -85,7 +87,8 @@ class Jobs:
             await self._manager.refresh(confirmed=True)
         catalogue = self._manager.mirror.catalogue
         definition = catalogue.package_of(name).definitions[name]
-        given, found = settings.given(name, definition, catalogue, self._manager.charm), []
+        given = settings.given(name, definition, catalogue, self._manager.charm)
+        found = []
         for key in definition.keys:
             if (value := given.get(key)) is not None:
                 found.append(SettingStatus(key, None if value.is_secret else value.text, value.source, value.is_secret))
@@ -132,7 +135,8 @@ class Jobs:
 
     async def _find(self, name: str, model: str) -> list[JobId]:
         await self._manager.refresh(confirmed=True)
-        jobs, name = self._manager.jobs(), hyphenated(name)
+        jobs = self._manager.jobs()
+        name = hyphenated(name)
         if name and not self._manager.mirror.catalogue.package_of(name).definitions[name].per_model and model:
             raise errors.Refused(f"job {name} runs once for the cluster, not for each model: name no model")
         found = [

@@ -15,6 +15,8 @@ Source = Literal["hactl", "job-settings", "job-secrets"]
 
 @dataclass(frozen=True, repr=False)
 class Given:
+    """The value of a setting, and where the operator has given it."""
+
     text: str
     source: Source
     is_secret: bool
@@ -22,9 +24,12 @@ class Given:
 
 def given(name: str, definition: Definition, catalogue: Catalogue, charm: CharmSettings) -> dict[str, Given]:
     """Return the values that an operator has given for the job's declared keys."""
-    stored, options, found = _by_hyphens(catalogue.settings.get(name, {})), _options_of(name, charm), {}
+    stored = _by_hyphens(catalogue.settings.get(name, {}))
+    options = _options_of(name, charm)
+    found = {}
     for key in definition.keys:
-        spelling, is_secret = hyphenated(key), key in definition.secrets
+        spelling = hyphenated(key)
+        is_secret = key in definition.secrets
         if (text := charm.secrets.get(f"{name}-{spelling}")) is not None:
             found[key] = Given(text, "job-secrets", True)
         elif (text := options.get(spelling)) is not None:

@@ -74,7 +74,7 @@ async def catalogue(tx: Transaction) -> Catalogue:
 
 
 async def put_setting(tx: Transaction, job: str, name: str, value: str) -> None:
-    """The value "" removes the setting."""
+    """Store a job's setting. The value "" removes the setting."""
     await tx.execute("DELETE FROM controller_job_setting WHERE job = ? AND name = ?", (job, name))
     if value:
         await tx.execute("INSERT INTO controller_job_setting VALUES (?, ?, ?)", (job, name, value))

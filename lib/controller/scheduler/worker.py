@@ -91,7 +91,7 @@ def title(name: str, model_name: str | None) -> str:
 
 
 class JobWorker:
-    """Raises Lost and Fenced."""
+    """Starts one job's runs while this controller holds its lease. Raises Lost and Fenced."""
 
     def __init__(self, assignment: Assignment, held: Responsibility, around: Surroundings) -> None:
         self._assignment = assignment
@@ -103,7 +103,8 @@ class JobWorker:
         self._is_cancelled = False
 
     async def run(self) -> None:
-        epoch, definition = str(self._around.databases.epoch), self._assignment.setup.definition
+        epoch = str(self._around.databases.epoch)
+        definition = self._assignment.setup.definition
         await self._change(lambda record: self._arrive(record.adopt(definition, epoch, time.time())))
         while True:
             await self._until_due()
@@ -127,11 +128,13 @@ class JobWorker:
         return replace(record, move=None) if is_over else record
 
     async def _until_due(self) -> None:
-        loop, first = asyncio.get_running_loop(), self._assignment.setup
+        loop = asyncio.get_running_loop()
+        first = self._assignment.setup
         since = loop.time()
         while True:
             self._assignment.changed.clear()
-            record, setup = self._around.mirror.record(self._job), self._assignment.setup
+            record = self._around.mirror.record(self._job)
+            setup = self._assignment.setup
             if self._arrive(record) != record:
                 record = await self._change(self._arrive)
             if not record.may_start:
@@ -149,7 +152,8 @@ class JobWorker:
                     await self._assignment.changed.wait()
 
     async def _run_once(self, setup: Setup) -> None:
-        definition, run_id = setup.definition, secrets.token_hex(8)
+        definition = setup.definition
+        run_id = secrets.token_hex(8)
 
         def start(record: Record) -> Record:
             run = Started(run_id, self._held.holder, setup.digest, time.time())
@@ -168,7 +172,8 @@ class JobWorker:
 
     async def _prepare(self, setup: Setup) -> Ending | None:
         """Create and patch the job's database. Return the end of the run if that fails."""
-        databases, job = self._around.databases, self._job
+        databases = self._around.databases
+        job = self._job
 
         async def provided(tx: Transaction) -> None:
             if job.model:

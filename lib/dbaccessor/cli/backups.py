@@ -37,7 +37,10 @@ from dbaccessor.support import files
 
 @dataclass(frozen=True)
 class Target:
-    """`member` is the id of the member that gets the data, if its directory does not say so."""
+    """The options of a restore or an import.
+
+    `member` is the id of the member that gets the data, if its directory does not say so.
+    """
 
     member: str | None
     put_aside: bool
@@ -143,7 +146,8 @@ def _check_user(directory: Path) -> None:
     """Raise Refused if the service probably runs as another user, and so could not read this process's files."""
     written = directory / conf.FILE_NAME
     deciding = next(path for path in (written, directory, *directory.absolute().parents) if path.exists())
-    owner, user = deciding.stat().st_uid, os.geteuid()
+    owner = deciding.stat().st_uid
+    user = os.geteuid()
     # A folder binds only root: a container's volume is root's, and the service writes there through its group.
     if owner == user or (user != 0 and deciding != written):
         return

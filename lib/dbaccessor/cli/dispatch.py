@@ -13,7 +13,9 @@ from dbaccessor.cli import backups, interrupts, member_status, members, recovery
 from dbaccessor.support.sanitize import plain
 from dbaccessor.support.text.reader import Unreadable
 
-_FAILED, _NO_QUORUM, _NOT_RUNNING = 1, 4, 5
+_FAILED = 1
+_NO_QUORUM = 4
+_NOT_RUNNING = 5
 
 
 def run(options: argparse.Namespace) -> int:

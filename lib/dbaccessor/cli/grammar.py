@@ -84,8 +84,12 @@ def make_parser() -> argparse.ArgumentParser:
 
 
 def _add_member_commands(add: Callable[[str, str], argparse.ArgumentParser]) -> None:
-    """`add` makes a command that has the directory as its first argument."""
-    new, old = "the new member's HOST[:PORT]; its id is the address, unless you give one", "the member's id or address"
+    """Add the commands that change the member list.
+
+    `add` makes a command that has the directory as its first argument.
+    """
+    new = "the new member's HOST[:PORT]; its id is the address, unless you give one"
+    old = "the member's id or address"
     command = add("add-member", "Let a new member join. Start it before or afterwards, with an empty directory.")
     command.add_argument("first", metavar="[ID=]ADDRESS", help=new)
     command = add("remove-member", "Remove a member for good, if the others keep their quorum. Stop it afterwards.")
@@ -143,7 +147,8 @@ def place_positionals(options: argparse.Namespace, rest: list[str]) -> str | Non
         return f"unrecognized arguments: {' '.join(rest)}" if rest else None
     if unknown := [word for word in rest if word.startswith("-")]:
         return f"unrecognized arguments: {' '.join(unknown)}"
-    required, optional = ([name for name in names if name in options] for names in (_REQUIRED, _OPTIONAL))
+    required = [name for name in _REQUIRED if name in options]
+    optional = [name for name in _OPTIONAL if name in options]
     names = [*required, *optional]
     given = (options.directory, *(getattr(options, name) for name in names), *getattr(options, "more", ()), *rest)
     words = [word for word in given if word is not None]
@@ -158,7 +163,8 @@ def place_positionals(options: argparse.Namespace, rest: list[str]) -> str | Non
     if words[len(names) :] and "more" not in options:
         return f"unrecognized arguments: {' '.join(words[len(names) :])}"
     vars(options).update(dict.fromkeys(names), **dict(zip(names, words, strict=False)))
-    options.directory, options.more = Path(directory), words
+    options.directory = Path(directory)
+    options.more = words
     if "file" in options:
         options.file = Path(options.file)
         if options.file.is_dir():

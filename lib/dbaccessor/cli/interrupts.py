@@ -18,11 +18,13 @@ UNCHANGED: Final = "nothing was changed"
 
 
 class Interrupted(Exception):
-    """The message says what the command has changed."""
+    """Ctrl-C has ended a command. The message says what the command has changed."""
 
 
 @dataclass
 class _Command:
+    """How a running command reacts to Ctrl-C."""
+
     outcome: Callable[[], str] = lambda: UNCHANGED
     is_deferring: bool = False
     was_interrupted: bool = False
@@ -65,6 +67,7 @@ def defer() -> None:
 def describe(outcome: Callable[[], str]) -> None:
     """From now on, let Ctrl-C end the command at once with this text. A Ctrl-C that was deferred does that now."""
     for command in _running:
-        command.outcome, command.is_deferring = outcome, False
+        command.outcome = outcome
+        command.is_deferring = False
         if command.was_interrupted:
             raise KeyboardInterrupt

@@ -22,7 +22,7 @@ class NoMember(Exception):
 
 
 def execute(options: argparse.Namespace) -> None:
-    """Raises NoMember, Refused, NotReady and Indefinite."""
+    """Send the command to the member, and print its reply. Raises NoMember, Refused, NotReady and Indefinite."""
     directory: Path = options.directory
     request = _request(options)
     interrupts.describe(lambda: "the member may go on with the command: see dbaccessor status")
@@ -38,7 +38,12 @@ def execute(options: argparse.Namespace) -> None:
 def _request(options: argparse.Namespace) -> Request:
     if options.command == "rebuild":
         return Request("rebuild", force=options.force)
-    old, new = ("", options.first) if options.command == "add-member" else (options.first, vars(options).get("second"))
+    if options.command == "add-member":
+        old = ""
+        new = options.first
+    else:
+        old = options.first
+        new = vars(options).get("second")
     new_id, _, address = (new or "").rpartition("=")
     if new is not None and not address.strip():
         raise errors.Refused("give the new member as ADDRESS or ID=ADDRESS")

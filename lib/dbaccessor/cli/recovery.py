@@ -19,6 +19,8 @@ from dbaccessor.state.identity import Identity
 
 @dataclasses.dataclass(frozen=True)
 class Request:
+    """The arguments of `recover`."""
+
     paths: Sequence[Path]
     use: Path | None
     into: Path | None
@@ -27,7 +29,10 @@ class Request:
 
 
 class Result(NamedTuple):
-    """`where` is None if the plan has a refusal. `done` is the new identity, None if nothing was changed."""
+    """The plan of a recovery, and its outcome.
+
+    `where` is None if the plan has a refusal. `done` is the new identity, None if nothing was changed.
+    """
 
     plan: Plan
     where: Target | None = None

@@ -41,7 +41,11 @@ _REPLACE_SECONDS: Final = 1.0
 
 
 def _refuse_misspelt_variables() -> None:
-    """A member without its `members` would found a cluster of its own. Kubernetes sets other DBACCESSOR_… variables."""
+    """Raise Refused for a variable whose name is close to that of a setting.
+
+    A member without its `members` would bootstrap a separate cluster. Other unknown names pass, because Kubernetes sets
+    DBACCESSOR_… variables too.
+    """
     known = [name.upper() for name in (*SERVE_OPTIONS, "directory", "database", "log_level")]
     for name in (name.removeprefix(PREFIX) for name in os.environ if name.startswith(PREFIX)):
         for meant in difflib.get_close_matches(name.upper(), known, 1, 0.8):
@@ -50,7 +54,7 @@ def _refuse_misspelt_variables() -> None:
 
 
 def serve(options: argparse.Namespace) -> NoReturn:
-    """Raises Refused and OSError."""
+    """Run a member in this process until it is told to stop. Raises Refused and OSError."""
     given = {name: value for name in SERVE_OPTIONS if (value := getattr(options, name)) is not None}
     if "address" not in given:
         raise errors.Refused("give this member's address with --address, or set DBACCESSOR_ADDRESS")
@@ -115,7 +119,8 @@ async def _create(member: Member, parsed: Settings, names: list[str]) -> None:
     """Create the databases, because a client does not. Raises Refused."""
     while not member.has_served:  # noqa: ASYNC110
         await asyncio.sleep(_PAUSE_SECONDS)
-    connector, loop = parsed.connector(), asyncio.get_running_loop()
+    connector = parsed.connector()
+    loop = asyncio.get_running_loop()
     with (
         contextlib.closing(AsyncLeaderCheck(connector)) as confirmer,
         contextlib.closing(Databases(connector, confirmer, defaultdict(Namespace))) as databases,
@@ -139,8 +144,13 @@ async def _tell_systemd(member: Member) -> None:
     with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as stream:
         stream.setblocking(False)
         while True:
-            state, stops = member.state(), member.clients.must_stop.is_set()
-            news = "STOPPING=1\n" if stops else "READY=1\n" if state.is_ready else ""
+            state = member.state()
+            stops = member.clients.must_stop.is_set()
+            news = ""
+            if stops:
+                news = "STOPPING=1\n"
+            elif state.is_ready:
+                news = "READY=1\n"
             news += f"STATUS={' '.join(state.waits_for.split()) or 'serving'}"
             with contextlib.suppress(OSError):
                 if news != told:

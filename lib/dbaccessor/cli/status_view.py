@@ -12,7 +12,9 @@ from dbaccessor.member.policy import tentative_epoch
 from dbaccessor.status import NOT_HA, Cluster, Member, Status, without_node_ids
 from dbaccessor.support import natural_order
 
-HEALTHY, DEGRADED, NO_QUORUM = 0, 3, 4
+HEALTHY = 0
+DEGRADED = 3
+NO_QUORUM = 4
 
 # The word "controller" in a sentence, but not in the name of a file, a node, a host, a unit or a database.
 _NOUN = re.compile(r"(?<![^\s(])(?<!database )(?<!cluster )controller(?=(s|'s)?[,;:)]?(\s|$))")
@@ -80,7 +82,8 @@ def _answer(status: Status, local_name: str) -> Line:
         return Line(f"{local_name} is in no cluster", "bold yellow")
     if cluster.health == "degraded" and cluster.leader is None:  # A member without a leader says "no-quorum".
         return Line(f"{local_name} has not joined its cluster yet", "bold yellow")
-    text, style = f"cluster {cluster.health}", f"bold {_STYLES[cluster.health]}"
+    text = f"cluster {cluster.health}"
+    style = f"bold {_STYLES[cluster.health]}"
     if cluster.health == "down" or not cluster.members:
         return Line(f"{text}, as {local_name} sees it", style)
     if cluster.health == "healthy" and status.state != "serving":
@@ -100,7 +103,8 @@ def _margin(cluster: Cluster) -> str:
 
 def _problems(status: Status, now: datetime.datetime) -> Iterator[tuple[str, str]]:
     """Yield pairs of a problem and its remedy, the most important first. Either text may be ""."""
-    cluster, conf = status.cluster, status.conf
+    cluster = status.cluster
+    conf = status.conf
     shown = {""}
     if cluster is not None:
         advice = cluster.advice.removeprefix(f"{NOT_HA}; ")
@@ -166,7 +170,8 @@ def _member_state(member: Member) -> str:
 
 
 def _details(status: Status, now: datetime.datetime, verbose: bool, words: Words) -> Iterator[Line]:
-    cluster, generation = status.cluster, status.conf.generation
+    cluster = status.cluster
+    generation = status.conf.generation
     versions = f"; {words.product} {status.version}, Dqlite {status.dqlite_version}" if status.version else ""
     yield Line(f"{words.noun} {status.controller_id} has been {status.state} for {age(status.since, now)}{versions}")
     if generation == 0:

@@ -12,7 +12,7 @@ _MAX_PADDING = 200
 
 
 class Line(NamedTuple):
-    """`style` is in the words of Rich. Only hactl uses it."""
+    """A line of output. `style` is a style of Rich, which only hactl applies."""
 
     plain: str = ""
     style: str = ""

@@ -50,14 +50,19 @@ class _Obstacle(Exception):
 
 
 class Applier:
-    """Runs from now until `stop`. `reason` says why no copy is offered, and is "" while one is."""
+    """The thread that applies the log to the replica. It runs from now until `stop`.
+
+    `reason` says why no copy is offered, and is "" while one is.
+    """
 
     def __init__(self, state_dir: Path, identity: Identity, terms: Terms) -> None:
         self.reason = BUILDING
         self.terms = terms
         self._identity = identity
-        self._log, self._home = state_dir / store.DATA, state_dir / shared_state.FOLDER
-        self._size_bytes = self._databases = 0
+        self._log = state_dir / store.DATA
+        self._home = state_dir / shared_state.FOLDER
+        self._size_bytes = 0
+        self._databases = 0
         self._stopping = threading.Event()
         self._thread = threading.Thread(target=self._run, name="dbaccessor-copy", daemon=True)
         self._thread.start()
@@ -71,7 +76,8 @@ class Applier:
     def _run(self) -> None:
         while not self._stopping.is_set():
             replica = Replica(self._log, self._home / secrets.token_hex(8), self._check)
-            began, worked = time.monotonic(), time.thread_time()
+            began = time.monotonic()
+            worked = time.thread_time()
             try:
                 self._build(replica)
                 while True:
@@ -81,7 +87,8 @@ class Applier:
             except _Obstacle as obstacle:
                 self.reason = str(obstacle)
             except Exception as error:  # The member must go on without its copy.
-                before, self.reason = self.reason, f"the copy in {self._home} has failed: {error}"
+                before = self.reason
+                self.reason = f"the copy in {self._home} has failed: {error}"
                 is_foreseen = isinstance(error, OSError | ValueError | sqlite3.Error)
                 if self.reason != before:
                     log.log(logging.INFO if is_foreseen else logging.ERROR, "%s", self.reason, exc_info=not is_foreseen)
@@ -119,11 +126,14 @@ class Applier:
 
     def _offer(self, replica: Replica) -> None:
         """Serve the readers until the members change."""
-        identity, changed = self._identity, replica.changed
+        identity = self._identity
+        changed = replica.changed
         offer = Offer(replica.folder.name, identity.cluster_uuid, identity.epoch, identity.name, replica.voters)
         with contextlib.closing(_OfferServer(self._home, offer)) as server:
             self.terms.watch(server.shared.show_term)
-            server.shared.position, self.reason, tick_at = replica.position, "", 0.0
+            server.shared.position = replica.position
+            self.reason = ""
+            tick_at = 0.0
             while True:
                 caller, request = server.receive(tick_at - time.monotonic())
                 if request[:1] == shared_state.CHECK_MARK:
@@ -161,7 +171,7 @@ def _is_intact(file: WalFile) -> bool:
 
 
 class _OfferServer:
-    """The socket and the Board of one Offer."""
+    """Serves one Offer to the programs of this machine, through a socket and a SharedState."""
 
     def __init__(self, home: Path, offer: Offer) -> None:
         self._offer = msgspec.json.encode(offer)

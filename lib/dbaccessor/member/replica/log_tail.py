@@ -14,7 +14,8 @@ from dbaccessor.dqlite.raft.file_format import WORD, Batch, Listing
 
 _BLOCK_BYTES: Final = 4096
 # A reader waits for one entry, but a tick finds hundreds. So each further read in a row takes twice as much.
-_MIN_READ_BYTES, _MAX_READ_BYTES = 8 * _BLOCK_BYTES, 64 * _BLOCK_BYTES
+_MIN_READ_BYTES = 8 * _BLOCK_BYTES
+_MAX_READ_BYTES = 64 * _BLOCK_BYTES
 
 
 class Gap(Exception):
@@ -22,13 +23,18 @@ class Gap(Exception):
 
 
 class Entry(NamedTuple):
+    """A committed log entry. `number` is its index."""
+
     number: int
     kind: int
     data: memoryview
 
 
 class LogTail:
-    """`position` is the index of the last entry that was read. The methods raise Gap and OSError."""
+    """A reader that follows the log of a running node.
+
+    `position` is the index of the last entry that was read. The methods raise Gap and OSError.
+    """
 
     def __init__(self, directory: Path, position: int) -> None:
         self.position = position
@@ -55,7 +61,8 @@ class LogTail:
             self._segment = following
 
     def close(self) -> None:
-        segment, self._segment = self._segment, None
+        segment = self._segment
+        self._segment = None
         if segment is not None:
             segment.close()
 
@@ -111,7 +118,10 @@ def _locate(listing: Listing, index: int) -> tuple[int, str]:
 
 
 class _Segment:
-    """Bypasses the page cache, as the node does: cached pages would make the node's own writes slow."""
+    """A reader of one segment file.
+
+    It bypasses the page cache, as the node does, because cached pages would make the node's writes slow.
+    """
 
     def __init__(self, path: Path, first: int) -> None:
         try:
@@ -119,8 +129,12 @@ class _Segment:
         except OSError:
             self._fd = os.open(path, os.O_RDONLY)
         self.file = os.fstat(self._fd)
-        self._offset, self._first = WORD.size, first  # Of the next batch.
-        self._window, self._window_at, self._read_bytes = memoryview(b""), 0, _MIN_READ_BYTES
+        # The offset of the next batch, and the index of its first entry.
+        self._offset = WORD.size
+        self._first = first
+        self._window = memoryview(b"")
+        self._window_at = 0
+        self._read_bytes = _MIN_READ_BYTES
 
     def close(self) -> None:
         os.close(self._fd)

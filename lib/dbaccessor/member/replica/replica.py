@@ -21,7 +21,9 @@ _STEP_PAGES: Final = 2000
 
 
 class Replica:
-    """`position` is the index of the last entry in the files, and `changed` that of the entry that set `voters`.
+    """A copy of the node's databases as SQLite files.
+
+    `position` is the index of the last entry in the files, and `changed` that of the entry that set `voters`.
 
     `check` gets the bytes that are about to be written and the number of databases, and may raise. The other errors are
     Gap, OSError, ValueError and sqlite3.Error. After any of them, only `discard` may be called.
@@ -29,7 +31,8 @@ class Replica:
 
     def __init__(self, log: Path, folder: Path, check: Callable[[int, int], None]) -> None:
         self.folder = folder
-        self.position = self.changed = 0
+        self.position = 0
+        self.changed = 0
         self.voters: frozenset[str] = frozenset()
         self.files: dict[str, WalFile] = {}
         self._log = log
@@ -49,7 +52,8 @@ class Replica:
         if damage := snapshot_file.meta_damage(description):
             raise ValueError(damage)
         self.voters = membership.voters_in(description.read_bytes()[file_format.SNAPSHOT_HEAD.size :])
-        (unpacked := self.folder / "snapshot").mkdir()
+        unpacked = self.folder / "snapshot"
+        unpacked.mkdir()
         for database, path in log_content.write_snapshot(self._log / name, unpacked).items():
             self._check(0, len(self.files))
             if _is_copied(database) and path.stat().st_size:
@@ -65,14 +69,16 @@ class Replica:
             if not log_content.is_understood(entry.kind, entry.data, wal_file.PAGE_BYTES):
                 raise ValueError(f"the log's entry {entry.number} has an unknown format: install a proven libdqlite")
             if entry.kind == file_format.CHANGE:
-                self.voters, self.changed = membership.voters_in(bytes(entry.data)), entry.number
+                self.voters = membership.voters_in(bytes(entry.data))
+                self.changed = entry.number
             elif log_content.is_transaction(entry.kind, entry.data):
                 database, pages = log_content.decode(entry.data)
                 changes.setdefault(database, {}).update(pages)
                 count += len(pages)
             if count >= _STEP_PAGES:
                 self._commit(changes)
-                changes, count = {}, 0
+                changes = {}
+                count = 0
                 self.checkpoint()
         self._commit(changes)
 
@@ -96,7 +102,8 @@ class Replica:
             elif _is_copied(database):
                 if 1 not in pages:
                     raise ValueError(f"the log lacks the first page of the database {database}")
-                wal_file.create(path := shared_state.file_of(self.folder, database), pages)
+                path = shared_state.file_of(self.folder, database)
+                wal_file.create(path, pages)
                 self.files[database] = WalFile(path)
         self.position = self._tail.position
 

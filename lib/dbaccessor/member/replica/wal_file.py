@@ -28,15 +28,21 @@ PAGE_BYTES: Final = 4096
 _PAGE_COUNT: Final = slice(28, 32)  # In the first page.
 
 _LOG_HEAD: Final = struct.Struct(">4I8s")  # Magic, version, page size, number of the checkpoint, salt.
-_MAGIC, _VERSION = 0x377F0682, 3007000  # This magic means little-endian checksums.
+# This magic means little-endian checksums.
+_MAGIC = 0x377F0682
+_VERSION = 3007000
 _TWO_WORDS: Final = struct.Struct(">II")
-_LOG_HEAD_BYTES, _FRAME_BYTES = 32, 24 + PAGE_BYTES
+_LOG_HEAD_BYTES = 32
+_FRAME_BYTES = 24 + PAGE_BYTES
 _SUMMED: Final = struct.Struct("<II")
 
 # Version, count of changes, "is valid", "big-endian", page size, frames, pages, the last frame's checksum, salt.
 _INDEX_HEAD: Final = struct.Struct("<I4xIBBHIIII8s")
 _COMMIT_COUNT: Final = slice(8, 12)  # The count of changes, which a checkpoint leaves as it is.
-_BLOCK_BYTES, _BLOCK_FRAMES, _SLOTS, _HASH_FACTOR = 32768, 4096, 8192, 383
+_BLOCK_BYTES = 32768
+_BLOCK_FRAMES = 4096
+_SLOTS = 8192
+_HASH_FACTOR = 383
 _HEAD_WORDS: Final = 34  # The headers take the place of so many page numbers in the first block.
 _WRITE_LOCK_BYTE: Final = 120
 _LOCK_RANGE: Final = struct.Struct("hhqqi4x")
@@ -61,7 +67,10 @@ def create(path: Path, pages: Pages) -> None:
 
 
 class WalFile:
-    """Raises OSError and sqlite3.Error. After either, only `close` may be called."""
+    """The only writer of one SQLite file.
+
+    Its methods raise OSError and sqlite3.Error. After either, only `close` may be called.
+    """
 
     def __init__(self, path: Path) -> None:
         self.log_bytes = 0
@@ -79,9 +88,10 @@ class WalFile:
             self._sqlite.query("PRAGMA synchronous = OFF")
             (self.pages,) = self._sqlite.query("PRAGMA page_count")[0]
             # Closing any descriptor of a file drops the locks of this process's SQLite. So these stay open.
-            beside = self._log_path, Path(f"{path}-shm")
-            self._log, self._index = (opened.enter_context(each.open("r+b", buffering=0)).fileno() for each in beside)
-            self._files = {path: path.stat(), beside[0]: os.fstat(self._log), beside[1]: os.fstat(self._index)}
+            index_path = Path(f"{path}-shm")
+            self._log = opened.enter_context(self._log_path.open("r+b", buffering=0)).fileno()
+            self._index = opened.enter_context(index_path.open("r+b", buffering=0)).fileno()
+            self._files = {path: path.stat(), self._log_path: os.fstat(self._log), index_path: os.fstat(self._index)}
             self._take_write_lock()
             self._note_own_write(path, self._log_path)
             if os.fstat(self._log).st_size:
@@ -166,11 +176,13 @@ class WalFile:
 
     def _add_to_index(self, frame: int, number: int) -> None:
         part, word = divmod(frame - 1 + _HEAD_WORDS, _BLOCK_FRAMES)
-        block, skipped = self._block(part), 0 if part else _HEAD_WORDS
+        block = self._block(part)
+        skipped = 0 if part else _HEAD_WORDS
         if word == skipped:
             block[4 * skipped :] = bytes(_BLOCK_BYTES - 4 * skipped)
         block.cast("I")[word] = number
-        slots, slot = block[4 * _BLOCK_FRAMES :].cast("H"), number * _HASH_FACTOR % _SLOTS
+        slots = block[4 * _BLOCK_FRAMES :].cast("H")
+        slot = number * _HASH_FACTOR % _SLOTS
         while slots[slot]:
             slot = (slot + 1) % _SLOTS
         slots[slot] = word - skipped + 1
@@ -183,7 +195,7 @@ class WalFile:
         return self._blocks[part]
 
     def _take_write_lock(self) -> None:
-        """A reader that finds a header half written tries this lock too. If the lock is taken, it looks again."""
+        """Take SQLite's write lock. A reader that finds a half-written header may hold it briefly, so wait for it."""
         deadline = time.monotonic() + _LOCK_SECONDS
         while True:
             try:

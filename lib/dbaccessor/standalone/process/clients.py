@@ -1,7 +1,7 @@
 """The member's side of its clients' connections: it tells them its state and its log, and decides when to stop.
 
-A member that a program has started runs with that program's arguments and code. It stops when no client is left, or when
-all that are left ask for others. They then start their own.
+A member that a program has started runs with that program's arguments and code. It stops when no client is left, or
+when all that are left ask for others. They then start their own.
 """
 
 from __future__ import annotations
@@ -29,7 +29,10 @@ _CREDENTIALS: Final = struct.Struct("iII")
 
 
 class Clients:
-    """Runs on the member's loop. `first_hello` is the Hello that the member was started for, None under `dbaccessor serve`."""
+    """The programs that use this member. Use this object only on the member's loop.
+
+    `first_hello` is the Hello that the member was started for, None under `dbaccessor serve`.
+    """
 
     def __init__(
         self, first_hello: Hello | None, state: Callable[[], State], transfer_leadership: Callable[[], Awaitable[None]]

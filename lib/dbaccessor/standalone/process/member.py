@@ -63,7 +63,10 @@ def run_for_clients(
 
 
 class Member:
-    """`first_hello` is the first client's Hello, None under `dbaccessor serve`. Create this object on the event loop."""
+    """The member of this process, with its node and its clients.
+
+    `first_hello` is the first client's Hello, None under `dbaccessor serve`. Create this object on the event loop.
+    """
 
     def __init__(self, settings: Settings, state_dir: Path, first_hello: Hello | None) -> None:
         self.clients = Clients(first_hello, self.state, self._transfer_leadership)
@@ -73,7 +76,8 @@ class Member:
         self._state_dir = state_dir
         self._is_for_clients = first_hello is not None
         self._wait = "the member starts"
-        self._listens = self.has_served = False
+        self._listens = False
+        self.has_served = False
         self._accessor: DbAccessor | None = None
         self._lock_file = (state_dir / sockets.LOCK).stat()
         # The abstract socket on which an unused member is asked to give its port up.
@@ -99,7 +103,8 @@ class Member:
         companion: Callable[[], Coroutine[None, None, None]],
     ) -> NoReturn:
         """Run the node and `companion`. Then end this process: with 0 after a handover, with 1 after a failure."""
-        loop, ending = asyncio.get_running_loop(), Ending()
+        loop = asyncio.get_running_loop()
+        ending = Ending()
         for number in (signal.SIGTERM, signal.SIGINT):
             loop.add_signal_handler(number, self.clients.must_stop.set)
         signal.signal(signal.SIGHUP, signal.SIG_IGN)
@@ -139,7 +144,9 @@ class Member:
         return ending
 
     async def _answer(self, clients_socket: socket.socket | None) -> None:
-        servers = [] if clients_socket is None else [await socket_server.start(clients_socket, self.clients.serve)]
+        servers = []
+        if clients_socket is not None:
+            servers.append(await socket_server.start(clients_socket, self.clients.serve))
         while True:
             self._exit_if_moved()
             self.clients.changed.clear()

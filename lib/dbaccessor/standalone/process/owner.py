@@ -23,10 +23,12 @@ def become(state_dir: Path, needed: Iterable[str | Path] = ()) -> None:
     found = deciding.stat()
     if found.st_uid == 0:
         return
-    group, groups = found.st_gid, [found.st_gid]
+    group = found.st_gid
+    groups = [found.st_gid]
     with contextlib.suppress(KeyError):
         entry = pwd.getpwuid(found.st_uid)
-        group, groups = entry.pw_gid, os.getgrouplist(entry.pw_name, entry.pw_gid)
+        group = entry.pw_gid
+        groups = os.getgrouplist(entry.pw_name, entry.pw_gid)
     before = os.getresgid(), os.getgroups()
     try:
         os.setgroups(groups)

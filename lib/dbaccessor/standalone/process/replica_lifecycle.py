@@ -40,7 +40,7 @@ def lasting_obstacle(is_wanted: bool, members: Sequence[Member], local_id: int |
 
 
 class CopyingAccessor(DbAccessor):
-    """The accessor of a member's process. Run `keep_copy` beside its block."""
+    """The accessor of a member's process. Run `keep_copy` concurrently with its block."""
 
     def __init__(self, state_dir: Path, is_wanted: bool) -> None:
         super().__init__(state_dir, ready_seconds=math.inf)

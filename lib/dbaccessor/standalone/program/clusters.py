@@ -21,12 +21,13 @@ _PAUSE_SECONDS = 0.05
 
 
 class Cluster:
+    """This process's client of one cluster. It may also have a member's supervisor and a local reader."""
+
     def __init__(self, settings: Settings) -> None:
         connector = settings.connector()
         self.settings = settings
-        self.supervisor = supervisor = (
-            Supervisor(settings, settings.directory) if settings.directory and settings.address else None
-        )
+        supervisor = Supervisor(settings, settings.directory) if settings.directory and settings.address else None
+        self.supervisor = supervisor
         self.client = Client(connector, lambda: supervisor.trouble if supervisor else "")
         directory = settings.directory if settings.local_reads else None
         self.reader = None if directory is None else LocalReader(directory, self.client)
@@ -77,12 +78,15 @@ class Cluster:
             self.supervisor.leave(afterwards)
 
     def _create(self, database: str, deadline: float) -> None:
-        client, members = self.client, self.settings.count_members()
+        client = self.client
+        members = self.settings.count_members()
         client.call(lambda: creation.attempt(client.connector, client.databases, database, members, deadline))
 
 
 @dataclass
 class _Process:
+    """The clusters of one process."""
+
     # The lock is made at the first use, and so after gevent has patched a forked worker.
     lock: threading.Lock = field(default_factory=lambda: threading.Lock())
     clusters: dict[Settings, Cluster] = field(default_factory=dict)

@@ -1,6 +1,6 @@
 """A program's side of its member: finds the process or starts it, starts it again after a crash, and relays its log.
 
-The open connection makes the program a client. The kernel closes it when the program dies, so the member always notices.
+The open connection makes the program a client. The kernel closes it when the program dies, so the member notices.
 """
 
 from __future__ import annotations
@@ -138,7 +138,9 @@ class Supervisor:
 
     def _follow(self, stream: socket.socket) -> None:
         """Be the member's client until the connection ends."""
-        ending, has_spoken, self._state = None, False, State()
+        ending = None
+        has_spoken = False
+        self._state = State()
         with stream:
             stream.settimeout(None)
             self._send(self._hello)
@@ -173,10 +175,11 @@ class Supervisor:
         trouble = f"the member in {self._state_dir} has ended: {reason}"
         if trouble != self.trouble:
             log.error("%s", trouble)
-        self.trouble, self.failure = trouble, failure
+        self.trouble = trouble
+        self.failure = failure
 
     def _reap(self) -> None:
-        """A container's first process inherits every orphan, and so the member."""
+        """Collect the member's exit status if it is a child: a container's first process inherits every orphan."""
         deadline = time.monotonic() + _REAP_SECONDS
         with contextlib.suppress(ChildProcessError):
             while self._member_pid and not os.waitpid(self._member_pid, os.WNOHANG)[0] and time.monotonic() < deadline:
