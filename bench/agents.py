@@ -57,7 +57,7 @@ def measure(note: Note, cluster: Controllers, folder: Path, count: int, models: 
             note("processor time of controllers with idle agents, % of a core", cluster.load(_IDLE_SECONDS))
         killed = _kill_leader(note, cluster, fleet)
         for port in range(_OTHER_PORT, _OTHER_PORT + _MOVES):
-            # No agent is connected to the controller that was killed. So this only changes the list.
+            # The controller that was killed has the fewest agents. The times include their new logins.
             writes = fleet.writes()
             moved = cluster.move_api(killed, port)
             known = fleet.until_known(moved)
