@@ -197,6 +197,11 @@ def main() -> None:
         ops.main(ControllerCharm)
     except handover.Unfinished as error:
         sys.exit(f"{error}. This hook fails, so that Juju runs it again")
+    except ops.ModelError as error:
+        # After db-cluster-relation-broken has removed the service, Juju 4 may delete the unit before its last hooks.
+        is_deleted = f'unit "{os.environ.get("JUJU_UNIT_NAME")}" not found' in str(error)
+        if not (is_deleted and event in _LAST_HOOKS) or paths.UNIT_FILE.exists():
+            raise
     except sqlite3.OperationalError as error:
         if error.sqlite_errorcode != sqlite3.SQLITE_FULL or not event.startswith("hooks/") or event in _LAST_HOOKS:
             raise

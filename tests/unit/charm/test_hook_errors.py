@@ -133,6 +133,22 @@ def test_a_storage_hook_reaches_ops_only_if_juju_has_mounted_the_storage(monkeyp
     assert ran == ([charm.ControllerCharm] if storage_id else [])
 
 
+def test_the_stop_hook_of_a_deleted_unit_succeeds_only_without_a_service(monkeypatch, tmp_path):
+    def deleted(_):
+        raise ops.ModelError('ERROR unit "control/0" not found')
+
+    monkeypatch.setattr(ops, "main", deleted)
+    monkeypatch.setattr("paths.UNIT_FILE", tmp_path / "service")
+    monkeypatch.setenv("JUJU_DISPATCH_PATH", "hooks/stop")
+    monkeypatch.setenv("JUJU_UNIT_NAME", "control/0")
+
+    charm.main()
+
+    (tmp_path / "service").touch()
+    with pytest.raises(ops.ModelError):
+        charm.main()
+
+
 # The secret.
 
 
