@@ -54,6 +54,12 @@ class LibraryTooOld(DbAccessorError):
 
 # The errors that say: nothing was done, and a later attempt may succeed. Catch them before Refused.
 LATER: Final = (NotReady, NotLeader, Overloaded)
+_ALL: Final = (*LATER, Indefinite, Refused, NoDatabase, ConstraintFailed, ChangesMissed, LibraryTooOld)
+
+
+def class_named(name: str, among: tuple[type[DbAccessorError], ...] = _ALL) -> type[DbAccessorError]:
+    """Return the class of an error that another process has reported by name. Any other name stands for Refused."""
+    return next((kind for kind in among if kind.__name__ == name), Refused)
 
 
 def unwrap_group(error: BaseException) -> BaseException:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 import socket
-from typing import Any, BinaryIO, Final
+from typing import Any, BinaryIO
 
 from controller.jobs import messages
 from controller.jobs.connection import Step
@@ -13,11 +13,6 @@ from dbaccessor.dqlite.protocol.results import Result
 from dbaccessor.sql.rows import Rows
 from dbaccessor.sql.values import Value
 from dbaccessor.support import interruptions
-
-_ERRORS: Final = {
-    kind.__name__: kind
-    for kind in (*errors.LATER, errors.Indefinite, errors.Refused, errors.ConstraintFailed, errors.NoDatabase)
-}
 
 
 class SocketChannel:
@@ -43,7 +38,7 @@ class SocketChannel:
             self.close()
             raise
         if "error" in answer:
-            raise _ERRORS.get(answer["error"], errors.Refused)(answer["reason"], code=answer["code"])
+            raise errors.class_named(answer["error"])(answer["reason"], code=answer["code"])
         return Result(answer["id"], answer["count"], Rows(tuple(answer["columns"]), tuple(rows)))
 
     def _exchange(self, request: bytes) -> tuple[dict[str, Any], list[tuple[Value, ...]]]:

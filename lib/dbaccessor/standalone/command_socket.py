@@ -34,9 +34,6 @@ class _Reply(msgspec.Struct, frozen=True):
     error: str = ""
 
 
-_ERRORS: Final[dict[str, type[errors.DbAccessorError]]] = {"NotReady": errors.NotReady, "Indefinite": errors.Indefinite}
-
-
 def serving(
     state_dir: Path, execute: Callable[[Request], Awaitable[str]]
 ) -> contextlib.AbstractAsyncContextManager[None]:
@@ -56,8 +53,12 @@ async def _reply(line: bytes, execute: Callable[[Request], Awaitable[str]]) -> _
         return _Reply(await execute(decoding.from_json(line, Request)))
     except msgspec.DecodeError as error:
         return _Reply(f"the member does not know this command, and may have another version: {error}", "Refused")
+    except errors.NotReady as error:
+        return _Reply(str(error), "NotReady")
+    except errors.Indefinite as error:
+        return _Reply(str(error), "Indefinite")
     except errors.DbAccessorError as error:
-        return _Reply(str(error), next((n for n, kind in _ERRORS.items() if isinstance(error, kind)), "Refused"))
+        return _Reply(str(error), "Refused")
 
 
 def ask(state_dir: Path, request: Request) -> str:
@@ -71,5 +72,5 @@ def ask(state_dir: Path, request: Request) -> str:
             unknown = "the member has not answered, so the outcome is unknown: see dbaccessor status, or repeat this"
             raise errors.Indefinite(unknown) from error
     if reply.error:
-        raise _ERRORS.get(reply.error, errors.Refused)(reply.text)
+        raise errors.class_named(reply.error)(reply.text)
     return reply.text

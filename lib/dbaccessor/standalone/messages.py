@@ -71,8 +71,9 @@ class Ending(msgspec.Struct, frozen=True, tag=True):
     text: str = ""
 
     def failure(self) -> errors.DbAccessorError | None:
-        kinds = {kind.__name__: kind for kind in (errors.LibraryTooOld, errors.NotReady)}
-        return kinds.get(self.error, errors.Refused)(self.text) if self.error else None
+        # To a program that waits for its member, any other failure is final.
+        kind = errors.class_named(self.error, among=(errors.LibraryTooOld, errors.NotReady))
+        return kind(self.text) if self.error else None
 
 
 Message = Hello | Goodbye | Replace | Ask | State | Log | Ending
