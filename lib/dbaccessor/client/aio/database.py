@@ -25,7 +25,6 @@ from dbaccessor.client.aio.batch_writer import Batch, GroupCommit
 from dbaccessor.client.aio.budget import ConnectionBudget
 from dbaccessor.client.aio.commit_queue import CommitQueue
 from dbaccessor.client.aio.leader_check import AsyncLeaderCheck
-from dbaccessor.client.aio.spool import Spool
 from dbaccessor.client.aio.task_counters import TaskCounters
 from dbaccessor.client.aio.transaction import PoolRoute, Transaction
 from dbaccessor.client.aio.watch import Watch
@@ -34,6 +33,7 @@ from dbaccessor.client.core.replay import ReplayableTransaction
 from dbaccessor.client.instruments import Namespace, Request
 from dbaccessor.dqlite.protocol.calls import Call
 from dbaccessor.dqlite.protocol.connection import Connection, Query
+from dbaccessor.dqlite.protocol.large_result import Spool
 from dbaccessor.dqlite.protocol.results import Result
 from dbaccessor.network import local_writers
 from dbaccessor.sql import statements
@@ -48,6 +48,8 @@ Consistency = Literal["linearizable", "leader"]
 # the leader answers all of them in one thread.
 _WRITERS = 1
 _READERS = 8
+# So much of a streamed result stays in memory.
+_STREAM_MEMORY_BYTES = 1 << 20
 
 _T = TypeVar("_T")
 
@@ -265,13 +267,16 @@ class Database:
                 connection.close()
             return columns
 
-        with contextlib.closing(Spool()) as spool:
+        spool = Spool(_STREAM_MEMORY_BYTES)
+        try:
             with Request(self._measured) as request:
                 columns = await retry.Retries(deadline, self._is_closed).run(self._readers.use, deadline, fetch)
-            for part in spool.parts(columns):
-                for row in part:
-                    yield row
+            for part in spool.read():
+                for values in part:
+                    yield Row.of(columns, values)
                 await asyncio.sleep(0)  # The caller may never wait, and other tasks renew leases.
+        finally:
+            spool.clear()
 
     async def read(
         self,

@@ -1,6 +1,7 @@
 """Keeps a large result of the leader in a temporary file, so that it does not fill the program's memory.
 
-A cursor cannot take the rows as they arrive: until the last one, the query can still fail, and it is not confirmed.
+A caller cannot take the rows as they arrive: until the last one, the query can still fail, and it is not confirmed.
+A slow caller would also hold the query's read lock, which blocks checkpoints.
 """
 
 from __future__ import annotations
@@ -15,6 +16,7 @@ import weakref
 from collections.abc import Iterator
 from typing import IO, Any
 
+from dbaccessor import errors
 from dbaccessor.sql.rows import Rows
 from dbaccessor.support import interruptions
 
@@ -24,6 +26,58 @@ Part = tuple[tuple[Any, ...], ...]
 MEMORY_BYTES = 8 << 20
 # A member may need the same disk. Below this, and without a temporary directory, the rows stay in memory.
 _MIN_FREE_BYTES = 2 << 30
+
+
+class Spool:
+    """Stores the parts of one result: the first `memory_bytes` in memory, and the rest in a temporary file.
+
+    The file has no name. It is closed by `clear`, or when this object is dropped.
+    """
+
+    def __init__(self, memory_bytes: int = 0) -> None:
+        self._memory_bytes = memory_bytes
+        self._total_bytes = 0
+        self._in_memory: list[bytes] = []
+        self._sizes_in_file: list[int] = []
+        self._file: IO[bytes] | None = None
+
+    def add(self, part: Part) -> None:
+        """Append a part. Raises Refused: the earlier parts can then still be read, but none may be added."""
+        data = pickle.dumps(part)
+        self._total_bytes += len(data)
+        if self._total_bytes <= self._memory_bytes:
+            self._in_memory.append(data)
+            return
+        try:
+            self._write(data)
+        except OSError as error:  # A connection would take it for its own failure, and the query would be repeated.
+            interruptions.pass_on(error)
+            raise errors.Refused(f"the result cannot be kept in {tempfile.gettempdir()}: {error.strerror}") from error
+        self._sizes_in_file.append(len(data))
+
+    def read(self) -> Iterator[Part]:
+        """Yield all parts. Each call has its own position."""
+        yield from map(pickle.loads, self._in_memory)
+        offset = 0
+        for size in self._sizes_in_file:
+            assert self._file is not None
+            yield pickle.loads(os.pread(self._file.fileno(), size, offset))
+            offset += size
+
+    def clear(self) -> None:
+        self._total_bytes = 0
+        self._in_memory.clear()
+        self._sizes_in_file.clear()
+        if self._file is not None:
+            self._file.close()
+            self._file = None
+
+    def _write(self, data: bytes) -> None:
+        if self._file is None:
+            self._file = tempfile.TemporaryFile(buffering=0)  # noqa: SIM115
+            weakref.finalize(self, self._file.close)
+        while data:
+            data = data[self._file.write(data) :]
 
 
 class LargeRows(Rows):
@@ -44,44 +98,39 @@ class LargeRows(Rows):
 
 
 class Collector:
-    """Takes the parts of one result. The file has no name, and is closed when this object is dropped."""
+    """Collects the result of a blocking query. A large one goes to a Spool, as long as the disk has room."""
 
     def __init__(self) -> None:
-        self._parts: list[Part | range] = []  # A range is a place in the file.
-        self._file: IO[bytes] | None = None
-        self._file_bytes = 0
-        self._has_room = True
+        self._first: list[Part] = []
+        self._spool: Spool | None = None
+        self._last: list[Part] = []  # The parts from the first one for which there was no room.
 
     def add(self, part: Part, received_bytes: int) -> None:
-        """`received_bytes` is the size of the result so far."""
-        place = self._store(part) if received_bytes > MEMORY_BYTES and self._has_room else None
-        self._parts.append(place or part)
+        """Append a part. `received_bytes` is the size of the result so far."""
+        if received_bytes <= MEMORY_BYTES:
+            self._first.append(part)
+        elif self._last or not self._store(part):
+            self._last.append(part)
 
     def result(self, columns: tuple[str, ...]) -> Rows:
-        if self._file_bytes:
+        if self._spool is not None:
             return LargeRows(columns, self)
-        return Rows(columns, tuple(itertools.chain.from_iterable(self.read())))
+        return Rows(columns, tuple(itertools.chain(*self._first, *self._last)))
 
     def read(self) -> Iterator[Part]:
-        for part in self._parts:
-            if isinstance(part, range):
-                assert self._file is not None
-                yield pickle.loads(os.pread(self._file.fileno(), len(part), part.start))
-            else:
-                yield part
+        yield from self._first
+        if self._spool is not None:
+            yield from self._spool.read()
+        yield from self._last
 
-    def _store(self, part: Part) -> range | None:
-        data = pickle.dumps(part)
+    def _store(self, part: Part) -> bool:
+        """Add the part to the spool. Return False if there is no room."""
         try:
-            if self._file is None:
-                self._file = tempfile.TemporaryFile(buffering=0)  # noqa: SIM115
-                weakref.finalize(self, self._file.close)
-            is_free = shutil.disk_usage(tempfile.gettempdir()).free > _MIN_FREE_BYTES
-            self._has_room = is_free and self._file.write(data) == len(data)
-        except OSError as error:
+            if shutil.disk_usage(tempfile.gettempdir()).free <= _MIN_FREE_BYTES:
+                return False
+            self._spool = self._spool or Spool()
+            self._spool.add(part)
+        except (OSError, errors.Refused) as error:
             interruptions.pass_on(error)
-            self._has_room = False
-        if not self._has_room:
-            return None
-        self._file_bytes += len(data)
-        return range(self._file_bytes - len(data), self._file_bytes)
+            return False
+        return True
