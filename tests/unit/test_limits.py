@@ -29,7 +29,7 @@ from controller.unit import unix_http
 from dbaccessor import errors, schema, timing
 from dbaccessor.backup import archive
 from dbaccessor.cli import sql as dbaccessor_sql
-from dbaccessor.client.aio import budget, pool
+from dbaccessor.client.aio import pool
 from dbaccessor.sql import sql_script
 from dbaccessor.support.text import reader
 from fakes import lease_managers
@@ -44,7 +44,7 @@ def test_the_timings_and_the_limits_that_other_tests_take_from_the_code():
     assert (table.heartbeat_seconds, table.election_seconds) == pytest.approx((0.09, 1.8))
     assert (table.silence_seconds, table.hold_seconds, table.handover_seconds) == (0.72, 2.5, 5)
     assert (lease_timing.DURATION_SECONDS, Pace().calls) == (5, 8)
-    assert (budget.MAX_IDLE, budget.DIALS_AT_ONCE, pool.IDLE_SECONDS) == (256, 8, 5)
+    assert (pool.MAX_IDLE, pool.DIALS_AT_ONCE, pool.IDLE_SECONDS) == (256, 8, 5)
 
 
 @pytest.mark.parametrize(

@@ -9,7 +9,7 @@ Each part of a result begins with the names. If they fill its 4 KiB, the node re
 never releases the statement's locks. Only the node knows what `*` stands for. So before such a statement, the client
 asks the node for the names, through an SQL function that `sqlite_hooks` provides.
 
-Both requests see the same schema (`dbaccessor.dqlite.protocol.one_schema`). Only a group commit asks before its
+Both requests see the same schema (`dbaccessor.dqlite.protocol.pipeline`). Only a group commit asks before its
 transaction, so a table that is widened in between escapes its check.
 
 Versions: all

@@ -15,7 +15,7 @@ from dataclasses import dataclass
 
 from dbaccessor import errors
 from dbaccessor.client.aio.database import Database
-from dbaccessor.dqlite.protocol import one_schema
+from dbaccessor.dqlite.protocol import pipeline
 from dbaccessor.dqlite.protocol.connection import Connection
 from dbaccessor.network.raft_terms import TermReport
 from dbaccessor.sql import counters, marks
@@ -72,7 +72,7 @@ def rows(*values: int, done: bool = True) -> bytes:
 
 
 # The client sends these around the statements that a test is about.
-_ROUTINE = ("PRAGMA cache_spill = OFF", one_schema.REFRESH_SQL, "SAVEPOINT one_schema", "RELEASE one_schema")
+_ROUTINE = ("PRAGMA cache_spill = OFF", pipeline.REFRESH_SQL, "SAVEPOINT one_schema", "RELEASE one_schema")
 _ANCHOR = message(7, words(3) + text("n") * 3 + words(0x111, 1, 1, 1) + b"\xff" * 8)
 DATABASE = message(4, words(0))
 EMPTY = message(8, words(0))
@@ -187,7 +187,7 @@ class FakeNode:
             while True:
                 count, kind, _schema, _extra = struct.unpack("<IBBH", await reader.readexactly(8))
                 body = await reader.readexactly(8 * count)
-                asked = Request(kind, _text_of(kind, body).replace(f"; {one_schema.REFRESH_SQL}", ""))
+                asked = Request(kind, _text_of(kind, body).replace(f"; {pipeline.REFRESH_SQL}", ""))
                 if asked.text in _ROUTINE:
                     writer.write(result())
                     continue

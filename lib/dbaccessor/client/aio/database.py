@@ -22,9 +22,9 @@ from dbaccessor import errors
 from dbaccessor.client import last_write, retry
 from dbaccessor.client.aio import pool
 from dbaccessor.client.aio.batch_writer import Batch, GroupCommit
-from dbaccessor.client.aio.budget import ConnectionBudget
 from dbaccessor.client.aio.commit_queue import CommitQueue
 from dbaccessor.client.aio.leader_check import AsyncLeaderCheck
+from dbaccessor.client.aio.pool import ConnectionBudget
 from dbaccessor.client.aio.task_counters import TaskCounters
 from dbaccessor.client.aio.transaction import PoolRoute, Transaction
 from dbaccessor.client.aio.watch import Watch

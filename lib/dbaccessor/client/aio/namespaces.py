@@ -22,10 +22,9 @@ from weakref import WeakValueDictionary
 from dbaccessor import errors
 from dbaccessor.client import retry
 from dbaccessor.client.aio import schema
-from dbaccessor.client.aio.budget import ConnectionBudget
 from dbaccessor.client.aio.database import Connector, Database, Transaction
 from dbaccessor.client.aio.leader_check import AsyncLeaderCheck
-from dbaccessor.client.aio.pool import Gate
+from dbaccessor.client.aio.pool import ConnectionBudget, Gate
 from dbaccessor.client.aio.schema import Patch
 from dbaccessor.client.aio.shared_query import SharedQuery
 from dbaccessor.client.instruments import Namespace

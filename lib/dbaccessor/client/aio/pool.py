@@ -2,6 +2,13 @@
 
 The number of connections is limited, and so is the number of callers that wait for one. If this queue is full, the
 database is probably stuck, and not only slow. So the next caller gets Overloaded at once.
+
+A `ConnectionBudget` limits the connections that the pools of one process have together.
+A connection serves only one database, and the leader accepts only 384 clients (`dbaccessor.member.proxy.proxy`). If
+hundreds of databases are used within a few seconds, their idle connections would take all these places. And if they all
+dialled at once, most of their TLS handshakes would end after the timeout.
+
+The databases `controller` and `leases` are not in this budget, so their connections never wait for other databases.
 """
 
 from __future__ import annotations
@@ -12,11 +19,13 @@ from typing import TypeVar
 
 from dbaccessor import errors
 from dbaccessor.client import instruments, retry
-from dbaccessor.client.aio.budget import ConnectionBudget
 from dbaccessor.client.connectors import Connector
 from dbaccessor.dqlite.protocol.connection import Connection
 
 MAX_WAITING = 256
+DIALS_AT_ONCE = 8
+# The controllers that do not lead share this many idle connections. The leader's other places are for those in use.
+MAX_IDLE = 256
 
 # Close a connection that has been idle for this long. If its node has died meanwhile, a request on it would hang
 # instead of going to the new leader. Also, a leader accepts only a limited number of connections.
@@ -39,6 +48,34 @@ Gate = Callable[[float], Awaitable[None]]
 def is_lost(other_leader: str, unconfirmed_seconds: float) -> bool:
     """Return whether to give up on a node that does not answer, and was last reported as the leader so long ago."""
     return bool(other_leader) or unconfirmed_seconds > _LEADERLESS_SECONDS
+
+
+class ConnectionBudget:
+    """Shared by the pools of all databases that can be deleted. `controllers` returns how many the cluster has."""
+
+    def __init__(self, controllers: Callable[[], int] = lambda: 1) -> None:
+        self._controllers = controllers
+        self._dials = asyncio.Semaphore(DIALS_AT_ONCE)
+        # The idle connections, oldest first, each with the function that makes its pool close it.
+        self._idle: dict[Connection, Callable[[], None]] = {}
+
+    async def dial(self, connector: Connector, deadline: float) -> Connection:
+        """Return a new connection to the leader, once few others are dialling. Raises NotReady."""
+        async with retry.in_time(deadline, "no leader could be reached in time: other databases wait for one too"):
+            await self._dials.acquire()
+        try:
+            return await connector.to_leader(deadline=deadline)
+        finally:
+            self._dials.release()
+
+    def add_idle(self, connection: Connection, close: Callable[[], None]) -> None:
+        """Count this connection as idle. If that makes too many, close the one that has been idle longest."""
+        self._idle[connection] = close
+        if len(self._idle) > MAX_IDLE // max(1, self._controllers() - 1):
+            self._idle.pop(next(iter(self._idle)))()
+
+    def remove_idle(self, connection: Connection) -> None:
+        self._idle.pop(connection, None)
 
 
 class Pool:

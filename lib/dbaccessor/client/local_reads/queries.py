@@ -17,7 +17,7 @@ from typing import Any, Final, Protocol
 from dbaccessor import errors
 from dbaccessor.client.local_reads.callbacks import Guard
 from dbaccessor.dqlite import udf_loader
-from dbaccessor.dqlite.protocol import one_schema
+from dbaccessor.dqlite.protocol import pipeline
 from dbaccessor.sql import wide_rows
 from dbaccessor.sql.rows import Rows
 from dbaccessor.sql.statements import Statement
@@ -245,12 +245,12 @@ class CopyConnection:
                 raise OtherSchema
 
     def _refresh_schema(self) -> None:
-        """Notice a migration that the query itself might miss (`dbaccessor.dqlite.protocol.one_schema`).
+        """Notice a migration that the query itself might miss (`dbaccessor.dqlite.protocol.pipeline`).
 
         Without views, a query opens a table or fails. Without definitions, the leader answers a query that fails.
         """
         if self._has_views or self._has_definitions or self._guard.has_compiled:
-            self._sqlite.query(one_schema.REFRESH_SQL)
+            self._sqlite.query(pipeline.REFRESH_SQL)
             if self._guard.has_compiled:
                 self._check_schema()
 

@@ -13,7 +13,7 @@ import contextlib
 from collections.abc import Callable
 
 from dbaccessor import errors
-from dbaccessor.dqlite.protocol import one_schema, pipeline, wire
+from dbaccessor.dqlite.protocol import pipeline, wire
 from dbaccessor.dqlite.protocol.calls import LEADER, MEMBERS, STILL_LEADS, Call, Query, encode, encode_query
 from dbaccessor.dqlite.protocol.results import Result, Rows, Sink
 from dbaccessor.dqlite.protocol.wire import Member, RequestType, Value
@@ -123,7 +123,7 @@ class BaseConnection(WireConnection):
             raise errors.Refused(f"{statement.verb} yields rows: run it with query(), not execute()")
         values = statement.bind(params)
         locks = statement.sql == "BEGIN IMMEDIATE"
-        request = one_schema.LOCK if locks else Call(statement, values).request
+        request = pipeline.LOCK if locks else Call(statement, values).request
         if statement.kind is Kind.CONTROL:
             self._knows_schema = False
         async with self.conversation(True, deadline_seconds):
@@ -205,7 +205,7 @@ class BaseConnection(WireConnection):
         sink: Sink | None = None,
         sent: Callable[[], None] | None = None,
     ) -> tuple[Result | errors.DbAccessorError, tuple[Member, ...]]:
-        """Run a statement with the requests of `one_schema` around it. With `sent`, also return the members.
+        """Run a statement with the requests of `pipeline` around it. With `sent`, also return the members.
 
         An error is returned if the connection can go on after it. Any exception closes the connection.
         """
@@ -213,13 +213,13 @@ class BaseConnection(WireConnection):
         self.has_settings |= statement.changes_setting
         if statement.width is not Width.FITS:
             await self._enlarge(seconds)
-        before: one_schema.Requests = ()
+        before: pipeline.Requests = ()
         after = b""
         if statement.needs_description and statement.kind is Kind.READ and not in_transaction:
-            before = one_schema.HOLD
-            after = one_schema.RELEASE
+            before = pipeline.HOLD
+            after = pipeline.RELEASE
         elif statement.uses_schema and not (in_transaction and self._knows_schema):
-            before = one_schema.REFRESH
+            before = pipeline.REFRESH
         async with self.conversation(False, seconds, is_statement=True):
             try:
                 self.queries_behind = statement.kind is Kind.READ or statement.returning

@@ -7,14 +7,14 @@ from collections.abc import Sequence
 from typing import Final
 
 from dbaccessor import errors
-from dbaccessor.dqlite.protocol import one_schema, wire
+from dbaccessor.dqlite.protocol import pipeline, wire
 from dbaccessor.dqlite.protocol.base_connection import BaseConnection
 from dbaccessor.dqlite.protocol.calls import Call
 from dbaccessor.dqlite.protocol.results import Result, Rows
 from dbaccessor.dqlite.protocol.wire import RequestType
 
 _BEGIN, _COMMIT, _ROLLBACK = (
-    wire.encode(wire.Request(RequestType.EXEC_SQL, (0, sql))) for sql in (one_schema.LOCK_SQL, "COMMIT", "ROLLBACK")
+    wire.encode(wire.Request(RequestType.EXEC_SQL, (0, sql))) for sql in (pipeline.LOCK_SQL, "COMMIT", "ROLLBACK")
 )
 # The node's function that fails while a deferred foreign key is violated. Otherwise a later statement could hide that.
 CHECK_FUNCTION: Final = "ha_controller_check_deferred"
@@ -75,7 +75,7 @@ async def commit(
     following = wire.encode(wire.Request(RequestType.QUERY_SQL, (0, ask), (argument,))) + _COMMIT
     async with connection.conversation(True, deadline_seconds):
         if not connection.begins_apart:
-            begun = wire.Request(RequestType.EXEC_SQL, (0, f"{one_schema.LOCK_SQL}; {write}"), (argument,))
+            begun = wire.Request(RequestType.EXEC_SQL, (0, f"{pipeline.LOCK_SQL}; {write}"), (argument,))
             try:
                 return await _execute(connection, wire.encode(begun) + following)
             except errors.Refused as error:

@@ -12,9 +12,8 @@ CHANGES = (
         "a migration comes between a result's names and its rows",
         "dbaccessor.dqlite.protocol.pipeline:run_between",
         """
-def changed(channel, before, call, after, *more):
-    from dbaccessor.dqlite.protocol import one_schema
-    return original(channel, one_schema.REFRESH, call, b"", *more)
+def changed(connection, before, call, after, *more):
+    return original(connection, REFRESH, call, b"", *more)
 """,
         f"{_MIGRATIONS}::test_names_match_values_with_a_migration_before_each_request",
     ),
@@ -26,13 +25,13 @@ def changed(channel, before, call, after, *more):
     ),
     Change(
         "a pooled connection refuses a value for a new column",
-        "dbaccessor.dqlite.protocol.one_schema:LOCK",
+        "dbaccessor.dqlite.protocol.pipeline:LOCK",
         "_requests('BEGIN IMMEDIATE')[0]",
         f"{_MIGRATIONS}::test_a_write_is_compiled_with_the_newest_schema",
     ),
     Change(
         "a connection returns to the pool within its read transaction",
-        "dbaccessor.dqlite.protocol.one_schema:RELEASE",
+        "dbaccessor.dqlite.protocol.pipeline:RELEASE",
         "REFRESH[0]",
         f"{_MIGRATIONS}::test_a_refused_query_leaves_no_old_state_on_its_connection",
     ),

@@ -7,9 +7,9 @@ import asyncio
 import pytest
 
 from dbaccessor import errors
-from dbaccessor.client.aio import budget
-from dbaccessor.client.aio.budget import ConnectionBudget
+from dbaccessor.client.aio import pool
 from dbaccessor.client.aio.database import Database
+from dbaccessor.client.aio.pool import ConnectionBudget
 from fakes.fake_node import FakeNode
 
 READ = {"sql": "SELECT n FROM t", "consistency": "leader"}
@@ -17,7 +17,7 @@ READ = {"sql": "SELECT n FROM t", "consistency": "leader"}
 
 @pytest.mark.parametrize(("controllers", "kept"), [(1, 8), (3, 4), (5, 2)])
 def test_the_connections_that_have_been_idle_longest_are_closed(monkeypatch, controllers, kept):
-    monkeypatch.setattr(budget, "MAX_IDLE", 8)
+    monkeypatch.setattr(pool, "MAX_IDLE", 8)
 
     async def play():
         async with FakeNode() as node:
@@ -35,7 +35,7 @@ def test_the_connections_that_have_been_idle_longest_are_closed(monkeypatch, con
 
 
 def test_a_connection_in_use_is_never_closed(monkeypatch):
-    monkeypatch.setattr(budget, "MAX_IDLE", 1)
+    monkeypatch.setattr(pool, "MAX_IDLE", 1)
 
     async def play():
         async with FakeNode() as node:
@@ -58,7 +58,7 @@ def test_budget_limits_concurrent_dials_of_its_own_databases_only():
 
         async def to_leader(self, *, deadline):
             self.dials += 1
-            if self.dials <= budget.DIALS_AT_ONCE:
+            if self.dials <= pool.DIALS_AT_ONCE:
                 await go_on.wait()
             return await super().to_leader(deadline=deadline)
 
@@ -71,7 +71,7 @@ def test_budget_limits_concurrent_dials_of_its_own_databases_only():
             await asyncio.sleep(0)
             with pytest.raises(errors.NotReady, match="no leader could be reached in time"):
                 await late.read(**READ, deadline_seconds=0.02)
-            assert node.dials == budget.DIALS_AT_ONCE
+            assert node.dials == pool.DIALS_AT_ONCE
             await leases.read(**READ)
             go_on.set()
             assert len(await reads) == len(many)

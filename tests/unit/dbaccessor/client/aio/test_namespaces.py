@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 
 from dbaccessor import errors
-from dbaccessor.client.aio import budget
+from dbaccessor.client.aio import pool
 from dbaccessor.client.aio.namespaces import Databases
 from dbaccessor.client.instruments import Namespace
 from fakes import jumping_loop
@@ -106,7 +106,7 @@ def test_dial_limit_exempts_the_leases_and_controller_databases(monkeypatch):
         handles = [databases.database(f"m{number}") for number in range(30)]
         handles += [databases.permanent("leases"), databases.database("controller")]
         _, reads = await asyncio.wait([asyncio.create_task(h.read("SELECT 1")) for h in handles], timeout=1)
-        assert leader.dials == budget.DIALS_AT_ONCE + 2
+        assert leader.dials == pool.DIALS_AT_ONCE + 2
         for read in reads:
             read.cancel()
 
