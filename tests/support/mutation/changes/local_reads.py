@@ -3,14 +3,13 @@
 from mutation.change import Change
 
 _UNIT = "tests/unit/dbaccessor/client/local_reads"
-_REAL = "tests/functional/dbaccessor/client/test_local_reads.py"
 
 CHANGES = (
     Change(
         "a local read runs without its proof",
         "dbaccessor.client.local_reads.replica_client:ReplicaClient.is_fresh",
         "lambda self, since: True",
-        f"{_REAL}::test_a_local_read_sees_each_write_of_another_machine",
+        "tests/functional/dbaccessor/client/local_reads/test_freshness.py::test_a_local_read_sees_each_write_of_another_machine",
     ),
     Change(
         "a local read believes a deposed leader",
@@ -44,7 +43,7 @@ def changed(self, term, last):
         "a local read at a cheaper level misses a write of its own process",
         "dbaccessor.client.last_write:note",
         "lambda: None",
-        f"{_REAL}::test_the_cheaper_levels_ask_once_and_read_the_writes_of_their_process",
+        "tests/functional/dbaccessor/client/local_reads/test_freshness.py::test_the_cheaper_levels_ask_once_and_read_the_writes_of_their_process",
     ),
     Change(
         "a local read opens a copy whose write-ahead log was deleted",
@@ -62,7 +61,7 @@ def changed(self, term, last):
         "a local read runs on another build of SQLite than the leader's",
         "dbaccessor.client.local_reads.reader:LocalReader._has_leaders_build",
         "lambda self: original(self) or True",
-        f"{_REAL}::test_another_build_of_sqlite_runs_only_the_queries_with_the_programs_functions",
+        "tests/functional/dbaccessor/client/local_reads/test_results.py::test_another_build_of_sqlite_runs_only_the_queries_with_the_programs_functions",
     ),
     Change(
         "a local read counts the leader for an entry that it has not stored",

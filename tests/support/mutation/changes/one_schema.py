@@ -2,7 +2,6 @@
 
 from mutation.change import Change
 
-_LOCAL = "tests/functional/dbaccessor/client/test_local_reads.py"
 _COPY = "tests/unit/dbaccessor/client/local_reads"
 _COUNTERS = "tests/functional/dbaccessor/client/test_task_counters.py"
 _MIGRATIONS = "tests/functional/dbaccessor/dbapi/test_migrations.py"
@@ -45,7 +44,7 @@ def changed(connection, before, call, after, *more):
         "a copy that another program has overwritten is served",
         "dbaccessor.member.replica.wal_file:WalFile.check_unchanged",
         "lambda self: None",
-        f"{_LOCAL}::test_an_overwritten_copy_answers_no_query_and_is_built_again",
+        "tests/functional/dbaccessor/client/local_reads/test_freshness.py::test_an_overwritten_copy_answers_no_query_and_is_built_again",
     ),
     Change(
         "the copy answers from a view that was replaced",
@@ -57,7 +56,7 @@ def changed(connection, before, call, after, *more):
         "the copy's rows get the declared types of an earlier schema",
         "dbaccessor.client.local_reads.queries:CopyConnection._require_schema",
         "lambda self, version: None",
-        f"{_LOCAL}::test_declared_types_are_those_of_the_rows_if_a_migration_comes_between",
+        "tests/functional/dbaccessor/client/local_reads/test_results.py::test_declared_types_are_those_of_the_rows_if_a_migration_comes_between",
     ),
     Change(
         "changes() counts the rows of another task",

@@ -2,37 +2,35 @@
 
 from mutation.change import Change
 
-_TESTS = "tests/functional/dbaccessor/dbapi/test_like_sqlite3.py"
-
 CHANGES = (
     Change(
         "isolation_level = None is ignored, and rows are lost at close()",
         "dbaccessor.dbapi.connection:Connection.commits_each_write",
         "property(lambda self: self.autocommit is True)",
-        f"{_TESTS}::test_an_isolation_level_begins_and_ends_transactions_as_in_sqlite3",
+        "tests/functional/dbaccessor/dbapi/like_sqlite3/test_transactions.py::test_an_isolation_level_begins_and_ends_transactions_as_in_sqlite3",
     ),
     Change(
         "one connection's recursive_triggers stay on the leader's connection for the next caller",
         "dbaccessor.sql.statements:_is_temporary",
         "lambda verb, tokens: verb == 'CREATE' and original(verb, tokens)",
-        f"{_TESTS}::test_pragmas_that_change_results_apply_to_their_own_connection_only",
+        "tests/functional/dbaccessor/dbapi/like_sqlite3/test_settings.py::test_pragmas_that_change_results_apply_to_their_own_connection_only",
     ),
     Change(
         "executemany puts rows together whose values depend on each other",
         "dbaccessor.dbapi.batching:_around_row",
         "lambda statement: original(statement) or (statement.sql.partition('(?')[0], '')",
-        f"{_TESTS}::test_executemany_leaves_the_rows_that_sqlite3_leaves",
+        "tests/functional/dbaccessor/dbapi/like_sqlite3/test_writes.py::test_executemany_leaves_the_rows_that_sqlite3_leaves",
     ),
     Change(
         "a signal handler's COMMIT takes the answer to the statement that it has interrupted",
         "dbaccessor.dbapi.transactions:Transactions.wait_for",
         "lambda self, request, *arguments: request(*arguments)",
-        f"{_TESTS}::test_a_signal_handler_never_gets_the_answer_to_the_statement_that_it_interrupts",
+        "tests/functional/dbaccessor/dbapi/like_sqlite3/test_transactions.py::test_a_signal_handler_never_gets_the_answer_to_the_statement_that_it_interrupts",
     ),
     Change(
         "executemany takes rows from an iterator that it never inserts",
         "dbaccessor.dbapi.batching:can_read_ahead",
         "lambda many: True",
-        f"{_TESTS}::test_executemany_takes_no_row_from_an_iterator_behind_one_that_fails",
+        "tests/functional/dbaccessor/dbapi/like_sqlite3/test_writes.py::test_executemany_takes_no_row_from_an_iterator_behind_one_that_fails",
     ),
 )

@@ -1,4 +1,4 @@
-"""Queries on the copy of a follower among three members under TLS. tests/cluster has the fault runs."""
+"""The copy's rows, types and errors are those of the leader, through every interface."""
 
 import asyncio
 import contextlib
@@ -7,7 +7,6 @@ import itertools
 import json
 import os
 import secrets
-import shutil
 import signal
 import sqlite3
 import subprocess
@@ -19,14 +18,11 @@ import pytest
 import sqlalchemy
 
 import dbaccessor
-from clusters.embedded_members import Members
+from clusters.reader_pair import Pair
 from dbaccessor import dbapi
-from dbaccessor.client import last_write
-from dbaccessor.client.aio.batch_writer import Batch
-from dbaccessor.client.local_reads import levels, library, shared_state
+from dbaccessor.client.local_reads import levels, library
 from dbaccessor.client.local_reads.callbacks import Guard
 from dbaccessor.client.local_reads.queries import CopyConnection
-from dbaccessor.client.local_reads.replica_client import ReplicaClient
 from dbaccessor.dqlite import native
 from dbaccessor.sql import statements
 from injection.interrupter import Interrupter
@@ -38,153 +34,10 @@ SEEDS = [int(seed) for seed in os.environ.get("HA_CONTROLLER_SEEDS", "").split()
 SECONDS = float(os.environ.get("HA_CONTROLLER_CONTENT_SECONDS", "60"))
 
 
-@pytest.fixture(scope="module")
-def three(tmp_path_factory):
-    with Members(tmp_path_factory.mktemp("three"), block=83) as members:
-        members.form(local_reads=True, imports=["programs.wanted_functions"])
-        members.follower = (members.leader() + 1) % 3
-        members.directory = members.root / str(members.follower)
-        yield members
-
-
-@pytest.fixture
-def answers(monkeypatch):
-    """The queries that the copy has answered."""
-    answered, run = [], CopyConnection.run
-
-    def counted(self, statement, *more):
-        rows = run(self, statement, *more)
-        answered.append(statement.sql)
-        return rows
-
-    monkeypatch.setattr(CopyConnection, "run", counted)
-    return answered
-
-
-@pytest.fixture
-def questions(monkeypatch):
-    asked, prove = [], ReplicaClient._prove
-    monkeypatch.setattr(ReplicaClient, "_prove", lambda self: (asked.append(self), prove(self)))
-    return asked
-
-
-class Pair:
-    """A new database, with a connection that reads locally, and one that uses only the leader."""
-
-    def __init__(self, members, answers):
-        self.name = f"db-{secrets.token_hex(4)}"
-        self.arguments = {"directory": str(members.directory), "database": self.name, "local_reads": True}
-        self.remote = members.connect(database=self.name, autocommit=True)
-        client = self.remote._session._client
-        client.call(lambda: client.databases.create(self.name))
-        self.remote.execute("CREATE TABLE t AS SELECT 0 AS a")
-        self._answers = answers
-        self.local = self.connect()
-
-    def connect(self, **options):
-        db = dbaccessor.connect(**self.arguments, autocommit=True, **options)
-        self.until_local(lambda: db.execute("SELECT a FROM t").fetchall())
-        return db
-
-    def until_local(self, call):
-        """Repeat the call until the copy answers it, and return that result."""
-        deadline = time.monotonic() + 60
-        while True:
-            self._answers.clear()
-            result = call()
-            if self._answers:
-                return result
-            assert time.monotonic() < deadline, "no read is local"
-            time.sleep(0.02)
-
-    def value(self, db=None):
-        return (db or self.local).execute("SELECT a FROM t").scalar()
-
-
-@pytest.fixture
-def pair(three, answers):
-    return Pair(three, answers)
-
-
 @pytest.fixture
 def sqlite_class():
     with contextlib.closing(library.chosen()(":memory:", 0, Guard())) as db:
         return type(db)
-
-
-def test_a_local_read_sees_each_write_of_another_machine(three, pair, answers, monkeypatch):
-    monkeypatch.setattr(last_write, "note", lambda: None)  # The writes are then like those of another process.
-    answers.clear()
-    for n in itertools.takewhile(lambda n: n < 10 or (len(answers) < 10 and n < 500), itertools.count(1)):
-        pair.remote.execute("UPDATE t SET a = ?", (n,))
-        assert [pair.value(), pair.value()] == [n, n]
-
-    assert len(answers) >= 10
-    assert three.status(three.follower)["local-reads"] == {"on": True, "reason": "", "lasting": False}
-
-
-def test_a_process_that_reads_no_more_gives_its_place_on_the_leader_back(three, pair):
-    replica = pair.local._session.reader._replica
-    with pytest.MonkeyPatch.context() as patch:
-        patch.setattr("dbaccessor.client.local_reads.reader._UNUSED_SECONDS", 0)
-        three.wait_for_status(three.follower, lambda _: replica.is_closed)
-
-    assert pair.until_local(pair.value) == 0
-
-
-def test_a_transaction_reads_on_the_leader(pair, answers):
-    answers.clear()
-    with pair.local.transaction():
-        pair.local.execute("UPDATE t SET a = 1")
-        assert pair.value() == 1
-
-    assert not answers
-
-
-def test_the_cheaper_levels_ask_once_and_read_the_writes_of_their_process(pair, questions):
-    bounded, other = pair.connect(stale_seconds=3600), pair.connect()
-    with dbaccessor.read_barrier():
-        pair.until_local(pair.value)
-        questions.clear()
-        assert [pair.value(), pair.value(), pair.value(bounded)] == [0, 0, 0]
-        assert not questions
-        other.execute("UPDATE t SET a = 1")
-        assert pair.value() == 1
-    with other.transaction():
-        other.execute("UPDATE t SET a = 2")
-
-    assert pair.value(bounded) == 2
-
-
-def test_the_cheaper_levels_read_the_writes_of_connections_without_local_reads(three, pair):
-    bounded = pair.connect(stale_seconds=3600)
-    pair.remote.execute("UPDATE t SET a = 1")
-    assert pair.value(bounded) == 1
-
-    with asyncio.Runner() as loop:
-        db = loop.run(dbaccessor.connect_async(**three.outside | {"database": pair.name}))
-        committer = db.group_commit(Batch("UPDATE t SET a = ?->>0->>0", "SELECT key FROM json_each(?)"))
-        for value, write in ((2, lambda: db.execute("UPDATE t SET a = 2")), (3, lambda: committer.submit(3))):
-            pair.until_local(lambda: pair.value(bounded))
-            loop.run(write())
-            assert pair.value(bounded) == value
-        loop.run(db.__aexit__())
-
-
-def test_a_new_block_and_the_end_of_the_bound_ask_again(pair, monkeypatch):
-    monkeypatch.setattr(last_write, "note", lambda: None)  # The writes are then like those of another process.
-    bounded = pair.connect(stale_seconds=0.001)
-    for n in range(1, 4):
-        with dbaccessor.read_barrier():
-            assert pair.until_local(pair.value) == n - 1
-        pair.remote.execute("UPDATE t SET a = ?", (n,))
-    pair.until_local(lambda: pair.value(bounded))
-    pair.remote.execute("UPDATE t SET a = 9")
-    ends = time.monotonic() + 0.001
-    while time.monotonic() <= ends:
-        pass
-
-    assert pair.value(bounded) == 9
 
 
 def outcome(db, sql, values=()):
@@ -427,142 +280,12 @@ def test_connect_async_reads_and_streams_locally(pair, answers):
         loop.run(db.__aexit__())
 
 
-def test_connect_async_reads_the_writes_of_a_shared_commit(pair):
-    async def add_behind_a_transaction():
-        async with db.transaction():
-            writes = asyncio.gather(*(db.execute("UPDATE t SET a = a + 1") for _ in range(2)))
-            await asyncio.sleep(0)
-        ended_at = levels.now()
-        await writes
-        assert levels.moment(3600) > ended_at
-        return await db.scalar("SELECT a FROM t")
-
-    with asyncio.Runner() as loop:
-        db = loop.run(dbaccessor.connect_async(**pair.arguments, stale_seconds=3600))
-        assert loop.run(add_behind_a_transaction()) == 2
-        loop.run(db.__aexit__())
-
-
 def test_sqlalchemy_reads_locally_with_its_regexp(pair):
     query = {"directory": pair.arguments["directory"], "local_reads": "true", "stale_seconds": "0"}
     engine = sqlalchemy.create_engine(sqlalchemy.URL.create("dbaccessor", database=pair.name, query=query))
     with engine.connect() as db:
         assert pair.until_local(lambda: db.exec_driver_sql("SELECT 'abc' REGEXP 'b', a FROM t").one()) == (1, 0)
     engine.dispose()
-
-
-DJANGO = """
-import json, os, sys, time, django
-from django.conf import settings
-options = json.loads(sys.argv[1])
-default = {"ENGINE": "dbaccessor.frameworks.django", "NAME": options["database"], "OPTIONS": options}
-settings.configure(DATABASES={"default": default})
-django.setup()
-from django.db import connection
-from dbaccessor.frameworks.django.middleware import read_barrier
-
-def view(request):
-    cursor, moments = connection.cursor(), set()
-    session = connection.connection._session
-    for _ in range(3):
-        assert cursor.execute("SELECT django_date_extract('year', '2001-02-03'), a FROM t").fetchone() == (2001, 0)
-        moments.add((session._left_leader_at, session.reader._replica and session.reader._replica._fresh_at))
-    return len(moments) == 1
-
-def until_one_proof():
-    deadline = time.monotonic() + 60
-    while not read_barrier(view)(None):
-        assert time.monotonic() < deadline
-    assert not view(None)
-
-until_one_proof()
-if not (child := os.fork()):
-    until_one_proof()
-    os._exit(0)
-assert os.waitpid(child, 0)[1] == 0
-rows = connection.cursor().execute("SELECT * FROM json_each(%s)", [json.dumps([0] * 5000)])
-if connection.connection._session.reader._idle == [] and not os.fork():
-    view(None)
-    while not connection.connection._session.reader.state.lasting:
-        view(None)
-    print(connection.connection._session.reader.state.reason, flush=True)
-    os._exit(0)
-os.wait()
-"""
-
-
-def test_django_shares_one_proof_for_a_request_also_after_a_fork(pair):
-    line = [sys.executable, "-c", DJANGO, json.dumps(pair.arguments)]
-
-    said = subprocess.check_output(line, env=os.environ | {"PYTHONPATH": os.pathsep.join(sys.path)}, timeout=100)
-
-    assert said.startswith(b"this process was")
-
-
-@pytest.mark.parametrize("pattern", [pytest.param("*", marks=pytest.mark.long), "*/*.sqlite-*"])
-def test_a_deleted_copy_gives_no_old_answer_and_is_built_again(three, pair, pattern):
-    pair.remote.execute("UPDATE t SET a = 1")
-    pair.until_local(pair.value)
-    home, reader = three.directory / shared_state.FOLDER, pair.local._session.reader
-    old = reader._replica.folder
-    reader.close_idle()
-
-    for path in list(home.glob(pattern)):
-        (shutil.rmtree if path.is_dir() else os.unlink)(path)
-
-    assert pair.value() == 1
-    three.wait_for_status(three.follower, lambda _: not old.exists())
-    assert pair.until_local(lambda: (reader.close_idle(), pair.value())[1]) == 1
-
-
-def test_an_overwritten_copy_answers_no_query_and_is_built_again(three, pair, answers):
-    pair.remote.execute("UPDATE t SET a = 1")
-    pair.until_local(pair.value)
-    path = shared_state.file_of(pair.local._session.reader._replica.folder, pair.name)
-    answers.clear()
-
-    subprocess.run(["dd", "if=/dev/zero", f"of={path}", "seek=8", "count=1", "conv=notrunc", "status=none"], check=True)
-
-    assert (pair.value(), answers) == (1, [])
-    three.wait_for_status(three.follower, lambda _: not path.exists())
-    assert pair.until_local(pair.value) == 1
-
-
-@pytest.mark.long
-def test_one_member_says_why_its_reads_go_to_the_leader(tmp_path):
-    arguments = {"directory": tmp_path, "address": f"127.84.{os.getpid() % 250}.1", "local_reads": True}
-    with contextlib.ExitStack() as ending:
-        ending.callback(dbaccessor.close_all)
-        db = dbaccessor.connect(**arguments)
-        db.create_function("here", 0, lambda: 1)
-
-        assert db.execute("SELECT 1").scalar() == 1
-        with pytest.raises(dbapi.NotSupportedError, match="they need 3 voters, and the cluster has 1"):
-            db.execute("SELECT here()")
-
-
-@pytest.mark.long
-def test_beside_version_0_3_0_reads_are_local_only_under_a_new_leader(tmp_path, released, answers):
-    with Members(tmp_path / "members", block=85) as members:
-        members.start(0, local_reads=True)  # The founder leads.
-        members.start(1, 2, library=released)
-        assert [members.said(n) for n in range(3)] == ["ready"] * 3
-        members.directory = members.root / "0"
-        pair = Pair(members, answers)  # A member of 0.3.0 is the witness.
-        pair.remote.execute("UPDATE t SET a = 1")
-        assert pair.value() == pair.until_local(pair.value) == 1
-
-        members.kill(0)
-        pair.remote.execute("UPDATE t SET a = 2")
-        members.start(0, local_reads=True)
-        members.wait_for_status(0, lambda status: "before 0.4.0" in status["local-reads"]["reason"])
-        answers.clear()
-        deadline = time.monotonic() + 60
-        while "does not serve that purpose" not in (reason := pair.local._session.reader.state.reason):
-            assert pair.value() == 2
-            assert time.monotonic() < deadline, reason
-
-        assert not answers
 
 
 # A query with a function of the program runs only on the copy.
@@ -584,19 +307,3 @@ def test_a_released_program_reads_the_copy_of_a_new_member(pair, released):
     said = subprocess.check_output(line, env={"PYTHONPATH": str(released)}, text=True, timeout=100)
 
     assert said.split() == ["1", "2", "3", "0.4.0"]
-
-
-@pytest.mark.long
-@pytest.mark.parametrize("released", ["0.4.0"], indirect=True)
-def test_a_new_program_follows_migrations_on_released_members(tmp_path, released):
-    with Members(tmp_path / "members", block=85) as members:
-        members.form(library=released, local_reads=True)
-        remote = members.connect(autocommit=True)
-        typed = dbaccessor.connect(members.root / "1", local_reads=True, detect_types=sqlite3.PARSE_DECLTYPES)
-        typed.create_function("here", 0, lambda: 1)  # With it, a query is local even if the members' SQLite differs.
-
-        for n in range(3):
-            remote.executescript(f"DROP VIEW IF EXISTS v; CREATE VIEW v AS SELECT * FROM (SELECT {n} AS c{n})")
-            local = typed.execute("SELECT * FROM v WHERE here()").fetchone()
-
-            assert dict(local) == dict(typed.execute("SELECT * FROM v").fetchone()) == {f"c{n}": n}

@@ -1,0 +1,35 @@
+"""The copy of a follower among three members under TLS. tests/cluster has the fault runs."""
+
+import pytest
+
+from clusters.embedded_members import Members
+from clusters.reader_pair import Pair
+from dbaccessor.client.local_reads.queries import CopyConnection
+
+
+@pytest.fixture(scope="module")
+def three(tmp_path_factory):
+    with Members(tmp_path_factory.mktemp("three"), block=83) as members:
+        members.form(local_reads=True, imports=["programs.wanted_functions"])
+        members.follower = (members.leader() + 1) % 3
+        members.directory = members.root / str(members.follower)
+        yield members
+
+
+@pytest.fixture
+def answers(monkeypatch):
+    """The queries that the copy has answered."""
+    answered, run = [], CopyConnection.run
+
+    def counted(self, statement, *more):
+        rows = run(self, statement, *more)
+        answered.append(statement.sql)
+        return rows
+
+    monkeypatch.setattr(CopyConnection, "run", counted)
+    return answered
+
+
+@pytest.fixture
+def pair(three, answers):
+    return Pair(three, answers)

@@ -1,0 +1,193 @@
+"""When the copy answers a query, and that its answer is never too old."""
+
+import asyncio
+import itertools
+import json
+import os
+import shutil
+import subprocess
+import sys
+import time
+
+import pytest
+
+import dbaccessor
+from dbaccessor.client import last_write
+from dbaccessor.client.aio.batch_writer import Batch
+from dbaccessor.client.local_reads import levels, shared_state
+from dbaccessor.client.local_reads.replica_client import ReplicaClient
+
+
+@pytest.fixture
+def requests(monkeypatch):
+    asked, prove = [], ReplicaClient._prove
+    monkeypatch.setattr(ReplicaClient, "_prove", lambda self: (asked.append(self), prove(self)))
+    return asked
+
+
+def test_a_local_read_sees_each_write_of_another_machine(three, pair, answers, monkeypatch):
+    monkeypatch.setattr(last_write, "note", lambda: None)  # The writes are then like those of another process.
+    answers.clear()
+    for n in itertools.takewhile(lambda n: n < 10 or (len(answers) < 10 and n < 500), itertools.count(1)):
+        pair.remote.execute("UPDATE t SET a = ?", (n,))
+        assert [pair.value(), pair.value()] == [n, n]
+
+    assert len(answers) >= 10
+    assert three.status(three.follower)["local-reads"] == {"on": True, "reason": "", "lasting": False}
+
+
+def test_a_process_that_reads_no_more_gives_its_place_on_the_leader_back(three, pair):
+    replica = pair.local._session.reader._replica
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr("dbaccessor.client.local_reads.reader._UNUSED_SECONDS", 0)
+        three.wait_for_status(three.follower, lambda _: replica.is_closed)
+
+    assert pair.until_local(pair.value) == 0
+
+
+def test_a_transaction_reads_on_the_leader(pair, answers):
+    answers.clear()
+    with pair.local.transaction():
+        pair.local.execute("UPDATE t SET a = 1")
+        assert pair.value() == 1
+
+    assert not answers
+
+
+def test_the_cheaper_levels_ask_once_and_read_the_writes_of_their_process(pair, requests):
+    bounded, other = pair.connect(stale_seconds=3600), pair.connect()
+    with dbaccessor.read_barrier():
+        pair.until_local(pair.value)
+        requests.clear()
+        assert [pair.value(), pair.value(), pair.value(bounded)] == [0, 0, 0]
+        assert not requests
+        other.execute("UPDATE t SET a = 1")
+        assert pair.value() == 1
+    with other.transaction():
+        other.execute("UPDATE t SET a = 2")
+
+    assert pair.value(bounded) == 2
+
+
+def test_the_cheaper_levels_read_the_writes_of_connections_without_local_reads(three, pair):
+    bounded = pair.connect(stale_seconds=3600)
+    pair.remote.execute("UPDATE t SET a = 1")
+    assert pair.value(bounded) == 1
+
+    with asyncio.Runner() as loop:
+        db = loop.run(dbaccessor.connect_async(**three.outside | {"database": pair.name}))
+        committer = db.group_commit(Batch("UPDATE t SET a = ?->>0->>0", "SELECT key FROM json_each(?)"))
+        for value, write in ((2, lambda: db.execute("UPDATE t SET a = 2")), (3, lambda: committer.submit(3))):
+            pair.until_local(lambda: pair.value(bounded))
+            loop.run(write())
+            assert pair.value(bounded) == value
+        loop.run(db.__aexit__())
+
+
+def test_a_new_block_and_the_end_of_the_bound_ask_again(pair, monkeypatch):
+    monkeypatch.setattr(last_write, "note", lambda: None)  # The writes are then like those of another process.
+    bounded = pair.connect(stale_seconds=0.001)
+    for n in range(1, 4):
+        with dbaccessor.read_barrier():
+            assert pair.until_local(pair.value) == n - 1
+        pair.remote.execute("UPDATE t SET a = ?", (n,))
+    pair.until_local(lambda: pair.value(bounded))
+    pair.remote.execute("UPDATE t SET a = 9")
+    ends = time.monotonic() + 0.001
+    while time.monotonic() <= ends:
+        pass
+
+    assert pair.value(bounded) == 9
+
+
+def test_connect_async_reads_the_writes_of_a_shared_commit(pair):
+    async def add_behind_a_transaction():
+        async with db.transaction():
+            writes = asyncio.gather(*(db.execute("UPDATE t SET a = a + 1") for _ in range(2)))
+            await asyncio.sleep(0)
+        ended_at = levels.now()
+        await writes
+        assert levels.moment(3600) > ended_at
+        return await db.scalar("SELECT a FROM t")
+
+    with asyncio.Runner() as loop:
+        db = loop.run(dbaccessor.connect_async(**pair.arguments, stale_seconds=3600))
+        assert loop.run(add_behind_a_transaction()) == 2
+        loop.run(db.__aexit__())
+
+
+DJANGO = """
+import json, os, sys, time, django
+from django.conf import settings
+options = json.loads(sys.argv[1])
+default = {"ENGINE": "dbaccessor.frameworks.django", "NAME": options["database"], "OPTIONS": options}
+settings.configure(DATABASES={"default": default})
+django.setup()
+from django.db import connection
+from dbaccessor.frameworks.django.middleware import read_barrier
+
+def view(request):
+    cursor, moments = connection.cursor(), set()
+    session = connection.connection._session
+    for _ in range(3):
+        assert cursor.execute("SELECT django_date_extract('year', '2001-02-03'), a FROM t").fetchone() == (2001, 0)
+        moments.add((session._left_leader_at, session.reader._replica and session.reader._replica._fresh_at))
+    return len(moments) == 1
+
+def until_one_proof():
+    deadline = time.monotonic() + 60
+    while not read_barrier(view)(None):
+        assert time.monotonic() < deadline
+    assert not view(None)
+
+until_one_proof()
+if not (child := os.fork()):
+    until_one_proof()
+    os._exit(0)
+assert os.waitpid(child, 0)[1] == 0
+rows = connection.cursor().execute("SELECT * FROM json_each(%s)", [json.dumps([0] * 5000)])
+if connection.connection._session.reader._idle == [] and not os.fork():
+    view(None)
+    while not connection.connection._session.reader.state.lasting:
+        view(None)
+    print(connection.connection._session.reader.state.reason, flush=True)
+    os._exit(0)
+os.wait()
+"""
+
+
+def test_django_shares_one_proof_for_a_request_also_after_a_fork(pair):
+    line = [sys.executable, "-c", DJANGO, json.dumps(pair.arguments)]
+
+    said = subprocess.check_output(line, env=os.environ | {"PYTHONPATH": os.pathsep.join(sys.path)}, timeout=100)
+
+    assert said.startswith(b"this process was")
+
+
+@pytest.mark.parametrize("pattern", [pytest.param("*", marks=pytest.mark.long), "*/*.sqlite-*"])
+def test_a_deleted_copy_gives_no_old_answer_and_is_built_again(three, pair, pattern):
+    pair.remote.execute("UPDATE t SET a = 1")
+    pair.until_local(pair.value)
+    home, reader = three.directory / shared_state.FOLDER, pair.local._session.reader
+    old = reader._replica.folder
+    reader.close_idle()
+
+    for path in list(home.glob(pattern)):
+        (shutil.rmtree if path.is_dir() else os.unlink)(path)
+
+    assert pair.value() == 1
+    three.wait_for_status(three.follower, lambda _: not old.exists())
+    assert pair.until_local(lambda: (reader.close_idle(), pair.value())[1]) == 1
+
+
+def test_an_overwritten_copy_answers_no_query_and_is_built_again(three, pair, answers):
+    pair.remote.execute("UPDATE t SET a = 1")
+    pair.until_local(pair.value)
+    path = shared_state.file_of(pair.local._session.reader._replica.folder, pair.name)
+    answers.clear()
+
+    subprocess.run(["dd", "if=/dev/zero", f"of={path}", "seek=8", "count=1", "conv=notrunc", "status=none"], check=True)
+
+    assert (pair.value(), answers) == (1, [])
+    three.wait_for_status(three.follower, lambda _: not path.exists())
+    assert pair.until_local(pair.value) == 1
