@@ -37,7 +37,8 @@ class Durations:
 
     def buckets(self) -> list[tuple[str, float]]:
         """Return what Prometheus expects: each limit, and the number of requests that took no longer than this."""
-        told, below = [], 0
+        told = []
+        below = 0
         for bound, count in zip((*map(str, _BUCKETS), "+Inf"), self.counts, strict=True):
             below += count
             told.append((bound, float(below)))
@@ -57,7 +58,8 @@ class Namespace:
         self.errors = dict.fromkeys(_ERRORS, 0)
         self.succeeded = Durations()
         self.failed = Durations()
-        self.last_ping_seconds = self.max_ping_seconds = 0.0
+        self.last_ping_seconds = 0.0
+        self.max_ping_seconds = 0.0
         self.last_ping_attempts = 0
         self.replaced = 0
 
@@ -98,7 +100,8 @@ class Request:
             space.max_ping_seconds = seconds
 
     def __exit__(self, _: object, error: BaseException | None, __: object) -> None:
-        space, seconds = self._namespace, time.perf_counter() - self._started
+        space = self._namespace
+        seconds = time.perf_counter() - self._started
         space.active -= 1
         if error is None:
             space.success += 1

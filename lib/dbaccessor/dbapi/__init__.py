@@ -77,7 +77,11 @@ Timestamp = datetime.datetime
 DateFromTicks = datetime.date.fromtimestamp
 TimestampFromTicks = datetime.datetime.fromtimestamp
 # SQLite's values have types, but its result columns have none. So `Cursor.description` never has one of these.
-STRING, BINARY, NUMBER, DATETIME, ROWID = str, bytes, float, datetime.datetime, int
+STRING = str
+BINARY = bytes
+NUMBER = float
+DATETIME = datetime.datetime
+ROWID = int
 # These are sqlite3's own, as are the constants PARSE_… and SQLITE_…. So an adapter or converter applies to both.
 _SHARED = (
     "PrepareProtocol",

@@ -52,7 +52,9 @@ class Batch:
             self.flush()
 
     def flush(self) -> None:
-        rows, self._rows, self._bytes = self._rows, [], 0
+        rows = self._rows
+        self._rows = []
+        self._bytes = 0
         if len(rows) < _MIN_ROWS or not self._insert_together(rows):
             for values in rows:
                 self.rows_affected += self._run(self._statement, values).rows_affected
@@ -97,9 +99,11 @@ def can_read_ahead(many: object) -> bool:
 @functools.lru_cache(maxsize=32)
 def _around_row(statement: Statement) -> tuple[str, str] | None:
     """Return the text before and after the row, if the statement inserts one row that has only its parameters."""
-    found, count = tokens.split(statement.sql), len(statement.parameters)
+    found = tokens.split(statement.sql)
+    count = len(statement.parameters)
     at = next((at for at, token in enumerate(found) if token.is_word("VALUES")), len(found))
-    row, rest = found[at + 1 : at + 2 * count + 2], found[at + 2 * count + 2 :]
+    row = found[at + 1 : at + 2 * count + 2]
+    rest = found[at + 2 * count + 2 :]
     is_plain = (
         found[0].is_word("INSERT", "REPLACE")
         and not statement.returning

@@ -76,7 +76,9 @@ def exclusive(method: _Method) -> _Method:
 
 
 class Connection(Extensions):
-    """Threads may share a connection, and then share its transaction, except for a `transaction` block.
+    """A DB-API connection to a replicated database.
+
+    Threads may share a connection, and then share its transaction, except for a `transaction` block.
 
     By default, the first write begins a transaction, which lasts until `commit` or `rollback`. With `serializable`, a
     query begins it too. Without a `row_factory`, cursors return `Row` objects, or plain tuples if `named_rows` is off.
@@ -245,7 +247,8 @@ class Connection(Extensions):
         if not self.is_inherited:  # A thread that the fork has left behind may hold the lock.
             self._check_thread()
             with self._lock:
-                was_closed, self._closed = self._closed, True
+                was_closed = self._closed
+                self._closed = True
                 if self._local is not None:
                     self._local.close_results()
                 if not was_closed and not self._transactions.is_waiting:  # Otherwise `exclusive` rolls back.
@@ -261,7 +264,10 @@ class Connection(Extensions):
     @interruptions.GuardedExit
     def __exit__(self, kind: object, *_: object) -> None:
         """Commit, or roll back after an exception. As in sqlite3, the connection stays open."""
-        (self.commit if kind is None else self.rollback)()
+        if kind is None:
+            self.commit()
+        else:
+            self.rollback()
 
     def __del__(self) -> None:
         if self._pid == os.getpid():
@@ -407,7 +413,8 @@ class Connection(Extensions):
         return batch.rows_affected
 
     def _apply(self, pragma: pragmas.Pragma) -> Rows:
-        session, settings = self._session, self._transactions.settings
+        session = self._session
+        settings = self._transactions.settings
         lock_seconds = WAIT_SECONDS if session.lock_seconds is None else session.lock_seconds
         settings.values.update(foreign_keys=int(session.foreign_keys), busy_timeout=round(lock_seconds * 1000))
         was_case_sensitive = settings.values["case_sensitive_like"]

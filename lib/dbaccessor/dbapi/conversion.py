@@ -58,7 +58,8 @@ def plain_name(column: str) -> str:
 
 def find_converter(column: str, declared: str) -> Converter | None:
     """Return the converter for the [type] in a column's name, or else for its declared type. Either may be empty."""
-    in_name, word = _TYPE_IN_NAME.search(column), _FIRST_WORD.match(declared)
+    in_name = _TYPE_IN_NAME.search(column)
+    word = _FIRST_WORD.match(declared)
     names = (in_name[1] if in_name else "", word[0] if word else "")
     return next((sqlite3.converters[name.upper()] for name in names if name.upper() in sqlite3.converters), None)
 

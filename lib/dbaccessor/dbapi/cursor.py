@@ -40,7 +40,10 @@ class _Connection(Protocol):
 
 
 class Cursor:
-    """Use a cursor in one thread at a time. Its attributes are those of sqlite3's cursor."""
+    """A DB-API cursor, which runs statements and holds the last result.
+
+    Use a cursor in one thread at a time. Its attributes are those of sqlite3's cursor.
+    """
 
     _streams = True
 
@@ -105,7 +108,8 @@ class Cursor:
 
     def close(self) -> None:
         self._connection._check_thread()
-        self._closed, self._rows = True, iter(())
+        self._closed = True
+        self._rows = iter(())
 
     def setinputsizes(self, sizes: object) -> None:
         """Do nothing, as PEP 249 allows."""
@@ -132,12 +136,15 @@ class Cursor:
 
     def _clear(self) -> None:
         self._check_open()
+        # One line, so that an exception cannot leave a part of the last result.
         self.description, self.rowcount, self._rows = None, -1, iter(())
 
     def _show(self, result: Result) -> None:
         rows = result.returned
-        detect, count = self._connection._detect_types, len(rows.columns)
-        self._columns, self._converters = rows.columns, [None] * count
+        detect = self._connection._detect_types
+        count = len(rows.columns)
+        self._columns = rows.columns
+        self._converters = [None] * count
         if detect and count:
             declared = result.declared_types if isinstance(result, TypedResult) else ()
             names = rows.columns if detect & sqlite3.PARSE_COLNAMES else [""] * count
@@ -146,7 +153,8 @@ class Cursor:
                 self._columns = tuple(map(conversion.plain_name, rows.columns))
         self.description = _describe(self._columns)
         if isinstance(rows, Streamed | LargeRows) and self._streams and not detect:
-            self._must_convert, self._rows = False, _stream(rows, self._connection)
+            self._must_convert = False
+            self._rows = _stream(rows, self._connection)
             return
         try:
             self._rows = iter(rows.rows)
@@ -183,7 +191,8 @@ def _has_invalid_text(rows: Iterable[tuple[Any, ...]]) -> bool:
 
 def _stream(rows: Streamed | LargeRows, connection: _Connection) -> Iterator[tuple[Any, ...]]:
     """This must not refer to its cursor: a cursor that is dropped ends its query at once."""
-    no_converters, is_complete = [None] * len(rows.columns), False
+    no_converters = [None] * len(rows.columns)
+    is_complete = False
 
     def parts() -> Iterator[Iterable[tuple[Any, ...]]]:
         nonlocal is_complete

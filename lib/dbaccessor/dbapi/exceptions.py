@@ -6,7 +6,8 @@ import sqlite3
 
 from dbaccessor import errors
 
-_TOO_BIG, _MISMATCH = 18, 20
+_TOO_BIG = 18
+_MISMATCH = 20
 # sqlite3 lists SQLite's result codes first, and its extended ones behind other constants with small numbers.
 _NAMES = {code: name for name, code in reversed(vars(sqlite3).items()) if name.startswith("SQLITE_")}
 
@@ -16,7 +17,10 @@ class Warning(sqlite3.Warning):  # noqa: A001
 
 
 class Error(sqlite3.Error):
-    """`sqlite_errorcode` is the extended code of SQLite or Dqlite, 0 for none."""
+    """The base class of the errors of PEP 249.
+
+    `sqlite_errorcode` is the extended code of SQLite or Dqlite, 0 for none.
+    """
 
     sqlite_errorcode = 0
     sqlite_errorname = "SQLITE_UNKNOWN"
@@ -27,7 +31,7 @@ class InterfaceError(Error, sqlite3.InterfaceError):
 
 
 class DatabaseError(Error, sqlite3.DatabaseError):
-    pass
+    """The base class of the errors that concern the database."""
 
 
 class DataError(DatabaseError, sqlite3.DataError):

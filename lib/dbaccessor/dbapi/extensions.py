@@ -50,12 +50,17 @@ def _unsupported(name: str, reason: str) -> Callable[..., NoReturn]:
 
 
 class Extensions:
-    """A part of `Connection`."""
+    """The part of `Connection` with its limits, its trace, and its functions in Python."""
 
-    Warning, Error, InterfaceError = exceptions.Warning, exceptions.Error, exceptions.InterfaceError
-    DatabaseError, DataError = exceptions.DatabaseError, exceptions.DataError
-    OperationalError, IntegrityError = exceptions.OperationalError, exceptions.IntegrityError
-    InternalError, ProgrammingError = exceptions.InternalError, exceptions.ProgrammingError
+    Warning = exceptions.Warning
+    Error = exceptions.Error
+    InterfaceError = exceptions.InterfaceError
+    DatabaseError = exceptions.DatabaseError
+    DataError = exceptions.DataError
+    OperationalError = exceptions.OperationalError
+    IntegrityError = exceptions.IntegrityError
+    InternalError = exceptions.InternalError
+    ProgrammingError = exceptions.ProgrammingError
     NotSupportedError = exceptions.NotSupportedError
 
     backup = _unsupported("backup", _EXPORT)
@@ -83,7 +88,8 @@ class Extensions:
 
     def setlimit(self, category: int, limit: int, /) -> int:
         """Only the length of a statement and the number of its parameters can be lowered."""
-        before, wanted = self.getlimit(category), min(limit, _LIMITS[category])
+        before = self.getlimit(category)
+        wanted = min(limit, _LIMITS[category])
         if limit >= 0 and wanted != before:
             if category not in (sqlite3.SQLITE_LIMIT_SQL_LENGTH, sqlite3.SQLITE_LIMIT_VARIABLE_NUMBER):
                 raise exceptions.NotSupportedError(f"this limit cannot be changed: {_REMOTE}")
@@ -157,9 +163,12 @@ class Extensions:
 
     def _define(self, method: str, name: str, implementation: object, *count: int, **options: bool) -> None:
         self._check_open()
-        self._defined.pop(key := (method, name.upper(), count), None)
-        (self._callables.discard if implementation is None else self._callables.add)(name.upper())
-        if implementation is not None:
+        key = (method, name.upper(), count)
+        self._defined.pop(key, None)
+        if implementation is None:
+            self._callables.discard(name.upper())
+        else:
+            self._callables.add(name.upper())
             self._defined[key] = operator.methodcaller(method, name, *count, implementation, **options)
             if self._local is None:
                 _warn_once(name)

@@ -57,6 +57,8 @@ _FORM: Final = re.compile(r"pragma (?:main \. )?(\w+)(?: = ((?:[-+] )?[\w.-]+)| 
 
 @dataclass(frozen=True)
 class Pragma:
+    """A parsed PRAGMA. `value` is None if it only asks."""
+
     name: str
     value: str | None
 

@@ -30,6 +30,8 @@ _PLAIN_LIKE: Final = (
 
 @dataclass(frozen=True)
 class Edit:
+    """A replacement for a part of a statement's text."""
+
     start: int
     end: int
     text: str
@@ -78,10 +80,12 @@ def case_sensitive_like(sql: str) -> Iterator[Edit]:
         start = end = padded[after - 1].end
         steps = [*_QUOTING, *_WILDCARDS]
         if padded[after].is_word("ESCAPE"):
-            literal, after = padded[after + 1], after + 2
+            literal = padded[after + 1]
+            after = after + 2
             if not re.fullmatch(r"'[^][*?%_']'", sql[literal.start : literal.end]):
                 raise NotSupportedError(_PLAIN_LIKE)
-            end, escape = literal.end, literal.text
+            end = literal.end
+            escape = literal.text
             escaped = list(zip((escape, "%", "_"), _STAND_INS, strict=True))
             steps[3:3] = [*((escape + plain, stand_in) for plain, stand_in in escaped), (escape, "")]
             steps += [(stand_in, plain) for plain, stand_in in escaped]
@@ -108,8 +112,11 @@ def called(sql: str, names: Collection[str]) -> str | None:
 
 def expanded(sql: str, statement: Statement, values: Sequence[Value]) -> str:
     """Return the statement with its values in place of the parameters, for a trace."""
-    edits, highest = [], 0
-    for token in tokens.split(sql) if values else ():
+    if not values:
+        return sql
+    edits = []
+    highest = 0
+    for token in tokens.split(sql):
         if token.kind in ("named", "mark"):
             is_named = token.kind == "named"
             number = statement.parameters.index(token.text) + 1 if is_named else int(token.text[1:] or highest + 1)

@@ -24,7 +24,7 @@ _SETTINGS = ("autocommit", "isolation_level", "row_factory", "text_factory")
 
 
 class ThreadedConnection(AdaptedConnection):
-    """Looks blocking to SQLAlchemy, which calls it in a greenlet."""
+    """A DB-API connection whose calls run in a thread. Looks blocking to SQLAlchemy, which calls it in a greenlet."""
 
     def __init__(self, connect: Callable[[], dbapi.Connection]) -> None:
         self._thread = ThreadPoolExecutor(1, "dbaccessor-sqlalchemy")

@@ -102,7 +102,8 @@ class Dialect(SQLiteDialect):
 
     def do_ping(self, dbapi_connection: Any) -> bool:
         connection = self.get_driver_connection(dbapi_connection)
-        serializable, connection.serializable = connection.serializable, False  # A ping must begin no transaction.
+        serializable = connection.serializable
+        connection.serializable = False  # A ping must begin no transaction.
         try:
             return super().do_ping(dbapi_connection)
         finally:
@@ -145,6 +146,8 @@ class Dialect(SQLiteDialect):
 
 
 class AsyncDialect(Dialect):
+    """The dialect for `create_async_engine`."""
+
     driver = "async"
     supports_statement_cache = True
     is_async = True

@@ -51,6 +51,8 @@ def first() -> str:
 
 @dataclass(frozen=True)
 class Mark:
+    """The unique row that a transaction inserts, so that its outcome can be looked up."""
+
     anchor: Anchor
     id: int = field(default_factory=_new_id)
 

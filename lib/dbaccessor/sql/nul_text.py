@@ -109,7 +109,9 @@ def _is_consumed(tokens: Sequence[Token], at: int) -> bool:
     """Return whether a clause or function around this position keeps the text from becoming a value."""
     if _is_compared(tokens, at + 1):
         return True
-    depth, commas, is_value = tokens[at].depth, 0, False
+    depth = tokens[at].depth
+    commas = 0
+    is_value = False
     for position in range(at - 1, 0, -1):
         token = tokens[position]
         if token.depth != depth:
@@ -125,7 +127,9 @@ def _is_consumed(tokens: Sequence[Token], at: int) -> bool:
                 return True
             if _is_compared(tokens, position):
                 return True
-            depth, commas, is_value = depth - 1, 0, False
+            depth = depth - 1
+            commas = 0
+            is_value = False
     return False
 
 

@@ -21,7 +21,8 @@ Argument = object  # A Value, a date, a buffer, or an object with an adapter fro
 Parameters = Sequence[Argument] | Mapping[str, Argument]
 
 MAX_PARAMETERS: Final = 32766  # SQLITE_MAX_VARIABLE_NUMBER
-_MIN_INTEGER, _MAX_INTEGER = -(2**63), 2**63 - 1
+_MIN_INTEGER = -(2**63)
+_MAX_INTEGER = 2**63 - 1
 
 
 def find(tokens: Iterable[Token]) -> tuple[str | None, ...]:

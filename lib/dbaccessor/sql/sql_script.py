@@ -56,10 +56,13 @@ class Splitter:
         for token in self._tokens(line):
             was_pending = self._end.is_pending
             if not was_pending:
-                start, self.first_line = token.start(), self._line
+                start = token.start()
+                self.first_line = self._line
             if self._end.is_reached_by(token[0]) and was_pending:
                 self._keep(line[start : token.end()])
-                text, self._parts, self._length = self.pending, [], 0
+                text = self.pending
+                self._parts = []
+                self._length = 0
                 yield text
         if self._end.is_pending:
             # Within quotes, a CR is data. Elsewhere it ends a line, and so must end a comment.
@@ -69,10 +72,12 @@ class Splitter:
     def _tokens(self, line: str) -> Iterator[re.Match[str]]:
         position = 0
         while (position := line.find(self._closing, position)) >= 0:
-            position, self._closing = position + len(self._closing), ""
+            position = position + len(self._closing)
+            self._closing = ""
             if (token := _TOKEN.search(line, position)) is None:
                 return
-            position, self._closing = token.end(), _CLOSING.get(token[0], "")
+            position = token.end()
+            self._closing = _CLOSING.get(token[0], "")
             if not token[0].startswith(("--", "/*")):
                 yield token
 

@@ -40,6 +40,8 @@ _MAX_LONG_CHARACTERS: Final = 2 << 20
 
 
 class Kind(enum.Enum):
+    """What a statement does, which decides how it is sent."""
+
     READ = "read"  # Yields rows and changes nothing.
     WRITE = "write"  # Yields no rows, unless it has RETURNING.
     SAVEPOINT = "savepoint"  # SAVEPOINT, RELEASE or ROLLBACK TO.
@@ -48,6 +50,8 @@ class Kind(enum.Enum):
 
 @dataclass(frozen=True)
 class Statement:
+    """A checked statement, with what its text tells about it."""
+
     verb: str
     kind: Kind
     sql: str

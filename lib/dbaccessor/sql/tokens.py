@@ -35,6 +35,8 @@ _SEVERAL: Final = "several statements in one text. You can only execute one stat
 
 @dataclass(frozen=True)
 class Token:
+    """A word, name, literal or sign of a statement, with its place in the text."""
+
     kind: str
     text: str
     """A word in ASCII is in capitals here, a quoted name is without its quotes, and any other token is unchanged."""
@@ -53,7 +55,8 @@ def split(sql: str) -> list[Token]:
     depth = 0
     ended = False
     for match, ends in _scan(sql):
-        kind, text = match.lastgroup or "", match[0]
+        kind = match.lastgroup or ""
+        text = match[0]
         if kind == "end":
             ended = ends
             continue
@@ -93,14 +96,16 @@ def _name(sql: str, token: Token) -> str:
 
 def split_script(text: str) -> Iterator[str]:
     """Yield the statements without their semicolons. A semicolon in quotes, a comment or a trigger does not end one."""
-    start, is_empty = 0, True
+    start = 0
+    is_empty = True
     for match, ends in _scan(text):
         if not ends:
             is_empty = False
             continue
         if not is_empty:
             yield text[start : match.start()].strip()
-        start, is_empty = match.end(), True
+        start = match.end()
+        is_empty = True
     if not is_empty:
         yield text[start:].strip()
 

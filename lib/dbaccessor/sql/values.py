@@ -59,7 +59,14 @@ def encode_parameters(values: Parameters, schema: int) -> bytes:
     return bytes(codes) + bytes(-len(codes) % WORD) + bytes(data)
 
 
-_INTEGER, _FLOAT, _TEXT_CODE, _BLOB, _NULL, _UNIXTIME, _ISO8601, _BOOLEAN = 1, 2, 3, 4, 5, 9, 10, 11
+_INTEGER = 1
+_FLOAT = 2
+_TEXT_CODE = 3
+_BLOB = 4
+_NULL = 5
+_UNIXTIME = 9
+_ISO8601 = 10
+_BOOLEAN = 11
 
 
 def _encode_value(value: Value) -> tuple[int, bytes]:

@@ -56,7 +56,8 @@ class Width(enum.Enum):
 
 def estimate(sql: str, keyword: str, tokens: Sequence[Token]) -> Width:
     """Judge the result columns that follow `keyword`, which is SELECT, VALUES or RETURNING."""
-    names, is_known = [], True
+    names = []
+    is_known = True
     for column in filter(None, _result_columns(keyword, tokens)):
         if keyword == "VALUES":
             names.append("column0000")

@@ -72,6 +72,8 @@ class Batch:
 
 @dataclass(eq=False)
 class _Request:
+    """One caller's values, which wait for a batch."""
+
     key: tuple[Given, ...]
     json: bytes
     deadline: float

@@ -60,7 +60,8 @@ def objects(table: str) -> str:
 
 def judge(table: str, rowids: Mapping[str, int]) -> Triggers:
     """`rowids` has the rowid of each of the table's `objects`, by name."""
-    order, ours = sorted(rowids, key=rowids.__getitem__), trigger_names(table)
+    order = sorted(rowids, key=rowids.__getitem__)
+    ours = trigger_names(table)
     if mark(table) not in order:
         is_released_form = order[-3:] == ours[:3] and ours[3] not in order
         return Triggers.OUTDATED if is_released_form else Triggers.BROKEN

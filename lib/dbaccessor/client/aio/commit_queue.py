@@ -19,7 +19,10 @@ _TOO_LATE = "nothing was committed: the statement did not end in time"
 
 
 class CommitQueue:
-    """Each caller waits in the pool's queue. The first one of a group commits it, and the others find their outcome."""
+    """The statements of one `Database` that wait for a shared commit.
+
+    Each caller waits in the pool's queue. The first one of a group commits it, and the others find their outcome.
+    """
 
     def __init__(self) -> None:
         self.groups = Groups()
@@ -35,9 +38,12 @@ class CommitQueue:
             if share.group.is_sent:
                 route.pool.leave()
             else:
-                self._task = asyncio.create_task(self._commit(share.group, route))
-                await asyncio.wait([task := self._task], timeout=retry.left(share.deadline) + _GRACE_SECONDS)
-                if error := task.result() if task.done() else errors.NotReady(_TOO_LATE):
+                task = asyncio.create_task(self._commit(share.group, route))
+                self._task = task
+                await asyncio.wait([task], timeout=retry.left(share.deadline) + _GRACE_SECONDS)
+                if not task.done():
+                    raise errors.NotReady(_TOO_LATE)
+                if error := task.result():
                     raise error
         except errors.NotReady:
             if share.outcome is None:

@@ -250,7 +250,8 @@ class Database:
 
         The deadline does not count the time in which you take the rows.
         """
-        deadline, query = self._writers.deadline(deadline_seconds), Query(sql, params)
+        deadline = self._writers.deadline(deadline_seconds)
+        query = Query(sql, params)
 
         async def fetch(connection: Connection) -> tuple[str, ...]:
             request.attempt()

@@ -54,7 +54,9 @@ class AsyncLeaderCheck(LeaderCheck[Round]):
 
     def _round(self, known: int) -> Round:
         """Return a Round in which a voter confirms the read if it has seen no term after `known`, the leader's term."""
-        leader, own, now = self._leader, self._connector.own_name, asyncio.get_running_loop().time()
+        leader = self._leader
+        own = self._connector.own_name
+        now = asyncio.get_running_loop().time()
 
         def judge(report: TermReport) -> bool:
             if report.led > self._led and leader == self._leader and report.leader == dqlite_id_of(leader):
@@ -87,13 +89,15 @@ class AsyncLeaderCheck(LeaderCheck[Round]):
         needed = voters_needed(voters, leader)  # 0 if the leader is the only voter: only its own vote could depose it.
         problems: list[str] = []
         asked: dict[asyncio.Task[str], str] = {}
-        for name in voters - {leader} if needed else ():
-            follower = self._followers.setdefault(name, Follower(name, self._connector))
-            asked[asyncio.create_task(follower.leader())] = name
+        if needed:
+            for name in voters - {leader}:
+                follower = self._followers.setdefault(name, Follower(name, self._connector))
+                asked[asyncio.create_task(follower.leader())] = name
         while needed > 0:
             done, _ = await asyncio.wait(asked, timeout=retry.left(deadline), return_when=asyncio.FIRST_COMPLETED)
             for each in done:
-                name, named = asked.pop(each), "no leader any more" if each.cancelled() else each.result()
+                name = asked.pop(each)
+                named = "no leader any more" if each.cancelled() else each.result()
                 if named == leader:
                     needed -= 1
                 else:
@@ -111,7 +115,8 @@ class AsyncLeaderCheck(LeaderCheck[Round]):
         """Close the connections to the voters, also those of the connector. Confirmations that have not ended fail."""
         self._keep_only(frozenset())
         self._connector.hang_up()
-        self._leader, self._led = "", 0
+        self._leader = ""
+        self._led = 0
         self._publish()
 
     def now(self) -> float:
@@ -133,7 +138,8 @@ class AsyncLeaderCheck(LeaderCheck[Round]):
             return
         if leader != self._leader:
             self._led = 0
-        self._leader, self._voters = leader, voters
+        self._leader = leader
+        self._voters = voters
         self._publish()
         others = voters - {leader}
         self._keep_only(others)

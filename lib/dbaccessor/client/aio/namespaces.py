@@ -319,8 +319,10 @@ class Databases:
 
     async def _find_wanted(self) -> dict[str, str]:
         """Look up all names in `_wanted` with one query. Return the hash of each existing database's patches."""
-        wanted, self._wanted = self._wanted, {}
-        asked, left = (self._version, json.dumps(list(wanted))), retry.left(max(wanted.values()))
+        wanted = self._wanted
+        self._wanted = {}
+        asked = (self._version, json.dumps(list(wanted)))
+        left = retry.left(max(wanted.values()))
         found = await self.unlisted(CONTROLLER).read(_LISTED, asked, deadline_seconds=left)
         return cast("dict[str, str]", json.loads(str(found.rows[0][0])))
 

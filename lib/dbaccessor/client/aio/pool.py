@@ -51,7 +51,10 @@ def is_lost(other_leader: str, unconfirmed_seconds: float) -> bool:
 
 
 class ConnectionBudget:
-    """Shared by the pools of all databases that can be deleted. `controllers` returns how many the cluster has."""
+    """The common limits on dials and idle connections.
+
+    Shared by the pools of all databases that can be deleted. `controllers` returns how many the cluster has.
+    """
 
     def __init__(self, controllers: Callable[[], int] = lambda: 1) -> None:
         self._controllers = controllers

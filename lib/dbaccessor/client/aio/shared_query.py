@@ -39,5 +39,6 @@ class SharedQuery(Generic[_T]):
     async def _run_after(self, before: asyncio.Task[_T] | None) -> _T:
         if before is not None:
             await asyncio.wait({before})
-        self._running, self._next = self._next, None
+        self._running = self._next
+        self._next = None
         return await self._ask()

@@ -123,7 +123,8 @@ class Round:
             self._over.set_result(None)
 
     def _ask_others(self) -> None:
-        others, self._others = self._others, ()
+        others = self._others
+        self._others = ()
         self._asked.update(others)
         for voter in others:
             voter.ask(self)
@@ -161,7 +162,8 @@ class Voter:
             self._connection.close()
 
     def _send(self) -> None:
-        self._asked, self._waiting = self._waiting, []
+        self._asked = self._waiting
+        self._waiting = []
         if self._connection is None or not self._connection.ask(self._on_report, deadline_seconds=_REQUEST_SECONDS):
             self._on_report(None)
 
@@ -169,7 +171,8 @@ class Voter:
         if report is None and self._loop.time() >= self._open_from:
             self._open_from = self._loop.time() + _PAUSE_SECONDS
             self._opening = self._loop.create_task(self._open())
-        asked, self._asked = self._asked, []
+        asked = self._asked
+        self._asked = []
         for round_ in asked:
             round_.record(self, report)
         if self._waiting:

@@ -43,7 +43,10 @@ _COLUMNS: Final = (
 
 @dataclass(frozen=True)
 class Change:
-    """`key` is the row's primary key, or its rowid. Pass `position` as `after` to resume behind this change."""
+    """One change to a row of a watched table.
+
+    `key` is the row's primary key, or its rowid. Pass `position` as `after` to resume behind this change.
+    """
 
     operation: Literal["insert", "update", "delete"]
     key: tuple[Any, ...]
@@ -51,6 +54,8 @@ class Change:
 
 
 class _Database(Protocol):
+    """What a watch uses of `Database`."""
+
     async def read(self, sql: str, params: Parameters = (), *, deadline_seconds: float) -> Rows: ...
     async def run(self, fn: Callable[[Transaction], Awaitable[_T]], *, deadline_seconds: float) -> _T: ...
 

@@ -31,6 +31,8 @@ _INTERRUPTED: Final = "the statement was sent with a COMMIT, whose answer has no
 
 @dataclass(eq=False)
 class Group:
+    """The statements that share one commit."""
+
     shares: list[Share] = field(default_factory=list)
     size: int = 0
     is_sent: bool = False  # From then on, `shares` does not change.
@@ -93,13 +95,16 @@ class Groups:
         self, call: Call, now: float, deadline: float, is_awaited: Callable[[], bool] = lambda: True
     ) -> Share | None:
         """Return None if the statement must run alone. `is_awaited` tells whether its caller still waits."""
-        statement, size, group = call.statement, len(call.request), self._open
+        statement = call.statement
+        size = len(call.request)
+        group = self._open
         if not statement.counts_rows or statement.width is not Width.FITS or size > MAX_BYTES:
             return None
         if now < self._rests_until:
             return None
         if group is None or group.is_sent or len(group.shares) >= MAX_STATEMENTS or group.size + size > MAX_BYTES:
-            group = self._open = Group()
+            group = Group()
+            self._open = group
         group.size += size
         share = Share(call, group, deadline, is_awaited)
         group.shares.append(share)
@@ -114,7 +119,8 @@ class Groups:
         deadline = min([now + MAX_SECONDS, *(share.deadline for share in shares)])
         try:
             for rounds_left in reversed(range(_MAX_ROUNDS)):
-                outcomes = dict(zip(shares, await work.run_all([s.call for s in shares], deadline), strict=True))
+                answers = await work.run_all([share.call for share in shares], deadline)
+                outcomes = dict(zip(shares, answers, strict=True))
                 results = {s: found for s, found in outcomes.items() if isinstance(found, Result) and s.is_wanted}
                 if results and len(results) == len(shares):
                     await _commit(work, results)
@@ -123,7 +129,8 @@ class Groups:
                     share.outcome = found if isinstance(found, errors.Indefinite) else None
                 # A statement that has failed may have left changes behind, or taken back those of the others.
                 await work.roll_back()
-                if not (shares := list(results)) or not rounds_left:
+                shares = list(results)
+                if not shares or not rounds_left:
                     return
                 await work.begin(deadline)
         except errors.DbAccessorError:

@@ -19,6 +19,8 @@ Outcome = Result | errors.Refused
 
 
 class Entry(NamedTuple):
+    """One statement of a transaction, and what the program has seen of its outcome."""
+
     call: Call
     digest: bytes
     rowid: Rowid | None
@@ -35,7 +37,7 @@ class Entry(NamedTuple):
 
 
 class Journal:
-    """`entries` is None once the transaction is too large to keep."""
+    """The statements that a transaction has run. `entries` is None once the transaction is too large to keep."""
 
     def __init__(self) -> None:
         self.entries: list[Entry] | None = []

@@ -37,6 +37,8 @@ MIN_VOTERS = 3
 
 
 class Poll(Protocol):
+    """The requests to voters that confirm one read."""
+
     def begin(self) -> None:
         """Send the voters their requests."""
 
@@ -59,7 +61,10 @@ class Known(NamedTuple):
 
 
 class LeaderCheck(Generic[_P]):
-    """A driver has the first four methods. `on_round` gets "beside", "after" or "unconfirmed" for each read."""
+    """Confirms reads with a majority of the voters.
+
+    A driver has the first four methods. `on_round` gets "beside", "after" or "unconfirmed" for each read.
+    """
 
     def __init__(self, connector: Connector, on_round: Callable[[str], None] = lambda _: None) -> None:
         self._connector = connector

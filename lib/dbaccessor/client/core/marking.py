@@ -43,7 +43,8 @@ async def read_anchor(route: Route[Any], connection: BaseConnection, deadline: f
     """Set `connection.anchor`, to None if the database has no marks. Call this outside a transaction."""
     now = route.leader_check.now()
     if connection.anchor is None or now - connection.anchored_at > _ANCHOR_SECONDS:
-        connection.anchor, connection.anchored_at = None, now
+        connection.anchor = None
+        connection.anchored_at = now
         with contextlib.suppress(errors.Refused):  # There is no table yet.
             for row in (await connection.query(marks.NEWEST, deadline_seconds=route.leader_check.left(deadline))).rows:
                 connection.anchor = Anchor(*row) if all(type(value) is int for value in row) else None

@@ -53,7 +53,9 @@ class ReplayableTransaction(Generic[_C]):
         self.foreign_keys = foreign_keys
         self._journal = Journal()
         self._dialled_as: object = None
-        self._wrote = self._temporary = self._must_confirm = False
+        self._wrote = False
+        self._temporary = False
+        self._must_confirm = False
         self._lost_commits = 0
         self._sent_mark: Mark | None = None
         self._has_sent_unmarked_commit = False
@@ -65,7 +67,9 @@ class ReplayableTransaction(Generic[_C]):
     async def begin(self, deadline: float) -> _C:
         """Try once to begin the transaction on the leader."""
         connection = await self._begin(deadline)
-        self._journal, self._dialled_as, self._wrote = Journal(), connection.dialled_as, False
+        self._journal = Journal()
+        self._dialled_as = connection.dialled_as
+        self._wrote = False
         return connection
 
     async def run(self, call: Call) -> Outcome:
@@ -87,7 +91,8 @@ class ReplayableTransaction(Generic[_C]):
     async def run_all(self, calls: Sequence[Call], deadline: float) -> list[Result | errors.DbAccessorError]:
         """Do what `batch.run_all` does, without a replay. Only the commit confirms the outcomes."""
         assert self.connection is not None and not self.replays
-        self._wrote = self._must_confirm = True
+        self._wrote = True
+        self._must_confirm = True
         return await batch.run_all(self.connection, calls, self._leader_check.left(deadline))
 
     async def roll_back(self, seconds: float | None = None) -> None:
@@ -121,7 +126,8 @@ class ReplayableTransaction(Generic[_C]):
 
         This needs no confirmation: the mark changes a page, so the commit needs a majority.
         """
-        self.connection, deadline = connection, self._route.statement_deadline()
+        self.connection = connection
+        deadline = self._route.statement_deadline()
         if connection.begins_apart or connection.has_settings or connection.foreign_keys != self.foreign_keys:
             return None
         try:
@@ -165,7 +171,8 @@ class ReplayableTransaction(Generic[_C]):
 
     def release(self, *, close: bool = False) -> None:
         """Give the connection back. Set `close` unless its transaction has ended."""
-        connection, self.connection = self.connection, None
+        connection = self.connection
+        self.connection = None
         if connection is not None:
             if close or self._temporary:
                 connection.close()
@@ -212,7 +219,8 @@ class ReplayableTransaction(Generic[_C]):
         return connection.usable and await connection.is_in_transaction(deadline_seconds=seconds)
 
     async def _commit(self, connection: _C) -> None:
-        began, deadline = self._leader_check.now(), self._route.wait_deadline()
+        began = self._leader_check.now()
+        deadline = self._route.wait_deadline()
         mark = Mark(connection.anchor) if self._wrote and connection.anchor is not None else None
         try:
             if mark is not None:
@@ -224,7 +232,8 @@ class ReplayableTransaction(Generic[_C]):
                     # The transaction may have dropped our table, or filled the database.
                     if error.code not in _MARK_FAILS or not await self._goes_on(connection):
                         raise
-                    mark = connection.anchor = None
+                    mark = None
+                    connection.anchor = None
             if self._must_confirm:  # Without a mark, the commit may change no page, and then needs no majority.
                 await self._leader_check.confirm(connection, deadline=deadline)
             self._has_sent_unmarked_commit = True

@@ -33,7 +33,7 @@ class Guard:
 
     def __init__(self) -> None:
         self.deadline = math.inf
-        self.is_given_up: Callable[[], bool] = bool
+        self.is_given_up: Callable[[], bool] | None = None
         self.allows_all = False
         self.has_compiled = False
 
@@ -43,7 +43,7 @@ class Guard:
 
     def check_time(self) -> None:
         """Raise NotReady if the query must end. Call this before each SQL function, because those may be slow."""
-        if time.monotonic() >= self.deadline or self.is_given_up():
+        if time.monotonic() >= self.deadline or (self.is_given_up is not None and self.is_given_up()):
             raise errors.NotReady("the query did not end in time")
 
     def note_progress(self) -> None:

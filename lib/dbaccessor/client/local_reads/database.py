@@ -29,6 +29,8 @@ _VALUE_BYTES: Final = 17
 
 
 class LocalDatabase(Database):
+    """A `Database` that tries the local copy first, and passes every other call on to the leader."""
+
     def __init__(
         self, connector: Connector, name: str, gate: pool.Gate, reader: LocalReader, stale_seconds: float
     ) -> None:
@@ -92,7 +94,8 @@ class LocalDatabase(Database):
         # No cheaper level knows what a GroupCommit has read, or the position from which a Watch resumes.
         is_strict = self._committers or self._is_watched
         since = levels.now() if is_strict else max(levels.moment(self._stale_seconds), self._left_leader_at)
-        ends_at, is_given_up = levels.now() + retry.left(deadline), asyncio.Event()
+        ends_at = levels.now() + retry.left(deadline)
+        is_given_up = asyncio.Event()
         read = functools.partial(self._reader.read, self.name, statement, statement.bind(params), since)
 
         def work() -> Rows | None:
@@ -111,7 +114,8 @@ def _collect(rows: Rows) -> Rows | None:
     """Return the whole result. None if it may be too large for `read`, which the leader's answer then decides."""
     parts: list[Part] = []
     size = 0
-    for part in rows.parts if isinstance(rows, Streamed) else [rows.rows]:
+    unread = rows.parts if isinstance(rows, Streamed) else [rows.rows]
+    for part in unread:
         for value in itertools.chain.from_iterable(part):
             size += _VALUE_BYTES + (4 * len(value) if isinstance(value, str | bytes) else 0)
         if size > results.MAX_RESULT_BYTES // 2:

@@ -65,7 +65,7 @@ def load(path: str) -> ctypes.CDLL | None:
 
 
 class EngineSqlite:
-    """`queries.Sqlite` describes the methods."""
+    """A connection to a copy through the engine's SQLite. `queries.Sqlite` describes the methods."""
 
     def __init__(self, engine: ctypes.CDLL, uri: str, busy_seconds: float, guard: Guard) -> None:
         self._engine = engine

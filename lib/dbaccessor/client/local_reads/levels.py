@@ -35,7 +35,8 @@ one_proof = read_barrier  # Its name in 0.4.0.
 
 def moment(stale_seconds: float) -> float:
     """Return the moment for a read that begins now."""
-    oldest, began = now() - stale_seconds, _block.get()
+    oldest = now() - stale_seconds
+    began = _block.get()
     return max(min([oldest, *began]) if began else oldest, last_write.ended_at())
 
 

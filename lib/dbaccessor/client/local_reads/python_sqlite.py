@@ -20,7 +20,7 @@ _T = TypeVar("_T")
 
 
 class PythonSqlite(sqlite3.Connection):
-    """`queries.Sqlite` describes the methods."""
+    """A connection to a copy through Python's sqlite3. `queries.Sqlite` describes the methods."""
 
     def __init__(self, uri: str, busy_seconds: float, guard: Guard) -> None:
         self._callbacks = _Callbacks(guard)
@@ -90,7 +90,10 @@ def _hide_from_adapters(values: tuple[Value, ...]) -> tuple[Any, ...]:
 
 
 class _Callbacks:
-    """They do not refer to their connection. An ended generator raises StopIteration, which ends the query."""
+    """The functions that SQLite calls during a query.
+
+    They do not refer to their connection. An ended generator raises StopIteration, which ends the query.
+    """
 
     def __init__(self, guard: Guard) -> None:
         self._guard = guard

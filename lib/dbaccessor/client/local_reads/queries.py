@@ -75,7 +75,7 @@ class OtherSchema(Exception):
 
 
 class PartWithInvalidText(list[tuple[Any, ...]]):
-    """No other part has an InvalidText."""
+    """Rows with a text that is not UTF-8. No other part has an InvalidText."""
 
 
 class RowsWithValidText(Rows):
@@ -171,7 +171,7 @@ class CopyConnection:
         statement: Statement,
         values: tuple[Value, ...],
         seconds: float,
-        is_given_up: Callable[[], bool],
+        is_given_up: Callable[[], bool] | None,
         done: Callable[[], None],
         schema_version: int | None = None,
     ) -> Rows:

@@ -52,6 +52,8 @@ _TOO_COSTLY: Final = (sqlite3.SQLITE_TOOBIG, sqlite3.SQLITE_FULL)
 
 
 class _Idle(NamedTuple):
+    """An open connection to a copy, with what a query must match in order to use it."""
+
     key: tuple[ReplicaClient, str, Definitions, tuple[str, ...]]
     connection: CopyConnection
     path: str
@@ -59,7 +61,10 @@ class _Idle(NamedTuple):
 
 
 class LocalReader:
-    """Thread-safe. `state` says whether this process reads locally. Each attempt to attach makes a new one."""
+    """Runs the queries of one process on the copy.
+
+    Thread-safe. `state` says whether this process reads locally. Each attempt to attach makes a new one.
+    """
 
     def __init__(self, state_dir: Path, client: Client) -> None:
         self.state = _STARTING
@@ -91,7 +96,7 @@ class LocalReader:
         since: float,
         seconds: float,
         definitions: Definitions = (),
-        is_given_up: Callable[[], bool] = bool,
+        is_given_up: Callable[[], bool] | None = None,
         schema_version: int | None = None,
     ) -> Rows | None:
         """Return a result with all that was committed before `since`, or None if the leader must answer.
@@ -202,7 +207,9 @@ class LocalReader:
         self._detach()
 
     def _detach(self) -> None:
-        replica, self._replica, self.state = self._replica, None, _STARTING
+        replica = self._replica
+        self._replica = None
+        self.state = _STARTING
         if replica is not None:
             replica.close()
         self.close_idle()
@@ -226,7 +233,8 @@ class LocalReader:
             except (errors.DbAccessorError, OSError) as error:
                 return LocalReads(False, str(error))
             failure.pop_all()
-        self._replica, self._used_at = replica, time.monotonic()
+        self._replica = replica
+        self._used_at = time.monotonic()
         return LocalReads(True)
 
     def _has_leaders_build(self) -> bool:
@@ -266,7 +274,10 @@ def _warn_once(problem: str) -> None:
 
 
 class _Forks:
-    """A child does not inherit the locks of an open connection, but its SQLite believes so for all later ones."""
+    """Notices whether this process has inherited an open connection to a copy.
+
+    A child does not inherit the locks of an open connection, but its SQLite believes so for all later ones.
+    """
 
     def __init__(self) -> None:
         self.has_inherited = False

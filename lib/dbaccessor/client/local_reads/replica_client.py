@@ -36,7 +36,10 @@ _decode = functools.lru_cache(4)(ReadIndex.decode)
 
 
 class ReplicaClient:
-    """Thread-safe. After any error, it is closed for good, because a late answer must never count for another read."""
+    """A process's connections to the applier, the leader and voters, which tell whether the copy is fresh.
+
+    Thread-safe. After any error, it is closed for good, because a late answer must never count for another read.
+    """
 
     def __init__(self, state_dir: Path, dialer: Dialer) -> None:
         """Take the applier's Offer. Raises OSError."""
@@ -60,10 +63,12 @@ class ReplicaClient:
 
     def dial(self, leader: str) -> None:
         """Connect to the leader, and to enough voters. Call this once. Raises OSError."""
-        offer, self._caller = self._offer, self._dialer.caller
+        offer = self._offer
+        self._caller = self._dialer.caller
         if (self._caller.cluster_uuid, self._caller.epoch) != (offer.cluster_uuid, offer.epoch):
             raise DialError(f"the copy is of epoch {offer.epoch}, and the leader is in epoch {self._caller.epoch}")
-        self._leader, self._leader_name = self._open(leader, is_leader=True), leader
+        self._leader = self._open(leader, is_leader=True)
+        self._leader_name = leader
         others = sorted(offer.voters - {leader, offer.name})
         for name in random.sample(others, len(others)):
             if self._has_majority():
@@ -113,7 +118,8 @@ class ReplicaClient:
             return answer
 
     def _prove(self) -> bool:
-        began, offer = levels.now(), self._offer
+        began = levels.now()
+        offer = self._offer
         self._leader.send_at_once(raft_terms.QUESTION)
         for witness in self._witnesses.values():
             witness.send_at_once(raft_terms.QUESTION)

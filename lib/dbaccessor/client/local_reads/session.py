@@ -67,7 +67,8 @@ class LocalSession(Session):
         self, statement: Statement, values: tuple[Value, ...], since: float, definitions: Definitions
     ) -> Result | None:
         """sqlite3 does not tell declared types. So the leader does, and the copy must then have the same schema."""
-        types = version = None
+        types = None
+        version = None
         if statement.wants_types:
             if self.reader.replica() is None:
                 return None

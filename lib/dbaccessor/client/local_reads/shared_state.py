@@ -19,7 +19,8 @@ from dbaccessor.network.raft_terms import TermReport
 FOLDER: Final = "read-copy"
 SOCKET: Final = "keeper-1.socket"  # A program and its member may differ in version. The number is that of this format.
 MAX_MESSAGE_BYTES: Final = 1 << 16
-YES, NO = b"y", b"n"
+YES = b"y"
+NO = b"n"
 # Asks to advance the copy: a term, and an index that its leader has applied.
 ADVANCE: Final = struct.Struct("<cQQ")
 ADVANCE_MARK: Final = b">"
@@ -63,7 +64,10 @@ def new_descriptor() -> int:
 
 
 class SharedState:
-    """Only the member's process writes. Each word is read and written as a whole."""
+    """The copy's position and the member's newest term, in shared memory.
+
+    Only the member's process writes. Each word is read and written as a whole.
+    """
 
     def __init__(self, descriptor: int) -> None:
         self._words = memoryview(mmap.mmap(descriptor, _STATE_BYTES)).cast("Q")

@@ -40,12 +40,14 @@ _T = TypeVar("_T")
 
 
 class Client:
-    """Thread-safe. It does not survive a fork: a child makes its own. Deadlines are times of `time.monotonic`.
+    """The connections, queues and background threads that one process has for one cluster.
+
+    Thread-safe. It does not survive a fork: a child makes its own. Deadlines are times of `time.monotonic`.
 
     `trouble` returns why this machine's member is down, or "". That is added to the error if no leader is found.
     """
 
-    def __init__(self, connector: OutsideConnector, trouble: Callable[[], str] = str) -> None:
+    def __init__(self, connector: OutsideConnector, trouble: Callable[[], str] = lambda: "") -> None:
         self.connector = connector
         self._trouble = trouble
         self._pid = os.getpid()
@@ -178,7 +180,8 @@ class Client:
             raise
         # Opening would create a misspelled database, which no backup would contain.
         self._call(lambda: self.require_database(database, deadline))
-        dialer, token = self.connector.dialer, interrupts.new_token()
+        dialer = self.connector.dialer
+        token = interrupts.new_token()
         caller = dialer.caller
         try:
             stream = dialing.open_socket(dialer, caller, name, "client", token)

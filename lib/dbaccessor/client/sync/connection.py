@@ -38,7 +38,9 @@ def finish(work: Coroutine[Any, Any, _T]) -> _T:
 
 
 class SyncConnection(BaseConnection):
-    """One thread at a time sends requests. Another one may call `beat`.
+    """A connection to the leader over a blocking socket.
+
+    One thread at a time sends requests. Another one may call `beat`.
 
     `find_leader` is called while an answer is slow to come, and returns the present leader's name, "" for none.
     As in sqlite3, a result may have any size.

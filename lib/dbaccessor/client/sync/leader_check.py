@@ -32,6 +32,8 @@ _PAUSE_AFTER_FAILURE_SECONDS = 1.0
 
 @dataclass(frozen=True, eq=False)
 class _Voter:
+    """An open connection on which a voter reports its terms."""
+
     name: str
     dialled_as: object
     stream: Stream
@@ -54,7 +56,9 @@ class Poll:
 
     def confirmed_by(self) -> set[str]:
         """Return the voters that have seen no later term. Call this or `close`."""
-        confirmed, voters, self._voters = set(), self._voters, []
+        confirmed = set()
+        voters = self._voters
+        self._voters = []
         for voter in voters:
             try:
                 if self._asked:
@@ -86,7 +90,9 @@ class Voters:
 
     def poll(self, connection: BaseConnection, known: leader_check.Known) -> Poll:
         """Return a Poll for a read on `connection`. It asks no voter if nothing is known about its leader."""
-        leader, term, voters = known.leader, known.term_for(connection), known.voters
+        leader = known.leader
+        term = known.term_for(connection)
+        voters = known.voters
         needed = leader_check.voters_needed(voters, leader) if term else 0
         taken: dict[str, _Voter] = {}
         with self._lock:
@@ -113,7 +119,8 @@ class Voters:
                 self._idle.pop().stream.close()
 
     def _dial(self, name: str) -> None:
-        caller, pause = self._dialer.caller, _PAUSE_AFTER_FAILURE_SECONDS
+        caller = self._dialer.caller
+        pause = _PAUSE_AFTER_FAILURE_SECONDS
         with contextlib.suppress(DialError):
             stream = Stream(dialing.open_socket(self._dialer, caller, name, "terms"))
             self._idle.append(_Voter(name, caller, stream))

@@ -17,6 +17,8 @@ _T = TypeVar("_T")
 
 
 class LoopThread:
+    """A thread of the operating system that runs `loop` until `stop`."""
+
     def __init__(self, name: str) -> None:
         made: Future[asyncio.AbstractEventLoop] = Future()
         self._ended: Future[None] = Future()

@@ -19,7 +19,10 @@ class Disconnected(ConnectionError):
 
 
 class Stream:
-    """For one thread at a time. The methods raise Disconnected. After any exception, close the stream."""
+    """A socket whose waits have a time limit.
+
+    For one thread at a time. The methods raise Disconnected. After any exception, close the stream.
+    """
 
     def __init__(self, connected: socket.socket) -> None:
         connected.setblocking(False)

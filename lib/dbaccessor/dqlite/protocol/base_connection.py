@@ -95,7 +95,8 @@ class BaseConnection(WireConnection):
     async def leader_and_members(self) -> tuple[tuple[int, str] | None, tuple[Member, ...]]:
         async with self.conversation(False, None):
             self.send(encode(LEADER) + encode(MEMBERS))
-            first, second = await self.receive(), await self.receive()
+            first = await self.receive()
+            second = await self.receive()
             leader = self.expect(first, wire.Server, changes=False)
             members = self.expect(second, wire.Members, changes=False).members
             return (leader.dqlite_id, leader.name) if leader.dqlite_id and leader.name else None, members

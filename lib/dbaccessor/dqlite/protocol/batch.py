@@ -44,7 +44,8 @@ async def run_all(
                 outcomes.append(error)
             guards.append(await connection.receive())
         connection.queries_behind = False
-    is_violated = is_unguarded = False
+    is_violated = False
+    is_unguarded = False
     for at, guard in enumerate(guards):
         if is_unguarded and isinstance(outcomes[at], Result):
             outcomes[at] = errors.Indefinite("the statement may have run outside its transaction")
@@ -56,7 +57,8 @@ async def run_all(
             is_unguarded = not isinstance(outcomes[at], Result)
             outcomes[at] = outcomes[at] if is_unguarded else errors.NotReady(guard.message, code=guard.code)
         elif not is_violated and isinstance(outcomes[at], Result):  # The later guards report the same violation.
-            outcomes[at], is_violated = errors.ConstraintFailed(VIOLATED), True
+            outcomes[at] = errors.ConstraintFailed(VIOLATED)
+            is_violated = True
     return outcomes
 
 

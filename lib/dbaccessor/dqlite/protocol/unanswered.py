@@ -47,7 +47,8 @@ class PendingResponses:
         for _, _, mark in self._requests.feed(data):
             self._count += 1
             if mark == wire.UNLOCKS:
-                self._locks_since, self.holds_lock = None, False
+                self._locks_since = None
+                self.holds_lock = False
             elif mark == wire.LOCKS and self._locks_since is None:
                 self._locks_since = self._moved
 

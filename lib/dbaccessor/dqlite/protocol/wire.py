@@ -56,7 +56,7 @@ class RequestType(enum.IntEnum):
 
 
 class Request(NamedTuple):
-    """`fields` must not be empty, because a node never answers a request without a body."""
+    """A message to a node. `fields` must not be empty, because a node never answers a request without a body."""
 
     type: RequestType
     fields: tuple[int | str, ...]
@@ -77,6 +77,8 @@ class Role(enum.IntEnum):
 
 @dataclass(frozen=True)
 class Member:
+    """A node in Raft's configuration."""
+
     dqlite_id: int
     name: str
     role: Role
@@ -84,6 +86,8 @@ class Member:
 
 @dataclass(frozen=True)
 class Failure:
+    """The response to a request that has failed."""
+
     code: int
     message: str
 
@@ -98,11 +102,15 @@ class Server:
 
 @dataclass(frozen=True)
 class Members:
+    """The response with the configuration in the node's log."""
+
     members: tuple[Member, ...]
 
 
 @dataclass(frozen=True)
 class Result:
+    """The response to a statement without rows."""
+
     last_insert_id: int
     rows_affected: int
 
@@ -186,7 +194,8 @@ class Decoder:
 
 def _fields(body: bytes, *reads: Callable[[bytes, int], tuple[Any, int]]) -> list[Any]:
     """Read one field of the body with each function in `reads`. Raises ProtocolError if bytes are left over."""
-    found, offset = [], 0
+    found = []
+    offset = 0
     for read in reads:
         value, offset = read(body, offset)
         found.append(value)

@@ -29,7 +29,10 @@ _R = TypeVar("_R", bound=wire.Response)
 
 
 class WireConnection:
-    """Call `send`, `receive`, `expect`, `read_rows` and `read_result` inside a `conversation`."""
+    """The lower half of `BaseConnection`, which sends requests and reads their responses.
+
+    Call `send`, `receive`, `expect`, `read_rows` and `read_result` inside a `conversation`.
+    """
 
     failures: tuple[type[Exception], ...] = (OSError, EOFError, wire.ProtocolError)
     """What `send` and `receive` raise if the connection fails."""

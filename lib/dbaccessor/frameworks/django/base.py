@@ -31,7 +31,10 @@ _QUOTES_IN_JSON_PATHS = {
 
 
 class Features(features.DatabaseFeatures):
-    """Django asks Python's SQLite for its features, but the leader's runs the statements. That is at least 3.38."""
+    """What Django may use.
+
+    Django asks Python's SQLite for its features, but the leader's runs the statements. That is at least 3.38.
+    """
 
     can_clone_databases = False
     test_db_allows_multiple_connections = True
@@ -101,6 +104,8 @@ class Cursor(dbapi.Cursor):
 
 
 class DatabaseWrapper(base.DatabaseWrapper):
+    """Django's connection to a replicated database."""
+
     display_name = "Dqlite"
     Database = dbapi
     client_class = Client

@@ -22,6 +22,8 @@ _USED_BYTES: Final = (
 
 
 class SchemaEditor(schema.DatabaseSchemaEditor):
+    """Runs Django's migrations."""
+
     _keeps_default = False
 
     def add_field(self, model: Any, field: Any) -> None:
@@ -46,7 +48,8 @@ class SchemaEditor(schema.DatabaseSchemaEditor):
 
     def _iter_column_sql(self, *arguments: Any) -> Any:
         # Django would leave out the default of a nullable column if it cannot be dropped.
-        keeps_default, self._keeps_default = self._keeps_default, False
+        keeps_default = self._keeps_default
+        self._keeps_default = False
         parts = list(super()._iter_column_sql(*arguments))
         self._keeps_default = keeps_default
         return parts
@@ -65,7 +68,8 @@ class SchemaEditor(schema.DatabaseSchemaEditor):
     def _require_room(self, model: Any, without: Any, *, indexes: bool) -> None:
         if self.collect_sql or (size := self._measure(model, indexes=indexes)) < LARGE_TABLE_BYTES:
             return
-        table, limit = model._meta.db_table, self._ask(f"SELECT {size_limits.COMMIT_FUNCTION}()")
+        table = model._meta.db_table
+        limit = self._ask(f"SELECT {size_limits.COMMIT_FUNCTION}()")
         if 0 < limit < size and without is not None:
             column = self.quote_name(without.column)
             size -= self._ask(f"SELECT total(length(CAST({column} AS BLOB))) FROM {self.quote_name(table)}")
