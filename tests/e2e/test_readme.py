@@ -12,7 +12,7 @@ from system.typed_commands import ROOT, Terminal
 @pytest.mark.timeout(300)
 def test_deploy_add_unit_and_get_cluster(client: Client, tmp_path):
     block = re.findall(r"```sh\n(juju deploy .*?)```", (ROOT / "README.md").read_text(), re.DOTALL)[0]
-    deploy, add_unit, get_cluster = block.splitlines()
+    deploy, add_unit, get_cluster, _integrate = block.splitlines()  # tests/integration/test_shop.py has the shop.
     terminal = Terminal(client, tmp_path)
 
     # Packing needs charmcraft. localjuju also deploys the source tree.
