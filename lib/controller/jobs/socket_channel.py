@@ -16,7 +16,10 @@ from dbaccessor.support import interruptions
 
 
 class SocketChannel:
-    """It waits without a deadline of its own: if controllerd hangs, the lease ends, and this process with it."""
+    """A job's connection to controllerd.
+
+    It waits without a deadline of its own: if controllerd hangs, the lease ends, and this process with it.
+    """
 
     def __init__(self, dial: socket.socket) -> None:
         self._dial = dial
@@ -54,15 +57,16 @@ class SocketChannel:
         return answer, rows
 
     def _connect(self) -> tuple[socket.socket, BinaryIO]:
-        own, other = socket.socketpair()
-        self._open = own, own.makefile("rb")
-        with other:
-            for end in (own, other):
+        local_end, remote_end = socket.socketpair()
+        self._open = local_end, local_end.makefile("rb")
+        with remote_end:
+            for end in (local_end, remote_end):
                 end.setblocking(True)  # The job may have called socket.setdefaulttimeout.
-            socket.send_fds(self._dial, [b"."], [other.fileno()])
+            socket.send_fds(self._dial, [b"."], [remote_end.fileno()])
         return self._open
 
     def close(self) -> None:
-        opened, self._open = self._open, None
+        opened = self._open
+        self._open = None
         for part in opened or ():
             part.close()

@@ -20,7 +20,10 @@ _REPLY_SECONDS: Final = 90.0
 
 
 class Request(msgspec.Struct, frozen=True, rename="kebab"):
-    """`member` is the one that goes. `address` is that of the one that comes, and `new_id` its id, "" if not given."""
+    """A command that changes the member list.
+
+    `member` names the member to remove. `address` and `new_id` describe the member to add. "" means not given.
+    """
 
     command: Literal["add-member", "remove-member", "replace-member", "rebuild"]
     member: str = ""
@@ -30,6 +33,8 @@ class Request(msgspec.Struct, frozen=True, rename="kebab"):
 
 
 class _Reply(msgspec.Struct, frozen=True):
+    """The outcome of a command. After a failure, `error` names a class of `dbaccessor.errors`."""
+
     text: str
     error: str = ""
 

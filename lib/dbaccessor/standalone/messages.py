@@ -1,4 +1,4 @@
-"""What a member's process and its users say to each other, as one line of JSON for each message.
+"""What a member's process and its clients say to each other, as one line of JSON for each message.
 
 The two may be of different versions. So a reader skips unknown messages and keys.
 """
@@ -13,12 +13,12 @@ from dbaccessor import errors
 from dbaccessor.state import socket_codec
 from dbaccessor.status import Status, without_node_ids
 
-# What the member does if no other user is left. `yield` is `linger`, after the member has given leadership away.
+# What the member does if no other client is left. `yield` is `linger`, after the member has given leadership away.
 Afterwards = Literal["stop", "linger", "yield"]
 
 
 class Hello(msgspec.Struct, frozen=True, tag=True):
-    """Makes the sender a user. It is sent again when `functions` has grown."""
+    """Makes the sender a client. It is sent again when `functions` has grown."""
 
     settings: dict[str, Any]
     code: str  # The version and the place of the sender's `dbaccessor`.
@@ -30,20 +30,25 @@ class Hello(msgspec.Struct, frozen=True, tag=True):
 
 
 class Goodbye(msgspec.Struct, frozen=True, tag=True):
-    """The member closes the connection when it has done what `afterwards` says. The sender need not be a user."""
+    """Ends the sender's use of the member.
+
+    The member closes the connection when it has done what `afterwards` says. The sender need not be a client.
+    """
 
     afterwards: Afterwards
 
 
 class Replace(msgspec.Struct, frozen=True, tag=True):
-    """`dbaccessor serve` wants the directory. The member stops, although it has users."""
+    """`dbaccessor serve` wants the directory. The member stops, although it has clients."""
 
 
 class Ask(msgspec.Struct, frozen=True, tag=True):
-    """Asks for one State, without becoming a user."""
+    """Asks for one State, without becoming a client."""
 
 
 class State(msgspec.Struct, frozen=True, tag=True):
+    """Says whether the member is ready, and which frameworks' SQL functions it has loaded."""
+
     listens: bool = False  # No other program has the member's port.
     is_ready: bool = False
     waits_for: str = ""
@@ -52,13 +57,16 @@ class State(msgspec.Struct, frozen=True, tag=True):
     @classmethod
     def of(cls, status: Status) -> State:
         waits = "; ".join(f"{wait.reason} ({wait.remedy})" if wait.remedy else wait.reason for wait in status.waits)
-        waits, cluster = without_node_ids(waits), status.cluster
+        waits = without_node_ids(waits)
+        cluster = status.cluster
         if status.state == "serving" and cluster is not None and cluster.health in ("healthy", "degraded"):
             return cls(listens=True, is_ready=True, waits_for=waits)
         return cls(listens=True, waits_for=waits or (cluster and cluster.problem) or status.reason or status.state)
 
 
 class Log(msgspec.Struct, frozen=True, tag=True):
+    """A record of the member's log, which the client passes to its logger `name`."""
+
     name: str
     level: int
     text: str
