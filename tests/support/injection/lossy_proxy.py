@@ -1,4 +1,4 @@
-"""Relays to a set of loopback ports that can drop bytes silently, in either direction.
+"""Relays to a set of ports that can drop bytes silently, in either direction.
 
 Open and new connections hang, as they do behind a firewall's DROP rule. Each relay serves one client.
 """
@@ -14,12 +14,14 @@ from collections.abc import Mapping
 class LossyProxy:
     """Runs on a thread of its own. `ports`: where each target is reached through this. A context manager."""
 
-    def __init__(self, targets: Mapping[int, int]) -> None:
+    def __init__(self, targets: Mapping[int, int], host: str = "127.0.0.1", target_host: str = "127.0.0.1") -> None:
         self.ports: dict[int, int] = {}
         # Set by the test; read before each piece is passed on.
         self.drops_requests = False
         self.drops_answers = False
         self._targets = targets
+        self._host = host
+        self._target_host = target_host
         self._loop = asyncio.new_event_loop()
         self._thread = threading.Thread(target=self._loop.run_forever, daemon=True)
         self._tasks: set[asyncio.Task[None]] = set()
@@ -45,7 +47,7 @@ class LossyProxy:
     async def _listen(self) -> None:
         self._servers = []
         for index, port in self._targets.items():
-            server = await asyncio.start_server(lambda r, w, port=port: self._accept(r, w, port), "127.0.0.1", 0)
+            server = await asyncio.start_server(lambda r, w, port=port: self._accept(r, w, port), self._host, 0)
             self._servers.append(server)
             self.ports[index] = server.sockets[0].getsockname()[1]
 
@@ -55,7 +57,7 @@ class LossyProxy:
         self._tasks.add(task)
         try:
             with contextlib.suppress(OSError):
-                there_reader, there_writer = await asyncio.open_connection("127.0.0.1", port)
+                there_reader, there_writer = await asyncio.open_connection(self._target_host, port)
                 try:
                     async with asyncio.TaskGroup() as group:
                         group.create_task(self._pump(reader, there_writer, "drops_requests"))
