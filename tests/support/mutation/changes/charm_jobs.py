@@ -5,7 +5,7 @@ from mutation.change import Change
 CHANGES = (
     Change(
         "a removed unit leaves the secrets of jobs on its disk",
-        "storage:forget_job_settings",
+        "storage:forget_settings",
         "lambda folder: None",
         "tests/unit/charm/jobs/test_jobs.py::test_a_removed_unit_leaves_no_secret",
     ),
