@@ -19,8 +19,16 @@ __all__ = ["Databases", "Model", "__version__"]
 _HOMES = {"Databases": "controller.node", "Model": "controller.domain.models.model"}
 
 
-def __getattr__(name: str) -> object:
+def _load(name: str) -> object:
     """Load each name on its first use, because hooks, agents and jobs import this package too."""
     if name not in _HOMES:
         return compatibility.moved_module(__name__, name)
     return getattr(importlib.import_module(_HOMES[name]), name)
+
+
+def __dir__() -> list[str]:
+    return sorted({*globals(), *__all__})
+
+
+if not TYPE_CHECKING:  # A type checker would accept any misspelt name.
+    __getattr__ = _load

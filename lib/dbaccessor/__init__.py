@@ -16,7 +16,7 @@ if TYPE_CHECKING:
     from dbaccessor.client.aio.batch_writer import Batch
     from dbaccessor.client.aio.database import Database
     from dbaccessor.client.aio.transaction import Transaction
-    from dbaccessor.client.aio.watch import Watch
+    from dbaccessor.client.aio.watch import Change, Watch
     from dbaccessor.client.connectors import OutsideConnector
     from dbaccessor.client.local_reads.levels import one_proof, read_barrier
     from dbaccessor.dbapi.connecting import connect, connect_async
@@ -40,6 +40,7 @@ __version__ = "0.5.0"
 
 __all__ = [
     "Batch",
+    "Change",
     "ChangesMissed",
     "ConstraintFailed",
     "Database",
@@ -68,6 +69,7 @@ __all__ = [
 # The module that defines each exported name. Names that are missing here are in `dbaccessor.errors`.
 _HOMES = {
     "Batch": "dbaccessor.client.aio.batch_writer",
+    "Change": "dbaccessor.client.aio.watch",
     "Database": "dbaccessor.client.aio.database",
     "DbAccessor": "dbaccessor.accessor",
     "Keyring": "dbaccessor.network.tls.tls_contexts",
@@ -91,10 +93,18 @@ _MODULES = ("accessor", "authority", "conf", "dbapi", "errors", "ownconf", "proc
 compatibility.install()
 
 
-def __getattr__(name: str) -> object:
+def _load(name: str) -> object:
     """Load each name on its first use, so that importing this package loads neither the C library nor asyncio."""
     if name in _MODULES:
         return importlib.import_module(f"{__name__}.{name}")
     if name not in __all__:
         return compatibility.moved_module(__name__, name)
     return getattr(importlib.import_module(_HOMES.get(name, "dbaccessor.errors")), name)
+
+
+def __dir__() -> list[str]:
+    return sorted({*globals(), *__all__})
+
+
+if not TYPE_CHECKING:  # A type checker would accept any misspelt name.
+    __getattr__ = _load

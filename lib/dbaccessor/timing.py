@@ -33,7 +33,7 @@ class Timing:
     silence_seconds: float  # If a majority has heard nothing from the leader for this long, it elects another one.
     ask_seconds: float  # The timeout for asking a peer about its state, including the time to connect.
     reach_seconds: float  # The timeout for one TCP connect to another host.
-    connect_seconds: float  # The timeout for opening a connection, including the preamble.
+    connect_seconds: float  # The timeout for opening a connection, including the handshake.
     # The same under TLS. A busy controller has a queue of handshakes, and each caller that gives up makes it longer.
     connect_tls_seconds: float
     join_seconds: float

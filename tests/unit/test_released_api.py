@@ -96,3 +96,13 @@ def test_an_old_controllerd_can_run_the_import_check_of_the_new_files(tmp_path):
     done = run_python("-m", "controller.packages.importcheck", tmp_path)
 
     assert "no such table" in done.stdout + done.stderr
+
+
+def test_a_moved_module_is_an_attribute_of_a_package_that_has_stayed():
+    done = run_python("-c", "import dbaccessor; dbaccessor.connect; dbaccessor.embedded.settings.Options")
+
+    assert done.returncode == 0, done.stderr
+
+
+def test_dir_lists_the_names_that_load_at_their_first_use():
+    assert set(dbaccessor.__all__) <= set(dir(dbaccessor))

@@ -1,4 +1,4 @@
-"""Connects to other controllers, and exchanges the preamble. `member.proxy.raft_dial` opens raft's connections."""
+"""Connects to other controllers, and performs the handshake. `member.proxy.raft_dial` opens raft's connections."""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
 """Turns a member's address into the IP addresses to dial, without blocking an event loop or waiting long for DNS.
 
 The resolver cannot be cancelled, and may take half a minute. So each name has at most one lookup at a time, on a thread
-of its own. While DNS is slow or down, the name's last IP addresses are used: the preamble shows who answers there.
+of its own. While DNS is slow or down, the name's last IP addresses are used: the handshake shows who answers there.
 """
 
 from __future__ import annotations

@@ -251,7 +251,7 @@ class TermServer:
 
 
 class RemoteTerms(asyncio.BufferedProtocol):
-    """Asks another controller's TermServer, one question at a time, over a connection that has passed the preamble."""
+    """Asks another controller's TermServer, one question at a time, over a connection that has passed the handshake."""
 
     def __init__(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         self._writer = writer  # Keep it, because a deleted StreamWriter closes its transport.

@@ -1,9 +1,9 @@
 """Copies the charm's management space into the database, on the primary controller.
 
-The keeper always compares the whole management space in controller.conf with the rows, so it does not need to see every
-change. Each unit has its own controller.conf. If the rows come from another unit's newer file, the keeper leaves the
-rows unchanged: the charm will soon update this unit's file, too. hactl and the API can change all spaces except the one
-that the charm has set (`CharmSpace`).
+The updater always compares the whole management space in controller.conf with the rows, so it does not need to see
+every change. Each unit has its own controller.conf. If the rows come from another unit's newer file, the updater leaves
+the rows unchanged: the charm will soon update this unit's file, too. hactl and the API can change all spaces except the
+one that the charm has set (`CharmSpace`).
 """
 
 from __future__ import annotations

@@ -13,7 +13,7 @@ _C = TypeVar("_C", bound=BaseConnection)
 
 
 class Route(Protocol[_C]):
-    """The way to the leader of one database. Deadlines are times of `proof.now`."""
+    """The way to the leader of one database. Deadlines are times of `leader_check.now`."""
 
     lock_error: type[errors.NotReady]
     """The class of the error that says that the leader has not granted the write lock."""

@@ -3,7 +3,7 @@
 libdqlite sends a snapshot, or all entries that a follower lacks, in one message. It refuses messages of more than 500
 MiB. So a joining node first copies the leader's files. Then libdqlite sends only what was written since.
 
-| after the preamble, the sender writes | |
+| after the handshake, the sender writes | |
 |---|---|
 | a line with a number | about how many bytes follow |
 | for each file, a line with its size and name, and its bytes | the newest snapshot, then the segments after it |

@@ -7,7 +7,7 @@ applies. docs/explanation/failover.md lists the conditions.
 Everything runs on the proxy's loop.
 
 To remove the feature, delete this module, its tests, and its uses in `advertisement` and `proxy`. Then delete what is
-unused: `log_end` and `leading` in `raft_terms` and `dqlite.raft.protocol`, and the preamble's field "bereft-at".
+unused: `log_end` and `leading` in `raft_terms` and `dqlite.raft.protocol`, and the handshake's field "bereft-at".
 """
 
 from __future__ import annotations
@@ -41,7 +41,7 @@ _TERMS = 10
 
 
 def of_proven_library(dialer: Dialer, version: str) -> FastElection | None:
-    """Return a Succession, or None for an untested libdqlite version, which may not understand our raft messages."""
+    """Return a `FastElection`, or None for an untested libdqlite, which may not understand our raft messages."""
     if version in native.PROVEN:
         return FastElection(dialer)
     log.warning("libdqlite %s is not proven: a killed leader is replaced only after raft's election timeout", version)

@@ -1,4 +1,4 @@
-"""The bounds that a leader's proxy takes from raft's messages. test_local_proof.py runs them in a model of raft."""
+"""The bounds that a leader's proxy takes from raft's messages. test_proof.py runs them in a model of raft."""
 
 from __future__ import annotations
 
