@@ -12,7 +12,7 @@ from controller.apiserver.users import UserStore
 from controller.controllerd import health, metrics_server
 from controller.controllerd.control.routes import Sockets
 from controller.controllerd.metrics_server import MetricsServer
-from controller.controllerd.model_workers import manifolds as modelmanifolds
+from controller.controllerd.model_workers import manifolds as model_manifolds
 from controller.controllerd.model_workers.manager import ModelWatch, ModelWorkerManager
 from controller.controllerd.notifier import Notifier
 from controller.domain import domain_schema
@@ -214,19 +214,19 @@ def _agent_census(get: Getter) -> AgentCensus:
 
 
 def _model_worker_manager(get: Getter, plugins: Plugins, on_start: Callable[[str], None]) -> ModelWorkerManager:
-    models, manager, turns = get("models", Models), get(LEASES, Manager), modelmanifolds.ConcurrencyLimits()
+    models, manager, turns = get("models", Models), get(LEASES, Manager), model_manifolds.ConcurrencyLimits()
     config, enrolment = get("controller-config", ControllerConfig), get("enrolment", Enrolment)
     providers = get(provider_tracker.NAME, ProviderTracker)
 
     def table(watch: ModelWatch) -> Manifolds:
-        own = modelmanifolds.model_manifolds(watch, models, manager, config, enrolment, providers, turns)
+        own = model_manifolds.model_manifolds(watch, models, manager, config, enrolment, providers, turns)
         return plugins.merge(own, watch.model)
 
     async def gone(model: Model) -> None:
         try:
             # The model's worker `is-responsible` may have claimed the lease just before it was stopped. So give the
             # lease up. If the outcome of the claim is unknown, the lease manager frees the lease later.
-            await manager.revoke(modelmanifolds.key_of(model))
+            await manager.revoke(model_manifolds.key_of(model))
         finally:
             models.databases.forget(model.database)
 

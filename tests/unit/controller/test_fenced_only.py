@@ -1,4 +1,4 @@
-"""Single-instance workers use only fenced databases, which is checked in their source."""
+"""Single-instance workers write only to fenced databases, which is checked in their source."""
 
 from __future__ import annotations
 
@@ -11,9 +11,9 @@ from types import ModuleType
 import pytest
 
 from controller.controllerd import manifolds
-from controller.controllerd.model_workers import manifolds as modelmanifolds
+from controller.controllerd.model_workers import manifolds as model_manifolds
 
-TABLES = (manifolds, modelmanifolds)
+TABLES = (manifolds, model_manifolds)
 
 
 def starts(table: ModuleType) -> Iterator[ast.FunctionDef]:
@@ -38,21 +38,26 @@ def single_instance() -> dict[str, ast.AST]:
     return found
 
 
+def is_read_only(call: ast.Call) -> bool:
+    return "read_only=True" in map(ast.unparse, call.keywords)
+
+
 def unfenced(tree: ast.AST) -> list[str]:
-    """Each `.database(...)` or `_database(...)` that is not an argument of `.fenced(...)`."""
+    """Each `.database(...)` or `_database(...)` that is neither fenced nor used for just one read-only transaction."""
     calls = [
         (getattr(node.func, "attr", getattr(node.func, "id", "")), node)
         for node in ast.walk(tree)
         if isinstance(node, ast.Call)
     ]
     kept = {id(arg) for name, call in calls if name == "fenced" for arg in call.args}
+    kept |= {id(call.func.value) for name, call in calls if name == "run" and is_read_only(call)}
     return [ast.unparse(call) for name, call in calls if name in ("database", "_database") and id(call) not in kept]
 
 
 def test_scan_finds_every_single_instance_worker():
     workers = {name for name in single_instance() if not name.startswith("_")}
 
-    assert workers == {"AddressSetter", "SpaceUpdater", "Pruner", "Undertaker", "ComputeProvisioner"}
+    assert workers == {"AddressSetter", "AgentCensus", "SpaceUpdater", "Pruner", "Undertaker", "ComputeProvisioner"}
 
 
 @pytest.mark.parametrize("name", sorted(single_instance()))
@@ -64,3 +69,9 @@ def test_scan_finds_an_unfenced_database():
     tree = ast.parse("held.fenced(a.database(x)); held.fenced(_database(get)); kept = a.database(y), _database(get)")
 
     assert unfenced(tree) == ["a.database(y)", "_database(get)"]
+
+
+def test_scan_accepts_an_unfenced_read_but_no_write():
+    tree = ast.parse("a.database(x).run(read, read_only=True); a.database(y).run(write)")
+
+    assert unfenced(tree) == ["a.database(y)"]

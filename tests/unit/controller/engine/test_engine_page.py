@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 
 from controller.controllerd import manifolds
-from controller.controllerd.model_workers import manifolds as modelmanifolds
+from controller.controllerd.model_workers import manifolds as model_manifolds
 from controller.domain.models.model import ALIVE, Model
 from controller.engine import Engine, Manifold, Manifolds, lend
 from controller.leases import Key, Responsibility, Singular, Token, timing
@@ -52,7 +52,7 @@ def test_the_page_lists_every_manifold_of_a_model_with_its_inputs():
     leases: Any = SimpleNamespace(timing=timing.for_latency())
     any_: Any = SimpleNamespace()
 
-    table = modelmanifolds.model_manifolds(watch, any_, leases, any_, any_, any_, any_)
+    table = model_manifolds.model_manifolds(watch, any_, leases, any_, any_, any_, any_)
 
     assert documented_inputs("manifold of a model") == actual_inputs(table)
 
