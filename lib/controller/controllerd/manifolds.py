@@ -95,9 +95,9 @@ def controller_manifolds(
         PRIMARY: Manifold(_is_primary, (LEASES, domain_schema.NAME)),
         apiserver.NAME: Manifold(lambda get: _api_server(get, own, pages), (domain_schema.NAME, "models")),
         "address-reporter": Manifold(lambda get: _address_reporter(get, own), (domain_schema.NAME,)),
-        "space-keeper": once(Manifold(lambda get: _space_keeper(get, own), (domain_schema.NAME,))),
+        "space-keeper": once(Manifold(lambda get: _space_updater(get, own), (domain_schema.NAME,))),
         "api-address-setter": once(Manifold(lambda get: _address_setter(get, own), (domain_schema.NAME,))),
-        "presence-expiry": once(Manifold(lambda get: PresenceExpiry(_fenced(get)), (domain_schema.NAME,))),
+        "presence-expiry": once(Manifold(_presence_expiry, (domain_schema.NAME,))),
         "agent-census": once(Manifold(_agent_census, (domain_schema.NAME, "models"))),
         "model-worker-manager": Manifold(
             lambda get: _model_worker_manager(get, model_plugins, on_model_start),
@@ -200,13 +200,17 @@ def _address_setter(get: Getter, own: Node) -> AddressSetter:
     return AddressSetter(_fenced(get), conf.api_port)
 
 
-def _space_keeper(get: Getter, own: Node) -> SpaceUpdater:
+def _space_updater(get: Getter, own: Node) -> SpaceUpdater:
     return SpaceUpdater(_fenced(get), lambda: own.worker.conf)
 
 
 def _provider_tracker(get: Getter, own: Node) -> ProviderTracker:
     config = get("controller-config", ControllerConfig)
     return ProviderTracker(own.state_dir, get(domain_schema.NAME, Databases), config)
+
+
+def _presence_expiry(get: Getter) -> PresenceExpiry:
+    return PresenceExpiry(_fenced(get))
 
 
 def _agent_census(get: Getter) -> AgentCensus:

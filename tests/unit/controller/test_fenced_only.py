@@ -57,7 +57,15 @@ def unfenced(tree: ast.AST) -> list[str]:
 def test_scan_finds_every_single_instance_worker():
     workers = {name for name in single_instance() if not name.startswith("_")}
 
-    assert workers == {"AddressSetter", "AgentCensus", "SpaceUpdater", "Pruner", "Undertaker", "ComputeProvisioner"}
+    assert workers == {
+        "AddressSetter",
+        "AgentCensus",
+        "PresenceExpiry",
+        "SpaceUpdater",
+        "Pruner",
+        "Undertaker",
+        "ComputeProvisioner",
+    }
 
 
 @pytest.mark.parametrize("name", sorted(single_instance()))
