@@ -12,7 +12,8 @@ class TransactionState:
     """One transaction of a program. A session makes a new one at each `begin`, so nothing has to be reset.
 
     Only the session changes `is_open`. One store ends the transaction, so an exception cannot leave it half ended.
-    Afterwards, only `commit_error` and `committed_names` still apply. Each kind of session adds fields in a subclass.
+    Afterwards, only `commit_error`, `has_only_ddl` and `committed_names` still apply. Each kind of session adds fields
+    in a subclass.
     """
 
     is_open: bool

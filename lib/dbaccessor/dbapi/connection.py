@@ -374,17 +374,15 @@ class Connection(Extensions):
 
     def _begin_for(self, statement: Statement, *, in_script: bool = False) -> None:
         """Begin a transaction if the connection's mode asks for one before this statement."""
-        if statement.kind is Kind.READ and not self.serializable:
+        transaction = self._session.transaction
+        if statement.kind is Kind.READ and not (self.serializable or transaction.has_only_ddl):
             return
         is_ddl = statement.kind is Kind.WRITE and not statement.counts_rows
-        transaction = self._session.transaction
-        if transaction.is_open:
-            if transaction.has_only_ddl and statement.verb == "BEGIN":  # sqlite3 has committed the DDL.
-                self.commit()
-            elif not is_ddl and statement.kind is not Kind.READ:
-                transaction.has_only_ddl = False
-            return
-        if in_script or self.commits_each_write or statement.kind is Kind.CONTROL:
+        if transaction.has_only_ddl and statement.verb == "BEGIN":
+            # sqlite3 has committed the DDL. If that has failed here, a repeated BEGIN fails too.
+            self.commit()
+        transaction.has_only_ddl &= transaction.is_open and (is_ddl or statement.kind is Kind.READ)
+        if transaction.is_open or in_script or self.commits_each_write or statement.kind is Kind.CONTROL:
             return
         only_for_rows = self._autocommit == LEGACY_TRANSACTION_CONTROL and self._level is not ...
         if self.serializable or (statement.counts_rows if only_for_rows else statement.kind is not Kind.READ):
