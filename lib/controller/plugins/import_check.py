@@ -16,6 +16,8 @@ from dbaccessor.support.sanitize import MAX_REASON_CHARACTERS, plain
 
 _LIMIT_SECONDS = 60.0
 _NO_PLUGINS = 3
+# This module's released name. After a rollback, controllerd runs the older release's files until it restarts.
+_MODULE = "controller.packages.importcheck"
 
 
 async def check(folder: Path, running: Path | None = None, *, needs_plugins: bool) -> None:
@@ -33,7 +35,7 @@ async def _problems(folder: Path) -> list[str] | None:
     silent = asyncio.subprocess.DEVNULL
     pipe = asyncio.subprocess.PIPE
     # A manifold was promised root, and may need it already when it is imported.
-    command = confinement.outside((sys.executable, "-P", "-m", __name__, str(folder)), _LIMIT_SECONDS)
+    command = confinement.outside((sys.executable, "-P", "-m", _MODULE, str(folder)), _LIMIT_SECONDS)
     process = await asyncio.create_subprocess_exec(*command, stdin=silent, stdout=pipe, stderr=silent)
     try:
         async with asyncio.timeout(_LIMIT_SECONDS):
