@@ -108,7 +108,7 @@ def all_serve(client: Client, status: dict[str, Any], code: str | None = None) -
 def version(folder: Path, last_line: str) -> Path:
     """Make a charm of another version: this one, with a line more in a module that controllerd begins with."""
     charm_files.stage(ROOT, folder, 0)
-    module = folder / "lib" / "controller" / "manifolds.py"
+    module = folder / "lib" / "controller" / "controllerd" / "manifolds.py"
     module.write_text(f"{module.read_text()}\n{last_line}")
     return folder
 

@@ -1,5 +1,6 @@
 """A program that only uses a member loads none of the code that runs one."""
 
+import importlib.util
 import os
 import subprocess
 import sys
@@ -12,7 +13,7 @@ from dbaccessor import authority
 
 ADDRESS = f"127.87.{os.getpid() % 250}.201"
 PACKAGES = {"cffi", "cryptography", "prometheus_client", "yaml"}
-PARTS = ("backup", "dqlite.roles", "member.worker", "memberlist", "network.proxy", "policy", "recover", "state.store")
+PARTS = ("backup", "dqlite.roles", "member", "standalone.process", "state.store")
 
 
 def loaded_by(code):
@@ -37,6 +38,11 @@ def callers(tmp_path_factory):
         }
     finally:
         dbaccessor.close_all()
+
+
+@pytest.mark.parametrize("part", PARTS)
+def test_each_part_that_a_program_must_not_load_exists(part):
+    assert importlib.util.find_spec(f"dbaccessor.{part}").origin is not None
 
 
 @pytest.mark.parametrize("kind", ["member", "local", "remote"])
