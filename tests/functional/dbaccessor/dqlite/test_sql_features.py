@@ -225,3 +225,14 @@ def test_stream_gives_more_rows_than_read_and_holds_no_connection_meanwhile(play
             await rows.aclose()
 
     play(story)
+
+
+def test_stream_gives_a_text_that_is_not_utf8_as_read_does(play):
+    sql = "SELECT CAST(x'ff' AS TEXT)"
+
+    async def story(db):
+        (streamed,) = [value async for (value,) in db.stream(sql)]
+        assert streamed == b"\xff"
+        assert type(streamed) is type(await db.scalar(sql))
+
+    play(story)

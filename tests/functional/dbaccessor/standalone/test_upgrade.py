@@ -33,6 +33,7 @@ print(dbaccessor.__version__, flush=True)
 for _ in sys.stdin:
     assert all(getattr(dbaccessor, name) for name in dbaccessor.__all__ if name != "DbAccessor")
     db.execute("INSERT INTO t SELECT 1 WHERE 'abc' REGEXP 'b'")
+    assert db.execute("SELECT 'abc' REGEXP 'b'").scalar() == 1
     print(db.execute("SELECT count(*) FROM t WHERE here()").scalar(), asyncio.run(count()), flush=True)
 """
 
