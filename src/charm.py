@@ -66,9 +66,11 @@ class ControllerCharm(ops.CharmBase):
             self._shared_machine = SharedMachine(self, other_unit)
             return
         self._reconciler = Reconciler(self)
-        cluster, bucket = self.on[db_cluster.ENDPOINT], self.on[s3_relation.ENDPOINT]
+        cluster = self.on[db_cluster.ENDPOINT]
+        bucket = self.on[s3_relation.ENDPOINT]
         authority = self.on[tls_relation.ENDPOINT]
-        prometheus, agent = self.on[endpoint.SCRAPE], self.on[relations.AGENT]
+        prometheus = self.on[endpoint.SCRAPE]
+        agent = self.on[relations.AGENT]
         application = self.on[client_relation.ENDPOINT]
         for event in (
             self.on.install,

@@ -83,7 +83,8 @@ def wait_until_serving(state_dir: Path, timeout_seconds: float) -> Status | None
     waits_since: float | None = None
     while True:
         asked_at = time.monotonic()
-        seen, now = status(state_dir), time.monotonic()
+        seen = status(state_dir)
+        now = time.monotonic()
         is_frozen = seen is None and now - asked_at >= _ANSWER_SECONDS
         if (seen is not None and seen.is_ready) or is_frozen or now >= deadline:
             return seen

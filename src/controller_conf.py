@@ -62,7 +62,8 @@ def read(state_dir: Path) -> conf.ControllerConf | None:
 
 def write(view: conf.ControllerConf, state_dir: Path) -> bool:
     """Write `view` into the file, and return whether the file changed. If it raises NotRendered, the old file stays."""
-    path, old = state_dir / conf.FILE_NAME, read(state_dir)
+    path = state_dir / conf.FILE_NAME
+    old = read(state_dir)
     # Most hooks change no value, and compiling the template would be a noticeable part of their time.
     if old == view and stat.S_IMODE(path.stat().st_mode) == _MODE:
         return False

@@ -131,7 +131,8 @@ def read(charm: ops.CharmBase, event: ops.EventBase) -> Facts:
     )
     if relation is None:
         return facts
-    problem, app = "", AppBag()
+    problem = ""
+    app = AppBag()
     try:
         app = AppBag.parse(relation.data[charm.app])
     except db_cluster.BadBag as error:

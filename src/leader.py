@@ -26,7 +26,8 @@ def publish(
     """Publish the leader's decisions, and return them; None if only a later hook may write them to controller.conf."""
     assert facts.relation is not None
     on_disk = Rendered(facts.on_disk.generation, db_cluster.digest(facts.on_disk)) if facts.on_disk else Rendered()
-    units, today = {**facts.peers, facts.unit: own}, datetime.datetime.now(datetime.UTC).date()
+    units = {**facts.peers, facts.unit: own}
+    today = datetime.datetime.now(datetime.UTC).date()
     view = topology.View(facts.app, units, facts.goal, on_disk, facts.management.name, today)
     proposal = topology.propose(view, lambda: str(uuid.uuid4()))
     pki = api_links.add(charm, _certificates(charm.model, view, proposal.app, status))

@@ -123,7 +123,8 @@ def read(given: Mapping[str, object], *, latency_ms: int, lease_seconds: int, lo
     if space and (problem := conf.own_space_problem(space)):
         problems.append(f"option {SPACE}: {problem}")
         space = None
-    dqlite, api = number(DQLITE_PORT, Ports().dqlite, PORT_RANGE, -1), number(API_PORT, Ports().api, PORT_RANGE, -1)
+    dqlite = number(DQLITE_PORT, Ports().dqlite, PORT_RANGE, -1)
+    api = number(API_PORT, Ports().api, PORT_RANGE, -1)
     if dqlite == api != -1:
         problems.append(f"options {DQLITE_PORT} and {API_PORT} are both {api}: choose two ports")
     ports = None if dqlite == api or -1 in (dqlite, api) else Ports(dqlite, api)
@@ -132,7 +133,8 @@ def read(given: Mapping[str, object], *, latency_ms: int, lease_seconds: int, lo
         problems.append(f"option {METRICS_PORT} is {metrics_port}, which another option has: choose another port")
     if metrics_port in (-1, dqlite, api):
         metrics_port = None
-    keep, schedule = number(KEEP, Backups().keep, KEEP_RANGE, 0), word(SCHEDULE)
+    keep = number(KEEP, Backups().keep, KEEP_RANGE, 0)
+    schedule = word(SCHEDULE)
     calendar = f"*-*-* {at[1]:0>2}:{at[2]}:00 UTC" if (at := _TIME_OF_DAY.fullmatch(schedule)) else schedule
     if is_bad := calendar == schedule and schedule not in ("", "hourly"):
         problems.append(f"option {SCHEDULE} is {schedule}: set it to hourly, or to a time in UTC such as 03:30")

@@ -65,7 +65,8 @@ def publish(charm: ops.CharmBase, facts: Facts, address: str, status: HookStatus
         request=request,
         management=_subnets(facts),
     )
-    installed, certified = certificate_files.Installed(facts.own.certificate), False
+    installed = certificate_files.Installed(facts.own.certificate)
+    certified = False
     with status.writing():
         installed = _certify(charm.model, facts, request, status)
         certified = bool(installed.uses)

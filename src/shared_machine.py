@@ -39,7 +39,8 @@ class SharedMachine(ops.Object):
     def _publish(self, event: ops.EventBase) -> None:
         """Publish that no controller runs for this unit. If the unit is the leader, publish its decisions, too."""
         charm = self._charm
-        relation, goal = charm.model.get_relation(db_cluster.ENDPOINT), hook_facts.goal_state()
+        relation = charm.model.get_relation(db_cluster.ENDPOINT)
+        goal = hook_facts.goal_state()
         if relation is None or hook_facts.leaving(charm, event, goal):
             return
         own = db_cluster.UnitBag(refused=True)
@@ -51,7 +52,8 @@ class SharedMachine(ops.Object):
         except db_cluster.BadBag as error:
             logger.error("%s", error)
             return
-        peers, wanted = hook_facts.peers(relation, charm.unit, goal), hook_facts.checked_options(charm)
+        peers = hook_facts.peers(relation, charm.unit, goal)
+        wanted = hook_facts.checked_options(charm)
         space = hook_facts.management(charm, wanted.space)
         now = Facts(charm.unit.name, hook_facts.Network(None), space, wanted, relation, app, peers=peers, goal=goal)
         leader.publish(charm, now, own, HookStatus())

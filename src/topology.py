@@ -153,14 +153,16 @@ def newest_state(view: View, cluster_uuid: str) -> str:
 
     The result is never older than the db-state that is already in the app bag.
     """
-    best, best_rank = "", (0, 0, -1)
+    best = ""
+    best_rank = (0, 0, -1)
     for text in (view.app.db_state, *(bag.db_state for _, bag in sorted(view.units.items()))):
         state = DbState.parse(text)
         if state is None or state.cluster_uuid != cluster_uuid:
             continue
         rank = (state.epoch.number, state.last_term, state.last_index)
         if rank > best_rank:
-            best, best_rank = text, rank
+            best = text
+            best_rank = rank
     return best
 
 

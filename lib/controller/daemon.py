@@ -44,13 +44,13 @@ from controller.controllerd.notifier import Notifier
 from controller.domain import domain_schema
 from controller.domain.machines import provider_tracker
 from controller.engine import Engine, Missing
-from controller.leases import store as leasestore
+from controller.leases import store as lease_store
 from controller.node import Fatal, Node
 from controller.plugins import installer, isolation, loader
 from controller.plugins.admission import Admission
 from controller.plugins.folder import Folder
 from controller.plugins.loader import Plugins
-from controller.scheduler import manager as jobmanager
+from controller.scheduler import manager as job_manager
 from controller.scheduler.cache import Cache
 from controller.scheduler.launcher import Launcher
 from controller.scheduler.manager import JobManager
@@ -194,7 +194,7 @@ class Daemon:
         )
 
     def _jobs(self) -> JobManager | None:
-        return self._running(jobmanager.NAME, JobManager)
+        return self._running(job_manager.NAME, JobManager)
 
     def _running(self, name: str, kind: type[_T]) -> _T | None:
         try:
@@ -288,7 +288,7 @@ def _read_patches() -> None:
     patching.controller_patches()
     schema.controller_patches()
     schema.model_patches()
-    leasestore.patches()
+    lease_store.patches()
 
 
 async def _run(

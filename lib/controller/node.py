@@ -19,7 +19,7 @@ from controller.engine import Getter, Manifold, Missing, Worker
 from controller.unit import hold
 from dbaccessor import errors
 from dbaccessor.epoch import Epoch
-from dbaccessor.member import worker as dbworker
+from dbaccessor.member import worker as db_worker
 from dbaccessor.state.identity import Identity
 from dbaccessor.status import Absence, Workers
 
@@ -45,7 +45,7 @@ class Node:
         workers: Callable[[], Workers] = Workers,
     ) -> None:
         self.state_dir = state_dir
-        self.worker = dbworker.Worker(state_dir, schema.VERSION, start_permit, request_hook, workers)
+        self.worker = db_worker.Worker(state_dir, schema.VERSION, start_permit, request_hook, workers)
         self.databases = Databases(self.worker)
         self.restarts = False  # Whether controllerd will start again by itself after it has stopped.
         self._started = False
@@ -112,7 +112,7 @@ class Databases:
     `database(name)` returns a `Database`. `create(name, patches)`, `delete(name)` and `names()` are coroutines.
     """
 
-    def __init__(self, worker: dbworker.Worker) -> None:
+    def __init__(self, worker: db_worker.Worker) -> None:
         self._worker = worker
         self.database = worker.databases.database
         self.permanent = worker.databases.permanent

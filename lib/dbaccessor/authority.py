@@ -89,7 +89,8 @@ def retire(directory: Path) -> None:
 def _issue(kept: Stored, controller_id: str, folder: Path) -> datetime.datetime:
     for each in (folder.parent, folder):  # mkdir applies the mode only to the last part of a path.
         each.mkdir(mode=0o700, parents=True, exist_ok=True)
-    key_file, now = folder / cert_files.KEY, _now()
+    key_file = folder / cert_files.KEY
+    now = _now()
     try:
         key = pem.clean(reader.read(key_file)) if key_file.exists() else signing.new_key()
         leaf = signing.sign(kept.authority, signing.request(key), controller_id, now)

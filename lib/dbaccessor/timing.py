@@ -52,7 +52,8 @@ def stretch(latency_ms: int) -> float:
 
 def for_latency(latency_ms: int = LATENCY_DEFAULT_MS) -> Timing:
     """Return the table for a network that delivers a message within `latency_ms`, in one direction."""
-    latency, times = latency_ms / 1000, stretch(latency_ms)
+    latency = latency_ms / 1000
+    times = stretch(latency_ms)
     return Timing(
         heartbeat_seconds=1.5 * latency,
         election_seconds=30 * latency,

@@ -143,7 +143,8 @@ class UnitActions(ops.Object):
         wanted = event.load_params(parameters.RestoreBackup)
 
         def work(apply: bool) -> dict[str, str]:
-            file, new_cluster = archives.fetched(wanted.file), wanted.new_cluster
+            file = archives.fetched(wanted.file)
+            new_cluster = wanted.new_cluster
             return data_repair.restore(self._unit, file, new_cluster=new_cluster, apply=apply, log=event.log)
 
         self._repair(event, wanted.apply, work)

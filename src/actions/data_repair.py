@@ -32,7 +32,8 @@ def restore(unit: str, file: str, *, new_cluster: bool, apply: bool, log: Callab
         count = len(answer["rows"])
         return {"done": f"{file} is restored: {count} databases, {sum(answer['rows'].values())} rows", **_after(unit)}
     plan = hactl_process.run([*words, "--dry-run"], [file], log)
-    saved, workers = plan["archive"], ", ".join(plan.get("workers", ()))
+    saved = plan["archive"]
+    workers = ", ".join(plan.get("workers", ()))
     return {
         **({"careful": f"every unit will run the backup's workers as root: {workers}"} if workers else {}),
         "would-do": f"replace the data of all units with {len(saved['databases'])} databases from {file}",

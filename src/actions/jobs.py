@@ -31,7 +31,8 @@ class JobActions(ops.Object):
         self._order(event, "run-job")
 
     def move_job(self, event: ops.ActionEvent) -> None:
-        target, ids = event.load_params(parameters.Job).to.strip(), {unit: i for i, unit in self._units().items()}
+        target = event.load_params(parameters.Job).to.strip()
+        ids = {unit: i for i, unit in self._units().items()}
         if target and target not in {*ids, *ids.values()}:
             event.fail(f"{target} is no unit of this cluster: choose one of {', '.join(ids)}")
         else:

@@ -111,7 +111,8 @@ def _remove(model: ops.Model, users: set[str], ids: set[str]) -> None:
 def _offer(charm: ops.CharmBase, relation: ops.Relation, details: dict[str, Any], users: set[str]) -> str:
     """Write the application's databag, and add its user if that is missing. Return the user's name."""
     bag = relation.data[charm.app]
-    user, secret = bag.get(_USER, ""), bag.get(_SECRET, "")
+    user = bag.get(_USER, "")
+    secret = bag.get(_SECRET, "")
     if user not in users or not secret:
         secret, login = _credentials(charm, relation)
         user = login["username"]

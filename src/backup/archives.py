@@ -66,7 +66,8 @@ def _make(unit: str, say: Callable[[str], None], keep: int) -> NewBackup:
     status = control_socket.status(paths.STATE_DIR)
     if status is None or status.cluster is None:
         raise Failure(f"controllerd on {unit} is in no cluster, or does not answer: see `journalctl -u ha-controller`")
-    uuid, now = status.cluster.uuid, datetime.datetime.now(datetime.UTC)
+    uuid = status.cluster.uuid
+    now = datetime.datetime.now(datetime.UTC)
     file = paths.BACKUPS / names.new(now, uuid, unit, scheduled=keep > 0)
     manifest = hactl_process.run(["backup"], [str(file)], say)
     copy = ""
@@ -89,7 +90,9 @@ def _make(unit: str, say: Callable[[str], None], keep: int) -> NewBackup:
 
 def listed() -> tuple[list[ListedBackup], str]:
     """Return all backups, the newest first, and why the S3 bucket could not be listed ("" if there was no error)."""
-    here, there, problem = _sizes(), dict[str, int](), ""
+    here = _sizes()
+    there = dict[str, int]()
+    problem = ""
     try:
         with _bucket() as bucket:
             there = bucket.sizes() if bucket is not None else {}

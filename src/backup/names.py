@@ -53,7 +53,8 @@ def expired(files: Iterable[str], cluster_uuid: str, keep: int) -> list[str]:
 
 def is_abandoned(upload: str, newest: str) -> bool:
     """Return whether an unfinished upload is that of the unit that has just made `newest`, or over a day older."""
-    old, new = parse(upload), parse(newest)
+    old = parse(upload)
+    new = parse(newest)
     if old is None or new is None:
         return False
     return (old.cluster, old.unit) == (new.cluster, new.unit) or (new.made - old.made).days > 0

@@ -61,7 +61,9 @@ def opened(access: Access, *, in_hook: bool = False) -> Iterator[Bucket]:
 
 class Bucket:
     def __init__(self, client: Any, access: Access) -> None:
-        self._client, self._name, self._folder = client, access.bucket, access.folder
+        self._client = client
+        self._name = access.bucket
+        self._folder = access.folder
         self.url = f"s3://{access.bucket}/{access.folder}"
         for operation in ("PutObject", "UploadPart"):
             client.meta.events.register(f"before-call.s3.{operation}", conditionally_calculate_md5)
@@ -106,7 +108,8 @@ class Bucket:
 
     def sizes(self) -> dict[str, int]:
         """Return the size of each file, by name."""
-        found, after = dict[str, int](), dict[str, str]()
+        found = dict[str, int]()
+        after = dict[str, str]()
         while True:
             page = self._client.list_objects_v2(Bucket=self._name, Prefix=self._folder, Delimiter="/", **after)
             found |= {entry["Key"].removeprefix(self._folder): entry["Size"] for entry in page.get("Contents", ())}

@@ -47,11 +47,13 @@ def parse(published: Mapping[str, str], environment: Mapping[str, str]) -> Acces
     for name in ("bucket", "access-key", "secret-key", "region"):
         if not re.fullmatch("[!-~]*", given.get(name, "")):
             raise ValueError(f"its {name} has a space, or a character that is not ASCII")
-    bucket, region = given["bucket"].removeprefix("s3://").strip("/"), given.get("region", "")
+    bucket = given["bucket"].removeprefix("s3://").strip("/")
+    region = given.get("region", "")
     url = _ENDPOINT.fullmatch(given.get("endpoint") or f"s3.{region or 'us-east-1'}.amazonaws.com")
     if url is None:
         raise ValueError("its endpoint is no URL such as https://s3.example.com")
-    scheme, host = (url[1] or "https").lower(), url[2].lower()
+    scheme = (url[1] or "https").lower()
+    host = url[2].lower()
     host = host.removeprefix(f"{bucket}.") if host.startswith(f"{bucket}.s3.") else host
     endpoint = f"{scheme}://{host}{url[3] or ''}{(url[4] or '').rstrip('/').removesuffix(f'/{bucket}')}"
     headers = [re.fullmatch(r"\s*([\w-]+)\s*[=:]\s*([ -~]*?)\s*", entry) for entry in _list(given, "attributes", ",")]

@@ -32,7 +32,8 @@ _METRIC = re.compile(r"\b(ha_controller_\w+)(\{)?")
 
 def publish(charm: ops.CharmBase, served: MetricsEndpoint | None) -> None:
     """Write this unit's part of both relations. The leader also writes the application's part."""
-    scrapes, agents = charm.model.relations[endpoint.SCRAPE], charm.model.relations[AGENT]
+    scrapes = charm.model.relations[endpoint.SCRAPE]
+    agents = charm.model.relations[AGENT]
     if not scrapes and not agents:
         return
     topology = {

@@ -43,7 +43,8 @@ def is_its_turn(unit: ops.Unit, facts: Facts, report: HookStatus, *, resumes: bo
     begin = unwell_since = time.monotonic()
     shown = ""
     while True:
-        status, clock = control_socket.status(paths.STATE_DIR), time.monotonic()
+        status = control_socket.status(paths.STATE_DIR)
+        clock = time.monotonic()
         if status is not None and status.cluster is not None and status.cluster.leader is not None:
             unwell_since = clock
         if status is not None and workload.is_taken_back(status.code):

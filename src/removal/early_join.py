@@ -35,7 +35,8 @@ def with_own_certificate(
     model: ops.Model, facts: Facts, request: str, clock: datetime.datetime
 ) -> certificates.PublishedCertificates:
     """Return the published certificates. Add one for this unit if it must join, and none is published for it."""
-    pki, own = facts.app.pki, facts.controller_id
+    pki = facts.app.pki
+    own = facts.controller_id
     if own in (*pki.issued, *facts.app.departed) or not pki.authority or not _has_leaving_member(facts):
         return pki
     if not facts.own.rendered:

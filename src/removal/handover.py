@@ -37,8 +37,10 @@ def leave(charm: ops.CharmBase, relation: ops.Relation | None, revive: Callable[
 
     `relation` is the peer relation, or None to ask the model for it. `revive` starts controllerd if it is stopped.
     """
-    app, deadline = _app_bag(charm, relation), time.monotonic() + DEADLINE_SECONDS
-    refusal, shown = None, None
+    app = _app_bag(charm, relation)
+    deadline = time.monotonic() + DEADLINE_SECONDS
+    refusal = None
+    shown = None
     while True:
         revive()
         view = _view(charm.unit.name, app, refusal)

@@ -84,7 +84,8 @@ def holding(view: View) -> ops.StatusBase:
     """Return the status of a unit that must not go yet: what it waits for, and how to go on."""
     kind: type[ops.WaitingStatus | ops.BlockedStatus] = ops.BlockedStatus
     if view.goal is None:
-        kind, reason = ops.WaitingStatus, "Juju does not say which units stay"
+        kind = ops.WaitingStatus
+        reason = "Juju does not say which units stay"
     elif view.held_on is not None:
         start = f"juju exec --machine {view.held_on} -- sudo rm {paths.STATE_DIR / hold.FILE_NAME}"
         reason = f"controllerd is stopped on purpose; to start it: {start}"
@@ -93,10 +94,12 @@ def holding(view: View) -> ops.StatusBase:
     elif not view.members:
         reason = "the cluster has no leader: start the machines of the other units"
     elif has_successor(view):
-        kind, reason = ops.WaitingStatus, f"this unit {view.refusal or 'is leaving the cluster'}"
+        kind = ops.WaitingStatus
+        reason = f"this unit {view.refusal or 'is leaving the cluster'}"
     else:
         units = ", ".join(natural_order.sort(view.goal.alive - {view.unit}))
-        kind, reason = ops.WaitingStatus, f"waiting for {units} to join; if that fails, add another unit"
+        kind = ops.WaitingStatus
+        reason = f"waiting for {units} to join; if that fails, add another unit"
     give_up = f"to remove it anyway: juju remove-unit --force {view.unit}"
     return kind(f"may hold the last copy of the data: {reason}; {give_up}")
 

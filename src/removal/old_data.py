@@ -89,7 +89,8 @@ def status(facts: Facts, node: Status | None) -> ops.StatusBase | None:
                 remedy = "go back to it with `hactl recover`, or move it away"
                 return ops.BlockedStatus(f"{folder} may hold writes that the cluster lacks: {remedy}")
         return None
-    known, here = _read(_STORAGES, dict[str, str]), {old.controller_id for old in aside.values()}
+    known = _read(_STORAGES, dict[str, str])
+    here = {old.controller_id for old in aside.values()}
     awaited = (i for i in facts.own.former_members if facts.app.units.get(i) == "" and i not in here)
     wanted = [
         name for i in awaited if (name := known.get(i, f"<that of controller {i}>")) not in facts.app.storages.values()

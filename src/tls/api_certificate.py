@@ -124,7 +124,8 @@ def _install(
     now: datetime.datetime,
 ) -> str | None:
     """Write api.pem if there is something new. Return why the certificate is not used, None if it is."""
-    folder, see = paths.STATE_DIR / DIRECTORY, f"see `juju status {answers.app}`"
+    folder = paths.STATE_DIR / DIRECTORY
+    see = f"see `juju status {answers.app}`"
     if answers.problem:
         return f"{answers.problem}; {see}"
     signed = answers.to(asked.request)
@@ -149,7 +150,8 @@ def _install(
         return f"the one that {answers.app} has issued {error}; {see}"
     if link is None:
         return f"the leader has not accepted the certificate of {answers.app} yet"
-    begins, ends = chain.certificate.not_valid_before_utc, chain.certificate.not_valid_after_utc
+    begins = chain.certificate.not_valid_before_utc
+    ends = chain.certificate.not_valid_after_utc
     head = Header(source, digest(asked.request), ends - (ends - begins) / 3, ends)
     text = "".join((chain.pem, link.certificate, *pki.chain, asked.key))
     if why := external_ca.refusal(text, "".join(pki.trusted)):

@@ -37,7 +37,8 @@ def request(state_dir: Path) -> str:
     """Return this unit's certificate request, which changes only with the key. Create the key if it is missing."""
     folder = state_dir / DIRECTORY
     folder.mkdir(mode=0o700, parents=True, exist_ok=True)
-    key, asked = _read(folder / KEY), _read(folder / _REQUEST)
+    key = _read(folder / KEY)
+    asked = _read(folder / _REQUEST)
     # The first line of the request's file has a digest of the key. So most hooks need not parse the key or the request.
     head, _, text = asked.partition("\n")
     if key and head == _head(key):

@@ -91,9 +91,11 @@ def check(found: Chain, key: str, now: datetime.datetime) -> None:
 
 def refusal(shown: str, trusted: str) -> str | None:
     """Return why OpenSSL refuses a server with these certificates and key if it trusts `trusted`, or None."""
-    server, client = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER), ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    server = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    client = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     client.check_hostname = False
-    there, back = ssl.MemoryBIO(), ssl.MemoryBIO()
+    there = ssl.MemoryBIO()
+    back = ssl.MemoryBIO()
     try:
         load_chain(server, shown.encode())
         client.load_verify_locations(cadata=trusted)

@@ -43,10 +43,22 @@ _HEADER = struct.Struct("=IHHII")
 _LINK = struct.Struct("=BxHiII")
 _ADDRESS = struct.Struct("=BBBBI")
 _ATTRIBUTE = struct.Struct("=HH")
-_ERROR, _DONE, _NEWLINK, _GETLINK, _NEWADDR, _GETADDR = 2, 3, 16, 18, 20, 22
+_ERROR = 2
+_DONE = 3
+_NEWLINK = 16
+_GETLINK = 18
+_NEWADDR = 20
+_GETADDR = 22
 _REQUEST_DUMP = 0x301
-_IFLA_ADDRESS, _IFLA_IFNAME, _IFLA_MASTER, _IFLA_OPERSTATE, _IFLA_LINKINFO, _IFLA_INFO_KIND = 1, 3, 10, 16, 18, 1
-_IFA_ADDRESS, _IFA_LOCAL, _IFA_FLAGS = 1, 2, 8
+_IFLA_ADDRESS = 1
+_IFLA_IFNAME = 3
+_IFLA_MASTER = 10
+_IFLA_OPERSTATE = 16
+_IFLA_LINKINFO = 18
+_IFLA_INFO_KIND = 1
+_IFA_ADDRESS = 1
+_IFA_LOCAL = 2
+_IFA_FLAGS = 8
 _UP = 0x1
 _NO_CARRIER = (b"\x02", b"\x03")  # The operational states DOWN and LOWERLAYERDOWN.
 # Flags of an address. The lowest bit means "temporary" for IPv6, and "secondary" for IPv4.

@@ -15,7 +15,9 @@ import secrets
 
 # With these parameters, which OWASP recommends, one hash takes 16 MiB and about a fifth of a second. They are stored
 # with each hash, so that a later version can raise them.
-_LOG2_N, _R, _P = 14, 8, 5
+_LOG2_N = 14
+_R = 8
+_P = 5
 _MAX_MEMORY = 64 << 20
 _SALT_BYTES = 16
 _MAX_CHARACTERS = 1024

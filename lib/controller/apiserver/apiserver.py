@@ -76,7 +76,8 @@ class DetailsForCharm:
 
     async def present(self) -> ClientDetails:
         """Return the present details. Raises DbAccessorError."""
-        ca_cert, servers = self._controller.ca_cert(), await self._addresses.for_clients()
+        ca_cert = self._controller.ca_cert()
+        servers = await self._addresses.for_clients()
         endpoints = tuple(str(address) for group in servers for address in group)
         return ClientDetails(self._controller.cluster_uuid, endpoints, ca_cert)
 
@@ -102,7 +103,8 @@ class ApiServer:
         sources: Sources,
         hooks: CharmHooks,
     ) -> None:
-        self._conf, current = conf, conf()
+        self._conf = conf
+        current = conf()
         self._served_endpoint = _endpoint(current)
         self._server: Server | None = None
         self._listening = ""

@@ -91,7 +91,8 @@ class Logins:
 
     async def authenticate(self, tag: str, secret: str, address: str, model_uuid: str = "") -> Identity:
         """Return the identity with this tag and secret. An agent can use only its own model. Raises as `login` does."""
-        source, name = source_of(address), ""
+        source = source_of(address)
+        name = ""
         identity: Identity | None = None
         if (user := _USER.fullmatch(tag)) is not None:
             name = user[1]

@@ -101,7 +101,8 @@ class _Changes:
 
 async def _check(sessions: Collection[Session], reading: Awaitable[_Now]) -> None:
     """End those of `sessions` whose login is not valid according to `reading`, which must not have begun yet."""
-    began, before = _now(), {session: session.identity for session in sessions}
+    began = _now()
+    before = {session: session.identity for session in sessions}
     try:
         async with asyncio.timeout(_ANSWER_SECONDS):
             current = await reading
@@ -125,7 +126,8 @@ async def _agents(domain: Domain, model: str) -> _Now:
 
 
 async def _users(domain: Domain, models: Collection[str]) -> _Now:
-    gone, watched = set(), await domain.models.watched() if models else {}
+    gone = set()
+    watched = await domain.models.watched() if models else {}
     for uuid in models:
         # `watched` may lack a model that was added a moment ago. So only a fresh read decides that a model is gone.
         if uuid not in watched or watched[uuid].model.life == DEAD:

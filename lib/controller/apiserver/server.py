@@ -115,7 +115,8 @@ class Server:
                 log.warning("cannot accept a connection: %s", error)
                 await asyncio.sleep(_FULL_SECONDS)
                 continue
-            address, context = str(peer[0]), None
+            address = str(peer[0])
+            context = None
             source = source_of(address)
             if _has_left(accepted):
                 self._counts["left"] += 1
@@ -140,7 +141,8 @@ class Server:
         if len(self._connections) >= limits.connections:
             self._counts["too-many"] += 1
             return False
-        open_from, total = self._open_from, len(self._unauthenticated)
+        open_from = self._open_from
+        total = len(self._unauthenticated)
         if open_from[source] < limits.unauthenticated_per_source and total < limits.unauthenticated:
             return True
         self._counts["too-many-not-logged-in"] += 1
@@ -185,7 +187,8 @@ class Server:
             log.exception("error on a connection from %s", address)
 
     async def _converse(self, accepted: socket.socket, address: str, context: ssl.SSLContext) -> None:
-        loop, task = asyncio.get_running_loop(), asyncio.current_task()
+        loop = asyncio.get_running_loop()
+        task = asyncio.current_task()
         deadline = loop.time() + self._limits.login_seconds
         stream = await self._handshake(accepted, context)
         try:

@@ -147,12 +147,14 @@ class Session:
 
     async def run(self, login_seconds: float) -> str:
         """Serve the connection until it ends, and return why. If cancelled, tell the client that the server stops."""
-        code, reason = CloseCode.NORMAL_CLOSURE, ""
+        code = CloseCode.NORMAL_CLOSURE
+        reason = ""
         try:
             async with asyncio.timeout(login_seconds):
                 refused = await self._until_login()
             if refused:
-                code, reason = CloseCode.POLICY_VIOLATION, refused
+                code = CloseCode.POLICY_VIOLATION
+                reason = refused
                 return reason
             self._stream.trust()
             self._on_login()
@@ -166,7 +168,8 @@ class Session:
         except Closed as closed:
             return str(closed)
         except asyncio.CancelledError:
-            code, reason = CloseCode.GOING_AWAY, "this controller stops"
+            code = CloseCode.GOING_AWAY
+            reason = "this controller stops"
             raise
         finally:
             self._sessions.discard(self)

@@ -211,7 +211,8 @@ class Stream:
     def _why(self) -> str:
         if self._over is not None:
             return self._over
-        sent, received = self._protocol.close_sent, self._protocol.close_rcvd
+        sent = self._protocol.close_sent
+        received = self._protocol.close_rcvd
         if self._protocol.close_rcvd_then_sent or sent is None:
             return f"it closed the connection ({received})" if received is not None else "it closed the connection"
         return f"this controller closed the connection ({sent})"

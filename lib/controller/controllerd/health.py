@@ -50,7 +50,8 @@ class Health:
             await ticks.next_tick(_STARTING_POLL_SECONDS if is_starting else _POLL_SECONDS)
 
     def poll(self) -> None:
-        leases, now = self.leases, asyncio.get_running_loop().time()
+        leases = self.leases
+        now = asyncio.get_running_loop().time()
         self.ready = self.ready or self._has_opened_databases()
         failing = (f"{worker} keeps failing: {f.reason}" for _, worker, f in self._failures() if f.count >= _FAILURES)
         switched_off = (reason for plugins in self._plugins for reason in plugins.switched_off())
@@ -89,7 +90,8 @@ class Health:
         return {"ready": self.ready, "failing": len(self._failing), "models-without-holder": len(self._vacant)}
 
     def _has_opened_databases(self) -> bool:
-        leases, models = self.leases, self._models()
+        leases = self.leases
+        models = self._models()
         if leases is None or not leases.is_ready or not models:
             return False
         return all(model.life == DEAD or _output(engine, "model-database") is not None for model, engine in models)

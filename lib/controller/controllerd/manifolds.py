@@ -34,8 +34,8 @@ from controller.domain.presence.expiry import PresenceExpiry
 from controller.domain.pruner import Pruner
 from controller.engine import Getter, Manifold, Manifolds, Missing, Worker, offer
 from controller.leases import FencedDatabase, Key, Manager
-from controller.leases import store as leasestore
-from controller.leases import timing as leasetiming
+from controller.leases import store as lease_store
+from controller.leases import timing as lease_timing
 from controller.leases.lease import SINGULAR_CONTROLLER
 from controller.leases.store import LeaseStore
 from controller.node import Databases, Node
@@ -46,8 +46,8 @@ from controller.plugins.loader import Plugins
 from controller.plugins.service import Packages
 from controller.plugins.store import RolloutStore
 from controller.scheduler import installation, pruning
-from controller.scheduler import manager as jobmanager
-from controller.scheduler import service as jobservice
+from controller.scheduler import manager as job_manager
+from controller.scheduler import service as job_service
 from controller.scheduler.launcher import Launcher
 from controller.scheduler.manager import JobManager
 from dbaccessor.client.aio.database import Database
@@ -150,8 +150,8 @@ def job_manifolds(own: Node, launcher: Launcher) -> Manifolds:
 
     return {
         installation.NAME: offer(install, ("packages", domain_schema.NAME)),
-        jobmanager.NAME: Manifold(manage, ("models", LEASES)),
-        jobservice.NAME: offer(lambda get: jobservice.Jobs(get(jobmanager.NAME, JobManager)), (jobmanager.NAME,)),
+        job_manager.NAME: Manifold(manage, ("models", LEASES)),
+        job_service.NAME: offer(lambda get: job_service.Jobs(get(job_manager.NAME, JobManager)), (job_manager.NAME,)),
         pruning.NAME: once(Manifold(prune, (domain_schema.NAME,))),
     }
 
@@ -169,11 +169,11 @@ def _lease_manager(get: Getter, conf: ControllerConf | None) -> Manager:
     databases = get(domain_schema.NAME, Databases)
     settings = () if conf is None else (conf.network_latency_ms, conf.lease_seconds)
     return Manager(
-        LeaseStore(databases.permanent(leasestore.DATABASE)),
+        LeaseStore(databases.permanent(lease_store.DATABASE)),
         databases.identity.controller_id,
         lambda: databases.epoch,
-        timing=leasetiming.for_latency(*settings),
-        prepare=lambda: databases.create(leasestore.DATABASE, leasestore.patches()),
+        timing=lease_timing.for_latency(*settings),
+        prepare=lambda: databases.create(lease_store.DATABASE, lease_store.patches()),
     )
 
 
@@ -184,7 +184,8 @@ def _is_primary(get: Getter) -> Worker:
 
 
 def _api_server(get: Getter, own: Node, pages: Sources) -> ApiServer:
-    databases, models = get(domain_schema.NAME, Databases), get("models", Models)
+    databases = get(domain_schema.NAME, Databases)
+    models = get("models", Models)
     return ApiServer(own.state_dir, lambda: own.worker.conf, databases, models, pages, own.worker.charm_hooks)
 
 
@@ -218,8 +219,11 @@ def _agent_census(get: Getter) -> AgentCensus:
 
 
 def _model_worker_manager(get: Getter, plugins: Plugins, on_start: Callable[[str], None]) -> ModelWorkerManager:
-    models, manager, turns = get("models", Models), get(LEASES, Manager), model_manifolds.ConcurrencyLimits()
-    config, enrolment = get("controller-config", ControllerConfig), get("enrolment", Enrolment)
+    models = get("models", Models)
+    manager = get(LEASES, Manager)
+    turns = model_manifolds.ConcurrencyLimits()
+    config = get("controller-config", ControllerConfig)
+    enrolment = get("enrolment", Enrolment)
     providers = get(provider_tracker.NAME, ProviderTracker)
 
     def table(watch: ModelWatch) -> Manifolds:

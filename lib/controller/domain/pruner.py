@@ -19,7 +19,7 @@ from typing import Any, Final
 
 from controller.domain.models.service import Models
 from controller.leases import Denied, Key, Manager, Responsibility
-from controller.leases import store as leasestore
+from controller.leases import store as lease_store
 from controller.leases.lease import JOB, SINGULAR_CONTROLLER
 from controller.poller import Poller
 from dbaccessor.client.aio.database import Transaction
@@ -43,7 +43,7 @@ class Pruner(Poller):
         self._responsibility = responsibility
         self._models = models
         self._leases = leases
-        self._table = responsibility.fenced(models.databases.database(leasestore.DATABASE))
+        self._table = responsibility.fenced(models.databases.database(lease_store.DATABASE))
         self._controller = responsibility.fenced(models.databases.database(CONTROLLER))
         self._pruned = {"leases": 0, "fences": 0}
 

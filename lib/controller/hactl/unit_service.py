@@ -60,7 +60,8 @@ def _release(state_dir: Path) -> None:
 
 def next_step() -> str:
     """Return what to type after a repair on this machine."""
-    own, unit = os.environ.get(STATE_DIR), os.environ.get(UNIT, "")
+    own = os.environ.get(STATE_DIR)
+    unit = os.environ.get(UNIT, "")
     if own is None:
         return "start controllerd here, then on the others"
     if hold.is_held(Path(own)):

@@ -19,7 +19,7 @@ from typing import Any, Final
 from msgspec.structs import replace
 
 from controller.domain.history import events
-from controller.domain.models import store as modelstore
+from controller.domain.models import store as model_store
 from controller.jobs import schedule
 from controller.jobs.definition import Definition, Setting
 from controller.jobs.messages import Ending, Order
@@ -177,7 +177,7 @@ class JobWorker:
 
         async def provided(tx: Transaction) -> None:
             if job.model:
-                await modelstore.require_database(tx, job.model)
+                await model_store.require_database(tx, job.model)
 
         async def prepare() -> None:
             self._held.check()

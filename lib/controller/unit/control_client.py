@@ -96,8 +96,10 @@ def post(
 
     Raises Failure, or its subclass AfterDoubt if a retry was refused.
     """
-    path, body = state_dir / unix_http.CONTROL, _encode(document)
-    doubt, deadline = "", 0.0
+    path = state_dir / unix_http.CONTROL
+    body = _encode(document)
+    doubt = ""
+    deadline = 0.0
     interrupts.defer()
     while True:
         try:
@@ -119,7 +121,8 @@ def post(
             if doubt and refused(answer).error == "NoQuorum":
                 raise InDoubt(latest)
         if not doubt:
-            doubt, deadline = latest, time.monotonic() + _BACK_SECONDS
+            doubt = latest
+            deadline = time.monotonic() + _BACK_SECONDS
             continue
         if time.monotonic() >= deadline:
             raise InDoubt(f"{doubt}; asked again: {latest}")

@@ -93,7 +93,8 @@ class Node:
             raise errors.Refused(f"node {self.name} is running already")
         # Check the files first, because a start that fails inside the library leaks its listening socket.
         _check_files(self.directory, f"start of {self.name}", self.dqlite_id)
-        library, c = self._library, self._library.c
+        library = self._library
+        c = self._library.c
         handle = node_handle.create(library, self.dqlite_id, self.name, self.directory)
         try:
             # Read the term while the files do not change: no other node holds the lock, and this one has not started.

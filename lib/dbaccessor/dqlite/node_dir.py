@@ -16,7 +16,8 @@ from pathlib import Path
 from dbaccessor.dqlite.raft import file_format
 from dbaccessor.support import files
 
-_WORD32, _WORD64 = 2**32 - 1, 2**64 - 1
+_WORD32 = 2**32 - 1
+_WORD64 = 2**64 - 1
 
 # The ioctl that reads an inode's generation: _IOR('v', 1, long). On some processors (POWER) its number differs, so the
 # call fails there and `_generation` returns None.

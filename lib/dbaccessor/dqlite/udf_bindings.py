@@ -12,8 +12,12 @@ from typing import Any, Final
 
 from dbaccessor import errors
 
-_UTF8, _DETERMINISTIC = 1, 0x800
-_INTEGER, _FLOAT, _TEXT, _NULL = 1, 2, 3, 5
+_UTF8 = 1
+_DETERMINISTIC = 0x800
+_INTEGER = 1
+_FLOAT = 2
+_TEXT = 3
+_NULL = 5
 _TRANSIENT: Final = -1  # SQLite copies the value.
 _CALL: Final = CFUNCTYPE(None, c_void_p, c_int, POINTER(c_void_p))
 _FINISH: Final = CFUNCTYPE(None, c_void_p)

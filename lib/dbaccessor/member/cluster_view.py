@@ -153,7 +153,8 @@ class ClusterView:
     @cached_property
     def leader_answer(self) -> Answer | None:
         """Return the answer of the controller that leads this cluster. Return None if no other controller leads."""
-        own, following = self.identity, self.probe.leader if self.probe is not None else ""
+        own = self.identity
+        following = self.probe.leader if self.probe is not None else ""
         if own is None or self.leading:
             return None
         same = [a for a in self.answers.values() if a.cluster_uuid == own.cluster_uuid and a.epoch == own.epoch]

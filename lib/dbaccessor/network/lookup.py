@@ -133,9 +133,11 @@ def _patience(name: _Name, seconds: float) -> float:
 
 
 def _endpoints(place: HostPort, local_only: bool) -> list[Endpoint]:
-    host, port = place.host, place.port or 0
+    host = place.host
+    port = place.port or 0
     name = _names.get(host, _Name()) if place.is_name else _Name(ips=(host,))
-    ips, failed_at = name.ips, name.failed_at
+    ips = name.ips
+    failed_at = name.failed_at
     if not ips:
         raise Unresolved(f"the name {host} does not resolve: {name.problem}")
     usable = [Endpoint(host, ip, port) for ip in ips if not local_only or HostPort(ip).is_loopback]

@@ -210,7 +210,8 @@ class TermServer:
 
     async def run(self) -> None:
         """Answer until the connection ends or the terms are no longer known. Then close the connection."""
-        loop, fd = asyncio.get_running_loop(), self.stream.socket.fileno()
+        loop = asyncio.get_running_loop()
+        fd = self.stream.socket.fileno()
         loop.add_reader(fd, self._answer)
         try:
             self._answer()  # `add_reader` does not fire for a question that the TLS layer has already buffered.

@@ -152,7 +152,8 @@ def parse(directory: Location | None, address: str | None, members: Members, **o
     addresses = _addresses(members, port) or ({own: own} if own else {})
     if own is not None:  # The list may spell the common port out, or leave it away.
         own = next((a for a in addresses.values() if host_port.split(a, port) == host_port.split(own, port)), own)
-    cluster, listen = _text("cluster", options.get("cluster")), options.get("listen")
+    cluster = _text("cluster", options.get("cluster"))
+    listen = options.get("listen")
     value_mib = _number("max_value_mib", options.get("max_value_mib"), 0, conf.MAX_VALUE_MIB, conf.MIN_VALUE_MIB)
     settings = Settings(
         _directory(directory),

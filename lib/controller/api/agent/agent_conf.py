@@ -248,7 +248,8 @@ def _addresses(entries: Mapping[str, _Entry]) -> tuple[HostPort, ...]:
 
 def _changed(conf: AgentConf, changes: Mapping[str, Any]) -> AgentConf:
     """Replace the lines of these keys, or add them at the end. Raises BadAgentConf if another key would change too."""
-    text, before = conf.text, conf._entries
+    text = conf.text
+    before = conf._entries
     end = max(entry.end for entry in before.values())
     if not text[:end].endswith("\n"):  # Some editors leave out the last line break.
         text += "\n"

@@ -298,7 +298,8 @@ class Caller:
         `tries` is the number of failures in a row. `refusals` counts consecutive `Refusal`s that are `lasting`.
         `stamp` identifies the version of agent.conf that the last attempt used.
         """
-        patience, loop = self._patience, asyncio.get_running_loop()
+        patience = self._patience
+        loop = asyncio.get_running_loop()
         if refusals:
             seconds = patience.refused_pause * min(refusals, _MAX_REFUSALS)
         elif self._too_busy:

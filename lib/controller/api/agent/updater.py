@@ -80,14 +80,17 @@ class Updater:
     async def _watch(self, connection: Connection) -> None:
         next_change = await connection.watch("Machiner", 5, "WatchAPIHostPorts")
         change = asyncio.create_task(next_change())
-        clock, authorities_due = asyncio.get_running_loop().time, 0.0
+        clock = asyncio.get_running_loop().time
+        authorities_due = 0.0
         try:
             while True:
-                problem, failed = "", False
+                problem = ""
+                failed = False
                 try:
                     problem = await self._take_addresses(connection) or ""
                 except _FAILURES as error:
-                    problem, failed = str(error), True
+                    problem = str(error)
+                    failed = True
                 # Ask for the authorities even after that failure: unreachable addresses must not hide a rotation.
                 try:
                     if clock() >= authorities_due:

@@ -198,7 +198,8 @@ class Client:
         skipped: list[str] = []
         not_now = False
         denied: dict[str, str] = {}
-        pace, login_seconds = self._pace, _LOGIN_SECONDS
+        pace = self._pace
+        login_seconds = _LOGIN_SECONDS
         while True:
             try:
                 made = await _dial(left, entry.ca_cert, pace, self._model_uuid)
@@ -220,7 +221,8 @@ class Client:
                 reason = await _why_skipped(made, error, known.name, user)
                 not_now = not_now or error.code == messages.TRY_AGAIN
                 if _has_no_quorum(error):
-                    pace, login_seconds = _WITHOUT_QUORUM, _WITHOUT_QUORUM_LOGIN_SECONDS
+                    pace = _WITHOUT_QUORUM
+                    login_seconds = _WITHOUT_QUORUM_LOGIN_SECONDS
                 if error.code == messages.UNAUTHORIZED:
                     denied[made.controller_id] = reason
                     # The password is probably wrong. So do not dial failed addresses again: the user would only wait.

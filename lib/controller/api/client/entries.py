@@ -68,7 +68,8 @@ def parse(text: str, kind: type[_T]) -> Content[_T]:
     rest = {} if found is None else found
     if not isinstance(rest, dict) or not all(isinstance(key, str) for key in rest):
         raise BadStore("it is not a mapping of names to values")
-    controllers, current = rest.pop("controllers", None), rest.pop("current-controller", "")
+    controllers = rest.pop("controllers", None)
+    current = rest.pop("current-controller", "")
     if not isinstance(controllers, dict | None):
         raise BadStore("controllers is not a mapping of names to values")
     entries = {name: _parsed(name, value, kind) for name, value in (controllers or {}).items()}

@@ -27,7 +27,9 @@ def facades(domain: Domain) -> tuple[Facade, ...]:
         return messages.BytesResult(domain.controller.ca_cert().encode())
 
     async def set_passwords(caller: Session, asked: messages.EntityPasswords) -> messages.ErrorResults:
-        model, tag, address = caller.model_uuid, caller.identity.tag, caller.address
+        model = caller.model_uuid
+        tag = caller.identity.tag
+        address = caller.address
         return await caller.change_password(
             asked, _hashed, lambda new, old: domain.agents.set_secret_hash(model, tag, new, address, instead_of=old)
         )

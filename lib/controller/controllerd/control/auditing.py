@@ -65,7 +65,8 @@ def _recording(handler: Handler, path: str, state_dir: Path) -> Handler:
     def handle(body: bytes) -> Response:
         status, _, answer = response = handler(body)
         if status in (200, _IN_DOUBT) and isinstance(answer, bytes):
-            text, outcome = describe(decoding.from_json(body or b"{}", _Body)), decoding.from_json(answer, _Body)
+            text = describe(decoding.from_json(body or b"{}", _Body))
+            outcome = decoding.from_json(answer, _Body)
             if text is not None and outcome.get("done", True):
                 text = f"outcome unknown: {text}" if status == _IN_DOUBT else text
                 text += f": {without_node_ids(outcome['reason'])}" if "done" in outcome else ""

@@ -88,7 +88,8 @@ class NodeRoutes:
 
     async def status(self) -> Status:
         """Return the status document of docs/reference/control-socket.md."""
-        status, endpoints = self._worker.status(), []
+        status = self._worker.status()
+        endpoints = []
         with contextlib.suppress(OSError):  # If the network interfaces cannot be read, the list stays empty.
             endpoints = list(local_endpoints(self._worker.conf)[0])
         notes = list(self._address_notes())

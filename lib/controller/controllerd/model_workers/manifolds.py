@@ -103,7 +103,8 @@ def _provisioner(get: Getter, turns: asyncio.Semaphore) -> ComputeProvisioner:
 
 
 def _database(get: Getter, turns: asyncio.Semaphore) -> Callable[[], Awaitable[Offer]]:
-    watch, models = get("model", ModelWatch), get("models", Models)
+    watch = get("model", ModelWatch)
+    models = get("models", Models)
 
     async def prepare() -> Offer:
         if watch.model.life == DEAD:

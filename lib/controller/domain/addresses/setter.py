@@ -13,7 +13,7 @@ from dataclasses import replace
 from typing import Any
 
 from controller.domain.addresses import selection
-from controller.domain.addresses import tables as addressrows
+from controller.domain.addresses import tables as address_rows
 from controller.domain.addresses.controller_config import LOCAL_PROVIDER
 from controller.domain.addresses.selection import Selection, Servers
 from controller.domain.addresses.tables import AGENTS, CLIENTS, MANAGEMENT_SPACE, Published
@@ -43,7 +43,7 @@ class AddressSetter(Poller):
     async def poll(self) -> bool:
         """Bring both lists up to date. Return whether a list was published."""
         # Usually nothing has changed, so start with a cheap read that may be stale. Confirm a change in a transaction.
-        if self._settled and (await self._database.peek(addressrows.ALL)).rows == self._settled:
+        if self._settled and (await self._database.peek(address_rows.ALL)).rows == self._settled:
             return False
         if not await self._database.run(self._is_outdated, read_only=True, deadline_seconds=DEADLINE_SECONDS):
             return False
@@ -62,27 +62,27 @@ class AddressSetter(Poller):
 
     async def _publish(self, tx: Transaction) -> bool:
         changes = await self._outdated(tx)
-        await addressrows.forget_departed(tx)
+        await address_rows.forget_departed(tx)
         for audience, change in changes.items():
-            await addressrows.publish(tx, audience, change)
+            await address_rows.publish(tx, audience, change)
             words = (f"controller {i} ({' '.join(map(str, servers))})" for i, servers in change.servers.items())
             log.info("%s now get the addresses of %s", audience, ", ".join(words))
         return bool(changes)
 
     async def _is_outdated(self, tx: Transaction) -> bool:
-        tables = (await tx.query(addressrows.ALL)).rows
+        tables = (await tx.query(address_rows.ALL)).rows
         if tables != self._settled:
             outdated = await self._outdated(tx)
             self._settled = () if outdated else tables
         return not self._settled
 
     async def _outdated(self, tx: Transaction) -> dict[str, Published]:
-        controllers = await addressrows.controllers(tx, self._default_port)
-        space = await addressrows.setting(tx, MANAGEMENT_SPACE)
-        found = selection.select(controllers, await addressrows.spaces(tx), space)
+        controllers = await address_rows.controllers(tx, self._default_port)
+        space = await address_rows.setting(tx, MANAGEMENT_SPACE)
+        found = selection.select(controllers, await address_rows.spaces(tx), space)
         # The warning about the provider's URL is unrelated to API addresses. Add it to the notes anyway, because they
         # appear in every controller's status.
-        if (url := await addressrows.setting(tx, LOCAL_PROVIDER)) and (warning := local.warning_for(url)):
+        if (url := await address_rows.setting(tx, LOCAL_PROVIDER)) and (warning := local.warning_for(url)):
             found = replace(found, notes=(*found.notes, warning))
         for note in found.notes:
             if note not in self._found.notes:
@@ -97,7 +97,7 @@ class AddressSetter(Poller):
 
 async def _change(tx: Transaction, audience: str, servers: Servers, notes: tuple[str, ...]) -> Published | None:
     """Return what to publish, or None if the published list is the same."""
-    current = await addressrows.published(tx, audience)
+    current = await address_rows.published(tx, audience)
     if current is None:
         return Published(servers, 1, notes)
     if not selection.same(current.servers, servers):

@@ -92,7 +92,8 @@ class SpaceUpdater(Poller):
 
     async def poll(self) -> bool:
         """Apply controller.conf if it has changed, or if a periodic check is due. Return whether any row changed."""
-        conf, now = self._conf(), asyncio.get_running_loop().time()
+        conf = self._conf()
+        now = asyncio.get_running_loop().time()
         if conf is None or (conf == self._seen and now < self._confirm_at):
             return False
         changed = await self._database.run(lambda tx: apply(tx, conf), deadline_seconds=DEADLINE_SECONDS)
@@ -109,7 +110,8 @@ class SpaceUpdater(Poller):
 
 async def apply(tx: Transaction, conf: ControllerConf) -> bool:
     """Store the management space of `conf`, unless the stored one is from a newer file. Return whether rows changed."""
-    before, wanted = await charm_space(tx), conf.management_space
+    before = await charm_space(tx)
+    wanted = conf.management_space
     name = "" if wanted is None else wanted.name
     new = CharmSpace(name, conf.generation, conf.cluster_uuid, conf.application)
     if before == CharmSpace() and wanted is None:

@@ -62,7 +62,8 @@ def of_cluster(before: ClusterState | None, after: ClusterState) -> Iterator[Eve
         verb = "left" if before.epoch == after.epoch else "was dropped"
         yield events.new(Kind.MEMBER, f"controller {controller_of(name)} {verb}")
     for name in natural_order.sort(after.roles):
-        role, was = after.roles[name], before.roles.get(name)
+        role = after.roles[name]
+        was = before.roles.get(name)
         if was is None:
             yield events.new(Kind.MEMBER, f"controller {controller_of(name)} joined as a {role}")
         elif was != role:

@@ -62,7 +62,9 @@ class Recorder(Poller):
         return [Event(*row) for row in reversed(rows.rows)]
 
     async def poll(self) -> bool:
-        cluster, own, spooled = self._cluster(), self._controller(), events.spooled(self._state_dir)
+        cluster = self._cluster()
+        own = self._controller()
+        spooled = events.spooled(self._state_dir)
         if (cluster, own) == self._recorded and not spooled:
             return False
 

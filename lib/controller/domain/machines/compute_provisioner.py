@@ -127,7 +127,8 @@ class ComputeProvisioner:
             todo = await self._to_do()
         provider = await self._find_provider()
         now = asyncio.get_running_loop().time()
-        unheard, agrees = None, False
+        unheard = None
+        agrees = False
         if provider is None:
             self._unknown.begin_anew()
         elif now >= self._schedule.next_sweep or self._unswept:
@@ -171,7 +172,8 @@ class ComputeProvisioner:
         now = asyncio.get_running_loop().time()
         attempt, due = self._due.get(machine.uuid, (-1, 0.0))
         if attempt != machine.attempts:
-            attempt, due = machine.attempts, now + machine.retry_seconds
+            attempt = machine.attempts
+            due = now + machine.retry_seconds
             self._due[machine.uuid] = attempt, due
         return due
 

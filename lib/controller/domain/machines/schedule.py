@@ -96,7 +96,8 @@ class Schedule:
     async def until_needed(self, find_provider: Callable[[], Awaitable[Provider | None]]) -> None:
         """Wait until a model that never had a machine gets one, or the provider lists an instance."""
         # A controller may become responsible for hundreds of models at once. Spread their requests to the provider.
-        seconds, spacing = random.uniform(0, self._pace.idle), self._pace.idle / _GROUPS
+        seconds = random.uniform(0, self._pace.idle)
+        spacing = self._pace.idle / _GROUPS
         while not self._wake.is_set():
             now = _now()
             await self.rest((now + seconds) // spacing * spacing - now)

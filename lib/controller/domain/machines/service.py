@@ -117,7 +117,8 @@ class Machines:
         revokes: bool = False,
     ) -> _T:
         """Run `fn` on the model's database. It may write only if it `provisions` machines or `revokes` logins."""
-        deadline, read_only = asyncio.get_running_loop().time() + _DEADLINE_SECONDS, not (provisions or revokes)
+        deadline = asyncio.get_running_loop().time() + _DEADLINE_SECONDS
+        read_only = not (provisions or revokes)
 
         async def attempt() -> _T:
             found = await self._find(model, deadline, announce=provisions)

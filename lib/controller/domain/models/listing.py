@@ -48,7 +48,8 @@ class ModelList:
         return await self._query.answer()
 
     async def _poll(self) -> Watched:
-        database, now = self._database(), asyncio.get_running_loop().time()
+        database = self._database()
+        now = asyncio.get_running_loop().time()
         # Read the counter before the rows, so that the next call notices a change between the two reads.
         count = await changes.count(functools.partial(database.read, consistency="leader"), store.SUBJECT)
         if count != self._count or now >= self._due:

@@ -107,7 +107,8 @@ def controllers(format: FormatOption = Format.TEXT) -> None:
 
     The current one has a star.
     """
-    found, accounts = Store().controllers(), Store().accounts().entries
+    found = Store().controllers()
+    accounts = Store().accounts().entries
     known = [Known(name, entry, accounts.get(name)) for name, entry in sorted(found.entries.items())]
     rows = [
         (

@@ -89,7 +89,8 @@ def _print(state_dir: Path, rollout: Rollout, format: Format) -> None:
 
 
 def _await_end(state_dir: Path, rollout: Rollout, release_id: str, seconds: float) -> Rollout:
-    began, shown = time.monotonic(), set[str]()
+    began = time.monotonic()
+    shown = set[str]()
     while True:
         if rollout.rejection is not None and rollout.rejection.release.id == release_id:
             raise Failure(f"{rollout.rejection}; all controllers keep {rollout.installed}")

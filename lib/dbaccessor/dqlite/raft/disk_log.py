@@ -55,7 +55,8 @@ def _last_entry(directory: Path, listing: Listing) -> LastEntry:
         with (directory / (name + file_format.META_SUFFIX)).open("rb", buffering=0) as file:
             file_format.is_known(directory / name, file_format.read_word(file.fileno(), 0))
     _, last, newest = listing.closed[-1] if listing.closed else (0, 0, "")
-    index, term = last or snapshot.index, 0
+    index = last or snapshot.index
+    term = 0
     for _, name in listing.opened:
         count, newer = _entries_of(directory / name)
         if count == 0:

@@ -42,7 +42,9 @@ def find(directory: Path, index: int) -> Entry | None:
 
 
 def _find(directory: Path, index: int) -> Entry | None:
-    begin, term, found = 0, 0, None
+    begin = 0
+    term = 0
+    found = None
     for place in _entries(directory, Listing.of(directory), index):
         if place[0] > index:
             break
@@ -87,7 +89,8 @@ async def contradiction(directory: Path, name: str, ask: Callable[[int], Awaitab
         return "its log names no other voter, but another node leads"
     # All entries in a snapshot were committed.
     committed_term, committed, *_ = Listing.of(directory).snapshot
-    index, limit = last.index, _MAX_UNCOMMITTED
+    index = last.index
+    limit = _MAX_UNCOMMITTED
     while index >= max(committed, last.index - limit, 1):
         theirs = await ask(index)
         if theirs is not None and theirs.term // TERMS_OF_A_START != last.term // TERMS_OF_A_START:

@@ -32,7 +32,8 @@ def voters_in(members: bytes) -> frozenset[str]:
 
 
 def _roles(directory: Path) -> dict[str, int]:
-    last, listing = disk_log.last_entry_on_disk(directory), Listing.of(directory)
+    last = disk_log.last_entry_on_disk(directory)
+    listing = Listing.of(directory)
     if last is None:
         return {}
     # Read the segments only if the log has entries after the snapshot. Otherwise the snapshot may have come from a
@@ -65,7 +66,8 @@ def _decode(members: bytes) -> dict[str, int]:
     if members[:1] != file_format.MEMBERS_VERSION:
         return {}
     (count,) = file_format.WORD.unpack_from(members, 1)
-    found, offset = {}, 1 + file_format.WORD.size
+    found = {}
+    offset = 1 + file_format.WORD.size
     for _ in range(count):
         begin = offset + file_format.WORD.size
         end = members.index(b"\0", begin)

@@ -33,5 +33,6 @@ def write(directory: Path, dqlite_id: int, name: str, databases: Mapping[str, Pa
         head = WORD.pack(1) + file_format.ENTRY.pack(_TERM, file_format.CHANGE, len(members))
         sums = file_format.CHECKSUMS.pack(file_format.checksum([head]), file_format.checksum([members]))
         files.replace(directory / f"{_INDEX:016d}-{_INDEX:016d}", file_format.BEGINNING + sums + head + members)
-    version, vote = 1, 0
+    version = 1
+    vote = 0
     files.replace(directory / "metadata1", file_format.METADATA.pack(file_format.FORMAT, version, _TERM, vote))

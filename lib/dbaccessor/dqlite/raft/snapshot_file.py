@@ -16,7 +16,10 @@ from dbaccessor.support import files
 _MAGIC: Final = b"\x04\x22\x4d\x18"
 _SIZE: Final = struct.Struct("<I")
 # Flags in the fifth byte of an LZ4 frame. Each says that the frame has a further field.
-_BLOCK_SUMS, _CONTENT_SIZE, _CONTENT_SUM, _DICTIONARY = 0x10, 0x08, 0x04, 0x01
+_BLOCK_SUMS = 0x10
+_CONTENT_SIZE = 0x08
+_CONTENT_SUM = 0x04
+_DICTIONARY = 0x01
 # The highest bit of a block's size says that the block is not compressed.
 _SIZE_BITS: Final = 0x7FFFFFFF
 _PART_BYTES: Final = 1 << 20
@@ -56,12 +59,14 @@ def _compressed(parts: Iterator[bytes], total: int) -> Iterator[bytes]:
     from dbaccessor.dqlite import native
 
     library = native.load()
-    ffi, c = library.ffi, library.c
+    ffi = library.ffi
+    c = library.c
     if not library.has("LZ4F_compressBegin"):
         yield from parts  # Such a libdqlite reads no frame.
         return
     preferences = ffi.new("LZ4F_preferences *", {"checksum": 1, "content_size": total})
-    out, context = ffi.new("char[]", c.LZ4F_compressBound(_PART_BYTES, preferences)), ffi.new("LZ4F_cctx **")
+    out = ffi.new("char[]", c.LZ4F_compressBound(_PART_BYTES, preferences))
+    context = ffi.new("LZ4F_cctx **")
 
     def written(size: int) -> bytes:
         if c.LZ4F_isError(size):
@@ -94,7 +99,8 @@ def damage(directory: Path, name: str) -> str | None:
 
 def meta_damage(path: Path) -> str | None:
     """Return what is wrong with a snapshot's `.meta` file, None if nothing is. Raises UnknownFormat."""
-    data, size = path.read_bytes(), file_format.WORD.size
+    data = path.read_bytes()
+    size = file_format.WORD.size
     if len(data) < file_format.SNAPSHOT_HEAD.size or not file_format.is_known(
         path, file_format.WORD.unpack_from(data)[0]
     ):
@@ -139,7 +145,8 @@ def decompressed(path: Path) -> Iterator[bytes]:
     from dbaccessor.dqlite import native  # Only reading a whole snapshot needs the C library.
 
     library = native.load()
-    ffi, c = library.ffi, library.c
+    ffi = library.ffi
+    c = library.c
     with path.open("rb", buffering=0) as file:
         part = file.read(_PART_BYTES)
         if part[:4] != _MAGIC or not library.has("LZ4F_decompress"):

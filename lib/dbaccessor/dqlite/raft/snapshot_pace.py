@@ -61,7 +61,8 @@ class Sizes:
 
 def measure(directory: Path) -> Sizes:
     """Return the sizes of the files in `directory`. Raises OSError, also if the node deletes a file meanwhile."""
-    writing_index, listing = file_format.unfinished_snapshot(directory), Listing.of(directory)
+    writing_index = file_format.unfinished_snapshot(directory)
+    listing = Listing.of(directory)
     _, index, _, name = listing.snapshot
     segments = tuple((first, last, (directory / name).stat().st_size) for first, last, name in listing.closed)
     return Sizes(index, snapshot_file.state_bytes(directory / name) if name else 0, segments, writing_index)

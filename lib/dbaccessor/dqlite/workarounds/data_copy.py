@@ -52,7 +52,8 @@ def copy(directory: Path, into: Path) -> None:
 async def send(write: Callable[[bytes], Awaitable[None]], directory: Path) -> None:
     """Send the files of the node that runs in `directory`. Raises OSError."""
     await write(b"%d\n" % _total_bytes(directory))
-    parts, current = read(directory), ""
+    parts = read(directory)
+    current = ""
     while (found := await asyncio.to_thread(next, parts, None)) is not None:
         name, size, part = found
         if name != current:
@@ -76,7 +77,9 @@ def _closed_after_snapshot(listing: Listing, earlier: Listing) -> list[str]:
 
 def read(directory: Path) -> Iterator[tuple[str, int, bytes]]:
     """Yield the files of a node in parts: (file name, file size, content). The node may run. Raises OSError."""
-    begin, kept, done = Listing.of(directory), dict[str, IO[bytes]](), 0
+    begin = Listing.of(directory)
+    kept = dict[str, IO[bytes]]()
+    done = 0
 
     def keep(names: Iterable[str]) -> None:
         """Open these files now, so that they can be read even if the node deletes them."""
@@ -130,7 +133,8 @@ async def fetch(
     `show` gets two numbers: the bytes received, and the bytes expected. Raises OSError if the copy is not complete.
     A temporary copy is never synced, and need not reach the disk.
     """
-    done, total = 0, _number(await _read_line(reader))
+    done = 0
+    total = _number(await _read_line(reader))
     if total < min_bytes:
         return False
     while line := await _read_line(reader):

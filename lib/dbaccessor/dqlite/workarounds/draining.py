@@ -46,7 +46,8 @@ def leave_socket(stream: socket.socket) -> None:
         except OSError:
             return  # The other side is gone already.
         fd = stream.detach()
-    loop, bytes_left = asyncio.get_running_loop(), _MAX_BYTES
+    loop = asyncio.get_running_loop()
+    bytes_left = _MAX_BYTES
 
     def discard() -> None:
         nonlocal bytes_left

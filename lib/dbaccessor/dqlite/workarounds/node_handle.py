@@ -74,7 +74,8 @@ def snapshot_settings(library: native.Library, handle: Any) -> Any:
     Raft's thread only reads these two aligned words, whenever it considers or ends a snapshot. So they may be written
     while the node runs, until it is destroyed. The trailing count must never be 0.
     """
-    ffi, c = library.ffi, library.c
+    ffi = library.ffi
+    c = library.c
     start = ffi.cast("char *", handle)
     size = int(ffi.cast("intptr_t", c.dqlite_node_errmsg(handle))) - int(ffi.cast("intptr_t", handle))
     if not 0 < size <= _MAX_OBJECT_BYTES:

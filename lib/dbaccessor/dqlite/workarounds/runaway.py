@@ -71,7 +71,8 @@ class Guard:
 
     def take_spills(self, db: int) -> int:
         """Return and reset the count of spills. Call this before a COMMIT, because temporary tables spill too."""
-        count, highest = c_int(), c_int()
+        count = c_int()
+        highest = c_int()
         self._db_status(db, _DBSTATUS_CACHE_SPILL, byref(count), byref(highest), True)
         return count.value
 

@@ -26,7 +26,11 @@ from dbaccessor.sql import page_check
 
 log = logging.getLogger(__name__)
 
-_BUSY, _NOMEM, _CORRUPT, _ROW, _DONE = 5, 7, 11, 100, 101
+_BUSY = 5
+_NOMEM = 7
+_CORRUPT = 11
+_ROW = 100
+_DONE = 101
 _READWRITE: Final = 2
 _INDEX_HEADER_BYTES: Final = 96
 
@@ -70,7 +74,8 @@ class Check:
             return None
         name = self._filename(db, b"main")
         try:
-            found, code = self._damage(name, vfs), _CORRUPT
+            found = self._damage(name, vfs)
+            code = _CORRUPT
         except _Failed as error:
             found, code = str(error), error.code if error.code in (_BUSY, _NOMEM) else _CORRUPT
         if found is None:

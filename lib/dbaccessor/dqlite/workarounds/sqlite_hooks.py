@@ -42,7 +42,8 @@ _PRAGMAS: Final = (
 )
 # SQLite 3.53 turns a real into text with up to 17 digits, and 3.40 with 15. An index on such a text would lose its rows
 # in an upgrade, and members would disagree. A SQLite without this option prints 15.
-_DBCONFIG_FP_DIGITS, _REAL_DIGITS = 1023, 15
+_DBCONFIG_FP_DIGITS = 1023
+_REAL_DIGITS = 15
 _DBSTATUS_CACHE_USED: Final = 1
 _DBSTATUS_DEFERRED_FKS: Final = 10
 _TRACE_CLOSE: Final = 8
@@ -134,7 +135,8 @@ class Hooks:
 
     def _check_deferred(self, context: int, _count: int, _arguments: int) -> None:
         self._forget_rowid(self._db_of(context))  # The next statement is another caller's.
-        violated, highest = c_int(), c_int()
+        violated = c_int()
+        highest = c_int()
         self._db_status(self._db_of(context), _DBSTATUS_DEFERRED_FKS, ctypes.byref(violated), ctypes.byref(highest), 0)
         if violated.value:
             self._result_error(context, batch.VIOLATED.encode(), -1)
@@ -160,7 +162,8 @@ class Hooks:
 
     def _is_too_large(self, db: int) -> bool:
         # The cache has all changed pages. SQLite drops the unchanged ones when the cache is larger than 2 MB.
-        used, highest = c_uint(), c_int()
+        used = c_uint()
+        highest = c_int()
         self._db_status(db, _DBSTATUS_CACHE_USED, ctypes.byref(used), ctypes.byref(highest), False)
         return used.value > size_limits.commit_bytes
 
@@ -171,7 +174,8 @@ class Hooks:
             self._result_code(context, errors.READER_ENDED)
 
     def _take_writer_token(self, context: int, _count: int, arguments: Any) -> None:
-        db, repeats = self._db_of(context), itertools.count()
+        db = self._db_of(context)
+        repeats = itertools.count()
 
         def interrupt() -> None:
             if next(repeats) < interrupts.WRITER_GRACE_REPEATS:

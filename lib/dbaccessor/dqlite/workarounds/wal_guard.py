@@ -85,7 +85,8 @@ def install(path: str, *, is_pinned: bool = False) -> str | None:
     auto_extension = functions.dbaccessor_node_extension if is_pinned else functions.sqlite3_auto_extension
     file_control = ctypes.PyDLL(path).sqlite3_file_control
     file_control.argtypes = (ctypes.c_void_p, ctypes.c_char_p, ctypes.c_int, ctypes.c_void_p)
-    hooks, check = sqlite_hooks.Hooks(path), snapshot_check.Check(path)
+    hooks = sqlite_hooks.Hooks(path)
+    check = snapshot_check.Check(path)
     # Our copy of each table of file methods, by the address of the original table.
     tables: dict[int, Any] = {}
 
@@ -141,7 +142,8 @@ def _wrap(sqlite: Any, methods: Any, check: snapshot_check.Check) -> Any:
     def address(pointer: Any) -> int:
         return int(sqlite.cast("uintptr_t", pointer))
 
-    integer, void = ctypes.c_int, ctypes.c_void_p
+    integer = ctypes.c_int
+    void = ctypes.c_void_p
     original_map = ctypes.PYFUNCTYPE(integer, void, integer, integer, integer, void)(address(methods.xShmMap))
     original_control = ctypes.PYFUNCTYPE(integer, void, integer, void)(address(methods.xFileControl))
 

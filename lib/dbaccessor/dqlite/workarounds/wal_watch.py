@@ -61,8 +61,11 @@ class WalWatch:
         on_relief: Callable[[str], None],
     ) -> None:
         self.frames: int | None = None
-        self._indexes, self._leads = indexes, leads
-        self._hand_over, self._restart, self._on_relief = hand_over, restart, on_relief
+        self._indexes = indexes
+        self._leads = leads
+        self._hand_over = hand_over
+        self._restart = restart
+        self._on_relief = on_relief
         self._led = False
         self._long_looks = 0
         # The tokens of the reads that were ended since the log became long, each with the log's length at that time.

@@ -42,7 +42,8 @@ def refusal(hello: Hello, own: Answer, peer: Peer | None = None, departed: Colle
     if hello.purpose == "raft" and not 0 < hello.dqlite_id < 1 << 64:
         return Refusal("identity", "only nodes may use raft, and the caller does not say which node it is")
     if not own.cluster_uuid or hello.cluster_uuid != own.cluster_uuid:
-        ours, theirs = own.cluster_uuid or "(none)", hello.cluster_uuid or "(none)"
+        ours = own.cluster_uuid or "(none)"
+        theirs = hello.cluster_uuid or "(none)"
         return Refusal("cluster", f"this is a node of cluster {ours}, not of {theirs}")
     if own.superseded is not None:
         return Refusal("superseded", f"this node's data was superseded by epoch {own.superseded}")

@@ -152,7 +152,8 @@ class Advertisement:
 
     def publish(self, state: Answer) -> None:
         """From now on, answer other controllers with this state of the local node, and with the present identity."""
-        conf, identity = self._conf, self.identity
+        conf = self._conf
+        identity = self.identity
         if identity is None:
             # Files without an identity may be this cluster's. Then no other node may continue as if they were gone.
             held = conf.cluster_uuid if conf is not None and conf.bootstrapped and state.holds_data else ""
@@ -254,7 +255,8 @@ class Advertisement:
         conf = self._conf
         if conf is None or (address := conf.listen_address) is None or not self.certified:
             return
-        own, before = host_port.split(address, conf.dqlite_port), self.proxy.listening
+        own = host_port.split(address, conf.dqlite_port)
+        before = self.proxy.listening
         if before not in (None, own) and before in (host_port.split(a, conf.dqlite_port) for a in conf.others.values()):
             await self.proxy.stop_listening()
         try:
@@ -299,7 +301,8 @@ class Advertisement:
         return tls_contexts.Keyring(self._credentials, conf.controller_id)
 
     def _update_caller(self) -> None:
-        me, configured = self.identity, self._conf.controller_id if self._conf is not None else ""
+        me = self.identity
+        configured = self._conf.controller_id if self._conf is not None else ""
         # Beside another controller's data, call under the configured id: the certificate allows no other.
         if me is None or (configured not in ("", me.controller_id) and not self.proxy.facts.running):
             caller = dial.Caller(controller_id=configured)
@@ -342,7 +345,8 @@ class Advertisement:
 
     def _hello(self, hello: Hello) -> None:
         """Take note of a caller's Hello, on the proxy's loop. Wakes the worker only if it names a newer epoch."""
-        identity, caller = self.identity, node_name(hello.controller_id, hello.dqlite_id)
+        identity = self.identity
+        caller = node_name(hello.controller_id, hello.dqlite_id)
         is_ours = self.cluster.includes(hello.cluster_uuid, hello.epoch, caller, hello.dropped)
         if hello.address and hello.process and (is_ours or not hello.cluster_uuid):
             self._record_call(hello)
@@ -362,7 +366,8 @@ class Advertisement:
 
     def _record_call(self, hello: Hello) -> None:
         if hello.controller_id in self.targets() and hello.process not in self.dialer.barred:
-            now, before = time.monotonic(), self._calls.get(hello.process)
+            now = time.monotonic()
+            before = self._calls.get(hello.process)
             first_at = before.first_at if before is not None else now
             self._calls[hello.process] = Call(hello.controller_id, hello.address, hello.dqlite_id != 0, first_at, now)
 

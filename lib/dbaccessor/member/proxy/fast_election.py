@@ -72,7 +72,8 @@ class FastElection:
 
         Raft alone takes longer, because a follower gives no vote before its own election timeout has ended.
         """
-        quiet, last = 0, None
+        quiet = 0
+        last = None
         while True:
             step_seconds = self.dialer.timing.silence_seconds / _SILENT_STEPS
             steps = _LONG_SLEEP_STEPS if quiet < _LONG_SLEEP_STEPS else 1
@@ -80,7 +81,8 @@ class FastElection:
             terms = current()
             leading = None if terms is None else terms.leading
             if terms is None or leading is None or leading.ended:
-                quiet, last = 0, None
+                quiet = 0
+                last = None
                 continue
             if (leading, leading.heard_at) == last:
                 quiet += steps
@@ -93,7 +95,9 @@ class FastElection:
 
     async def arrange(self, terms: Terms) -> None:
         """Start an election if the leader is lost and this node has the newest log. Takes under 2 election timeouts."""
-        timing, report, end = self.dialer.timing, terms.report, log_end(terms)
+        timing = self.dialer.timing
+        report = terms.report
+        end = log_end(terms)
         if report is None or end is None:
             return
         try:
@@ -118,7 +122,8 @@ class FastElection:
         self, node: LocalNode, old_id: int, end: LastEntry, *, silent: bool
     ) -> tuple[MemberFact, MemberFact] | None:
         """If this node has to start the election, return the old leader and another voter; else None."""
-        local_id, probe = node.dqlite_id, await node.probe(self.dialer.timing.ask_seconds)
+        local_id = node.dqlite_id
+        probe = await node.probe(self.dialer.timing.ask_seconds)
         if probe is None:
             return None
         voters = {m.dqlite_id: m for m in probe.members if m.role == "voter"}

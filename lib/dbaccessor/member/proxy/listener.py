@@ -35,7 +35,8 @@ class UnusableName(CannotListen):
 
     def __init__(self, cause: str, remedy: str) -> None:
         OSError.__init__(self, f"this member cannot listen: {cause}")
-        self.cause, self.remedy = cause, remedy
+        self.cause = cause
+        self.remedy = remedy
 
 
 def local_ips(address: str, *, local_only: bool) -> list[str]:
@@ -56,7 +57,8 @@ def local_ips(address: str, *, local_only: bool) -> list[str]:
 
 def check_reachable(address: str, ips: Iterable[str], others: Iterable[str]) -> None:
     """Raise UnusableName if only this member's name is loopback. Debian's /etc/hosts says so of the machine's name."""
-    place, elsewhere = host_port.parse(address), []
+    place = host_port.parse(address)
+    elsewhere = []
     if not place.is_name or not all(host_port.HostPort(ip).is_loopback for ip in ips):
         return
     for other in others:

@@ -94,7 +94,9 @@ class Proxy:
         self.keyring: tls_contexts.Keyring | None = None
         self.is_changing: Callable[[], bool] = lambda: True
         self.listening: tuple[str, int] | None = None
-        self._terms, self._data_dir, self._fast_election = terms, data_dir, fast_election
+        self._terms = terms
+        self._data_dir = data_dir
+        self._fast_election = fast_election
         self._on_refused = on_refused
         self._on_request = on_request
         self._on_hello = on_hello
@@ -251,7 +253,10 @@ class Proxy:
             await stream.close_gracefully()
             return
         inner = await local_node.open_socket(dqlite_id)
-        terms, hearing, arriving, stale_seconds = None, None, None, math.inf
+        terms = None
+        hearing = None
+        arriving = None
+        stale_seconds = math.inf
         if hello.purpose == "raft":
             # Get the terms only after `inner` is open. Otherwise they could be from an earlier run of the node.
             if (terms := self._terms_of(dqlite_id)) is None:
@@ -336,7 +341,9 @@ class Proxy:
 
     async def _answer(self, stream: Stream, guest: Accepted) -> tuple[bool, int]:
         """Answer the guest's Hello. Return whether it was accepted, and this node's Dqlite id."""
-        own, hello, peer = await self._current_facts(), guest.hello, guest.peer
+        own = await self._current_facts()
+        hello = guest.hello
+        peer = guest.peer
         own = msgspec.structs.replace(own, barred=self.facts.barred)  # A process may have been barred meanwhile.
         refusal = admission.refusal(hello, own, peer, self.departed)
         if refusal is None and hello.purpose in CLIENT_PURPOSES and self.admitted.count_clients() >= _MAX_CLIENTS:

@@ -87,10 +87,12 @@ class RaftDialer:
             except DialError as error:
                 if isinstance(error, RefusedByPeer):
                     worthwhile = dialer.caller.awaits(name, error.answer)
-                    limit_seconds, pause_seconds = dialer.timing.starting_seconds, _STARTING_PAUSE_SECONDS
+                    limit_seconds = dialer.timing.starting_seconds
+                    pause_seconds = _STARTING_PAUSE_SECONDS
                 else:
                     worthwhile = dialer.seen_seconds_ago(controller_of(name)) < dialer.timing.seen_seconds
-                    limit_seconds, pause_seconds = dialer.timing.persist_seconds, _PERSIST_PAUSE_SECONDS
+                    limit_seconds = dialer.timing.persist_seconds
+                    pause_seconds = _PERSIST_PAUSE_SECONDS
                 if not worthwhile or time.monotonic() - started > limit_seconds or self._closing.wait(pause_seconds):
                     raise
 
@@ -109,7 +111,9 @@ class RaftDialer:
 
     async def _open(self, name: str, address: str) -> socket.socket:
         """Return a blocking socket that leads to the node `name`. Runs on the proxy's thread."""
-        dialer, peer, on_message = self.dialer, None, self._watch()
+        dialer = self.dialer
+        peer = None
+        on_message = self._watch()
         contexts = dialer.keyring.current() if dialer.keyring is not None else None
         connected, endpoint = await dialer.connect(address, dialer.timing.reach_seconds)
         stream = Stream(connected)

@@ -120,7 +120,8 @@ def check(files: Mapping[str, bytes], controller_id: str | None) -> Credentials:
             when = " when its leader has signed" if name != KEY else ""
             remedy = f"the charm writes it{when}; without a charm, python -m dbaccessor.authority does"
             raise BadCredentials(f"{name} is not there yet", remedy)
-    authorities, retired = _read(files, CA), _read(files, RETIRED)
+    authorities = _read(files, CA)
+    retired = _read(files, RETIRED)
     own, *chain = _read(files, CERTIFICATE) or (None,)
     if own is None or not authorities:
         raise BadCredentials(f"{CA if own else CERTIFICATE} holds no certificate", _ASK_AGAIN)

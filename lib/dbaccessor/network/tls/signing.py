@@ -126,7 +126,8 @@ def succeed(old: Authority, now: datetime.datetime, max_chain: int) -> Authority
     own = x509.load_pem_x509_certificate(new.certificate.encode())
     public = own.public_key()
     assert isinstance(public, ec.EllipticCurvePublicKey)
-    begins, ends = signer.not_valid_before_utc, signer.not_valid_after_utc
+    begins = signer.not_valid_before_utc
+    ends = signer.not_valid_after_utc
     link = _builder(own.subject, public, begins, ends, signer).sign(_load_key(old.key), hashes.SHA256())
     return Authority(new.key, new.certificate, (pem(link), *old.chain)[:max_chain])
 

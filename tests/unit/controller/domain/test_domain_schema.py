@@ -9,7 +9,7 @@ import pytest
 
 from controller import daemon, schema
 from controller.domain import domain_schema
-from controller.leases import store as leasestore
+from controller.leases import store as lease_store
 from dbaccessor import errors
 from dbaccessor.client.aio import schema as patching
 from dbaccessor.schema import Patch
@@ -62,5 +62,5 @@ def test_patches_are_read_once_per_process(monkeypatch: pytest.MonkeyPatch):
     daemon._read_patches()
     monkeypatch.setattr("dbaccessor.schema.load", lambda _: pytest.fail("the files were read again"))
 
-    for patches in (patching.controller_patches, schema.controller_patches, schema.model_patches, leasestore.patches):
+    for patches in (patching.controller_patches, schema.controller_patches, schema.model_patches, lease_store.patches):
         assert patches()
