@@ -81,6 +81,7 @@ class ClientConnections:
         # How many connections the nodes have opened, and the CPU clock of the loop that has opened the last one.
         self.openings = 0
         self.loop_clock: int | None = None
+        self.reader_tokens: set[int] = set()  # Those of the open connections that never write.
         self._loop_clocks: dict[int, int] = {}  # By the address of the node's VFS.
         self._open: dict[int, _Connection] = {}
         self._ended_files: set[int] = set()
@@ -120,12 +121,15 @@ class ClientConnections:
             loop_clock = self._loop_clocks[self._pointer(db, _FCNTL_VFS_POINTER)]
             with self._lock:
                 self._open[db] = _Connection(token, writes, db, mutex, file, log, loop_clock, limit_bytes)
+                if not writes:
+                    self.reader_tokens.add(token)
 
     def remove(self, db: int) -> None:
         """Call this before SQLite frees the connection."""
         with self._lock:
             if connection := self._open.pop(db, None):
                 self._ended_files.discard(connection.file)
+                self.reader_tokens.discard(connection.token)
 
     def is_ended(self, db: int) -> bool:
         return db in self._open and self._open[db].file in self._ended_files

@@ -7,7 +7,7 @@ that serves members, and the worker never sees its Hello, which could announce a
 from __future__ import annotations
 
 import asyncio
-import functools
+import socket
 from collections.abc import Callable, Collection, Mapping
 from dataclasses import dataclass, field
 from typing import Any, Final
@@ -16,9 +16,11 @@ from dbaccessor.dqlite import local_node
 from dbaccessor.dqlite.protocol import wire
 from dbaccessor.dqlite.protocol.unanswered import PendingResponses
 from dbaccessor.dqlite.workarounds import interrupts
+from dbaccessor.dqlite.workarounds.client_connections import CONNECTIONS
 from dbaccessor.member.proxy import admission, confinement, revocation
 from dbaccessor.member.proxy.admission import Refusal
 from dbaccessor.member.proxy.pump import Pump
+from dbaccessor.member.proxy.read_queue import Reader, ReadQueue
 from dbaccessor.member.proxy.revocation import Accepted, Admitted
 from dbaccessor.network import handshake
 from dbaccessor.network.handshake import Answer, Hello, Sighting
@@ -45,6 +47,7 @@ class Applications:
     terms: Callable[[], Terms | None]
     addresses: Mapping[str, str] = field(default_factory=dict)
     connections: dict[asyncio.Task[Any], tuple[str, Grant]] = field(default_factory=dict)
+    _reads: ReadQueue = field(default_factory=ReadQueue)
 
     def admit(self, task: asyncio.Task[Any], ip: str, grant: Grant) -> Refusal | None:
         """Count the connection that `task` serves, or return why it is refused."""
@@ -111,7 +114,6 @@ class Applications:
         )
 
     async def _serve_client(self, stream: Stream, guest: Accepted, grant: Grant, dqlite_id: int) -> None:
-        loop = asyncio.get_running_loop()
         with await local_node.open_socket(dqlite_id) as inner:
             try:
                 is_open = await confinement.open_database(stream, Stream(inner), grant)
@@ -121,21 +123,36 @@ class Applications:
             if not is_open:
                 await stream.close_gracefully()
                 return
-            owed = PendingResponses(loop.time)
-            owed.asked(memoryview(wire.HELLO))
-            arriving = functools.partial(self._filter, confinement.RequestFilter(), guest.ip, grant)
-            guest.pump = Pump(stream, inner, node=True, owed=owed, arriving=arriving)
-            try:
-                await guest.pump.run()
-            finally:
-                interrupts.abandon(guest.hello.token, loop)
+            await self._relay(stream, inner, guest, grant)
 
-    def _filter(self, requests: confinement.RequestFilter, ip: str, grant: Grant, data: memoryview) -> memoryview:
+    async def _relay(self, stream: Stream, inner: socket.socket, guest: Accepted, grant: Grant) -> None:
+        """Copy the requests that follow the Open, and their responses."""
+        loop = asyncio.get_running_loop()
+        requests = confinement.RequestFilter()
+        owed = PendingResponses(loop.time)
+        owed.asked(memoryview(wire.HELLO))
+
+        def to_node(data: memoryview) -> memoryview:
+            try:
+                data = requests.feed(data)
+                is_read = requests.has_statement and guest.hello.token in CONNECTIONS.reader_tokens
+                return self._reads.feed(reader, data, is_read=is_read)
+            except confinement.Forbidden as error:
+                self._log(guest.ip, grant, Refusal("purpose", str(error)))  # The pump ends without a word.
+                raise
+
+        def to_application(data: memoryview) -> memoryview:
+            if owed.is_answered:
+                self._reads.finish(reader)
+            return data
+
+        guest.pump = Pump(stream, inner, node=True, owed=owed, arriving=to_node, passing=to_application)
+        reader = Reader(grant.database, guest.pump.send_held)
         try:
-            return requests.feed(data)
-        except confinement.Forbidden as error:
-            self._log(ip, grant, Refusal("purpose", str(error)))  # The pump ends without a word.
-            raise
+            await guest.pump.run()
+        finally:
+            interrupts.abandon(guest.hello.token, loop)
+            self._reads.remove(reader)
 
     def _log(self, ip: str, grant: Grant, refusal: Refusal) -> None:
         self.admitted.count_and_log(ip, refusal.label, f"refused {Peer('', grant=grant)}: {refusal.reason}")

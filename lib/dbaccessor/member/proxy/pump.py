@@ -95,6 +95,10 @@ class Pump:
             self.owed.restart_idle_clock()
         return self.owed.idle_seconds
 
+    def send_held(self, data: memoryview) -> None:
+        """Give the local side bytes that `arriving` has held back. It must have passed no bytes since."""
+        self._ways[0].send_held(data)
+
     async def run(self) -> None:
         """Copy until one side has ended. If this is cancelled, end both at once."""
         said_all = False
@@ -176,6 +180,13 @@ class _Direction:
             self.loop.remove_reader(self.source.fileno())
         if self.sink.fileno() >= 0:
             self.loop.remove_writer(self.sink.fileno())
+
+    def send_held(self, data: memoryview) -> None:
+        try:
+            if not self.stopped:
+                self._push(data)
+        except OSError:
+            self._fail()
 
     def _move(self) -> None:
         try:

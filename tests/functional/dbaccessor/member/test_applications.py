@@ -2,6 +2,7 @@
 
 import asyncio
 import contextlib
+import fcntl
 import itertools
 import socket
 import struct
@@ -17,6 +18,8 @@ from dbaccessor.client.sync.dialing import read_exactly
 from dbaccessor.dqlite import native
 from dbaccessor.dqlite.protocol import wire
 from dbaccessor.dqlite.protocol.wire import RequestType
+from dbaccessor.dqlite.workarounds import interrupts
+from dbaccessor.member.proxy import read_queue
 from dbaccessor.network import handshake
 from dbaccessor.network.handshake import Answer, Hello, MembershipRequest
 from dbaccessor.network.tls import grants, signing
@@ -117,15 +120,21 @@ class Application:
         found = link.greet(Hello(purpose="identity"))
         return link, link.greet(Hello(purpose=purpose, cluster_uuid=found.cluster_uuid, epoch=found.epoch, **claims))
 
-    def client(self):
-        link, answer = self.call("client")
+    def client(self, **claims):
+        link, answer = self.call("client", **claims)
         assert answer.accepted, answer.reason
         link.stream.sendall(wire.HELLO)
         return link
 
-    def opened(self):
-        link = self.client()
+    def opened(self, **claims):
+        link = self.client(**claims)
         assert link.ask(RequestType.OPEN, (self.database, 0, "")) == wire.Empty()
+        return link
+
+    def reader(self):
+        token = interrupts.new_token()
+        link = self.opened(token=token)
+        link.query(interrupts.query(writes=False), token)
         return link
 
 
@@ -137,6 +146,7 @@ def publish(cluster, *granted, content=None):
 @pytest.fixture(scope="module")
 def cluster(tmp_path_factory):
     with Cluster(tmp_path_factory.mktemp("a"), block=117, tls=True) as cluster:
+        cluster.program = ["-m", "programs.slow_query_controllerd"]
         cluster.form(len(MEMBERS))
         yield cluster
         assert all(map(cluster.alive, MEMBERS))
@@ -306,6 +316,26 @@ def test_the_size_limit_holds_until_the_grant_raises_it(shop, cluster):
     assert link.execute(insert).code == errors.FULL
     publish(cluster, msgspec.structs.replace(shop.grant, max_mib=2))
     assert isinstance(shop.opened().execute(insert), wire.Result)
+
+
+def test_slow_reads_leave_threads_for_writers_and_for_other_databases(shop, cluster, tmp_path, stack):
+    blog = Application(cluster, tmp_path / "blog", stack)
+    publish(cluster, msgspec.structs.replace(shop.grant, max_connections=128), blog.grant)
+    links = [shop.reader() for _ in range(read_queue.MAX_PER_DATABASE + 2)]
+    begun = tmp_path / "begun"
+    slow = wire.encode(wire.Request(RequestType.QUERY_SQL, (0, "SELECT wait_for(?)"), (str(begun),)))
+
+    with begun.open("w") as lock:
+        fcntl.flock(lock, fcntl.LOCK_EX)
+        for link in links:
+            link.stream.sendall(slow)
+        cluster.wait(lambda: begun.stat().st_size >= read_queue.MAX_PER_DATABASE, "the first reads run")
+
+        assert isinstance(shop.opened().execute("CREATE TABLE t (x)"), wire.Result)
+        assert blog.reader().query("SELECT 1").rows == ((1,),)
+        assert begun.stat().st_size == read_queue.MAX_PER_DATABASE
+
+    assert {link.send(b"").rows for link in links} == {((1,),)}
 
 
 # Grants
