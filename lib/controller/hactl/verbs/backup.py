@@ -29,7 +29,7 @@ _PART_SECONDS = 630.0
 UNKNOWN_INSTANCES = (
     "if machines were added after this data was saved, their instances are stopped ten minutes after the start; "
     "hactl engine names them, and hactl controller-config local-provider= keeps them running; "
-    "with LXD, reset the option lxd-url"
+    "LXD containers are deleted with their disks, unless you reset the option lxd-url"
 )
 
 # `hactl restore` warns about instances only if the database "controller" has this table. A program that embeds only
