@@ -27,6 +27,7 @@ _AFTER_OPEN: Final = _QUESTIONS | _STATEMENTS
 _MAX_OPEN_BYTES: Final = 256
 _FAILURE: Final = 0  # The type of a response.
 _SQLITE_AUTH: Final = 23
+_NO_ENGINE: Final = "the leader's libdqlite cannot serve applications: refresh to a charm that is built with the engine"
 
 
 class Forbidden(ConnectionError):
@@ -107,6 +108,8 @@ async def _confine(node: Stream, grant: Grant) -> wire.Failure | None:
     match _decode(await _exchange(node, wire.encode(request))):
         case wire.RowsPart(rows=((1,),), done=True):
             return None
+        case wire.Failure() as failure if statements.CONFINE_FUNCTION in failure.message:
+            return wire.Failure(failure.code, _NO_ENGINE)
         case wire.Failure() as failure:
             return failure
         case _:

@@ -31,8 +31,11 @@ def test_no_byte_of_a_forbidden_request_passes(size):
     assert (2 * ALLOWED).startswith(passed)
 
 
-def test_the_open_fails_on_a_node_that_cannot_confine():
-    failure = confinement._encode_failure(wire.Failure(1, "no such function"))
+@pytest.mark.parametrize(
+    ("error", "told"), [("no such function: ha_controller_confine", "with the engine"), ("not leader", "not leader")]
+)
+def test_the_open_fails_on_a_node_that_cannot_confine(error, told):
+    failure = confinement._encode_failure(wire.Failure(1, error))
     application, outer = socket.socketpair()
     node, inner = socket.socketpair()
     with application, outer, node, inner:
@@ -42,4 +45,4 @@ def test_the_open_fails_on_a_node_that_cannot_confine():
         is_open = asyncio.run(confinement.open_database(Stream(outer), Stream(inner), Grant("shop", "", 1, 1)))
 
         assert not is_open
-        assert application.recv(1000) == failure
+        assert told in confinement._decode(application.recv(1000)).message
