@@ -124,7 +124,7 @@ class PeerWatch:
     def unsettled(self, leader_since: float) -> frozenset[str]:
         """Return the controllers that may still be looking for the leader, which this node knows since that time.
 
-        A sound member needs a moment for that after an election, and after its own start or return.
+        A healthy member needs a moment for that after an election, and after its own start or return.
         """
         grace = self._dialer.timing.lag_seconds
         return frozenset(i for i, r in self._records.items() if r.asked_at < max(leader_since, r.steady_since) + grace)

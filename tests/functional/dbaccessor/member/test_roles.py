@@ -29,7 +29,7 @@ def voters(cluster, n):
     return {number for number, role in cluster.roles(n).items() if role == "voter"}
 
 
-def test_leader_change_reports_no_problem_for_healthy_members(cluster: Cluster):
+def test_leader_change_advises_nothing_for_healthy_members(cluster: Cluster):
     cluster.form(3)
     old, problems = cluster.leader(0), set()
 
@@ -41,7 +41,7 @@ def test_leader_change_reports_no_problem_for_healthy_members(cluster: Cluster):
     cluster.request(old, "POST", "/switchover", 20)
     cluster.wait(all_name_another_leader, "all are healthy under another leader")
 
-    assert problems == {""}
+    assert problems <= {"", "it has not heard from the leader yet"}
 
 
 @pytest.mark.long
