@@ -63,6 +63,7 @@ class ComputeProvisioner:
         self._pace = pace or Pace()
         self._draft = draft
         self._wake = wake
+        self._epoch = epoch
         self._turns = turns or asyncio.Semaphore()
         self._is_unused = is_unused
         self._schedule = Schedule(self._pace, wake)
@@ -87,7 +88,7 @@ class ComputeProvisioner:
         """Start and stop instances until cancelled. Raises Lost or Fenced if the model's lease is lost."""
         schedule = self._schedule
         if self._is_unused:
-            await schedule.until_needed(self._find_provider)
+            await schedule.until_needed(self._find_provider, may_lack_rows=self._epoch() > 1)
         schedule.begin()
         try:
             while True:
@@ -255,7 +256,7 @@ class ComputeProvisioner:
         if not await self._database.run(is_unknown, read_only=True):
             return
         self._check()
-        log.warning("instance %s (%s) belongs to no machine: stopping it", instance.id, instance.uuid)
+        log.warning("instance %s (%s) belongs to no machine: deleting it", instance.id, instance.uuid)
         await provider.stop(instance.uuid)
         self._counters["unknown-stopped"] += 1
 

@@ -93,21 +93,30 @@ class Schedule:
                 return  # The sweep reports the error.
             self.plan_sweep()
 
-    async def until_needed(self, find_provider: Callable[[], Awaitable[Provider | None]]) -> None:
-        """Wait until a model that never had a machine gets one, or the provider lists an instance."""
+    async def until_needed(
+        self, find_provider: Callable[[], Awaitable[Provider | None]], *, may_lack_rows: bool
+    ) -> None:
+        """Wait until a model that never had a machine gets one, or the provider lists an instance.
+
+        With `may_lack_rows`, as after a restore, the provider is first asked within one sweep interval.
+        """
+        interval = self._pace.sweep if may_lack_rows else self._pace.idle
         # A controller may become responsible for hundreds of models at once. Spread their requests to the provider.
-        seconds = random.uniform(0, self._pace.idle)
-        spacing = self._pace.idle / _GROUPS
+        seconds = random.uniform(0, interval)
         while not self._wake.is_set():
             now = _now()
+            spacing = interval / _GROUPS
             await self.rest((now + seconds) // spacing * spacing - now)
-            seconds = self._pace.idle
             try:
                 provider = await find_provider()
                 if provider is not None and await provider.list():
                     return
             except (errors.DbAccessorError, ProviderError) as error:
                 log.debug("cannot find out whether the provider has instances: %s", error)
+                interval = min(2 * interval, self._pace.idle)
+            else:
+                interval = self._pace.idle
+            seconds = interval
 
 
 def _now() -> float:

@@ -19,7 +19,7 @@ log = logging.getLogger(__name__)
 
 _SPARED = (
     "instance %s (%s) belongs to no machine. The cluster may have lost its row before epoch %d, so the instance "
-    "is stopped only in %d s. To keep it running, unset the provider: %s"
+    "is deleted only in %d s. To keep it running, unset the provider: %s"
 )
 _UNSET_LOCAL = "hactl controller-config local-provider="
 _UNSET_LXD = "reset the charm's option lxd-url"

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
+from contextlib import closing
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Any
 
@@ -27,7 +28,7 @@ _PART_SECONDS = 630.0
 
 # `hactl restore` and `hactl recover` print this warning, because the data may be older than some running instances.
 UNKNOWN_INSTANCES = (
-    "if machines were added after this data was saved, their instances are stopped ten minutes after the start; "
+    "if machines were added after this data was saved, their instances are deleted ten minutes after the start; "
     "hactl engine names them, and hactl controller-config local-provider= keeps them running; "
     "LXD containers are deleted with their disks, unless you reset the option lxd-url"
 )
@@ -133,7 +134,7 @@ def restore(
     command stops controllerd and starts it afterwards. Elsewhere, stop controllerd first. While the backup's
     controllers still serve, it needs --new-cluster or --force. The new data replaces the old data only after a check.
     The restored data does not contain machines that were made after the backup. Ten minutes after the start, their
-    instances are stopped, unless you unset local-provider and lxd-url.
+    instances are deleted, unless you unset local-provider and lxd-url.
 
     \b
     Examples:
@@ -156,6 +157,8 @@ def restore(
         if workers := _workers_in(file):
             output.warn(f"the backup has workers, which every controller will run: {', '.join(workers)}")
         if dry_run:
+            if not new_cluster and _has_models(file):
+                output.warn(UNKNOWN_INSTANCES)
             _print_plan(file, manifest, where, workers, format)
             return
         place.mkdir(mode=0o700, parents=True, exist_ok=True)
@@ -201,6 +204,15 @@ def _workers_in(file: Path) -> list[str]:
     with archive.scratch_folder() as folder:
         database = archive.unpack(file, Path(folder), only="controller", skims=True)[1].get("controller")
         return [] if database is None else [*store.wheels_in(database), *packages_in(database)]
+
+
+def _has_models(file: Path) -> bool:
+    with archive.scratch_folder() as folder:
+        database = archive.unpack(file, Path(folder), only="controller", skims=True)[1].get("controller")
+        if database is None:
+            return False
+        with closing(archive.open_database(database)) as copy:
+            return bool(copy.execute("SELECT 1 FROM sqlite_schema WHERE name = ?", (_MODELS,)).fetchall())
 
 
 def require_access(directories: Iterable[Path]) -> None:

@@ -117,6 +117,6 @@ def _note(report: Any) -> str:
             return "no"
         case {"spared": dict(spared)}:
             named = ", ".join(map(str, spared.values()))
-            return f"within ten minutes, stops instances that belong to no machine: {named}"
+            return f"within ten minutes, deletes instances that belong to no machine: {named}"
         case _:
             return ""

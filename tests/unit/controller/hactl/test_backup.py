@@ -2,12 +2,16 @@
 
 from __future__ import annotations
 
+import hashlib
+import sqlite3
 import tempfile
 import threading
 from collections.abc import Iterator
+from contextlib import closing
 from pathlib import Path
 
 import pytest
+from msgspec.structs import replace
 from typer.testing import CliRunner
 
 from controller.hactl.app import app
@@ -109,3 +113,19 @@ def test_restore_with_unreadable_members_file_changes_nothing(tmp_path: Path, fo
     assert store.identity() == ME
     assert not (store.state_dir / JOURNAL).exists()
     assert not (store.state_dir / "aside").exists()
+
+
+@pytest.mark.parametrize(("table", "warns"), [("model", True), ("orders", False)])
+def test_dry_run_warns_about_instances_if_the_backup_has_models(tmp_path: Path, table: str, warns: bool):
+    with closing(sqlite3.connect(tmp_path / "db")) as database:
+        database.executescript(f"PRAGMA journal_mode = WAL; CREATE TABLE {table} (uuid)")
+    content = (tmp_path / "db").read_bytes()
+    entry = archive.Entry(name="controller", size=len(content), sha256=hashlib.sha256(content).hexdigest())
+    file = empty_archive(tmp_path / "b.tar")
+    manifest = replace(archive.unpack(file, None)[0], databases=(entry,))
+    file.write_bytes(archive.header("controller", len(content)) + content + archive.ending(manifest))
+
+    done = CliRunner().invoke(app, ["restore", str(file), "--into", str(tmp_path / "state"), "--dry-run"])
+
+    assert done.exit_code == 0, done.output
+    assert (backup.UNKNOWN_INSTANCES in done.output) == warns

@@ -25,7 +25,7 @@ async def sweep(
     own = [found for container in await project.containers() if (found := tags.of_own(container, cluster))]
     models = await read_models() if own else ()
     for orphan in [found for found in own if _is_orphan(found, models, epoch())]:
-        log.warning("instance %s belongs to the destroyed model %s: stopping it", orphan.name, orphan.model)
+        log.warning("instance %s belongs to the destroyed model %s: deleting it", orphan.name, orphan.model)
         try:
             await LxdProvider(project, "", cluster, orphan.model).stop(orphan.machine)
         except TryAgain as error:  # Another controller may be deleting it too.

@@ -6,11 +6,13 @@ import asyncio
 import contextlib
 import random
 from collections import Counter
+from unittest.mock import AsyncMock
 
 import pytest
 
 from controller.domain.machines import tables
-from controller.domain.machines.schedule import Pace
+from controller.domain.machines.schedule import Pace, Schedule
+from controller.domain.providers.interface import TryAgain
 from fakes import jumping_loop
 from fakes.fenced_sqlite import FencedStore
 from fakes.provisioner_world import UUIDS, World, working
@@ -166,3 +168,18 @@ def test_late_first_turn_does_not_slow_the_sweeps():
             await world.until(lambda: world.states() == {0: "lost"}, "the loss", Pace().sweep)
 
     jumping_loop.run(story())
+
+
+@pytest.mark.parametrize("failures", [0, 2])
+def test_restored_unused_model_rests_after_one_successful_list(failures):
+    provider = AsyncMock()
+    provider.list.side_effect = [TryAgain("down")] * failures + [()]
+
+    async def story() -> None:
+        waiting = Schedule(Pace(), asyncio.Event()).until_needed(AsyncMock(return_value=provider), may_lack_rows=True)
+        with pytest.raises(TimeoutError):
+            await asyncio.wait_for(waiting, Pace().idle / 2)
+
+    jumping_loop.run(story())
+
+    assert provider.list.await_count == failures + 1

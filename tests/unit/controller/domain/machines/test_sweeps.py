@@ -190,3 +190,18 @@ def test_machines_of_a_former_lxd_are_not_lost_and_their_removal_names_it():
             assert "lxd-url=https://old:8443 lxd-project=machines" in max(world.reasons())
 
     jumping_loop.run(story())
+
+
+def test_restored_model_without_machines_names_its_instance_promptly_and_spares_it(caplog):
+    async def story() -> None:
+        world = World(epoch=2, is_unused=True)
+        world.cloud.make(STRANGER, "model")
+        provisioner = world.holder()
+        async with working(provisioner):
+            await world.until(lambda: "spared" in provisioner.report(), "the report", Pace().sweep + 1)
+            assert "is deleted only in" in caplog.text
+            await asyncio.sleep(Pace().spare - 1)
+            assert world.cloud.ended == []
+            await world.until(lambda: world.cloud.ended == [STRANGER], "the deletion", 2 * Pace().sweep)
+
+    jumping_loop.run(story())
