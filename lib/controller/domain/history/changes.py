@@ -59,6 +59,8 @@ def of_cluster(before: ClusterState | None, after: ClusterState) -> Iterator[Eve
     if before is None:
         return
     for name in natural_order.sort(before.roles.keys() - after.roles.keys()):
+        if before.epoch != after.epoch and controller_of(name) in map(controller_of, after.roles):
+            continue  # A restore has given this controller a new node.
         verb = "left" if before.epoch == after.epoch else "was dropped"
         yield events.new(Kind.MEMBER, f"controller {controller_of(name)} {verb}")
     for name in natural_order.sort(after.roles):

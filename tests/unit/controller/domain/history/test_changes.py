@@ -51,3 +51,11 @@ def test_the_spool_is_bounded_and_survives_a_torn_file(tmp_path, monkeypatch):
 
     assert sorted(texts(events.spooled(tmp_path).values())) == ["0\\n", "1\\n", "2\\n"]
     assert not (tmp_path / events.SPOOL / "torn.json").exists()
+
+
+def test_restored_controller_is_not_called_dropped():
+    restored = ClusterState(Epoch(2, "b"), "0", {"controller-0-8": "voter"})
+
+    dropped = [text for text in texts(changes.of_cluster(THREE, restored)) if "dropped" in text]
+
+    assert dropped == ["controller 1 was dropped", "controller 2 was dropped"]
