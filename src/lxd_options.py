@@ -43,8 +43,9 @@ def _credential(model: ops.Model) -> list[str]:
     try:
         content = model.get_secret(id=uri).get_content(refresh=True)
     except ops.ModelError:  # Juju's versions disagree on the error for a secret that is missing, or not granted.
-        remedy = f"juju grant-secret {uri} {model.app.name}"
-        raise Invalid(f"{CREDENTIAL} names a secret that is gone or not granted: {remedy}") from None
+        remedy = f"juju grant-secret {uri} {model.app.name}; the unit notices at its next hook"
+        # The remedy comes first, because `juju status` cuts a long message.
+        raise Invalid(f"{CREDENTIAL}: run {remedy} (the secret is gone or not granted)") from None
     if missing := [key for key in CREDENTIAL_KEYS if key not in content]:
         raise Invalid(f"{CREDENTIAL} lacks {', '.join(missing)}: give all three keys to juju update-secret {uri}")
     return [content[key] for key in CREDENTIAL_KEYS]

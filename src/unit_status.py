@@ -16,7 +16,7 @@ import ops
 from control_socket import Status
 from db_cluster import PreviousCluster
 from dbaccessor.state import free_space
-from dbaccessor.status import Cluster, Line, without_node_ids
+from dbaccessor.status import PROVIDER_ADVICE, Cluster, Line, without_node_ids
 from dbaccessor.support import natural_order
 from dbaccessor.support.sanitize import plain
 
@@ -99,7 +99,11 @@ def _shown(status: Status, line: Line | None) -> ops.StatusBase:
     """Return a status with controllerd's `line`. An older controllerd sends no line: then build one from its state."""
     if line is None:
         line = Line("active" if status.serves else "waiting", f"controllerd is {status.state}")
-    return _STATUSES[line.level](line.text)
+    text = line.text
+    if (cluster := status.cluster) is not None and cluster.advice == PROVIDER_ADVICE:
+        # LXD's problems are long, and `juju status` cuts off their remedies.
+        text = text.replace(cluster.problem, f"see `hactl status`: {cluster.problem}", 1)
+    return _STATUSES[line.level](text)
 
 
 def action_results(status: Status, *, json: bool = True) -> dict[str, str]:

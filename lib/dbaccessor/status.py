@@ -17,6 +17,7 @@ from dbaccessor.support.majority import quorum
 
 SCHEMA = 1
 NOT_HA = "not HA: may lose 0"  # How `Cluster.advice` begins if the cluster is healthy but not highly available.
+PROVIDER_ADVICE = "see `hactl machines`"
 
 _VOTERS = 3
 _NODE_NAME = re.compile(r"\bcontroller-(?:(\d+)-\d+|(\S+?)-\d{12,})\b")

@@ -43,6 +43,7 @@ def test_a_changed_credential_is_written_at_once_and_nowhere_else(machine: Machi
         ({"image": "ubuntu:24.04"}, CONTENT, "lxd-image names no image on the server"),
         ({"credential": ""}, CONTENT, "lxd-url needs lxd-credential"),
         ({"credential": f"secret:{'a' * 20}"}, CONTENT, "juju grant-secret"),
+        ({"credential": f"secret:{'a' * 20}"}, CONTENT, "the unit notices at its next hook"),
         ({}, {"client-key": KEY}, "lacks client-cert, server-cert"),
         ({}, CONTENT | {"server-cert": KEY}, "server-cert of lxd-credential is no certificate"),
         ({}, CONTENT | {"client-cert": fake_lxd.key_pair()[0]}, "are no pair"),

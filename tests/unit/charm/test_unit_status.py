@@ -1,5 +1,7 @@
 """The status lines and action results that the operator reads."""
 
+from unittest.mock import Mock
+
 import msgspec
 import ops
 import pytest
@@ -7,7 +9,7 @@ import pytest
 import unit_status
 from control_socket import Status
 from dbaccessor.epoch import Epoch
-from dbaccessor.status import Cluster, Conf, Headline, Line, Member
+from dbaccessor.status import PROVIDER_ADVICE, Cluster, Conf, Headline, Line, Member
 
 MEMBERS = tuple(Member(controller_id=str(n), role="voter", leader=not n, answers=True) for n in range(3))
 HEALTHY = Cluster(uuid="u-1", leader="0", health="healthy", ha=True, may_lose=1, members=MEMBERS)
@@ -72,3 +74,11 @@ def test_action_results_without_a_cluster_give_the_reason():
     results = unit_status.action_results(Status(state="waiting", reason="no address yet"))
 
     assert (results["health"], results["members"], results["reason"]) == ("down", "0", "no address yet")
+
+
+def test_a_problem_of_lxd_points_to_hactl_status_before_juju_cuts_it():
+    problem = "controller 0: LXD's project machines has no image noble"
+    line = Line("active", f"degraded: {problem}")
+    status = Mock(cluster=Cluster(problem=problem, advice=PROVIDER_ADVICE), headline=Headline(line, line))
+
+    assert unit_status.of_cluster(status).message == f"degraded: see `hactl status`: {problem}"

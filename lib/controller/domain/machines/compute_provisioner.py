@@ -28,7 +28,10 @@ from dbaccessor.client.aio.transaction import Transaction
 
 log = logging.getLogger(__name__)
 
-NO_PROVIDER = "no provider: set one with hactl controller-config local-provider=URL, or with the option lxd-url"
+NO_PROVIDER = (
+    "no provider: set one with hactl controller-config local-provider=URL, or with the option lxd-url;"
+    " if lxd-url is set, juju status says why it is not used"
+)
 ANOTHER_PROVIDER = "{0} may have an instance of this machine: run hactl controller-config local-provider={0}"
 ANOTHER_LXD = "LXD may have an instance of this machine: set lxd-url={} lxd-project={}, and unset local-provider"
 LOST = "the provider no longer lists instance {}: remove the machine and add another"

@@ -167,4 +167,5 @@ def _row(machine: ListedMachine) -> tuple[str, ...]:
 def _reason(machine: Machine) -> str:
     if machine.retry_seconds is None:
         return machine.reason
-    return f"{machine.reason} (tried {machine.attempts} times, again every {machine.retry_seconds} s or less)"
+    times = "once" if machine.attempts == 1 else f"{machine.attempts} times"
+    return f"{machine.reason} (tried {times}, again every {machine.retry_seconds} s or less)"

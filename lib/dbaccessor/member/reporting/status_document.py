@@ -24,7 +24,7 @@ from dbaccessor.member.waits import StatusRecord
 from dbaccessor.network.dial import AddressBook, Dialer
 from dbaccessor.state.disk_health import Disk
 from dbaccessor.state.identity import Identity, Known, controller_of
-from dbaccessor.status import NOT_HA, Cluster, Conf, Health, Status, Wait, Workers, without_node_ids
+from dbaccessor.status import NOT_HA, PROVIDER_ADVICE, Cluster, Conf, Health, Status, Wait, Workers, without_node_ids
 from dbaccessor.status import Member as ShownMember
 from dbaccessor.support import natural_order
 from dbaccessor.support.text import host_port
@@ -117,7 +117,7 @@ def _verdict(
         if problem := view.running[member.dqlite_id].workers.job_problem or "":
             return "degraded", problem, "see `hactl jobs`"
         if problem := view.running[member.dqlite_id].workers.provider_problem or "":
-            return "degraded", f"controller {controller_of(member.name)}: {problem}", "see `hactl machines`"
+            return "degraded", f"controller {controller_of(member.name)}: {problem}", PROVIDER_ADVICE
     if awaited := remedies.awaited(conf, {controller_of(m.name) for m in members}):
         return "healthy", "", awaited if len(members) > 2 else f"{NOT_HA}; {awaited}"
     if len(members) <= 2:

@@ -15,10 +15,12 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
 
+import msgspec
 import pytest
 from typer.main import get_command
 from typer.testing import CliRunner
 
+from controller.domain.machines import lifecycle
 from controller.hactl.app import VERBS, app
 from controller.hactl.verbs import client, machines
 from controller.unit import unix_http
@@ -237,3 +239,11 @@ def test_watch_outlasts_a_restart_of_controllerd_and_ends_at_control_c(monkeypat
 
     assert [json.loads(line)["state"] for line in done.stdout.splitlines()] == ["starting"] * 2
     assert (done.exit_code, "it ended" in done.stderr) == (0, True)
+
+
+@pytest.mark.parametrize(("attempts", "words"), [(1, "tried once,"), (2, "tried 2 times,")])
+def test_machines_counts_the_attempts_in_plain_english(attempts: int, words: str):
+    machine = msgspec.structs.replace(lifecycle.new("0b64", 7), attempts=attempts - 1)
+    failed = lifecycle.failed(lifecycle.about_to_start(machine, "cloud"), "down", again=True)
+
+    assert words in machines._reason(failed)
