@@ -16,6 +16,8 @@ from pathlib import Path
 from localjuju.systemd import unit_file
 
 from controller.domain.machines import agent_files, lifecycle
+from controller.domain.providers import local
+from controller.domain.providers.lxd import provider as lxd
 from system import preloaded
 
 LIB = Path(__file__).parents[3] / "lib"
@@ -92,3 +94,12 @@ def test_files_of_a_new_machine_suffice_to_run_agentd(tmp_path: Path):
     process.terminate()
     process.communicate(timeout=20)
     assert process.returncode == 0
+
+
+def test_the_manual_names_the_status_command_of_a_provisioned_machine():
+    manual = (LIB.parent / "docs/how-to/troubleshoot.md").read_text()
+    (archive,) = agent_files.spec(lifecycle.new("0b64", 7), "5e1f").archives
+
+    assert f"PYTHONPATH={archive.folder} {lxd.PYTHON} -m controller.agentd --status" in manual
+    assert local.PYTHON in manual
+    assert f"journalctl -u {agent_files.SERVICE.removesuffix('.service')}" in manual
