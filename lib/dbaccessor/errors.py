@@ -104,8 +104,9 @@ INCONSISTENT: Final = {
     " of sqlite3's .dump, or `dbaccessor import`",
 }
 _FULL = (
-    "a database has at most 5 GiB: delete rows, or move tables to another database; if it is smaller, make room in the"
-    " leader's temporary directory; for a related application, raise the charm's option application-database-mib"
+    "a related application's limit is the charm's option application-database-mib: raise it, or delete rows; any"
+    " database has at most 5 GiB: delete rows, or move tables to another database; if it is smaller, make room in the"
+    " leader's temporary directory"
 )
 _TOO_BIG = (
     "the statement builds or reads a value or row above the limit: check its joins and aggregates, or raise"

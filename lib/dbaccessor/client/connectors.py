@@ -21,6 +21,7 @@ from dbaccessor.network.dial import AddressBook, Caller, Conversation, Dialer, D
 from dbaccessor.network.handshake import Answer
 from dbaccessor.network.raft_terms import LocalTerms, RemoteTerms, Terms
 from dbaccessor.network.tls import tls_contexts
+from dbaccessor.network.tls.cert_files import BadCredentials
 from dbaccessor.state.identity import Epoch, dqlite_id_of
 
 _OWN_SECONDS = 0.2
@@ -94,8 +95,12 @@ class Connector:
         if not reason:
             ranked = sorted((self._is_outdated(address), text) for address, text in self._problems.items() if text)
             problems = "; ".join(f"no longer listed: {text}" if outdated else text for outdated, text in ranked)
-            reason = "no controller is the leader" + (f" ({problems})" if problems else "")
+            reason = self._explain(problems)
         return errors.NotReady(f"no leader could be reached: {reason}")
+
+    def _explain(self, problems: str) -> str:
+        """Return why the search has found no leader. `problems` says what went wrong at each address."""
+        return "no controller is the leader" + (f" ({problems})" if problems else "")
 
     async def leader_name(self, *, deadline: float) -> str:
         """Return the leader's raft name as soon as any controller reports it, or "" if none does by the deadline."""
@@ -299,6 +304,19 @@ class OutsideConnector(Connector):
         """Whether the credential opens only one database, and so cannot read the list of databases."""
         keyring = self._dialer.keyring
         return keyring is not None and keyring.is_application
+
+    def _explain(self, problems: str) -> str:
+        if (keyring := self._dialer.keyring) is not None:
+            try:
+                keyring.current()
+            except BadCredentials as error:
+                return f"this client cannot use its files in {keyring.directory}: {error}"
+        is_accepted_somewhere = "" in self._problems.values()
+        if is_accepted_somewhere or tls_contexts.UNKNOWN_AUTHORITY not in problems:
+            return super()._explain(problems)
+        cause = ", perhaps because the relation was removed" if self.is_application else ""
+        problems = problems.replace("this controller's", "this client's")
+        return f"this client's credential is refused{cause} ({problems})"
 
     def _addresses_to_ask(self) -> Iterable[str]:
         addresses = dict(self._addresses())

@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import json
 import os
+import re
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, replace
 from ipaddress import IPv4Address, IPv6Address
@@ -201,6 +202,9 @@ def _follow_file(path: Path, port: int) -> Callable[[], Mapping[str, str]]:
             if found := _addresses(text_reader.read(path), port):
                 return found
             problem = "it is empty"
+        except PermissionError:
+            remedy = "run as the owner of the folder `tls`; a charm names the owner with write(folder, user=...)"
+            raise errors.Refused(f"this user cannot read {path}: {remedy}") from None
         except (OSError, text_reader.Unreadable, errors.Refused) as error:
             problem = str(error)
         raise errors.Refused(f"give `members`, or write their addresses with commas into {path}: {problem}")
@@ -322,6 +326,11 @@ def _member_address(argument: str, given: object) -> str:
 
 
 def _directory(given: Location | None) -> Path | None:
+    if isinstance(given, str) and re.match(r"dbaccessor(\+\w+)?://", given):
+        raise errors.Refused(
+            "`directory` takes a folder, not SQLAlchemy's URL: for dbaccessor:///NAME?tls=FOLDER, call"
+            ' dbaccessor.connect(tls="FOLDER", database="NAME")'
+        )
     try:
         return _path(given)
     except (OSError, ValueError, TypeError, RuntimeError):

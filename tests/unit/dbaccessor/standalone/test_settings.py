@@ -1,6 +1,7 @@
 """Arguments of `connect` work or get an error that names them, and ids survive a change of address."""
 
 import ipaddress
+from unittest.mock import Mock
 
 import pytest
 
@@ -224,3 +225,15 @@ def test_a_client_with_only_tls_follows_the_last_valid_members_file(tmp_path):
     for text in ("127.0.0.3:9,127.0.0.4\n", "", "not an address"):
         (tmp_path / "members").write_text(text)
         assert set(connector._addresses_to_ask()) == {"127.0.0.3:9", "127.0.0.4"}
+
+
+def test_an_unreadable_tls_folder_is_blamed_on_the_user(tmp_path, monkeypatch):
+    monkeypatch.setattr(settings.text_reader, "read", Mock(side_effect=PermissionError))  # Modes do not stop root.
+
+    with pytest.raises(errors.Refused, match=f"^this user cannot read {tmp_path}/members"):
+        settings.parse(None, None, (), tls=tmp_path).connector()
+
+
+def test_a_url_as_directory_is_refused_with_the_right_arguments():
+    with pytest.raises(errors.Refused, match='tls="FOLDER", database="NAME"'):
+        settings.parse("dbaccessor:///app-shop?tls=/var/lib/shop/database", None, ())

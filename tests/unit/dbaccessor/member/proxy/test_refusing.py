@@ -12,6 +12,7 @@ import msgspec
 import pytest
 
 from clusters.proxy_pair import EPOCH, Controller, ask, connect, joining, wait_for_log
+from dbaccessor.client.connectors import OutsideConnector
 from dbaccessor.client.sync import dialing
 from dbaccessor.network import handshake, peer_user
 from dbaccessor.network.dial import DialError, RefusedByPeer
@@ -151,3 +152,40 @@ def test_without_tls_another_user_is_refused_and_learns_nothing(start):
 
     assert answer == Answer(accepted=False, reason=peer_user.REFUSAL)
     assert (one.refused, one.hellos) == (["user"], [])
+
+
+def search_as_client(controller: Controller, keyring: Keyring) -> str:
+    """Return the error of a client that has asked each address that this controller knows."""
+    book = controller.dialer.book
+    connector = OutsideConnector(lambda: book.addresses, book.port, keyring=keyring)
+
+    async def search() -> str:
+        with connector._searching():
+            async with asyncio.timeout(20):
+                while "" in connector._problems or "has not answered yet" in str(connector._problems):
+                    await asyncio.sleep(0.01)
+            return str(connector._no_leader())
+
+    return asyncio.run(search())
+
+
+@pytest.mark.parametrize("is_application", [True, False])
+def test_untrusted_client_is_told_that_its_credential_is_refused(
+    pair, authority, tmp_path, monkeypatch, is_application
+):
+    monkeypatch.setattr(OutsideConnector, "is_application", is_application)
+    foreign = TestAuthority()
+    foreign.trusted += authority.trusted
+
+    words = search_as_client(pair[0], Keyring(foreign.write(tmp_path / "client", "7")))
+
+    assert words.startswith("no leader could be reached: this client's credential is refused")
+    assert ("perhaps because the relation was removed" in words) == is_application
+    assert "does not trust the authority of this client's certificate" in words
+
+
+def test_client_without_a_key_names_its_own_folder(pair, authority, tmp_path):
+    folder = authority.write(tmp_path / "client", "7")
+    (folder / "key.pem").unlink()
+
+    assert f"this client cannot use its files in {folder}: key.pem" in search_as_client(pair[0], Keyring(folder))
