@@ -104,9 +104,8 @@ INCONSISTENT: Final = {
     " of sqlite3's .dump, or `dbaccessor import`",
 }
 _FULL = (
-    "a related application's limit is the charm's option application-database-mib: raise it, or delete rows; any"
-    " database has at most 5 GiB: delete rows, or move tables to another database; if it is smaller, make room in the"
-    " leader's temporary directory"
+    "a database has at most 5 GiB, or the charm's application-database-mib if it is a related application's: delete"
+    " rows, or move tables to another database; if it is smaller, make room in the leader's temporary directory"
 )
 _TOO_BIG = (
     "the statement builds or reads a value or row above the limit: check its joins and aggregates, or raise"

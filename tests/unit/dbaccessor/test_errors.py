@@ -142,7 +142,7 @@ def test_query_overtaken_by_lost_leadership_is_not_ready(text: str):
     assert type(errors.from_failure(1, f"near {text!r}: syntax error", changes=False)) is errors.Refused
 
 
-def test_a_full_database_names_the_limit_of_an_application_first():
+def test_a_full_database_names_both_limits_before_the_remedy():
     text = str(errors.from_failure(errors.FULL, "database or disk is full", changes=True))
 
-    assert text.index("application-database-mib") < text.index("at most 5 GiB: delete rows")
+    assert text.index("at most 5 GiB") < text.index("application-database-mib") < text.index("delete rows")
