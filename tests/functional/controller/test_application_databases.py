@@ -1,5 +1,10 @@
 """A real controllerd creates the databases of applications, and remembers their owners."""
 
+import contextlib
+import sqlite3
+import tarfile
+
+from clusters import hactl
 from clusters.loopback import Cluster
 
 
@@ -23,3 +28,18 @@ def test_a_database_belongs_to_its_first_owner_and_keeps_its_data(tmp_path):
         assert add("app-shop", "shop") == {"owner": "shop"}
         assert add("leases", "shop") == {"owner": ""}
         assert post("/sql", namespace="app-shop", sql="SELECT * FROM t")["rows"] == [[1]]
+
+        for name, options in {"all": (), "one": ("--namespace", "app-shop")}.items():
+            backup = tmp_path / f"{name}.tar"
+            done = hactl.run(cluster.state_dir(0), "backup", *options, str(backup))
+            assert done.returncode == 0, done.stderr
+            assert rows_in(backup) == [(1,)]
+
+
+def rows_in(backup):
+    """Reads the application's table as the manual does."""
+    file = backup.with_suffix(".db")
+    with tarfile.open(backup) as archive:
+        file.write_bytes(archive.extractfile("databases/app-shop.sqlite").read())
+    with contextlib.closing(sqlite3.connect(f"file:{file}?immutable=1", uri=True)) as db:
+        return db.execute("SELECT * FROM t").fetchall()
