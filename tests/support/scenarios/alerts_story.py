@@ -62,6 +62,11 @@ def check_dashboard(prometheus: Prometheus) -> None:
             assert found or any(name in expression for name in FAULTS), expression
 
 
+def is_healthy(cluster: Cluster, n: int) -> bool:
+    section = (cluster.status(n) or {}).get("cluster") or {}
+    return section.get("health") == "healthy"
+
+
 def tell(cluster: Cluster, prometheus: Prometheus) -> None:
     def fires(*names: str) -> None:
         """Wait until exactly these alerts fire."""
@@ -97,8 +102,11 @@ def tell(cluster: Cluster, prometheus: Prometheus) -> None:
     cluster.start(*range(4))
     fires()
 
+    # The alerts end at the first scrape, which may come before the nodes serve.
+    cluster.wait(lambda: all(is_healthy(cluster, n) for n in range(4)), "all four are healthy")
     for n in (2, 3):
-        assert cluster.request(n, "POST", "/leave", 40)[1]["left"]
+        _, answer = cluster.request(n, "POST", "/leave", 40)
+        assert answer["left"], answer
         cluster.terminate(n)
     cluster.configure([0, 1], departed=["2", "3"])
     fires("HAControllerNotHighlyAvailable")
