@@ -62,11 +62,6 @@ def check_dashboard(prometheus: Prometheus) -> None:
             assert found or any(name in expression for name in FAULTS), expression
 
 
-def is_healthy(cluster: Cluster, n: int) -> bool:
-    section = (cluster.status(n) or {}).get("cluster") or {}
-    return section.get("health") == "healthy"
-
-
 def tell(cluster: Cluster, prometheus: Prometheus) -> None:
     def fires(*names: str) -> None:
         """Wait until exactly these alerts fire."""
@@ -103,7 +98,7 @@ def tell(cluster: Cluster, prometheus: Prometheus) -> None:
     fires()
 
     # The alerts end at the first scrape, which may come before the nodes serve.
-    cluster.wait(lambda: all(is_healthy(cluster, n) for n in range(4)), "all four are healthy")
+    cluster.settled(4)
     for n in (2, 3):
         _, answer = cluster.request(n, "POST", "/leave", 40)
         assert answer["left"], answer
