@@ -25,7 +25,7 @@ ELSEWHERE = {
     ("member/commands.py", "the cluster has no leader: see `hactl status`"): "only hactl asks for a switchover",
     ("member/reporting/status_document.py", "see `hactl engine` there"): "only controllerd has workers",
     ("member/reporting/status_document.py", "see `hactl jobs`"): "only controllerd has jobs",
-    ("member/reporting/status_document.py", "see `hactl machines`"): "only controllerd has machines",
+    ("status.py", "see `hactl machines`"): "only controllerd has machines",
     ("member/policy/headline.py", "see `hactl engine`"): "only controllerd has workers",
     ("cli/status_view.py", "see `hactl engine`"): "only controllerd has workers",
     (
