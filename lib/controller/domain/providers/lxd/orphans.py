@@ -33,5 +33,5 @@ async def sweep(
 
 
 def _is_orphan(container: Tags, models: Collection[str], epoch: str) -> bool:
-    # A restore can lose a model that nobody has destroyed. It also begins an epoch, so older containers stay.
+    # A restore can lose a model that was never destroyed. It also begins an epoch, so older containers stay.
     return container.model not in models and container.epoch == epoch != ""
