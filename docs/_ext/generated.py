@@ -5,6 +5,8 @@ GitHub does not show such comments, so the pages stay plain Markdown.
 
 from __future__ import annotations
 
+import argparse
+import functools
 import importlib
 import inspect
 import re
@@ -17,6 +19,7 @@ from sphinx.application import Sphinx
 from typer.testing import CliRunner
 
 from controller.hactl import app as hactl
+from dbaccessor.cli import grammar
 
 _ROOT = Path(__file__).parents[2]
 _MARKER = re.compile(r"^<!-- generated: (\w+) ?(.*) -->$", re.MULTILINE)
@@ -66,6 +69,14 @@ def verbs(_: str) -> Iterator[str]:
             yield from (f"### hactl {name}", _help(name))
 
 
+def commands(_: str) -> Iterator[str]:
+    yield "## Commands"
+    (choice,) = (action for action in grammar.make_parser()._actions if isinstance(action, argparse._SubParsersAction))
+    for name, command in choice.choices.items():
+        command.formatter_class = functools.partial(command.formatter_class, width=80)
+        yield from (f"### dbaccessor {name}", f"```\n{command.format_help()}```")
+
+
 def python(names: str) -> Iterator[str]:
     """Document the names that follow a module's name, or else its `__all__`. automodule misses lazy names."""
     name, *members = names.split()
@@ -87,7 +98,7 @@ def contents(_: str) -> Iterator[str]:
         yield f"```{{toctree}}\n:hidden:\n:caption: {caption}\n\n{pages}\n```"
 
 
-_PARTS = {part.__name__: part for part in (options, actions, relations, python, contents)} | {"hactl": verbs}
+_PARTS = {part.__name__: part for part in (options, actions, relations, commands, python, contents)} | {"hactl": verbs}
 
 
 def _yaml(name: str) -> Any:

@@ -13,7 +13,7 @@ from contracts import job_database
 from controller.unit import charm_settings, unix_http
 from samples import job_files, wheel_files
 
-PAGE = Path(__file__).parents[4] / "docs" / "how-to" / "write-a-worker.md"
+PAGE = Path(__file__).parents[4] / "docs" / "how-to" / "run-a-job.md"
 RELEASED = Path(__file__).parents[3] / "golden" / "released-docs" / "bd6b14e0" / "write-a-worker.md"
 
 

@@ -1,4 +1,4 @@
-"""The programs of docs/how-to/use-from-python.md run as they stand there."""
+"""The programs of docs/how-to/use-from-python.md and django.md run as they stand there."""
 
 import contextlib
 import os
@@ -16,7 +16,7 @@ from dbaccessor.standalone.process import clients
 from plugins import library_version, member_processes
 
 ROOT = Path(__file__).parents[4]
-PAGE = (ROOT / "docs" / "how-to" / "use-from-python.md").read_text()
+PAGE = "".join((ROOT / "docs" / "how-to" / page).read_text() for page in ("use-from-python.md", "django.md"))
 RELEASED = (ROOT / "tests" / "golden" / "released-docs" / "bd6b14e0" / "use-from-python.md").read_text()
 NETWORK = f"127.80.{os.getpid() % 250}."
 
