@@ -83,8 +83,9 @@ def write(
     # Without `found`, any member's id will do, because this id matters only for the bootstrap.
     any_member = old.bootstrap_controller if old else min(addresses, default="")
     if old is not None:
-        is_other = old.controller_id != controller_id and not (changes is not None and store.is_blank())
-        if is_other or old.cluster_uuid != cluster:
+        may_rename = changes is not None and store.is_blank()
+        is_other = old.controller_id != controller_id
+        if (is_other or old.cluster_uuid != cluster) and not may_rename:
             raise BadConf(
                 f"{path} is of controller {old.controller_id} of cluster {old.cluster_uuid}, not of controller"
                 f" {controller_id} of cluster {cluster}: {_NOT_A_CLONE if is_other else _SAME_NAME}"
@@ -108,6 +109,7 @@ def write(
     new = msgspec.structs.replace(
         old or ControllerConf(controller_id=controller_id, generation=0, cluster_uuid=cluster),
         controller_id=controller_id,
+        cluster_uuid=cluster,
         bootstrap_controller=controller_id if found else any_member,
         bootstrapped=exists or not found,
         db_bind_addresses=listed.addresses,

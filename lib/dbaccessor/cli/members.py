@@ -10,7 +10,7 @@ from dbaccessor import errors
 from dbaccessor.backup.recover import force_new_cluster
 from dbaccessor.cli import interrupts, member_status
 from dbaccessor.member.policy import remedies
-from dbaccessor.standalone import command_socket
+from dbaccessor.standalone import command_socket, member_names
 from dbaccessor.standalone.command_socket import Request
 from dbaccessor.support.sanitize import plain
 
@@ -44,10 +44,11 @@ def _request(options: argparse.Namespace) -> Request:
     else:
         old = options.first
         new = vars(options).get("second")
-    new_id, _, address = (new or "").rpartition("=")
-    if new is not None and not address.strip():
+    if new is None:
+        return Request(options.command, old)
+    if not new.rpartition("=")[2].strip():
         raise errors.Refused("give the new member as ADDRESS or ID=ADDRESS")
-    return Request(options.command, old, new_id.strip(), address.strip())
+    return Request(options.command, old, *member_names.entry(options.command, new))
 
 
 def _check_writer(directory: Path, command: str) -> None:

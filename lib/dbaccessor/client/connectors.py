@@ -23,6 +23,7 @@ from dbaccessor.network.raft_terms import LocalTerms, RemoteTerms, Terms
 from dbaccessor.network.tls import tls_contexts
 from dbaccessor.network.tls.cert_files import BadCredentials
 from dbaccessor.state.identity import Epoch, dqlite_id_of
+from dbaccessor.support.text import spelling
 
 _OWN_SECONDS = 0.2
 _OTHER = "is of another cluster or epoch"
@@ -327,7 +328,7 @@ class OutsideConnector(Connector):
         own, found = self._epoch, answer.epoch
         if found is None:
             return _OTHER
-        if self._uuid not in (None, answer.cluster_uuid):
+        if self._uuid not in (None, answer.cluster_uuid, spelling.clean(answer.cluster_uuid)):
             return f"{_OTHER}: its cluster is named {answer.cluster_uuid}, not {self._uuid}"
         if objection := self._other_cluster(answer, found):
             return objection

@@ -96,7 +96,7 @@ class AddressBook:
     addresses: Mapping[str, str] = field(default_factory=dict)
 
     def is_same(self, one: str, other: str) -> bool:
-        return host_port.with_port(one, self.port) == host_port.with_port(other, self.port)
+        return host_port.comparable(one, self.port) == host_port.comparable(other, self.port)
 
     def describe(self, address: str) -> str:
         try:

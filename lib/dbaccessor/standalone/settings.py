@@ -21,10 +21,11 @@ from dbaccessor.client.following_connector import FollowingConnector
 from dbaccessor.modes import Rule
 from dbaccessor.network.tls import cert_files
 from dbaccessor.network.tls.tls_contexts import Keyring
+from dbaccessor.standalone import member_names, paths
 from dbaccessor.state import member_list
 from dbaccessor.state.reading import NewerFile, StateReader
 from dbaccessor.support import decoding
-from dbaccessor.support.text import host_port, pem
+from dbaccessor.support.text import host_port, pem, spelling
 from dbaccessor.support.text import reader as text_reader
 
 Location = str | os.PathLike[str]
@@ -34,7 +35,7 @@ Members = str | Iterable[str] | Mapping[str, str] | None
 DEFAULT_CLUSTER = "embedded"
 # In the folder `tls` of a client that was given no `members`. It is read again for each search for the leader.
 MEMBERS_FILE = "members"
-_SWITCH = ("false", "true", "0", "1", "off", "on")
+_SWITCH = ("false", "true", "0", "1", "off", "on", "no", "yes")
 _MAKE_SECRET = "make one with `python -m dbaccessor.authority found DIR`, and copy DIR/authority.json to every member"
 _MAKE_CLIENT = "make a client's files with `python -m dbaccessor.authority client`"
 
@@ -59,6 +60,7 @@ class Settings:
     """`address` is None for a client. A client on a member's machine has only `directory`.
 
     `members` has pairs of id and address. Where the caller gave no id, the address stands in for it.
+    `cluster` is as the caller has typed it, because an existing cluster may have exactly that name.
     """
 
     directory: Path | None
@@ -99,6 +101,15 @@ class Settings:
         folder = self.directory / cert_files.DIRECTORY if self.directory and self.secret else self.tls
         return None if folder is None else Keyring(folder)
 
+    @property
+    def cluster_name(self) -> str:
+        """The name that a new cluster gets."""
+        return spelling.clean(self.cluster or "") or DEFAULT_CLUSTER
+
+    def means_cluster(self, name: str) -> bool:
+        """Return whether `cluster` means this name, in which a version up to 0.4.0 may have left quotes or spaces."""
+        return bool(name) and (spelling.clean(name) or DEFAULT_CLUSTER) == self.cluster_name
+
     def count_members(self) -> int:
         """Return how many of `members` have not been removed by a command."""
         if self.directory is None or (written := conf.written_conf(self.directory)) is None:
@@ -108,15 +119,16 @@ class Settings:
 
     def connector(self) -> OutsideConnector:
         """Return a new connector to the cluster. Raises Refused."""
+        cluster = spelling.clean(self.cluster or "") or None
         if self.directory is None and self.tls is not None and not self.members:
             return FollowingConnector(
-                _follow_file(self.tls / MEMBERS_FILE, self.port), self.port, self.cluster, self.keyring
+                _follow_file(self.tls / MEMBERS_FILE, self.port), self.port, cluster, self.keyring
             )
         if self.directory is None:
-            return FollowingConnector(lambda: dict(self.members), self.port, self.cluster, self.keyring)
+            return FollowingConnector(lambda: dict(self.members), self.port, cluster, self.keyring)
         if self.members:
             listed = dict(self.members) | ({self.listed_id: _from_here(self.listen_address)} if self.listen else {})
-            return DirectoryConnector(self.directory, lambda: listed, self.port, self.cluster, self.keyring)
+            return DirectoryConnector(self.directory, lambda: listed, self.port, cluster, self.keyring)
         reader = conf.ConfReader(self.directory / conf.FILE_NAME)
         reader.read()
         if (first := reader.conf) is None:
@@ -149,33 +161,49 @@ def parse(directory: Location | None, address: str | None, members: Members, **o
     if unknown := options.keys() - Options.__optional_keys__:
         raise TypeError(f"unknown option {min(unknown)!r}")
     port = _number("port", options.get("port"), Settings.port, 65535)
-    own = None if address is None else _member_address("address", address)
-    addresses = _addresses(members, port) or ({own: own} if own else {})
-    if own is not None:  # The list may spell the common port out, or leave it away.
-        own = next((a for a in addresses.values() if host_port.split(a, port) == host_port.split(own, port)), own)
+    state_dir = _directory(directory)
+    own = None if address is None else member_names.address("address", _text("address", address))
+    addresses = _addresses(members, port, state_dir) or ({own: own} if own else {})
+    if own is not None and own not in addresses.values():  # The list may spell it in another way.
+        own = member_names.find(own, {listed: listed for listed in addresses.values()}, port) or own
     cluster = _text("cluster", options.get("cluster"))
-    listen = options.get("listen")
+    listen = spelling.clean(_text("listen", options.get("listen")))
     value_mib = _number("max_value_mib", options.get("max_value_mib"), 0, conf.MAX_VALUE_MIB, conf.MIN_VALUE_MIB)
     settings = Settings(
-        _directory(directory),
+        state_dir,
         own,
         tuple(sorted(addresses.items())),
         secret=_private_path("secret", options.get("secret"), _MAKE_SECRET),
         tls=_private_path("tls", options.get("tls"), _MAKE_CLIENT, must_exist=False),
         port=port,
         cluster=cluster or (DEFAULT_CLUSTER if own else None),
-        departed=tuple(_entries("departed", options.get("departed"))),
-        failure_domain=_text("failure_domain", options.get("failure_domain")),
+        departed=_departed(options.get("departed"), state_dir),
+        failure_domain=_failure_domain(options.get("failure_domain"), state_dir),
         network_latency_ms=_number(
             "network_latency_ms", options.get("network_latency_ms"), Settings.network_latency_ms, 10_000
         ),
-        listen=None if listen in (None, "") else str(_address("listen", listen)),
+        listen=str(member_names.host_and_port("listen", listen)) if listen else None,
         local_reads=_switch("local_reads", options.get("local_reads"), Settings.local_reads),
         max_value_mib=value_mib or None,
     )
     if problem := _problem(settings):
         raise errors.Refused(problem)
+    if settings.secret is not None:  # Without one, an empty list is the usual way to run alone during development.
+        check_complete(settings, members)
     return settings
+
+
+def check_complete(settings: Settings, members: Members) -> None:
+    """Raise Refused if a new member would bootstrap alone because `members` seems to have lost its other entries."""
+    if len(settings.members) > 1 or not _is_new(settings.directory):
+        return
+    if isinstance(members, str) or (isinstance(members, list | tuple) and members):
+        text = spelling.trim(_joined("members", members))
+        if not spelling.words(text) or text.endswith((",", ";")) or spelling.has_comment(text):
+            raise errors.Refused(
+                f"`members` is {text[:80]!r}, which is empty or cut off, so this member would start a cluster of its"
+                f" own: list all members, with commas and without spaces; to run alone, list only {settings.address}"
+            )
 
 
 def pack(settings: Settings) -> dict[str, Any]:
@@ -199,7 +227,7 @@ def _follow_file(path: Path, port: int) -> Callable[[], Mapping[str, str]]:
 
     def read() -> dict[str, str]:
         try:
-            if found := _addresses(text_reader.read(path), port):
+            if found := _addresses(text_reader.read(path), port, None):
                 return found
             problem = "it is empty"
         except PermissionError:
@@ -261,28 +289,63 @@ def _problem(settings: Settings) -> str | None:
     return None
 
 
-def _addresses(members: Members, port: int) -> dict[str, str]:
+def _addresses(members: Members, port: int, directory: Path | None) -> dict[str, str]:
     if isinstance(members, Mapping):
-        pairs: list[tuple[str, object]] = [(str(member), address) for member, address in members.items()]
-    else:
-        pairs = [(member.strip(), a) for member, _, a in (e.rpartition("=") for e in _entries("members", members))]
-    addresses: dict[str, str] = {}
-    owners: dict[tuple[str, int], str] = {}
-    for given_id, given in pairs:
-        address = _member_address("members", given)
-        member = given_id or address
-        if addresses.setdefault(member, address) != address:
-            raise errors.Refused(f"`members` has two addresses for {member}: give each member an id of its own")
-        if (owner := owners.setdefault(host_port.split(address, port), member)) != member:
-            raise errors.Refused(f"members {owner} and {member} both have {address}: give each its own host or port")
-    return addresses
+        return member_names.by_id(((str(i), _text("members", address)) for i, address in members.items()), port)
+    text = _joined("members", members)
+    # Versions up to 0.4.0 split only at commas, and took any text as an id. Their clusters keep those ids.
+    entries = (entry.rpartition("=") for entry in text.split(",") if entry.strip())
+    literal = [(member.strip(), address) for member, _, address in entries]
+    odd_ids = {member for member, _ in literal if not member_names.is_plain_id(member)}
+    if odd_ids and odd_ids & _stored_ids(directory):
+        return member_names.by_id(literal, port)
+    try:
+        return member_names.parse(text, port)
+    except errors.Refused:
+        if directory is None and odd_ids:  # A client learns the true ids from the members.
+            return member_names.by_id(literal, port)
+        raise
 
 
-def _entries(argument: str, given: object) -> list[str]:
-    entries = () if given is None else given.split(",") if isinstance(given, str) else given
-    if not isinstance(entries, Iterable) or isinstance(entries, bytes | bytearray):
+def _departed(given: object, directory: Path | None) -> tuple[str, ...]:
+    text = _joined("departed", given)
+    literal = [entry.strip() for entry in text.split(",") if entry.strip()]
+    cleaned = spelling.words(text) if literal else []
+    odd_ids = set(literal) - set(cleaned)
+    return tuple(literal if odd_ids and odd_ids & _stored_ids(directory) else cleaned)
+
+
+def _stored_ids(directory: Path | None) -> set[str]:
+    if directory is None:
+        return set()
+    if (written := conf.written_conf(directory)) is not None:
+        return {*written.db_bind_addresses, *written.departed}
+    with contextlib.suppress(OSError, NewerFile):
+        if (identity := StateReader(directory).identity()) is not None:
+            return {identity.controller_id}
+    return set()
+
+
+def _is_new(directory: Path | None) -> bool:
+    return directory is not None and not paths.has_member(directory)
+
+
+def _failure_domain(given: object, directory: Path | None) -> str:
+    text = spelling.clean(_text("failure_domain", given))
+    if (variable := spelling.unexpanded(text)) and _is_new(directory):
+        raise errors.Refused(f"`failure_domain` has the unexpanded variable {variable}: write its value instead")
+    return text
+
+
+def _joined(argument: str, given: object) -> str:
+    """Return a list as one text with commas. A program may have split it in the middle of quotes or brackets."""
+    if given is None or isinstance(given, str):
+        return given or ""
+    if not isinstance(given, Iterable) or isinstance(given, bytes | bytearray):
         raise errors.Refused(f"`{argument}` takes a list, or text with commas, not {type(given).__name__}")
-    return [text for entry in entries if (text := _text(argument, entry).strip())]
+    entries = (_text(argument, entry) for entry in given)
+    # The line break keeps an entry's comment from hiding the following entries.
+    return ",".join(f"{entry}\n" if "#" in entry else entry for entry in entries)
 
 
 def _text(argument: str, given: object) -> str:
@@ -292,37 +355,19 @@ def _text(argument: str, given: object) -> str:
 
 
 def _number(argument: str, given: object, default: int, highest: int, lowest: int = 1) -> int:
-    if given is None or given == "":
+    if given is None or not (text := spelling.clean(str(given))):
         return default
-    text = str(given).strip()
     if not (text.isascii() and text.isdigit() and len(text) < 10 and lowest <= int(text) <= highest):
         raise errors.Refused(f"`{argument}` is {repr(given)[:60]}: give a whole number from {lowest} to {highest}")
     return int(text)
 
 
 def _switch(argument: str, given: object, default: bool) -> bool:
-    if given is None or given == "":
+    if given is None or not (text := spelling.clean(str(given))):
         return default
-    if (text := str(given).strip().lower()) not in _SWITCH:
+    if text.lower() not in _SWITCH:
         raise errors.Refused(f"`{argument}` is {repr(given)[:60]}: give true or false")
-    return bool(_SWITCH.index(text) % 2)
-
-
-def _address(argument: str, given: object) -> host_port.HostPort:
-    try:
-        return host_port.parse(_text(argument, given).strip())
-    except host_port.BadAddress as error:
-        raise errors.Refused(f"`{argument}`: {error}") from None
-
-
-def _member_address(argument: str, given: object) -> str:
-    place = _address(argument, given)
-    if place.is_wildcard:
-        raise errors.Refused(
-            f"{place.host} names no machine: give the address at which the other members reach this one, and"
-            f" {place.host} as `listen`"
-        )
-    return str(place)
+    return bool(_SWITCH.index(text.lower()) % 2)
 
 
 def _directory(given: Location | None) -> Path | None:
@@ -332,18 +377,23 @@ def _directory(given: Location | None) -> Path | None:
             ' dbaccessor.connect(tls="FOLDER", database="NAME")'
         )
     try:
-        return _path(given)
+        return None if given is None else paths.directory(os.fspath(given)).resolve()
     except (OSError, ValueError, TypeError, RuntimeError):
         raise errors.Refused(f"`directory` is {repr(given)[:60]}: give the path of a folder for the data") from None
 
 
 def _private_path(argument: str, given: Location | None, remedy: str, *, must_exist: bool = True) -> Path | None:
-    """Like `_path`, but an error never quotes the value: it may be the key itself, in any encoding."""
+    """Return the absolute path. An error never quotes the value: it may be the key itself, in any encoding."""
     if given is None:
         return None
     try:
-        path = _path(given)
-        if path is not None and (path.exists() or not (must_exist or pem.may_be_key(str(given)))):
+        if (literal := _path(given)).exists():
+            return literal
+        text = spelling.clean(os.fspath(given))
+        path = _path(text)
+        if not path.exists() and spelling.unexpanded(text):
+            raise errors.Refused(f"the path in `{argument}` has an unexpanded variable: write its value instead")
+        if path.exists() or not (must_exist or pem.may_be_key(text)):
             return path
     except PermissionError:
         raise errors.Refused(f"this user may not read the path in `{argument}`") from None
@@ -352,7 +402,7 @@ def _private_path(argument: str, given: Location | None, remedy: str, *, must_ex
     raise errors.Refused(f"`{argument}` takes a path, not a file's content, and this path does not exist: {remedy}")
 
 
-def _path(given: Location | None) -> Path | None:
+def _path(given: Location) -> Path:
     if given == "":
         raise ValueError("an empty path would mean the current folder")
-    return None if given is None else Path(given).expanduser().resolve()
+    return Path(given).expanduser().resolve()

@@ -194,7 +194,7 @@ def _apply_commands(
     """Apply rows 1 and 4: the removals, and then the additions."""
 
     def place(address: str) -> str:
-        return host_port.with_port(address, old.dqlite_port)
+        return host_port.comparable(address, old.dqlite_port)
 
     applied = old.changes.members if old.changes else {}
     nodes = {local_id, *(node.controller_id for node in learned.known)}

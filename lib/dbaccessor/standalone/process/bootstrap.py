@@ -35,7 +35,7 @@ async def may_bootstrap(settings: Settings, state_dir: Path, on_wait: Callable[[
     members = dict(settings.members)
     store = Store(state_dir)
     has_data = store.identity() is not None or (store.data_dir.is_dir() and any(store.data_dir.iterdir()))
-    if has_data or natural_order.sort(members)[0] != settings.listed_id:
+    if has_data or min(members, key=_rank) != settings.listed_id:
         return False
     del members[settings.listed_id]
     dialer = Dialer(Caller(), AddressBook(settings.port), timing.for_latency(settings.network_latency_ms))
@@ -48,6 +48,11 @@ async def may_bootstrap(settings: Settings, state_dir: Path, on_wait: Callable[[
             return True
         on_wait(f"this member has no data, and founds the cluster only when all others answer: {'; '.join(problems)}")
         await asyncio.sleep(_PAUSE_SECONDS)
+
+
+def _rank(member: str) -> list[str | int]:
+    """Return the sort key of an id. Only some machines' lists may have a final dot in a name."""
+    return natural_order.key(member.replace(".:", ":").removesuffix("."))
 
 
 def _knows_a_cluster(answer: Answer) -> bool:
@@ -89,7 +94,7 @@ async def hear_cluster(settings: Settings, on_wait: Callable[[str], None]) -> Ch
 
 def _counts(hello: Hello, settings: Settings, local_id: str) -> bool:
     """Return whether the caller's cluster has this member's name, and a member with its id or address."""
-    if hello.cluster_uuid != settings.cluster or hello.changes is None:
+    if not settings.means_cluster(hello.cluster_uuid) or hello.changes is None:
         return False
     book = AddressBook(settings.port)
     members = hello.changes.members.items()
@@ -123,4 +128,5 @@ async def _ask(dialer: Dialer, member: str, address: str) -> Answer | str:
     if answer.controller_id == member or (member == address and dialer.book.is_same(answer.address, address)):
         return answer
     conversation.look_elsewhere()
-    return f"{address} does not answer as member {member}, but as {answer.controller_id or 'none'}"
+    problem = f"{address} does not answer as member {member}, but as {answer.controller_id or 'none'}"
+    return f"{problem} (give every machine the same `members`)"

@@ -199,12 +199,23 @@ class Member:
             tasks = [group.create_task(part) for part in (commands, accessor.keep_copy(), self._serve(accessor))]
             while not self.has_served:
                 await asyncio.sleep(_TICK_SECONDS)
+                self._adopt_cluster_name(accessor)
                 real = accessor._worker.id_in_cluster if accessor._worker is not None else None
                 if real and (renamed := self._settings.with_local_id(real)) and Store(self._state_dir).is_blank():
                     for task in tasks:
                         task.cancel()
                     return renamed
         raise AssertionError("the node runs until it is cancelled")
+
+    def _adopt_cluster_name(self, accessor: DbAccessor) -> None:
+        """Let a member without data join a cluster in whose name an earlier version has left quotes or spaces."""
+        if (worker := accessor._worker) is None or worker.conf is None:
+            return
+        answers = worker.view.last_answers.values()
+        names = {answer.cluster_uuid for answer in answers if self._settings.means_cluster(answer.cluster_uuid)}
+        if len(names) == 1 and worker.conf.cluster_uuid not in names and Store(self._state_dir).is_blank():
+            member_conf.write(self._settings, self._state_dir, found=False, cluster=names.pop())
+            worker.nudge()
 
     def _save(self, changes: Changes, nodeless: Collection[str]) -> None:
         member_conf.write(self._settings, self._state_dir, found=False, news=changes, nodeless=nodeless)

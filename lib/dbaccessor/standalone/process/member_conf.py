@@ -6,9 +6,12 @@ from collections.abc import Collection
 from pathlib import Path
 
 from dbaccessor import conf, ownconf
-from dbaccessor.standalone.settings import DEFAULT_CLUSTER, Settings
+from dbaccessor.standalone import member_names
+from dbaccessor.standalone.settings import Settings
 from dbaccessor.state import member_list
+from dbaccessor.state.identity import Identity
 from dbaccessor.state.reading import StateReader
+from dbaccessor.support.text import spelling
 
 
 def write(
@@ -18,28 +21,29 @@ def write(
     found: bool,
     news: conf.Changes | None = None,
     nodeless: Collection[str] = (),
+    cluster: str | None = None,
 ) -> None:
     """Write controller.conf. `news` and `nodeless` are as in `member_list.Arguments`.
 
-    Raises BadConf, and then leaves the file as it is.
+    `cluster` is how the other members spell the cluster's name. Raises BadConf, and then leaves the file as it is.
     """
+    reader = StateReader(state_dir)
+    written = conf.written_conf(state_dir)
     arguments = member_list.Arguments(
         local_id=settings.local_id,
         listed_id=settings.listed_id,
         members=dict(settings.members),
-        departed=settings.departed,
+        departed=_departed(settings, written),
         news=news,
         nodeless=nodeless,
     )
-    reader = StateReader(state_dir)
-    written = conf.written_conf(state_dir)
     listed = member_list.decide(arguments, member_list.Stored(written, reader.members(), reader.identity()))
     _check_secret(settings, state_dir, written, listed.departed)
     ownconf.write(
         state_dir,
         arguments.local_id,
         listed.addresses,
-        cluster=settings.cluster or DEFAULT_CLUSTER,
+        cluster=cluster or _cluster_name(settings, written or reader.identity(), found=found),
         found=found,
         departed=listed.departed,
         tls="off" if settings.secret is None else "required",
@@ -52,6 +56,26 @@ def write(
         kept=listed.kept,
         forgotten=listed.forgotten,
     )
+
+
+def _cluster_name(settings: Settings, stored: conf.ControllerConf | Identity | None, *, found: bool) -> str:
+    if stored is not None and settings.means_cluster(stored.cluster_uuid):
+        return stored.cluster_uuid
+    # A member may still join a cluster that has got such a name from an earlier version.
+    if found and (variable := spelling.unexpanded(settings.cluster_name)):
+        raise conf.BadConf(f"`cluster` has the unexpanded variable {variable}: write its value instead")
+    return settings.cluster_name
+
+
+def _departed(settings: Settings, written: conf.ControllerConf | None) -> set[str]:
+    """Return `departed`, and the ids of the members whose addresses it spells in another way than the file does."""
+    departed = set(settings.departed)
+    if written is None:
+        return departed
+    listed = written.db_bind_addresses
+    # An entry that is stored as departed has had its effect. A new member may have that address by now.
+    unknown = departed - {*listed.values(), *written.departed}
+    return departed | {i for word in unknown if (i := member_names.find(word, listed, written.dqlite_port))}
 
 
 def _check_secret(

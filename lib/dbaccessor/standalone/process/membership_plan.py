@@ -14,6 +14,7 @@ from typing import Final
 from dbaccessor import errors
 from dbaccessor.conf import Change, Changes, ControllerConf
 from dbaccessor.dqlite import quorum
+from dbaccessor.standalone import member_names
 from dbaccessor.standalone.command_socket import Request
 from dbaccessor.support import natural_order
 from dbaccessor.support.text import host_port
@@ -51,8 +52,8 @@ class Facts:
 
     def listed_at(self, address: str) -> str | None:
         port = self.conf.dqlite_port
-        place = host_port.with_port(address, port)
-        return next((i for i, a in self.conf.db_bind_addresses.items() if host_port.with_port(a, port) == place), None)
+        place = host_port.comparable(address, port)
+        return next((i for i, a in self.conf.db_bind_addresses.items() if host_port.comparable(a, port) == place), None)
 
     def is_only_invited(self, member: str) -> bool:
         return member in self.changes.members and member not in self.nodes | self.remembered
@@ -104,8 +105,10 @@ def _find(word: str, facts: Facts) -> str:
     listed = facts.conf.db_bind_addresses
     if word in (*listed, *facts.nodes, *facts.conf.departed):
         return word
-    if member := facts.listed_at(word):
-        return member
+    removed = {i: _last_address(i, facts) for i in facts.conf.departed}
+    for addresses in (listed, removed):
+        if word and (member := member_names.find(word, addresses, facts.conf.dqlite_port)):
+            return member
     raise errors.Refused(f"there is no member {word}; there are {', '.join(natural_order.sort(listed))}")
 
 
@@ -137,7 +140,7 @@ def _add(member: str, address: str, facts: Facts, instead_of: str = "") -> dict[
     if member in facts.departed:
         raise errors.Refused(f"{member} is in `departed`: give another id, or restart all members without that entry")
     before = _last_address(member, facts)
-    moves = before and host_port.with_port(before, conf.dqlite_port) != host_port.with_port(address, conf.dqlite_port)
+    moves = before and host_port.comparable(before, conf.dqlite_port) != host_port.comparable(address, conf.dqlite_port)
     if moves and not (member in conf.db_bind_addresses and facts.is_only_invited(member)):
         # If the old machine returned, each of the two would take the other's place again and again.
         raise errors.Refused(f"the id {member} belongs to the machine at {before}: give the new machine another id")

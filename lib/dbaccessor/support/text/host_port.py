@@ -84,6 +84,11 @@ def with_port(text: str, common_port: int) -> str:
         return text
 
 
+def comparable(text: str, common_port: int) -> str:
+    """Return a text that is equal for all spellings of an address. Never dial it: a final dot matters to DNS."""
+    return with_port(text, common_port).replace(".:", ":")
+
+
 @functools.lru_cache(_CACHED)
 def _ip(host: str) -> ipaddress.IPv4Address | ipaddress.IPv6Address | None:
     try:

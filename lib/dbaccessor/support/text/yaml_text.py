@@ -33,6 +33,8 @@ def safe_errors() -> Iterator[None]:
         yield
     except yaml.MarkedYAMLError as error:
         line = f" in line {error.problem_mark.line + 1}" if error.problem_mark else ""
+        if (error.problem or "").startswith(r"found character '\t'"):
+            raise NotYaml(f"not YAML{line}: it has a tab; use spaces instead") from None
         raise NotYaml(f"not YAML{line}: {_QUOTED.sub('', error.problem or 'unreadable')}") from None
     except yaml.YAMLError:
         raise NotYaml("not YAML: it has characters that YAML does not allow") from None

@@ -7,6 +7,7 @@ import time
 import pytest
 
 import dbaccessor
+from dbaccessor import conf, ownconf
 from dbaccessor.cli import entry_point
 from plugins import member_processes
 from system import preloaded
@@ -123,3 +124,19 @@ def test_serve_says_why_it_cannot_start(serve, tmp_path, words, variables, statu
 
     assert member.wait(60) == status
     assert reason in (said := (tmp_path / "said").read_text()) and "Traceback" not in said
+
+
+def test_a_new_member_joins_a_cluster_that_has_quotes_in_its_name(serve, tmp_path):
+    first = NETWORK + "1"
+    second = NETWORK + "2"
+    ownconf.write(
+        tmp_path / "a", first, {first: first}, cluster='"shop"', found=True, tls="off", changes=conf.Changes()
+    )
+    serve(tmp_path / "a", "--address", first, "--cluster", '"shop"')
+    until(lambda: is_ready(tmp_path / "a"))
+
+    assert entry_point.main(["add-member", str(tmp_path / "a"), f'"{second}"']) == 0
+    serve(tmp_path / "b", "--address", second, "--cluster", '"shop"', "--members", f"{first} {second}\r")
+
+    until(lambda: is_ready(tmp_path / "b"))
+    assert dbaccessor.connect(members=second, cluster='"shop"').execute("SELECT 1").scalar() == 1

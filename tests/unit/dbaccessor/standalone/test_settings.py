@@ -5,7 +5,7 @@ from unittest.mock import Mock
 
 import pytest
 
-from dbaccessor import conf, errors
+from dbaccessor import conf, errors, ownconf
 from dbaccessor.standalone import settings
 from dbaccessor.standalone.process import member_conf
 from dbaccessor.state.identity import Epoch, Identity, Known, Members, Move, node_name
@@ -222,7 +222,7 @@ def test_a_client_with_only_tls_follows_the_last_valid_members_file(tmp_path):
     (tmp_path / "members").write_text("127.0.0.2")
     connector = parsed.connector()
 
-    for text in ("127.0.0.3:9,127.0.0.4\n", "", "not an address"):
+    for text in ("127.0.0.3:9,127.0.0.4\n", "", "not an address!"):
         (tmp_path / "members").write_text(text)
         assert set(connector._addresses_to_ask()) == {"127.0.0.3:9", "127.0.0.4"}
 
@@ -237,3 +237,50 @@ def test_an_unreadable_tls_folder_is_blamed_on_the_user(tmp_path, monkeypatch):
 def test_a_url_as_directory_is_refused_with_the_right_arguments():
     with pytest.raises(errors.Refused, match='tls="FOLDER", database="NAME"'):
         settings.parse("dbaccessor:///app-shop?tls=/var/lib/shop/database", None, ())
+
+
+@pytest.mark.parametrize("form", ['"{}"', "{}\r", "\ufeff{}", " {} \n", "{} # a comment", "'{}'  # it's so"])
+def test_every_option_is_cleaned(tmp_path, form):
+    given = {"address": "DB1.", "members": "db1,db2", "listen": A, "secret": __file__, "port": 9, "cluster": "shop"}
+    given |= {"departed": "x,y", "failure_domain": "rack #2", "max_value_mib": 99, "local_reads": "No"}
+
+    typed = written(tmp_path / "typed", **{name: form.format(value) for name, value in given.items()})
+
+    assert typed == written(tmp_path / "clean", **given)
+    assert typed.failure_domain == "rack #2"
+
+
+@pytest.mark.parametrize("members", ["", '""', "[]", [""], "db1,", "db1 # first db2"])
+def test_an_empty_or_cut_list_founds_no_cluster_but_opens_an_existing_one(tmp_path, members):
+    with pytest.raises(errors.Refused, match="empty or cut off"):
+        written(tmp_path, "db1", members, secret=__file__)
+
+    before = written(tmp_path, "db1", secret=__file__)
+    assert written(tmp_path, "db1", members, secret=__file__) == before
+
+
+@pytest.mark.parametrize("member", ["a=db1 b=db2 c", "\ufeffc", "my node", "$ID"])
+@pytest.mark.parametrize("cluster", ['"shop"', "shop\r", "$NAME", '""'])
+def test_ids_and_names_that_an_earlier_version_stored_stay(tmp_path, member, cluster):
+    before = ownconf.write(tmp_path, member, {member: "db3"}, cluster=cluster, tls="off", changes=conf.Changes())
+
+    assert written(tmp_path, "db3", f"{member}=db3", cluster=cluster) == before
+
+
+def test_no_cluster_is_founded_with_a_variable_as_its_name(tmp_path):
+    with pytest.raises(conf.BadConf, match="unexpanded variable"):
+        member_conf.write(settings.parse(tmp_path, A, None, cluster="${NAME}"), tmp_path, found=True)
+
+
+def test_the_clusters_name_can_change_until_the_directory_has_had_data(tmp_path):
+    written(tmp_path, A, [A, B], cluster="typo")
+    joined(tmp_path, A, B)
+
+    with pytest.raises(conf.BadConf, match="of cluster embedded, not"):
+        written(tmp_path, A, [A, B], cluster="typo")
+
+
+def test_departed_takes_an_address_in_any_spelling(tmp_path):
+    joined(tmp_path, "db1", "db2", "db3")
+
+    assert "db3" in written(tmp_path, "db1", "db1,db2", departed="DB3.:17666").departed

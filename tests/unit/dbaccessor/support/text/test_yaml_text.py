@@ -29,3 +29,8 @@ def test_the_clients_store_quotes_no_password(value):
 def test_the_error_names_the_line():
     with pytest.raises(yaml_text.NotYaml, match="in line 2: mapping values are not allowed"):
         yaml_text.load("a: 1\nb: c: d\n")
+
+
+def test_a_tab_is_named():
+    with pytest.raises(yaml_text.NotYaml, match="line 2: it has a tab"):
+        yaml_text.load("a:\n\tb: 1")

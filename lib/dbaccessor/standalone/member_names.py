@@ -1,0 +1,95 @@
+"""Reads how people name members: an address, a list of `[ID=]ADDRESS`, or one member by its id or address."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable, Mapping
+from typing import Final
+
+from dbaccessor import errors
+from dbaccessor.support.text import host_port, spelling
+
+_NOT_IN_AN_ID: Final = re.compile(rf"[\s=;{spelling.QUOTES}]|^[\[({{](?!.*[\])}}])")
+
+
+def parse(text: str, port: int) -> dict[str, str]:
+    """Return the address for each id in a list. An entry without an id has its address as its id. Raises Refused."""
+    _refuse_variable("members", spelling.clean(text))
+    if any(len(re.findall(r"\s#\s", line)) > 1 for line in text.splitlines()):
+        raise errors.Refused("`members` has several comments in one line, which may hide members: remove them")
+    pairs = []
+    for group in spelling.groups(text):
+        if len({"=" in word for word in group}) > 1:
+            raise errors.Refused(
+                f"`members` has the entry {' '.join(group)[:80]!r}: put commas between members, and no space in an id"
+            )
+        pairs += [entry("members", word) for word in group]
+    return by_id(pairs, port)
+
+
+def entry(argument: str, text: str) -> tuple[str, str]:
+    """Return the id and the address in `[ID=]ADDRESS`. The id is "" if there is none. Raises Refused."""
+    member, _, given = spelling.clean(text).rpartition("=")
+    member = spelling.trim(member)
+    _refuse_variable(argument, member)
+    if not is_plain_id(member):
+        raise errors.Refused(f"`{argument}` has the entry {text[:80]!r}: write each member as ADDRESS or ID=ADDRESS")
+    return member, address(argument, given)
+
+
+def is_plain_id(member: str) -> bool:
+    """Return whether the id has nothing that a mistyped list would leave in it."""
+    return member.isprintable() and not _NOT_IN_AN_ID.search(member) and not spelling.unexpanded(member)
+
+
+def by_id(pairs: Iterable[tuple[str, str]], port: int) -> dict[str, str]:
+    """Return pairs of id and address as a mapping. Raises Refused if two members share an id or an address."""
+    addresses: dict[str, str] = {}
+    owners: dict[tuple[str, int], str] = {}
+    for given_id, given in pairs:
+        found = address("members", given)
+        member = given_id or found
+        if addresses.setdefault(member, found) != found:
+            raise errors.Refused(f"`members` has two addresses for {member}: give each member an id of its own")
+        if (owner := owners.setdefault(host_port.split(found, port), member)) != member:
+            raise errors.Refused(f"members {owner} and {member} both have {found}: give each its own host or port")
+    return addresses
+
+
+def find(word: str, addresses: Mapping[str, str], port: int) -> str | None:
+    """Return the id of the member that an id, an address or `ID=ADDRESS` names. None unless exactly one fits."""
+    for spelt in (word, spelling.clean(word)):
+        if spelt in addresses:
+            return spelt
+    member, _, given = spelling.clean(word).rpartition("=")
+    wanted = host_port.comparable(given, port)
+    found = [i for i, a in addresses.items() if host_port.comparable(a, port) == wanted and member in ("", i)]
+    return found[0] if len(found) == 1 else None
+
+
+def address(argument: str, given: str) -> str:
+    """Return a member's address in the spelling that we store. Raises Refused."""
+    found = host_and_port(argument, given)
+    if found.is_wildcard:
+        raise errors.Refused(
+            f"{found.host} names no machine: give the address at which the other members reach this one, and"
+            f" {found.host} as `listen`"
+        )
+    return str(found)
+
+
+def host_and_port(argument: str, given: str) -> host_port.HostPort:
+    """Return the parts of an address, which may be a wildcard. Raises Refused."""
+    text = spelling.clean(given)
+    try:
+        return host_port.parse(text)
+    except host_port.BadAddress as error:
+        _refuse_variable(argument, text)
+        if "://" in text:  # The message does not quote it, because a URL may have a password.
+            raise errors.Refused(f"`{argument}` has a URL: give only HOST or HOST:PORT") from None
+        raise errors.Refused(f"`{argument}`: {error}") from None
+
+
+def _refuse_variable(argument: str, text: str) -> None:
+    if variable := spelling.unexpanded(text):
+        raise errors.Refused(f"`{argument}` has the unexpanded variable {variable}: write its value instead")

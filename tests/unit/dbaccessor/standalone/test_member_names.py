@@ -1,0 +1,62 @@
+"""A list of members means the same however it was typed, or gets an error that names the cause."""
+
+import pytest
+
+from dbaccessor import errors
+from dbaccessor.standalone import member_names
+
+
+@pytest.mark.parametrize(
+    "entries", [("db1", "db2:9"), ("a=db1", "b=db2"), ("[::1]:1", "[::2]"), ("a=::1", "b=[::2]:2")]
+)
+@pytest.mark.parametrize(
+    "form",
+    [
+        "{} {}",
+        "{}, {},",
+        "{};{}",
+        "{}\t{}\r",
+        "{}\r\n{}\r\n",
+        "\ufeff{},\xa0{}",
+        '"{},{}"',
+        "'{} {}' # all, for now",
+        "\u201c{},{}\u201d",
+        '"{}" "{}"',
+        '["{}", "{}"]',
+        "[{}, {}]",
+        "({} {})",
+        "- {} # first\n- {} # second\n",
+        "{},\\\n  {}",
+    ],
+)
+def test_parse_reads_a_list_as_people_type_it(form, entries):
+    found = member_names.parse(form.format(*entries), 17666)
+
+    assert found == member_names.by_id((entry.rpartition("=")[::2] for entry in entries), 17666)
+
+
+@pytest.mark.parametrize(
+    ("text", "cause"),
+    [
+        ("db1 c=db3", "put commas between members"),
+        ("a=db1|b=db2", "ADDRESS or ID=ADDRESS"),
+        ('"a=db1,b=db2', "ADDRESS or ID=ADDRESS"),
+        ("[a=db1,b=db2", "ADDRESS or ID=ADDRESS"),
+        ("$ID=db1", r"unexpanded variable \$ID"),
+        ("db1,$(POD).shop", r"unexpanded variable \$\(POD\)"),
+        ("{{ members }}", "unexpanded variable"),
+        ("a=https://db1:2380", "has a URL"),
+        ("db1 db2 # old db3 # new", "several comments"),
+    ],
+)
+def test_parse_names_the_cause(text, cause):
+    with pytest.raises(errors.Refused, match=cause):
+        member_names.parse(text, 17666)
+
+
+@pytest.mark.parametrize(
+    ("word", "member"),
+    [("a", "a"), ('"a"\r', "a"), ("DB1.", "a"), ("db1:17666", "a"), ("a=db1", "a"), ("db2", "db2"), ("b=db1", None)],
+)
+def test_find_takes_an_id_before_an_address(word, member):
+    assert member_names.find(word, {"a": "db1", "b": "db2", "db2": "db3"}, 17666) == member
