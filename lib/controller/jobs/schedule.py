@@ -5,34 +5,55 @@ from __future__ import annotations
 import datetime
 import math
 import zoneinfo
-from typing import Final
+from dataclasses import replace
 
 from cronsim import CronSim, CronSimError
 
+from controller.jobs import cron
 from controller.jobs.definition import Definition
 
-_NICKNAMES: Final = {
-    "@hourly": "0 * * * *",
-    "@daily": "0 0 * * *",
-    "@midnight": "0 0 * * *",
-    "@weekly": "0 0 * * 0",
-    "@monthly": "0 0 1 * *",
-    "@yearly": "0 0 1 1 *",
-    "@annually": "0 0 1 1 *",
-}
+
+def normalized(definition: Definition) -> Definition:
+    """Return the definition with its schedule in the spelling that every release can read. Raises ValueError."""
+    if definition.cron is None:
+        return definition
+    if not isinstance(definition.cron, str):
+        raise ValueError(f"`cron` must be one text: {cron.FORM}")
+    inline_zone, text = cron.split_zone(definition.cron)
+    zone = cron.zone_name(inline_zone or definition.timezone)
+    if cron.zone_name(definition.timezone) not in ("UTC", zone):
+        raise ValueError(f"`cron` names the time zone {zone}, but `timezone` is {definition.timezone}: remove one")
+    if (seconds := cron.interval_seconds(text)) is not None:
+        if zone != "UTC":
+            raise ValueError(
+                f"{text!r} is an interval, which ignores the time zone: remove the zone, or name the hours"
+            )
+        return replace(definition, every_seconds=seconds, cron=None, timezone=zone)
+    text = cron.translate(text)
+    is_unchanged = (text, zone) == (definition.cron, definition.timezone)
+    return definition if is_unchanged else replace(definition, cron=text, timezone=zone)
 
 
 def check(definition: Definition, now: float) -> None:
-    """Raise ValueError if the schedule is wrong, or never due."""
+    """Raise ValueError if a new schedule is wrong, ambiguous, or never due.
+
+    The other functions accept an ambiguous schedule, because an earlier release may have installed it.
+    """
+    definition = normalized(definition)
+    if definition.cron is None:
+        return
+    if (problem := cron.problem(definition.cron, definition.timezone)) is not None:
+        raise ValueError(problem)
     try:
-        if definition.is_scheduled and next_slot(definition, now) == math.inf:
+        if next_slot(definition, now) == math.inf:
             raise ValueError(f"the cron expression {definition.cron!r} is never due")
     except CronSimError as error:
-        raise ValueError(f"{definition.cron!r} is no cron expression, such as '30 3 * * *': {error}") from error
+        raise ValueError(f"{definition.cron!r} is no cron expression ({str(error).lower()}): {cron.FORM}") from error
 
 
 def next_slot(definition: Definition, after: float) -> float:
     """Return the first slot later than `after`; infinity if there is none."""
+    definition = normalized(definition)
     if (every := definition.every_seconds) is not None:
         return (after // every + 1) * every
     # When the clocks go back, cronsim may return a time of the first pass through the repeated hour.
@@ -42,6 +63,7 @@ def next_slot(definition: Definition, after: float) -> float:
 
 def due_slot(definition: Definition, after: float, now: float) -> float | None:
     """Return the latest slot that is later than `after` and not later than `now`. Earlier ones are skipped."""
+    definition = normalized(definition)
     if (first := next_slot(definition, after)) > now:
         return None
     if (every := definition.every_seconds) is not None:
@@ -57,9 +79,6 @@ def due_slot(definition: Definition, after: float, now: float) -> float | None:
 
 
 def _cron(definition: Definition, start: float) -> CronSim:
-    try:
-        zone = zoneinfo.ZoneInfo(definition.timezone)
-    except (KeyError, ValueError, OSError) as error:
-        raise ValueError(f"{definition.timezone!r} is no time zone, such as 'Europe/Berlin'") from error
+    zone = zoneinfo.ZoneInfo(definition.timezone)
     text = (definition.cron or "").strip()
-    return CronSim(_NICKNAMES.get(text, text), datetime.datetime.fromtimestamp(start, zone))
+    return CronSim(cron.NICKNAMES.get(text, text), datetime.datetime.fromtimestamp(start, zone))

@@ -137,10 +137,14 @@ class Installation:
         if ending.error is not None:
             is_missing = ending.error.startswith("ModuleNotFoundError")
             raise errors.Refused(f"the trial has failed: {ending.error}{_MODULE_REMEDY if is_missing else ''}")
+        installed = (await self._database.run(store.catalogue, read_only=True)).jobs
         try:
-            definitions = decoding.convert(ending.result, dict[str, Definition])
-            for definition in definitions.values():
-                schedule.check(definition, time.time())
+            declared = decoding.convert(ending.result, dict[str, Definition])
+            definitions = {name: schedule.normalized(definition) for name, definition in declared.items()}
+            for name, definition in definitions.items():
+                # A new version may keep the job's schedule, even one that only an earlier release accepted.
+                if name not in installed or installed[name].definitions[name].schedule != definition.schedule:
+                    schedule.check(definition, time.time())
                 patches.parse(definition)
         except (ValueError, msgspec.ValidationError) as error:
             raise errors.Refused(str(error)) from error

@@ -1,8 +1,10 @@
 import datetime
+import re
+from pathlib import Path
 
 import pytest
 
-from controller.jobs import schedule
+from controller.jobs import job, schedule
 from controller.jobs.definition import Definition
 
 
@@ -20,7 +22,7 @@ def test_only_the_latest_missed_slot_is_due():
 
 
 @pytest.mark.parametrize("day", ["2030-03-30", "2030-10-26"], ids=["clocks go forward", "clocks go back"])
-@pytest.mark.parametrize(("cron", "count"), [("30 2 * * *", 3), ("*/30 * * * *", 144)])
+@pytest.mark.parametrize(("cron", "count"), [("30 2 * * *", 3), ("30 2 ? * FRI-MON", 3), ("*/30 * * * *", 144)])
 def test_each_slot_is_due_once_when_the_clocks_change(day, cron, count):
     definition, slots = Definition(cron=cron, timezone="Europe/Berlin"), []
     cursor = start = at(f"{day}T00:00")
@@ -38,7 +40,27 @@ def test_each_slot_is_due_once_when_the_clocks_change(day, cron, count):
     [
         ({"cron": "every night"}, "no cron expression"),
         ({"cron": "0 0 30 2 *"}, "no cron expression|never due"),
-        ({"cron": "@daily", "timezone": "Berlin"}, "no time zone"),
+        ({"cron": "@daily", "timezone": "New York"}, "no time zone.*'America/New_York'"),
+        ({"cron": "@daily", "timezone": "GMT+2"}, "'Europe/Berlin'; an offset or an abbreviation"),
+        ({"cron": "@daily", "timezone": "est"}, "no daylight saving time"),
+        ({"cron": "TZ=Asia/Tokyo @daily", "timezone": "Europe/Berlin"}, "remove one"),
+        ({"cron": "30 2 * * * *"}, r"6 fields.*second.*'2 \* \* \* \*'.*year.*'30 2 \* \* \*' \(At 02:30"),
+        ({"cron": "0 30 2 ? * 2 2030"}, "7 fields.*1 is Monday here"),
+        ({"cron": "*/10 * * * * *"}, "for an interval of seconds, use `every`"),
+        ({"cron": "0 3 * * * /usr/bin/export"}, "of five fields"),
+        ({"cron": ""}, "of five fields"),
+        ({"cron": ["@daily"]}, "one text"),
+        ({"cron": "*/90 * * * *"}, r"timedelta\(minutes=90\)"),
+        ({"cron": "0 0/36 * * *"}, r"timedelta\(hours=36\)"),
+        ({"cron": "0 0 * * MON/14"}, r"timedelta\(days=14\)"),
+        ({"cron": "0 24-2 * * *"}, "bad hour"),
+        ({"cron": "H 3 * * *"}, "random time"),
+        ({"cron": "@reboot"}, "leave `cron` out"),
+        ({"cron": "@nightly"}, "one of @hourly"),
+        ({"cron": "@every 5"}, "units s, m, h or d"),
+        ({"cron": "@every 500ms"}, "whole seconds"),
+        ({"cron": "@every 1 month"}, "units s, m, h or d"),
+        ({"cron": "@every 24h", "timezone": "Europe/Berlin"}, "ignores the time zone"),
     ],
 )
 def test_wrong_schedule_is_refused(arguments, reason):
@@ -54,3 +76,52 @@ def test_slot_that_is_overdue_in_a_repeated_hour_is_the_latest():
 
     assert 0 <= 1806765200 - schedule.due_slot(chatham, 1806000000, 1806765200) < 3 * 3600
     assert schedule.due_slot(berlin, at("2030-10-20T00:00"), at("2030-10-27T01:10")) == at("2030-10-27T00:30")
+
+
+@pytest.mark.parametrize(
+    ("cron", "zone", "stored"),
+    [
+        ("0 3 * * SAT-SUN", "utc", "0 3 * * SAT,SUN UTC"),
+        ("0 3 * * 5-1", "Z", "0 3 * * FRI,SAT,SUN,MON UTC"),
+        ("0 3 * * 7-1", "UTC", "0 3 * * SUN,MON UTC"),
+        ("0 22-4/2 * nov-February *", "UTC", "0 22,0,2,4 * NOV,DEC,JAN,FEB * UTC"),
+        ("0 3 ? * Monday-Thurs", " america/new york", "0 3 * * Mon-Thu America/New_York"),
+        ("0, 30\t3 1 * ?  # monthly", "UTC", "0,30 3 1 * * UTC"),
+        ("CRON_TZ=Europe/Berlin @Daily", "UTC", "@daily Europe/Berlin"),
+        ("@every 5m", "utc", "every 300 s"),
+        ("@every 1h30m", "UTC", "every 5400 s"),
+        ("@every 1.1 hours", "UTC", "every 3960 s"),
+        ("*/60  */24 L * thu#2", "UTC", "*/60  */24 L * thu#2 UTC"),
+    ],
+)
+def test_common_spelling_is_stored_in_one_that_every_release_reads(cron, zone, stored):
+    definition = Definition(cron=cron, timezone=zone)
+
+    schedule.check(definition, 0)
+
+    assert schedule.normalized(definition).schedule == stored
+
+
+@pytest.mark.parametrize(
+    ("cron", "zone", "slot"),
+    [("30 2 * * * *", "UTC", "00:02:30"), ("*/90 * * * *", "UTC", "01:00"), ("0 3 * * *", "EST", "08:00")],
+)
+def test_ambiguous_schedule_that_is_installed_imports_and_keeps_its_meaning(cron, zone, slot):
+    definition = job(cron=cron, timezone=zone)(lambda: None).definition
+
+    assert schedule.normalized(definition) == definition
+    assert schedule.next_slot(definition, at("2030-01-01T00:00")) == at(f"2030-01-01T{slot}")
+
+
+def test_the_manual_says_which_expressions_are_refused():
+    page = (Path(__file__).parents[4] / "docs/reference/schedules.md").read_text()
+    cells = [re.findall(r"^\| (`[^|]*)", section, re.MULTILINE) for section in page.split("\n## ")[1:3]]
+    accepted, refused = ("".join(column).split("`")[1::2] for column in cells)
+
+    assert accepted
+    assert refused
+    for cron in accepted:
+        schedule.check(Definition(cron=cron), 0)
+    for cron in refused:
+        with pytest.raises(ValueError, match=re.escape(cron)):
+            schedule.check(Definition(cron=cron), 0)
