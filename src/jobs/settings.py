@@ -2,13 +2,15 @@
 
 from __future__ import annotations
 
+import contextlib
 from collections.abc import Iterator, Mapping
 
 import yaml
 
-from dbaccessor.support.text import yaml_text
+from dbaccessor.support.text import reader, yaml_text
 
 OPTION = "job-settings"
+_REPLACED = "\N{REPLACEMENT CHARACTER}"
 _FORM = "write it as {JOB: {KEY: VALUE}}"
 
 
@@ -51,6 +53,20 @@ def _text(node: yaml.Node, what: str) -> str:
         return str(node.value).encode("utf-16", "surrogatepass").decode("utf-16")
     except UnicodeError:
         raise Invalid(f"option {OPTION}: {what} has an escape that is no character; remove it") from None
+
+
+def secret_text(key: str, value: str) -> str:
+    """Return a value of the Juju secret as hactl would read it from the same file. Raises Invalid.
+
+    Juju replaces each byte that is not UTF-8, such as the two that begin a file of PowerShell in UTF-16.
+    """
+    if "\0" not in value and _REPLACED not in value:
+        return value
+    with contextlib.suppress(UnicodeError, reader.Unreadable):
+        text = reader.decode(value.removeprefix(2 * _REPLACED).encode("ascii"), key)
+        if "\0" in value and text.isascii():
+            return text
+    raise Invalid(f"option job-secrets: {key} is not text in UTF-8; save its file as UTF-8, and run juju update-secret")
 
 
 def proxy(environment: Mapping[str, str]) -> dict[str, str]:

@@ -22,7 +22,9 @@ def sync(model: ops.Model) -> list[str]:
         previous = charm_settings.read(paths.STATE_DIR)
     except msgspec.DecodeError:
         previous = CharmSettings()
-    values, secrets, problems = previous.settings, previous.secrets, []
+    values = previous.settings
+    secrets = previous.secrets
+    problems = []
     try:
         values = settings.parse(str(model.config.get(settings.OPTION, "")))
     except settings.Invalid as error:
@@ -45,7 +47,10 @@ def _secrets(model: ops.Model) -> dict[str, str]:
     if not (uri := str(model.config.get(SECRETS, ""))):
         return {}
     try:
-        return model.get_secret(id=uri).get_content(refresh=True)
+        content = model.get_secret(id=uri).get_content(refresh=True)
     except ops.ModelError:  # Juju's versions disagree on the error for a secret that is missing, or not granted.
-        remedy = f"juju grant-secret {uri} {model.app.name}"
-        raise settings.Invalid(f"option {SECRETS} names a secret that is gone or not granted: {remedy}") from None
+        raise settings.Invalid(
+            f"option {SECRETS} names a secret that is gone or not granted: juju grant-secret {uri} {model.app.name};"
+            f" jobs keep their old secrets until then, or until: juju config {model.app.name} --reset {SECRETS}"
+        ) from None
+    return {key: settings.secret_text(key, value) for key, value in content.items()}

@@ -8,6 +8,8 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Final
 
+from controller.jobs import setting_text
+
 GROUP: Final = "ha_controller.jobs"
 DEFAULT_MEMORY_MIB: Final = 1024
 
@@ -85,6 +87,7 @@ class Definition:
     def convert(self, key: str, text: str) -> Setting:
         """Return the value in the type of the key's default. Raises ValueError, which never quotes the text."""
         default = self.settings.get(key)
+        text = setting_text.normalized(text)
         try:
             if isinstance(default, bool):
                 return _BOOLEANS[text.strip().lower()]

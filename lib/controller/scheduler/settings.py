@@ -6,6 +6,7 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 from typing import Literal
 
+from controller.jobs import setting_text
 from controller.jobs.definition import Definition, hyphenated
 from controller.scheduler.store import Catalogue
 from controller.unit.charm_settings import CharmSettings
@@ -31,11 +32,11 @@ def given(name: str, definition: Definition, catalogue: Catalogue, charm: CharmS
         spelling = hyphenated(key)
         is_secret = key in definition.secrets
         if (text := charm.secrets.get(f"{name}-{spelling}")) is not None:
-            found[key] = Given(text, "job-secrets", True)
+            found[key] = Given(setting_text.normalized(text), "job-secrets", True)
         elif (text := options.get(spelling)) is not None:
-            found[key] = Given(text, "job-settings", is_secret)
+            found[key] = Given(setting_text.normalized(text), "job-settings", is_secret)
         elif (text := stored.get(spelling)) is not None:
-            found[key] = Given(text, "hactl", is_secret)
+            found[key] = Given(setting_text.normalized(text), "hactl", is_secret)
     return found
 
 

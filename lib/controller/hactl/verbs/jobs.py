@@ -16,6 +16,7 @@ import typer
 
 from controller.hactl import output
 from controller.hactl.output import Format, FormatOption, columns
+from controller.jobs import setting_text
 from controller.scheduler.listing import JobStatus, SettingStatus
 from controller.unit import control_client
 from controller.unit.failure import REFUSED, USAGE, Failure
@@ -129,6 +130,8 @@ def try_job(
 
     The job runs in this process, as this user, on an empty database. Its output does not hide secrets.
 
+    No limit applies here. On a unit, a run has its `timeout`, its `memory_mib`, and 512 MiB for all its files.
+
     \b
     Examples:
       hactl try-job census.py limit=20 --database census.db
@@ -139,7 +142,8 @@ def try_job(
     logging.basicConfig(level=logging.INFO, format="%(levelname)s %(message)s")
     del sys.argv[1:]  # As on a controller. A job may parse them.
     try:
-        harness = Harness(_load(target), _values(settings or (), file or ()), database)
+        values = {key: text for key, text in _values(settings or (), file or ()).items() if text}  # KEY= unsets a key.
+        harness = Harness(_load(target), values, database)
     except ValueError as error:
         raise Failure(str(error)) from error
     with harness:
@@ -188,7 +192,7 @@ def _values(settings: Sequence[str], files: Sequence[str]) -> dict[str, str]:
             raise Failure(f"the file for {key} cannot be read: {error.strerror}") from error
         if not text.strip():
             raise Failure(f"the file for {key} is empty; to unset the key, give {key}=")
-        values[key] = text if "\n" in text.rstrip("\n") else text.rstrip("\n")  # Editors end a line with a newline.
+        values[key] = setting_text.normalized(text)
     return values
 
 

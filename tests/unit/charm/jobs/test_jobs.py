@@ -50,6 +50,17 @@ def test_bad_settings_are_refused_without_their_values(text: str, problem: str):
     assert "hidden" not in str(refused.value)
 
 
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-16", "utf-16-le", "utf-16-be"])
+def test_secret_from_a_file_is_decoded_as_by_hactl(encoding: str):
+    assert settings.secret_text("census-token", TOKEN.encode(encoding).decode(errors="replace")) == TOKEN
+
+
+@pytest.mark.parametrize("encoding", ["cp1252", "utf-16"])
+def test_secret_that_juju_has_damaged_is_refused(encoding: str):
+    with pytest.raises(settings.Invalid, match="census-token is not text in UTF-8"):
+        settings.secret_text("census-token", "äöword".encode(encoding).decode(errors="replace"))
+
+
 def test_the_proxy_comes_from_the_new_keys_of_the_model_or_else_from_the_old_ones():
     old = {"HTTP_PROXY": "old", "NO_PROXY": "a", "JUJU_CHARM_NO_PROXY": "b", "JUJU_CHARM_HTTP_PROXY": ""}
 
@@ -90,6 +101,7 @@ def test_bad_options_block_the_unit_and_keep_the_previous_values(machine: Machin
     assert status.name == "blocked"
     assert "option job-settings: the job census is no mapping" in status.message
     assert f"juju grant-secret {secret.id} {APP}" in status.message
+    assert f"keep their old secrets until then, or until: juju config {APP} --reset job-secrets" in status.message
     assert charm_settings.read(machine.state_dir) == before
 
 

@@ -1,3 +1,5 @@
+import pytest
+
 from controller.jobs.definition import Definition
 from controller.plugins.rollout import Wheel
 from controller.scheduler import settings
@@ -26,3 +28,25 @@ def test_misspelled_keys_of_the_charm_are_named():
     charm = CharmSettings({"read-feed": {"url": "", "ulr": ""}, "feed": {}}, {"read-feed-api-key": "", "api-key": ""})
 
     assert [text.split(",")[0].split()[-1] for text in settings.unused(CATALOGUE, charm)] == ["ulr", "feed", "api-key"]
+
+
+@pytest.mark.parametrize(
+    ("text", "value"),
+    [
+        ("token\n", "token"),
+        ("\ufefftoken\r\n", "token"),
+        ("\ntoken\n \n", "token"),
+        (" pass word \n", " pass word "),
+        ("BEGIN\r\n\r\nEND\r\n", "BEGIN\n\nEND\n"),
+        ("\r\n", "\r\n"),
+    ],
+)
+def test_every_source_gives_the_same_value(text, value):
+    charm = CharmSettings({"read-feed": {"url": text}}, {"read-feed-api-key": text})
+    catalogue = Catalogue(1, (PACKAGE,), {"read-feed": {"user": text}})
+
+    found = settings.given("read-feed", DEFINITION, catalogue, charm)
+
+    assert [each.text for each in found.values()] == [value] * 3
+    assert DEFINITION.convert("url", text) == value
+    assert DEFINITION.convert("url", value) == value
