@@ -1,18 +1,18 @@
-"""Keeps secrets out of a job's output and errors, and copies that output to the supervisor's stderr."""
+"""Keeps secrets out of a job's output and errors, logs that output, and keeps its end."""
 
 from __future__ import annotations
 
 import base64
-import contextlib
+import codecs
 import json
-import os
 import re
-import time
 import urllib.parse
 from collections.abc import Iterable, Iterator
 from typing import Final
 
-from dbaccessor.support.sanitize import plain
+from controller.jobs.journal import Journal
+from controller.jobs.messages import MAX_OUTPUT_CHARACTERS
+from dbaccessor.support.sanitize import MAX_CHARACTERS, plain
 
 MASK: Final = "***"
 
@@ -23,52 +23,78 @@ _LEFT_IN_URLS: Final = ("", "/", "!#$%&'()*+,/:;=?@[]~", "!$%&'()*+,/:;=@[\\]^|"
 _QUOTED: Final = re.compile(r'"([^"]*)"(\s*:)?')
 _PASSWORD_IN_URL: Final = re.compile(r"(?:^|://)[^/:@\s]*:([^/\s]+)@")
 
-_MAX_LINE_BYTES: Final = 1 << 16
+# A progress bar ends its lines with a carriage return.
+_LINE_END: Final = re.compile(r"\r\n?|\n")
 
 
 class JobLog:
-    """Writes what a job's processes print to stderr, as plain lines with a time and without secrets."""
+    """The output of a job's processes, without secrets. It goes to the journal line by line, and its end is kept."""
 
-    def __init__(self, title: str, redactor: Redactor) -> None:
-        self._title = title
+    def __init__(self, journal: Journal, redactor: Redactor) -> None:
+        self._journal = journal
         self._redactor = redactor
-        self._pending = b""
-        self._skips = False  # Whether the rest of a line that was too long is still to come.
+        self._decoder = codecs.getincrementaldecoder("utf-8")("replace")
+        self._undecided = ""  # It may be the beginning of a secret.
+        self._line = ""
+        self._tail = ""
+
+    @property
+    def tail(self) -> str:
+        """The end of the output, as lines without control characters."""
+        lines = (plain(line.expandtabs(), None) for line in _LINE_END.split(self._tail))
+        return "\n".join(lines)[-MAX_OUTPUT_CHARACTERS:]
 
     def feed(self, data: bytes) -> None:
-        """Take the next bytes. b"" ends the last line."""
-        *lines, self._pending = (self._pending + (data or b"\n")).split(b"\n")
-        if lines and self._skips:
-            lines = lines[1:]
-            self._skips = False
-        texts = [self._redactor.redact(line.decode(errors="replace")) for line in lines]
-        if len(self._pending) > _MAX_LINE_BYTES + 4 * self._redactor.longest:
-            text = self._redactor.redact(self._pending.decode(errors="replace"))
-            # The line may end in the first part of a secret.
-            if not self._skips:
-                texts.append(text[: max(0, len(text) - self._redactor.longest)])
-            self._pending = b""
-            self._skips = True
-        self.write(*filter(str.strip, texts))
+        """Take the next bytes, which may end within a character or a secret."""
+        text, self._undecided = self._redactor.redact_stream(self._undecided + self._decoder.decode(data))
+        self._add(text)
 
-    def write(self, *texts: str) -> None:
-        now = time.time()
-        stamp = f"{time.strftime('%Y-%m-%dT%H:%M:%S', time.gmtime(now))}.{int(now % 1 * 1000):03}Z"
-        with contextlib.suppress(OSError):  # A full disk must not end the run.
-            for text in texts:
-                os.write(2, f"{stamp} {self._title}: {plain(text.rstrip())}\n".encode())
+    def finish(self) -> None:
+        """End the last line. The job may have been killed while it printed a secret."""
+        self._add(MASK if len(self._undecided) >= _MIN_PART_CHARACTERS else self._redactor.redact(self._undecided))
+        self._undecided = ""
+        if self._line:
+            self._add("\n")
+
+    def append(self, lines: Iterable[str], priority: int) -> None:
+        """Add the supervisor's own lines after `finish`."""
+        for line in lines:
+            self._add(f"{self._redactor.redact(line)}\n", priority)
+
+    def _add(self, text: str, priority: int | None = None) -> None:
+        self._tail = (self._tail + text)[-MAX_OUTPUT_CHARACTERS:]
+        *lines, unfinished = _LINE_END.split(self._line + text)
+        self._line = unfinished[: MAX_CHARACTERS + 1]  # The journal gets only the beginning of a long line.
+        for line in filter(str.strip, lines):
+            self._journal.write(line, priority)
 
 
 class Redactor:
     """Finds each secret as it is, and as Python, JSON, URLs and base64 write it. It cannot find other encodings."""
 
     def __init__(self, secrets: Iterable[str]) -> None:
-        forms = {form for secret in secrets for part in _parts(secret) for form in _forms(part) if form}
-        self.longest = max(map(len, forms), default=0)
+        forms = {form.strip() for secret in secrets for part in _parts(secret) for form in _forms(part)} - {""}
+        self._forms = forms
         self._pattern = re.compile("|".join(map(re.escape, sorted(forms, key=len, reverse=True)))) if forms else None
 
     def redact(self, text: str) -> str:
         return text if self._pattern is None else self._pattern.sub(MASK, text)
+
+    def redact_stream(self, text: str) -> tuple[str, str]:
+        """Return the redacted beginning of an unfinished text, and the rest, which more text may turn into a secret."""
+        if self._pattern is None:
+            return text, ""
+        cut = min(_start_of_unfinished(form, text) for form in self._forms)
+        cut = next((found.start() for found in self._pattern.finditer(text) if found.start() < cut < found.end()), cut)
+        return self.redact(text[:cut]), text[cut:]
+
+
+def _start_of_unfinished(form: str, text: str) -> int:
+    """Return the first position from which the text is a beginning of `form`, or else the text's length."""
+    start = text.find(form[0], max(0, len(text) - len(form) + 1))
+    while start >= 0 and not form.startswith(text[start:]):
+        start = text.find(form[0], start + 1)
+    return len(text) if start < 0 else start
 
 
 def passwords_in(url: str) -> list[str]:

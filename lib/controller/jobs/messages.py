@@ -26,6 +26,7 @@ STOP: Final = b"stop\n"
 # A job has this long between SIGTERM and SIGKILL, unless its lease ends first.
 GRACE_SECONDS: Final = 3.0
 MAX_LINE_BYTES: Final = 32 << 20
+MAX_OUTPUT_CHARACTERS: Final = 4096
 MAX_ENDING_BYTES: Final = 4 << 20
 
 
@@ -52,11 +53,15 @@ class Order:
 
 @dataclass(frozen=True)
 class Ending:
-    """How a run has ended. Without an `error`, its function has returned. `was_stopped`: it is not the job's fault."""
+    """How a run has ended. Without an `error`, its function has returned. `was_stopped`: it is not the job's fault.
+
+    `output` is the end of what the run has printed or logged, without secrets. A timeout adds the stacks.
+    """
 
     error: str | None = None
     was_stopped: bool = False
     result: Any = None
+    output: str = field(default="", compare=False)
 
 
 def line(message: object) -> bytes:

@@ -6,6 +6,7 @@ import asyncio
 import contextlib
 import dataclasses
 import datetime
+import errno
 import faulthandler
 import inspect
 import json
@@ -13,6 +14,7 @@ import logging
 import os
 import pkgutil
 import resource
+import shutil
 import signal
 import site
 import socket
@@ -22,7 +24,7 @@ from collections.abc import Awaitable
 from pathlib import Path
 from typing import Any, Final
 
-from controller.jobs import messages, processes
+from controller.jobs import messages, processes, stacks
 from controller.jobs.connection import JobSession
 from controller.jobs.decorator import Job
 from controller.jobs.messages import Ending, Order
@@ -38,22 +40,27 @@ class Stopped(SystemExit):
     """Raised in the job's main thread at SIGTERM, so that its `finally` and `with` blocks run."""
 
 
-def main(order_file: int, dial: int, ending_file: int, lifeline: int) -> None:
+def main(order_file: int, dial: int, ending_file: int, stacks_file: int, lifeline: int) -> None:
     processes.kill_group_at_hangup(lifeline)
     order = Order(**json.loads(os.pread(order_file, os.fstat(order_file).st_size, 0)))
     pid = os.getpid()
     os.close(order_file)
     _prepare(order)
+    stacks.dump_at_signal(stacks_file)
+    home_mib = shutil.disk_usage(".").total >> 20
     try:
         ending = _run(order, socket.socket(fileno=dial)) if order.name else Ending(result=_describe(order))
     except (Stopped, asyncio.CancelledError):
         ending = Ending("it was sent SIGTERM, or its task was cancelled")
     except BaseException as error:  # noqa: BLE001 - Whatever ends the function is the outcome of the run.
-        ending = Ending(_sentence(error)[:_MAX_ERROR_CHARACTERS])
+        is_full = isinstance(error, OSError) and error.errno == errno.ENOSPC
+        hint = f"; a run's home and temporary files share {home_mib} MiB" if is_full else ""
+        ending = Ending(_sentence(error)[:_MAX_ERROR_CHARACTERS] + hint)
         traceback.print_exception(error)
     if os.getpid() == pid:  # The job may have forked.
         os.pwrite(ending_file, messages.line(ending), 0)
     if ending.error is not None or not order.name:
+        _flush()
         os._exit(int(ending.error is not None))  # Only a run that went well waits for its threads.
 
 
@@ -70,6 +77,13 @@ def _prepare(order: Order) -> None:
     site.addsitedir(order.folder)
     os.environ["PYTHONPATH"] += f"{os.pathsep}{order.folder}"
     del sys.argv[1:]
+
+
+def _flush() -> None:
+    """Write what is left in buffers, which a job gets by replacing a standard stream."""
+    for stream in (sys.stdout, sys.stderr):
+        with contextlib.suppress(Exception):
+            stream.flush()
 
 
 def _stop(*_: object) -> None:

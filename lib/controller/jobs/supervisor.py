@@ -28,12 +28,14 @@ import sys
 import tempfile
 from typing import Final
 
-from controller.jobs import messages, processes
+from controller.jobs import journal, messages, processes, stacks
 from controller.jobs.job_log import JobLog, Redactor
 from controller.jobs.messages import Ending, Order
 from dbaccessor.support.sanitize import MAX_REASON_CHARACTERS, plain
 
 _TICK_SECONDS: Final = 0.25
+# After its timeout, a job has this long to write its stacks, before SIGTERM unwinds them.
+_STACKS_SECONDS: Final = 0.5
 _ORDER_SECONDS: Final = 30.0
 # This process kills the job so long before the kernel would kill this process.
 _EARLY_SECONDS: Final = 0.05
@@ -48,8 +50,8 @@ class Supervisor:
         self._control = control
         self._order = order
         self._redactor = Redactor(order.hidden)
-        title = f"job {order.name or ', '.join(order.entry_points)}{f' of model {order.model}' if order.model else ''}"
-        self._log = JobLog(title, self._redactor)
+        self._journal = journal.Journal(order.name or ", ".join(order.entry_points), order.model)
+        self._log = JobLog(self._journal, self._redactor)
         self._timer = processes.KillTimer()
         self._unread = b""
         self._deadline = 0.0
@@ -65,21 +67,28 @@ class Supervisor:
             return self._verdict or _LEASE_ENDED
         home = tempfile.mkdtemp(prefix="job-")
         ending_file = os.memfd_create("ending")
+        stacks_file = os.memfd_create("stacks")
         try:
-            status = self._run_process(home, (order_file, dial, ending_file))
+            status = self._run_process(home, (order_file, dial, ending_file, stacks_file))
         finally:
             shutil.rmtree(home, ignore_errors=True)
         ending = self._judge(status, os.pread(ending_file, messages.MAX_ENDING_BYTES, 0))
         if ending.error is None:
-            return ending
+            return Ending(result=ending.result, output=self._log.tail)
+        dump = os.pread(stacks_file, stacks.MAX_DUMP_BYTES, 0).decode(errors="replace")
+        self._log.append(stacks.summary(dump, self._order.folder), journal.ERROR)
         error = plain(self._redactor.redact(ending.error), MAX_REASON_CHARACTERS)
-        self._log.write(f"{'interrupted' if ending.was_stopped else 'failed'}: {error}")
-        return Ending(error, ending.was_stopped)
+        if ending.was_stopped:
+            self._journal.write(f"interrupted: {error}", journal.WARNING)
+        else:
+            self._journal.write(f"failed: {error}", journal.ERROR)
+        return Ending(error, ending.was_stopped, output=self._log.tail)
 
-    def _run_process(self, home: str, files: tuple[int, int, int]) -> int:
+    def _run_process(self, home: str, files: tuple[int, ...]) -> int:
         (output, printed) = os.pipe()
         (lifeline, _held_until_exit) = os.pipe()
         fixed_variables = {"PATH": _PATH, "LANG": "C.UTF-8", "HOME": home, "TMPDIR": home, "USER": "job"}
+        fixed_variables["PYTHONUNBUFFERED"] = "1"  # A subprocess that is killed would lose its last lines.
         process = subprocess.Popen(
             [sys.executable, "-s", "-S", "-P", "-u", "-m", "controller.jobs.runner", *map(str, (*files, lifeline))],
             stdin=subprocess.DEVNULL,
@@ -102,7 +111,7 @@ class Supervisor:
         with contextlib.suppress(BlockingIOError):
             while data := os.read(output, 1 << 16):
                 self._log.feed(data)
-        self._log.feed(b"")
+        self._log.finish()
         return process.returncode
 
     def _watch(self, pid: int, output: int) -> None:
@@ -112,7 +121,7 @@ class Supervisor:
         now = processes.boottime()
         too_long_at = now + (self._order.timeout_seconds or math.inf)
         look_at = now + _TICK_SECONDS
-        is_told = False
+        tell_at = 0.0  # The earliest time for SIGTERM.
         while True:
             until = min(self._deadline - _EARLY_SECONDS, self._kill_at, look_at)
             ready = select.select([control, output, ended], [], [], max(0.0, until - processes.boottime()))[0]
@@ -125,11 +134,14 @@ class Supervisor:
                 return
             if now >= self._kill_at:
                 return
-            if now >= too_long_at:
+            if now >= too_long_at and self._verdict is None:
                 self._stop(Ending(f"it has not ended within its timeout of {self._order.timeout_seconds:g} s"))
-            if self._verdict is not None and not is_told:
+                os.kill(pid, stacks.SIGNAL)
+                tell_at = now + _STACKS_SECONDS
+                self._kill_at += _STACKS_SECONDS
+            if self._verdict is not None and now >= tell_at:
                 os.killpg(pid, signal.SIGTERM)
-                is_told = True
+                tell_at = math.inf
             if now >= look_at:
                 processes.reap_orphans(but=pid)
                 if processes.use_more_memory_than(self._order.memory_mib << 20):

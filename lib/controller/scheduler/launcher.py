@@ -51,7 +51,8 @@ class Launcher:
             ending = decoding.from_json(answer, Ending)
         except msgspec.DecodeError:
             return Ending(_NO_ANSWER, was_stopped=must_stop() or seconds_left() <= 0)
-        return Ending(ending.error and plain(ending.error, MAX_REASON_CHARACTERS), ending.was_stopped, ending.result)
+        reason = ending.error and plain(ending.error, MAX_REASON_CHARACTERS)
+        return Ending(reason, ending.was_stopped, ending.result, ending.output[-messages.MAX_OUTPUT_CHARACTERS :])
 
     @contextlib.asynccontextmanager
     async def _supervisor(self) -> AsyncIterator[socket.socket]:

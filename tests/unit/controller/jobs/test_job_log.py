@@ -4,7 +4,9 @@ import urllib.parse
 
 import pytest
 
-from controller.jobs.job_log import Redactor
+from controller.jobs.job_log import JobLog, Redactor
+from controller.jobs.journal import Journal
+from controller.jobs.messages import MAX_OUTPUT_CHARACTERS
 
 SECRET = "hunter2 'ü\"/\\+&secret"
 
@@ -40,3 +42,33 @@ def test_secret_is_found_in_basic_authentication(user):
 )
 def test_parts_of_a_secret_are_found(secret, part):
     assert Redactor([secret, ""]).redact(f"type key {part}") == "type key ***"
+
+
+def tail_of(text, secrets, chunk_bytes=4096):
+    log = JobLog(Journal("work", None), Redactor(secrets))
+    data = text.encode()
+    for start in range(0, len(data), chunk_bytes):
+        log.feed(data[start : start + chunk_bytes])
+    log.finish()
+    return log.tail
+
+
+@pytest.mark.parametrize("secret", [SECRET, "abab", "pin\n123", "BEGIN KEY\nAw==\nEND KEY"])
+def test_secret_is_masked_across_every_border_of_chunks(secret, capfd):
+    for chunk_bytes in range(1, 60):
+        assert tail_of(f"<{secret}{secret}> {secret}", [secret], chunk_bytes) == "<******> ***\n"
+        assert capfd.readouterr().err.endswith("job work: <******> ***\n")
+
+
+def test_secret_is_masked_before_the_tail_is_cut():
+    rest = "." * (MAX_OUTPUT_CHARACTERS - 6) + "\n"
+
+    assert tail_of("x" * 100_000 + SECRET + rest, [SECRET]) == f"xx***{rest}"
+
+
+def test_secret_is_masked_if_the_output_ends_within_it():
+    assert tail_of(f"token {SECRET[:-1]}", [SECRET]) == "token ***\n"
+
+
+def test_tail_has_lines_without_control_characters():
+    assert tail_of("1%\r2%\r\n\x1b[2J", []) == "1%\n2%\n\\x1b[2J\n"

@@ -172,6 +172,7 @@ def test_job_that_ignores_sigterm_is_killed_after_its_timeout(trial):
     ending = trial.run(SPREADS + "    time.sleep(60)", timeout_seconds=1.5)
 
     assert ending == messages.Ending("it has not ended within its timeout of 1.5 s")
+    assert ending.output.endswith(" in work\n")
     assert not any(map(job_files.is_alive, trial.pids()))
 
 
@@ -208,4 +209,42 @@ def test_secret_reaches_neither_the_log_nor_the_error(trial, capfd):
 
     log = capfd.readouterr().err
     assert "job work: INFO logged ***" in log and "job work: printed ***" in log
-    assert "***" in ending.error and "hunter" not in log + ending.error
+    assert "***" in ending.error and "hunter" not in log + ending.error + ending.output
+
+
+@pytest.mark.parametrize("end", ["return", "os.abort()", "raise OSError"])
+def test_output_is_captured_however_it_was_printed(trial, end):
+    body = f"""
+    import ctypes
+    run.log.warning("logged")
+    print("printed")
+    subprocess.run([sys.executable, "-Sc", "import os; print('child'); os._exit(0)"])
+    ctypes.CDLL(None).printf(b"from C")
+    {end}
+    """
+
+    assert trial.run(body).output.startswith("WARNING logged\nprinted\nchild\nfrom C")
+
+
+def test_full_home_is_named_with_its_size(trial):
+    assert "home and temporary files share" in trial.run("open('/dev/full', 'wb', 0).write(b'.')").error
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(
+    ("head", "hang", "call"),
+    [
+        ("def", "def hang(): threading.Event().wait()", "hang()"),
+        ("def", "def hang(): [ctypes.PyDLL(None).pthread_mutex_lock(m) for m in [ctypes.c_buffer(64)] * 2]", "hang()"),
+        ("async def", "async def hang(): await asyncio.Event().wait()", "await hang()"),
+        ("async def", "def hang(): time.sleep(60)", "await asyncio.to_thread(hang)"),
+        ("def", "async def hang(): await asyncio.sleep(60)", "asyncio.run(asyncio.wait_for(hang(), 60))"),
+    ],
+    ids=["lock", "C call with the GIL", "coroutine", "thread", "own event loop"],
+)
+def test_timeout_records_where_the_run_hung(trial, head, hang, call):
+    ending = trial.run(f"import ctypes; print('begun')\n    {hang}\n    {call}", head=head, timeout_seconds=4)
+
+    assert ending.output.startswith("begun\n")
+    assert " in hang\n" in ending.output
+    assert " in work\n" in ending.output
