@@ -55,6 +55,22 @@ jobs:
           name: test-log
           path: build/test.log
 
+  # The charm runs on Ubuntu 24.04 and its Python 3.12.
+  python312:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 45
+    permissions:
+      contents: read
+    steps:
+      - uses: actions/checkout@de0fac2e4500dabe0009e67214ff5f5447ce83dd # v6.0.2
+        with:
+          persist-credentials: false
+          fetch-depth: 0
+      - run: sudo git config --system safe.directory "$GITHUB_WORKSPACE"
+      - run: sudo sysctl kernel.apparmor_restrict_unprivileged_userns=0
+      - run: chmod o+x "$HOME" # Jobs run without privileges, and must reach the checkout.
+      - run: scripts/test -e py312
+
   pack:
     strategy:
       matrix:
@@ -199,7 +215,7 @@ jobs:
   # so that a rerun repeats no upload. The environment `release` needs the secret CHARMCRAFT_AUTH.
   charmhub:
     if: startsWith(github.ref, 'refs/tags/v')
-    needs: [quick, test, juju, terraform, wheel-tests]
+    needs: [quick, test, python312, juju, terraform, wheel-tests]
     runs-on: ubuntu-24.04
     environment: release
     timeout-minutes: 30

@@ -1,0 +1,72 @@
+# The tox environments that take too long for each push. Also start this workflow by hand before a release.
+name: Weekly
+
+on:
+  schedule:
+    - cron: "17 2 * * 6"
+  workflow_dispatch:
+
+permissions: {}
+
+jobs:
+  test:
+    strategy:
+      fail-fast: false
+      matrix:
+        environment:
+          - long
+          - mutation
+          - soak
+          - conformance
+          - programs
+          - interop
+          - deploy
+          - charmcraft
+          - minimums
+          - py313
+          - py314
+          - functional-system
+          - debian13
+          - e2e-3
+          - cluster-3
+          - lxd
+    runs-on: ubuntu-24.04
+    # As in ci.yaml, the tests run on Debian 12, as root. The runner's conda supplies what Debian 12 lacks.
+    container:
+      image: debian:12
+      options: --privileged --init
+      volumes:
+        - /usr/share/miniconda:/usr/share/miniconda
+    timeout-minutes: 300
+    permissions:
+      contents: read
+    env:
+      ENVIRONMENT: ${{ matrix.environment }}
+      CREATE: /usr/share/miniconda/bin/conda create --yes --quiet --override-channels --channel conda-forge
+    steps:
+      - run: apt-get update && apt-get install -y --no-install-recommends ca-certificates git systemd
+      - uses: actions/checkout@de0fac2e4500dabe0009e67214ff5f5447ce83dd # v6.0.2
+        with:
+          persist-credentials: false
+          fetch-depth: 0 # Some tests take released versions from the history.
+      - run: git config --system safe.directory "$GITHUB_WORKSPACE"
+      - run: echo 0 >/proc/sys/kernel/apparmor_restrict_unprivileged_userns
+      - run: scripts/setup
+      - name: Install the newer Pythons for all users
+        run: |
+          for version in 3.12 3.13 3.14; do
+            $CREATE --prefix "/opt/python$version" "python=$version"
+            ln -s "/opt/python$version/bin/python$version" /usr/local/bin/
+          done
+      - name: Install the programs that read the example's files for containers
+        if: matrix.environment == 'deploy'
+        run: |
+          apt-get install -y --no-install-recommends buildah mmdebstrap
+          $CREATE --prefix /opt/containers docker-compose kubernetes-client kubernetes-server etcd
+          echo /opt/containers/bin >>"$GITHUB_PATH"
+          $CREATE --prefix /opt/python3.14t python-freethreading=3.14
+          ln -s /opt/python3.14t/bin/python3.14t /usr/local/bin/
+      - name: Install LXD
+        if: matrix.environment == 'lxd'
+        run: apt-get install -y --no-install-recommends lxd lxd-client mmdebstrap squashfs-tools
+      - run: scripts/test -e "$ENVIRONMENT"
