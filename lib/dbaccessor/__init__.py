@@ -1,7 +1,7 @@
 """An embedded, replicated SQLite that heals itself: one Dqlite node on each machine, owned by one worker.
 
-`__all__` is the public API, with that of `dbapi`, `schema`, `ownconf` and `process`. docs/how-to/use-from-python.md
-begins with five lines, and ARCHITECTURE.md leads through the code.
+`__all__` is the public API, with that of `dbapi`, `sqlite3`, `schema`, `ownconf` and `process`.
+docs/how-to/use-from-python.md begins with five lines, and ARCHITECTURE.md leads through the code.
 """
 
 from __future__ import annotations
@@ -88,7 +88,7 @@ _HOMES = {
 }
 
 # A program may use these documented modules without importing them, because earlier releases loaded them anyway.
-_MODULES = ("accessor", "authority", "conf", "dbapi", "errors", "ownconf", "process", "schema")
+_MODULES = ("accessor", "authority", "conf", "dbapi", "errors", "ownconf", "process", "schema", "sqlite3")
 
 compatibility.install()
 

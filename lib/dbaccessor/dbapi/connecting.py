@@ -24,6 +24,7 @@ from dbaccessor.standalone.program import clusters
 from dbaccessor.standalone.settings import Location, Members, Options
 
 START_SECONDS = 60
+_SQLITE3_TIMEOUT_SECONDS = 5.0
 
 
 def connect(
@@ -39,6 +40,7 @@ def connect(
     statement_seconds: float = 300,
     idle_seconds: float = 60,
     stale_seconds: float = 0,
+    like_sqlite3: bool = False,
     timeout: float | None = None,
     isolation_level: str | EllipsisType | None = ...,
     detect_types: int = 0,
@@ -53,10 +55,14 @@ def connect(
     With `directory`, `address` and `members`, this machine is a member: the first call starts it, waits until the
     cluster serves, and creates the database. With only `directory`, `members` or `tls`, this process is a client.
     docs/reference/database.md describes the other arguments. From `timeout` on, they are those of sqlite3.
+    With `like_sqlite3`, the connection behaves like one of `dbaccessor.sqlite3`.
     """
     if uri:
         raise exceptions.NotSupportedError("a replicated database has no file, and so no URI: give `directory`")
-    if sqlite3.Connection in getattr(factory, "__mro__", ()):
+    if like_sqlite3:
+        factory = _like_sqlite3(factory)
+        timeout = _SQLITE3_TIMEOUT_SECONDS if timeout is None else timeout
+    elif sqlite3.Connection in getattr(factory, "__mro__", ()):
         raise exceptions.NotSupportedError("`factory` would open a file: derive it from dbaccessor.dbapi.Connection")
     lock_seconds = wait_seconds if timeout is None else max(0.0, timeout)
 
@@ -85,6 +91,14 @@ def connect(
     )
     connection._check_open()
     return connection
+
+
+def _like_sqlite3(factory: Callable[..., Connection]) -> Callable[..., Connection]:
+    from dbaccessor.dbapi.stand_in import connection, subclasses  # Other programs start faster without these.
+
+    for base in (Connection, sqlite3.Connection):
+        factory = subclasses.rebased(factory, base, connection.Connection)
+    return factory
 
 
 def start(**arguments: Any) -> clusters.Cluster:

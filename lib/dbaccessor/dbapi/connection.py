@@ -35,7 +35,9 @@ _NOTHING: Final = Result(None, 0)
 _LEVELS: Final = ("", "DEFERRED", "IMMEDIATE", "EXCLUSIVE")
 _VERB: Final = re.compile(r"\s*[A-Za-z]")
 # A SELECT without the words at which `Connection._read` may edit it.
-_PLAIN_QUERY: Final = re.compile(r"\s*SELECT\b(?!.*(last_insert_rowid|changes|like|unistr))", re.IGNORECASE | re.DOTALL)
+_PLAIN_QUERY: Final = re.compile(
+    r"\s*SELECT\b(?!.*(last_insert_rowid|changes|like|unistr|sqlite_|table_list))", re.IGNORECASE | re.DOTALL
+)
 _SCHEMA_WITH_LIKE: Final = "SELECT name, sql FROM sqlite_schema WHERE instr(lower(sql), 'like')"
 _STORED_LIKE: Final = "PRAGMA case_sensitive_like cannot apply to the LIKE in {}, which all connections share: use GLOB"
 _LOST_DDL: Final = (
@@ -67,7 +69,7 @@ def exclusive(method: _Method) -> _Method:
                 transactions.note_ended()
                 return method(self, *arguments, **keywords)
             except errors.DbAccessorError as error:
-                raise exceptions.translate(error) from error
+                raise self._translate(error) from error
             finally:
                 if self._closed:
                     self._session.abandon()
@@ -84,7 +86,12 @@ class Connection(Extensions):
     query begins it too. Without a `row_factory`, cursors return `Row` objects, or plain tuples if `named_rows` is off.
     """
 
+    like_sqlite3 = False
+    """Whether this is a connection of `dbaccessor.sqlite3`, or one with the option of this name."""
+
     _pid = 0
+    _bind = staticmethod(conversion.bind)
+    _translate = staticmethod(exceptions.translate)
 
     def __init__(
         self,
@@ -153,7 +160,7 @@ class Connection(Extensions):
     def total_changes(self) -> int:
         """The rows that this connection's statements have changed, without those of triggers and foreign keys."""
         self._check_open()
-        return self._transactions.total_changes
+        return self._transactions.counters.total_changes
 
     @property
     def is_inherited(self) -> bool:
@@ -280,14 +287,11 @@ class Connection(Extensions):
     def _run(self, sql: str, parameters: Parameters, *, in_script: bool = False) -> tuple[Result, bool]:
         """Return the statement's result, and whether this has a count of rows."""
         self._check_length(sql)
-        edits: list[rewriting.Edit] = []
-        if len(sql) <= statements.MAX_SHORT_CHARACTERS and (statement := _plain_query(sql)) is not None:
-            self._check_statement(statement)
-        elif (answer := self._answer_here(sql)) is not None:
-            return answer, False
-        else:
-            statement, edits = self._read(sql)
-        values = conversion.bind(statement, parameters)
+        prepared = self._prepare(sql)
+        if isinstance(prepared, Result):
+            return prepared, False
+        statement, edits = prepared
+        values = self._bind(statement, parameters)
         self._begin_for(statement, in_script=in_script)
         if self._tracer is not None:
             self._trace(rewriting.expanded(sql, statement, values))
@@ -315,7 +319,7 @@ class Connection(Extensions):
         self._check_length(sql)
         statement, edits = self._read(sql)
         if statement.kind is not Kind.WRITE:
-            raise errors.Refused(f"executemany() can only run statements that write, not {statement.verb}")
+            raise self._refuse_many(statement)
         with self.transaction() if self.commits_each_write and not self.in_transaction else contextlib.nullcontext():
             if edits or self._tracer is not None or not statement.counts_rows:
                 return sum(self._run(sql, parameters)[0].rows_affected for parameters in many)
@@ -344,6 +348,28 @@ class Connection(Extensions):
                 "SQLite objects created in a thread can only be used in that same thread, with check_same_thread"
             )
 
+    def _refuse_many(self, statement: Statement) -> Exception:
+        return errors.Refused(f"executemany() can only run statements that write, not {statement.verb}")
+
+    @exclusive
+    def _query(self, sql: str, *values: str) -> Rows:
+        """Run a query of our own, which the program's trace and factories do not see."""
+        return self._transactions.query(sql, *values)
+
+    def _read_counters(self) -> dict[str, int | None]:
+        return self._transactions.counters.read(self._transactions.query)
+
+    def _own_edits(self, sql: str) -> Iterable[rewriting.Edit]:
+        """Return the edits that a subclass adds to those of `_read`."""
+        return ()
+
+    def _prepare(self, sql: str) -> tuple[Statement, list[rewriting.Edit]] | Result:
+        """Return what `_read` returns, or the result of a statement that the connection answers itself."""
+        if len(sql) <= statements.MAX_SHORT_CHARACTERS and (statement := _plain_query(sql)) is not None:
+            self._check_statement(statement)
+            return statement, []
+        return self._answer_here(sql) or self._read(sql)
+
     def _answer_here(self, sql: str) -> Result | None:
         """Return the result of an empty statement, of a pragma of the connection, or of a dump's special lines."""
         if (not _VERB.match(sql) and not tokens.split(sql)) or dumps.is_sample(sql):
@@ -365,9 +391,10 @@ class Connection(Extensions):
         if statement.verb not in ("CREATE", "ALTER"):
             transaction = self._session.transaction
             has_inserted = transaction.is_open and transaction.has_inserted
-            edits += rewriting.counters(sql, self._transactions.counters, is_known_to_leader=has_inserted)
+            edits += rewriting.counters(sql, self._read_counters, is_known_to_leader=has_inserted)
             edits += rewriting.case_sensitive_like(sql) if is_case_sensitive else ()
             edits += dumps.without_unistr(sql)
+            edits += self._own_edits(sql)
         elif is_case_sensitive and rewriting.has_like(sql):
             raise exceptions.NotSupportedError(_STORED_LIKE.format("this definition"))
         return statements.read(rewriting.apply(sql, edits)) if edits else statement, edits
@@ -401,7 +428,7 @@ class Connection(Extensions):
         batch = batching.Batch(statement, self._transactions.run, foreign_keys=self._session.foreign_keys)
         try:
             for parameters in many:
-                values = conversion.bind(statement, parameters)
+                values = self._bind(statement, parameters)
                 self._begin_for(statement)
                 batch.add(values)
                 if not batching.can_read_ahead(many):

@@ -11,7 +11,7 @@ from typing import Any, Protocol
 from dbaccessor import errors
 from dbaccessor.client.local_reads.queries import PartWithInvalidText, RowsWithValidText, Streamed
 from dbaccessor.dbapi import conversion
-from dbaccessor.dbapi.exceptions import OperationalError, ProgrammingError, translate
+from dbaccessor.dbapi.exceptions import OperationalError, ProgrammingError
 from dbaccessor.dbapi.transactions import Transactions
 from dbaccessor.dqlite.protocol.large_result import LargeRows
 from dbaccessor.dqlite.protocol.results import Result, TypedResult
@@ -37,6 +37,7 @@ class _Connection(Protocol):
     def _run_script(self, script: str) -> None: ...
     def _check_open(self) -> None: ...
     def _check_thread(self) -> None: ...
+    def _translate(self, error: errors.DbAccessorError) -> Exception: ...
 
 
 class Cursor:
@@ -76,7 +77,7 @@ class Cursor:
         self._show(result)
         self.rowcount = result.rows_affected if counts_rows else -1
         # Another thread may have inserted on this connection by now.
-        self._inserted = result if result._rowid.value else self._connection._transactions.inserted
+        self._inserted = result if result._rowid.value else self._connection._transactions.counters.inserted
         return self
 
     def executemany(self, sql: str, many: Iterable[Parameters]) -> Cursor:
@@ -159,7 +160,7 @@ class Cursor:
         try:
             self._rows = iter(rows.rows)
         except errors.DbAccessorError as error:
-            raise translate(error) from error
+            raise self._connection._translate(error) from error
         is_valid = isinstance(rows, RowsWithValidText) or not _has_invalid_text(rows.rows)
         self._must_convert = any(self._converters) or not is_valid
 
@@ -205,7 +206,7 @@ def _stream(rows: Streamed | LargeRows, connection: _Connection) -> Iterator[tup
                 else:
                     yield part
         except errors.DbAccessorError as error:
-            raise translate(error) from error
+            raise connection._translate(error) from error
         is_complete = True
 
     def end() -> Any:

@@ -51,6 +51,11 @@ _ANSWER_WHEN_SET: Final = (
 )
 _NAMES: Final = {"busy_timeout", *_SWITCHES, *_FOR_TRANSACTIONS, *_TUNING, *_FIXED, *_CHORES}
 _WORDS: Final = {"on": 1, "true": 1, "yes": 1, "off": 0, "false": 0, "no": 0}
+_LEVELS: Final[dict[str, tuple[str, ...]]] = {
+    "auto_vacuum": ("none", "full", "incremental"),
+    "synchronous": ("off", "normal", "full", "extra"),
+    "temp_store": ("default", "file", "memory"),
+}
 _MENTION: Final = re.compile("pragma", re.IGNORECASE)
 _FORM: Final = re.compile(r"pragma (?:main \. )?(\w+)(?: = ((?:[-+] )?[\w.-]+)| \( ((?:[-+] )?[\w.-]+) \))?", re.ASCII)
 
@@ -81,13 +86,24 @@ class Settings:
         self.values: dict[str, int | str] = dict.fromkeys(("busy_timeout", *_SWITCHES, *_FOR_TRANSACTIONS), 0)
         self.values["secure_delete"] = 2
         self._defaults = {name: self.values[name] for name in _FOR_TRANSACTIONS}
+        self._is_read_only = False
+        self.repeats_tuning = False
+        """Whether a pragma that only tunes reports the number that the program has set, as in SQLite."""
+
+    def make_read_only(self) -> None:
+        """Switch `query_only` on for good."""
+        self._is_read_only = True
+        self.values["query_only"] = 1
 
     def apply(self, pragma: Pragma) -> Rows:
         """Return what SQLite would answer. Raises ProgrammingError or NotSupportedError, and then changes nothing."""
         name = pragma.name
         if name in _CHORES:
             return _CHORES[name]
-        if pragma.value is not None and name not in _TUNING:
+        if name in _TUNING:
+            if self.repeats_tuning and (number := _tuning_number(name, pragma.value or "")) is not None:
+                self.values[name] = number
+        elif pragma.value is not None and not (name == "query_only" and self._is_read_only):
             value = _value(name, pragma.value)
             if name not in _FIXED:
                 self.values[name] = value
@@ -105,6 +121,14 @@ class Settings:
 
     def end_transaction(self) -> None:
         self.values["defer_foreign_keys"] = 0
+
+
+def _tuning_number(name: str, text: str) -> int | None:
+    if name in ("encoding", "journal_mode", "page_size"):  # Programs draw conclusions from these.
+        return None
+    if text in (levels := _LEVELS.get(name, ())):
+        return levels.index(text)
+    return int(text) if re.fullmatch(r"[-+]?[0-9]{1,18}", text) else _WORDS.get(text)
 
 
 def _value(name: str, text: str) -> int | str:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import functools
 from collections.abc import Callable
 from typing import Final, Protocol, TypeVar, runtime_checkable
 
@@ -10,6 +9,7 @@ from dbaccessor import errors
 from dbaccessor.client.local_reads.queries import Definitions
 from dbaccessor.client.transaction_state import TransactionState
 from dbaccessor.dbapi import pragmas, temporary_names
+from dbaccessor.dbapi.counters import Counters
 from dbaccessor.dbapi.exceptions import NotSupportedError
 from dbaccessor.dqlite.protocol.results import Result
 from dbaccessor.sql import statements, tokens
@@ -19,7 +19,6 @@ from dbaccessor.sql.values import Value
 
 _READONLY: Final = 8
 _INTERRUPTED_COMMIT: Final = errors.Indefinite("an exception has interrupted it, so its outcome is unknown")
-_HAS_ROWID: Final = "SELECT 1 FROM pragma_table_list(?) WHERE type <> 'view' AND NOT wr"
 _CHANGED_BY_DROP: Final = (
     "SELECT DISTINCT s.name FROM sqlite_schema AS s, pragma_foreign_key_list(s.name) AS f WHERE s.type = 'table'"
     """ AND f."table" = ?1 COLLATE NOCASE AND s.name <> ?1 COLLATE NOCASE"""
@@ -65,22 +64,10 @@ class Transactions:
 
     def __init__(self, session: Session) -> None:
         self.settings = pragmas.Settings()
-        self.total_changes = 0
-        self.inserted = Result(0, 0)
-        """The result of the last statement that has inserted a row."""
-        # The node reports the rowid 0 after an insert into a view or a WITHOUT ROWID table, but also for a real row 0.
-        self._last_nonzero = self.inserted
-        self._tables_with_zero: set[str] = set()  # The targets of the inserts since `_last_nonzero`.
-        self._changes = 0
+        self.counters = Counters()
         self._session = session
         self._temporary_names = temporary_names.TemporaryNames()
         self._last_ended = session.transaction  # The last one that `note_ended` has seen.
-
-    def counters(self) -> dict[str, int | None]:
-        """Return what these SQL functions would return on one SQLite connection. None if the node has not told it."""
-        is_zero = any(self.query(_HAS_ROWID, table) for table in self._tables_with_zero)
-        rowid = 0 if is_zero else self._last_nonzero.last_insert_id
-        return {"LAST_INSERT_ROWID": rowid, "CHANGES": self._changes, "TOTAL_CHANGES": self.total_changes}
 
     def begin(self) -> None:
         self.note_ended()
@@ -172,20 +159,8 @@ class Transactions:
         else:
             result = self._send(statement, values)
         if statement.counts_rows:
-            self.total_changes += result.rows_affected
-            self._changes = result.rows_affected
-            if statement.verb in ("INSERT", "REPLACE") and result.rows_affected:
-                self._note_insert(statement, result)
+            self.counters.note(statement, result, self._session.transaction)
         return result
-
-    def _note_insert(self, statement: Statement, result: Result) -> None:
-        self.inserted = result
-        if result._rowid.value == 0:
-            self._tables_with_zero.add(_table_of(statement.sql, statement.verb))
-        else:
-            self._tables_with_zero.clear()
-            self._last_nonzero = result
-            self._session.transaction.has_inserted = True
 
     def query(self, sql: str, *values: Value) -> Rows:
         return self.run(statements.read(sql), values).returned
@@ -261,8 +236,3 @@ def _savepoint_name(statement: Statement) -> str:
 
 def _asks_for_lock(begin: str) -> bool:
     return any(token.is_word("IMMEDIATE", "EXCLUSIVE") for token in tokens.split(begin))
-
-
-@functools.lru_cache(32)
-def _table_of(sql: str, verb: str) -> str:
-    return tokens.target(sql, verb)[1]

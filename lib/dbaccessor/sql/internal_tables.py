@@ -35,6 +35,23 @@ _TABLE: Final = re.compile(
 _TRIGGER: Final = re.compile(
     r'CREATE TRIGGER "schema_change_(before_)?(insert|update|delete)_.*\b(INTO|FROM|UPDATE) schema_change\b', re.DOTALL
 )
+# The same definitions as patterns of GLOB.
+_TABLE_GLOBS: Final = (
+    "schema_incarnation (incarnation TEXT NOT NULL PRIMARY KEY)",
+    "*_patch (number INTEGER NOT NULL PRIMARY KEY, name TEXT NOT NULL)",
+    "*_patch (number INTEGER NOT NULL PRIMARY KEY, name TEXT NOT NULL, digest TEXT",
+    "*_needs (number INTEGER NOT NULL PRIMARY KEY, version INTEGER NOT NULL)",
+    "schema_commit_mark (mark_number INTEGER PRIMARY KEY, mark_id INTEGER NOT NULL,",
+    "schema_change (seq INTEGER PRIMARY KEY, tag TEXT NOT NULL DEFAULT (hex(randomblob(6)))",
+)
+_TABLE_NAMES: Final = "SELECT name FROM main.sqlite_schema WHERE " + " OR ".join(
+    f"sql GLOB 'CREATE TABLE {pattern}*'" for pattern in _TABLE_GLOBS
+)
+# Yields the names of our tables, of their indexes, and of the triggers of watches.
+NAMES: Final = (
+    f"WITH own AS ({_TABLE_NAMES}) SELECT name FROM main.sqlite_schema WHERE tbl_name IN own"
+    f""" OR '{WATCH_LOG}' IN own AND sql GLOB 'CREATE TRIGGER "{WATCH_LOG}_* {WATCH_LOG}*'"""
+)
 
 
 def is_own(sql: str | None) -> bool:

@@ -70,6 +70,7 @@ class Statement:
     """True for a query that must run as `nul_text.guarded`."""
     called_counters: frozenset[str] = field(kw_only=True)
     wants_types: bool = field(default=False, kw_only=True)
+    wants_rowid: bool = field(default=False, kw_only=True)
 
     @property
     def counts_rows(self) -> bool:
@@ -89,6 +90,11 @@ class Statement:
         return replace(self, wants_types=True, width=Width.EXCEEDS if self.width is Width.EXCEEDS else Width.UNKNOWN)
 
     @functools.cached_property
+    def with_rowid(self) -> Statement:
+        """Return the same upsert, whose result has the rowid of the transaction's last insert, or 0."""
+        return replace(self, wants_rowid=True)
+
+    @functools.cached_property
     def needs_description(self) -> bool:
         """Return whether the node must be asked for the result's columns before the statement is sent."""
         return self.width in (Width.UNKNOWN, Width.EXCEEDS) or self.may_yield_nul
@@ -100,9 +106,13 @@ class Statement:
 
     def bind(self, params: Parameters) -> tuple[Value, ...]:
         values = parameters.bind(self.parameters, params)
+        self.check_values(values)
+        return values
+
+    def check_values(self, values: Sequence[Value]) -> None:
+        """Raise Refused if the statement would crash the node with these values."""
         if self.searches:
             _check_negations((self.sql, *values))
-        return values
 
     def as_given(self, values: Sequence[Value]) -> Parameters:
         """Return the result of `bind` in a form that `bind` takes again."""

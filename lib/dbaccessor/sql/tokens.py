@@ -30,7 +30,7 @@ _TOKEN: Final = re.compile(
 )
 _TRIGGER: Final = re.compile("(EXPLAIN )?CREATE (TEMP |TEMPORARY )?TRIGGER( |$)")
 # Programs look for the second sentence, which is sqlite3's.
-_SEVERAL: Final = "several statements in one text. You can only execute one statement at a time, or a script"
+SEVERAL: Final = "several statements in one text. You can only execute one statement at a time, or a script"
 
 
 @dataclass(frozen=True)
@@ -61,7 +61,7 @@ def split(sql: str) -> list[Token]:
             ended = ends
             continue
         if ended:
-            raise errors.Refused(_SEVERAL)
+            raise errors.Refused(SEVERAL)
         if kind == "open":
             raise errors.Refused(f"the statement ends inside {text[0]} quotes")
         if kind == "word" and text.isascii():

@@ -42,7 +42,8 @@ class Result:
     def of(cls, statement: Statement, answer: wire.Result, returned: Rows = NO_ROWS) -> Result:
         # The node repeats an earlier row count or insert id if this statement sets none. Discard such stale values.
         affected = answer.rows_affected if statement.counts_rows else 0
-        return cls(answer.last_insert_id if statement.inserts and affected else None, affected, returned)
+        has_rowid = affected and (statement.inserts or statement.wants_rowid)
+        return cls(answer.last_insert_id if has_rowid else None, affected, returned)
 
     @property
     def _rowid(self) -> Rowid:

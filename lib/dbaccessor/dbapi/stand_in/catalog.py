@@ -1,0 +1,89 @@
+"""Shows a program its schema as it has declared it: without our own tables, and with the original column types."""
+
+from __future__ import annotations
+
+import dataclasses
+import re
+from collections.abc import Iterator, Sequence
+from typing import Final
+
+from dbaccessor import errors
+from dbaccessor.dbapi.rewriting import Edit
+from dbaccessor.dqlite.protocol.results import Result
+from dbaccessor.sql import column_types, internal_tables, tokens
+from dbaccessor.sql.rows import Rows
+from dbaccessor.sql.tokens import Token
+
+MENTION: Final = re.compile("sqlite_(master|schema|stat1)|table_(list|x?info)", re.IGNORECASE)
+# The tables that list our objects, each with the column that has their names.
+_NAME_COLUMNS: Final = {
+    "SQLITE_MASTER": "name",
+    "SQLITE_SCHEMA": "name",
+    "SQLITE_STAT1": "tbl",
+    "PRAGMA_TABLE_LIST": "name",
+}
+_CLAUSES: Final = (
+    *("SELECT", "FROM", "WHERE", "GROUP", "HAVING", "WINDOW", "ORDER", "LIMIT", "SET", "VALUES", "RETURNING"),
+    *("UNION", "INTERSECT", "EXCEPT"),
+)
+_JOIN_WORDS: Final = ("JOIN", "NATURAL", "LEFT", "RIGHT", "FULL", "INNER", "CROSS", "ON", "USING", "INDEXED", "NOT")
+
+
+def hide_internal_tables(sql: str) -> Iterator[Edit]:
+    """Filter each list of tables that the statement reads."""
+    found = tokens.split(sql)
+    needs_rowid = any(token.text.upper() in ("ROWID", "_ROWID_", "OID") for token in found)
+    padded = [*found, *[Token("end", "", 0, len(sql), len(sql))] * 4]
+    for at, name in enumerate(found):
+        if (column := _NAME_COLUMNS.get(name.text.upper())) is None:
+            continue
+        first = at - 2 if (padded[at - 2].text.upper(), padded[at - 1].text) == ("MAIN", ".") else at
+        last = at + 2 if (padded[at + 1].text, padded[at + 2].text) == ("(", ")") else at
+        if not _is_source(found, first) or padded[last + 1].text in ("(", "."):
+            continue
+        start = found[first].start
+        visible = f"FROM {sql[start : found[last].end]} WHERE {column} NOT IN ({internal_tables.NAMES})"
+        alias = _alias(padded[last + 1], padded[last + 2])
+        if needs_rowid and found[first - 1].is_word("FROM"):
+            # A subquery has no rowid. This join keeps the table itself, and adds no column to it.
+            end = (alias or found[last]).end
+            yield Edit(end, end, f" CROSS JOIN (SELECT DISTINCT {column} {visible}) USING ({column})")
+        else:
+            yield Edit(start, found[last].end, f"(SELECT * {visible})" + ("" if alias else f" AS {name.text}"))
+
+
+def with_declared_types(result: Result) -> Result:
+    """Undo `column_types.rewrite` in the result of a query about the schema."""
+    rows = tuple(tuple(map(_as_declared, row)) for row in result.returned.rows)
+    return dataclasses.replace(result, returned=Rows(result.returned.columns, rows))
+
+
+def _as_declared(value: object) -> object:
+    if not isinstance(value, str) or "(0)" not in value:
+        return value
+    if not value.startswith("CREATE TABLE "):
+        return column_types.as_declared(value)
+    try:
+        return column_types.undo(value, tokens.split(value))
+    except errors.Refused:  # The query has cut the definition, or joined several.
+        return value
+
+
+def _is_source(found: Sequence[Token], at: int) -> bool:
+    """Return whether the name at this position is a table that a FROM clause reads."""
+    if at < 2 or not (found[at - 1].is_word("FROM", "JOIN") or found[at - 1].text == ","):
+        return False
+    depth = found[at].depth
+    for earlier in reversed(range(at)):
+        token = found[earlier]
+        if token.depth < depth:
+            break
+        if token.depth == depth and token.is_word(*_CLAUSES):
+            return token.text == "FROM" and not found[earlier - 1].is_word("DELETE", "DISTINCT")
+    return False
+
+
+def _alias(after: Token, next_after: Token) -> Token | None:
+    if after.is_word("AS"):
+        return next_after
+    return after if after.kind in ("word", "quoted") and not after.is_word(*_CLAUSES, *_JOIN_WORDS) else None

@@ -1,0 +1,139 @@
+"""The connection of the stand-in, which is also an instance of `sqlite3.Connection`."""
+
+from __future__ import annotations
+
+import functools
+import importlib
+import logging
+import re
+import sqlite3
+import threading
+from collections.abc import Callable, Iterable, Iterator
+from typing import Any, Final
+
+from dbaccessor import errors
+from dbaccessor.dbapi import connection, exceptions, pragmas, rewriting
+from dbaccessor.dbapi.counters import LastRowid
+from dbaccessor.dbapi.stand_in import binding, catalog, failures, subclasses
+from dbaccessor.dbapi.stand_in.cursor import Cursor, EmptyDatabase
+from dbaccessor.dbapi.transactions import Session
+from dbaccessor.dqlite.protocol.results import Result
+from dbaccessor.sql import internal_tables, tokens
+from dbaccessor.sql.parameters import Parameters
+from dbaccessor.sql.statements import Kind, Statement
+
+log = logging.getLogger(__name__)
+
+# sqlite3 counts rows only for a statement that begins with one of these words, and so not after WITH.
+_COUNTED: Final = re.compile(r"(?>\s+|--[^\n]*|/\*.*?\*/)*+(INSERT|UPDATE|DELETE|REPLACE)", re.IGNORECASE | re.DOTALL)
+_SPECIAL_WORD: Final = re.compile("vacuum|data_version|table_list", re.IGNORECASE)
+_PRAGMAS_AS_QUERIES: Final = {
+    # Each write transaction adds a mark.
+    "PRAGMA DATA_VERSION": f"SELECT coalesce(max(mark_number), 0) AS data_version FROM {internal_tables.MARKS}",
+    "PRAGMA TABLE_LIST": f"SELECT * FROM pragma_table_list WHERE name NOT IN ({internal_tables.NAMES})",
+}
+
+
+class Connection(connection.Connection, sqlite3.Connection):  # type: ignore[misc]
+    """A connection to a replicated database that behaves like one of sqlite3.
+
+    The part that is written in C is never initialized. So its methods raise an error, and cannot open any file.
+    """
+
+    like_sqlite3 = True
+
+    Warning = sqlite3.Warning  # type: ignore[assignment]
+    Error = sqlite3.Error  # type: ignore[assignment]
+    InterfaceError = sqlite3.InterfaceError  # type: ignore[assignment]
+    DatabaseError = sqlite3.DatabaseError  # type: ignore[assignment]
+    DataError = sqlite3.DataError  # type: ignore[assignment]
+    OperationalError = sqlite3.OperationalError  # type: ignore[assignment]
+    IntegrityError = sqlite3.IntegrityError  # type: ignore[assignment]
+    InternalError = sqlite3.InternalError  # type: ignore[assignment]
+    ProgrammingError = sqlite3.ProgrammingError  # type: ignore[assignment]
+    NotSupportedError = sqlite3.NotSupportedError  # type: ignore[assignment]
+
+    _bind = staticmethod(binding.bind)
+    _translate = staticmethod(failures.translate)
+
+    def __init__(self, session: Session, **options: Any) -> None:
+        if options.get("isolation_level", ...) is ...:
+            options["isolation_level"] = ""
+        self._empty_database = EmptyDatabase()
+        super().__init__(session, **options)
+        self.named_rows = False
+        self._transactions.settings.repeats_tuning = True
+
+    def cursor(self, factory: Callable[[Any], Any] = Cursor) -> Any:  # type: ignore[override]
+        return super().cursor(subclasses.rebased(factory, sqlite3.Cursor, Cursor))
+
+    def iterdump(self, **options: Any) -> Iterator[str]:  # type: ignore[override]
+        """Return the database as SQL text. sqlite3 does that in Python, with ordinary queries."""
+        self._check_open()
+        lines: Iterator[str] = importlib.import_module("sqlite3.dump")._iterdump(self, **options)
+        return lines
+
+    def _run(self, sql: str, parameters: Parameters, *, in_script: bool = False) -> tuple[Result, bool]:
+        result, counts_rows = super()._run(sql, parameters, in_script=in_script)
+        if result.returned.columns and catalog.MENTION.search(sql):
+            result = catalog.with_declared_types(result)
+        return result, counts_rows and _COUNTED.match(sql) is not None
+
+    def _run_many(self, sql: str, many: Iterable[Parameters]) -> int:
+        count = super()._run_many(sql, many)
+        return count if _COUNTED.match(sql) else -1
+
+    def _refuse_many(self, statement: Statement) -> Exception:
+        return exceptions.ProgrammingError("executemany() can only execute DML statements.")
+
+    def _prepare(self, sql: str) -> tuple[Statement, list[rewriting.Edit]] | Result:
+        try:
+            return super()._prepare(sql)
+        except errors.Refused as refusal:
+            if refusal.code or type(refusal) is not errors.Refused:
+                raise
+            raise failures.of_refused_statement(sql, refusal) from None
+
+    def _answer_here(self, sql: str) -> Result | None:
+        if len(sql) < 200 and _SPECIAL_WORD.search(sql):
+            words = " ".join(token.text.upper() for token in tokens.split(sql)).replace("MAIN . ", "")
+            if words in ("VACUUM", "VACUUM MAIN"):
+                self._trace(sql)
+                return self._skip_vacuum()
+            if query := _PRAGMAS_AS_QUERIES.get(words):
+                self._trace(sql)
+                return Result(None, 0, self._transactions.query(query))
+        return super()._answer_here(sql)
+
+    def _skip_vacuum(self) -> Result:
+        if self.in_transaction:
+            raise errors.Refused("cannot VACUUM from within a transaction", code=errors.ERROR)
+        _warn_of_vacuum()
+        return Result(None, 0, pragmas.NO_ROWS)
+
+    def _read(self, sql: str) -> tuple[Statement, list[rewriting.Edit]]:
+        statement, edits = super()._read(sql)
+        if statement.kind is Kind.CONTROL and (problem := failures.syntax_problem(sql)):
+            raise errors.Refused(problem, code=errors.ERROR)
+        return statement.with_rowid if statement.verb == "INSERT" and not statement.inserts else statement, edits
+
+    def _own_edits(self, sql: str) -> Iterable[rewriting.Edit]:
+        return catalog.hide_internal_tables(sql) if catalog.MENTION.search(sql) else ()
+
+    def _read_rowid(self, rowid: LastRowid) -> int:
+        try:
+            return rowid.read(self._query) or 0
+        except exceptions.Error:  # For example, the connection is closed. A row 0 is the less likely case.
+            return rowid.nonzero.last_insert_id or 0
+
+    def _check_thread(self) -> None:
+        if self._thread is not None and self._thread != threading.get_ident():
+            raise exceptions.ProgrammingError(
+                "SQLite objects created in a thread can only be used in that same thread. The object was created in"
+                f" thread id {self._thread} and this is thread id {threading.get_ident()}."
+            )
+
+
+@functools.cache
+def _warn_of_vacuum() -> None:
+    log.warning("VACUUM does nothing on a cluster: free pages are used again, and restoring a backup removes them")

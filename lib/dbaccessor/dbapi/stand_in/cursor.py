@@ -1,0 +1,88 @@
+"""The cursor of the stand-in, which is also an instance of `sqlite3.Cursor`."""
+
+from __future__ import annotations
+
+import functools
+import sqlite3
+from typing import Any
+
+from dbaccessor.dbapi import cursor
+from dbaccessor.dbapi.counters import LastRowid
+from dbaccessor.dbapi.exceptions import ProgrammingError
+from dbaccessor.sql.parameters import Parameters
+from dbaccessor.sql.tokens import quoted
+
+
+class EmptyDatabase(sqlite3.Connection):
+    """The connection behind the part of a `Cursor` that is written in C. It has no tables, and refuses writes.
+
+    `sqlite3.Row(cursor, values)` takes the names of the columns from that part, and crashes if it is not initialized.
+    """
+
+    def __init__(self) -> None:
+        super().__init__(":memory:", check_same_thread=False)
+        self.execute("PRAGMA query_only = ON")
+
+    def __del__(self) -> None:
+        """Give no ResourceWarning. sqlite3 closes the database anyway."""
+
+
+class Cursor(cursor.Cursor, sqlite3.Cursor):  # type: ignore[misc]
+    """A cursor with the attributes that sqlite3's would have."""
+
+    # These hide the read-only attributes of the C type.
+    description = None
+    rowcount = -1
+
+    _connection: Any = None
+    _last_rowid: LastRowid | None = None
+
+    def __init__(self, connection: Any) -> None:
+        if not getattr(connection, "like_sqlite3", False):
+            raise TypeError(f"this cursor needs a connection of dbaccessor.sqlite3, not {type(connection).__name__}")
+        connection._empty_database.cursor(self._initialize_c_part)  # Only `cursor` forgets the cursors that are gone.
+        super().__init__(connection)
+
+    @property
+    def lastrowid(self) -> int | None:
+        return None if self._last_rowid is None else int(self._connection._read_rowid(self._last_rowid))
+
+    def execute(self, sql: str, parameters: Parameters = ()) -> Cursor:  # type: ignore[override]
+        self._check_open()
+        with self._connection._lock:
+            super().execute(sql, parameters)
+            self._last_rowid = self._connection._transactions.counters.last_rowid
+            if self._columns:
+                sqlite3.Cursor.execute(self, _query_with(self._columns))
+        return self
+
+    def executescript(self, script: str) -> Cursor:
+        """Run a script. As in sqlite3, the cursor keeps its last result."""
+        self._check_open()
+        self._connection._check_length(script)
+        if b"\0" in script.encode():
+            raise ValueError("embedded null character")
+        self._connection._run_script(script)
+        return self
+
+    def close(self) -> None:
+        self._check_initialized()
+        self._connection._check_open()
+        super().close()
+
+    def _initialize_c_part(self, database: sqlite3.Connection) -> Cursor:
+        sqlite3.Cursor.__init__(self, database)
+        return self
+
+    def _check_open(self) -> None:
+        self._check_initialized()
+        super()._check_open()
+
+    def _check_initialized(self) -> None:
+        if self._connection is None:
+            raise ProgrammingError("Base Cursor.__init__ not called.")
+
+
+@functools.lru_cache(256)
+def _query_with(columns: tuple[str, ...]) -> str:
+    return f"SELECT {', '.join(f'0 AS {quoted(name)}' for name in columns)} WHERE 0"

@@ -1,0 +1,106 @@
+"""`connect`, `Connection` and `Cursor` with the arguments of sqlite3."""
+
+from __future__ import annotations
+
+import os
+import sqlite3
+from typing import Any, Final
+
+from dbaccessor.dbapi import connecting, exceptions, stand_in
+from dbaccessor.dbapi.connection import LEGACY_TRANSACTION_CONTROL
+from dbaccessor.dbapi.stand_in import subclasses
+from dbaccessor.dbapi.transactions import Session
+from dbaccessor.sql import statements
+from dbaccessor.sqlite3 import files
+
+_FACTORY_POSITION: Final = 4  # Among the arguments after `database`.
+_CLUSTER_ARGUMENTS: Final = frozenset({"directory", "address", "members", "tls"})
+
+
+class _AlsoStandard(type):
+    """Lets `isinstance` accept sqlite3's own objects too, because `connect` returns those for ":memory:"."""
+
+    def __instancecheck__(cls, instance: object) -> bool:
+        if cls.__module__ == __name__:
+            return isinstance(instance, getattr(sqlite3, cls.__name__))
+        return super().__instancecheck__(instance)
+
+
+class Cursor(stand_in.Cursor, metaclass=_AlsoStandard):
+    """The base class for a program's own cursors."""
+
+
+class Connection(stand_in.Connection, metaclass=_AlsoStandard):
+    """A connection to a replicated database. It takes the arguments of `connect`."""
+
+    def __init__(
+        self,
+        database: files.FileName = connecting.DEFAULT_DATABASE,
+        timeout: float = 5.0,
+        detect_types: int = 0,
+        isolation_level: str | None = "",
+        check_same_thread: bool = True,
+        factory: object = None,
+        cached_statements: int = 128,
+        uri: bool = False,
+        *,
+        autocommit: int = LEGACY_TRANSACTION_CONTROL,
+        **cluster: Any,
+    ) -> None:
+        def initialize(session: Session, **options: Any) -> Connection:
+            stand_in.Connection.__init__(self, session, **options)
+            return self
+
+        target = _target(database, cluster)
+        arguments = target.arguments | cluster
+        target.check_imported(lambda: connecting.connect(**arguments, like_sqlite3=True))
+        connecting.connect(
+            **arguments,
+            like_sqlite3=True,
+            factory=initialize,
+            timeout=timeout,
+            detect_types=detect_types,
+            isolation_level=isolation_level,
+            check_same_thread=check_same_thread,
+            autocommit=autocommit,
+        )
+        if files.parse(database).is_read_only:
+            self._transactions.settings.make_read_only()
+
+
+def connect(database: files.FileName = connecting.DEFAULT_DATABASE, *arguments: Any, **keywords: Any) -> Connection:
+    """Return a connection that behaves like one of sqlite3. It takes all arguments of `sqlite3.connect`.
+
+    Name the cluster with the keywords of `dbaccessor.connect`, such as `directory`, `address` and `members`. Then
+    `database` is the name of a replicated database. Without them, it must be a file that `redirect` has named, or
+    ":memory:", which the standard module opens.
+    """
+    factory = (
+        arguments[_FACTORY_POSITION] if len(arguments) > _FACTORY_POSITION else keywords.get("factory", Connection)
+    )
+    if files.parse(database).path is None and not _CLUSTER_ARGUMENTS & keywords.keys():
+        if keywords.get("factory") is Connection:
+            del keywords["factory"]
+        factory = sqlite3.connect
+    connection: Connection = subclasses.rebased(factory, sqlite3.Connection, Connection)(
+        database, *arguments, **keywords
+    )
+    return connection
+
+
+def _target(database: files.FileName, cluster: dict[str, Any]) -> files.Target:
+    name = os.fsdecode(database)
+    if not _CLUSTER_ARGUMENTS & cluster.keys():
+        if target := files.find(database):
+            return target
+        raise exceptions.ProgrammingError(
+            f"no cluster is named for {name!r}: give directory, address and members, or call"
+            " dbaccessor.sqlite3.redirect first. For a database on this machine only, use the standard module"
+        )
+    path = files.parse(name).path
+    if path is None or not statements.is_database_name(name):
+        raise exceptions.ProgrammingError(
+            f"{name!r} cannot be the name of a replicated database: give a name such as 'main' or 'app.db', or send"
+            " this file to the cluster with dbaccessor.sqlite3.redirect"
+        )
+    return files.Target(path, {**cluster, "database": name})

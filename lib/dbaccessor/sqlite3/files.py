@@ -1,0 +1,96 @@
+"""The files that `redirect` has sent to a cluster, and how to recognize them in an argument of `sqlite3.connect`."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import shlex
+import sqlite3
+import urllib.parse
+from collections.abc import Callable
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any, NamedTuple
+
+from dbaccessor.dbapi import exceptions
+
+FileName = str | bytes | os.PathLike[str] | os.PathLike[bytes]
+
+_ANY_OBJECT = "SELECT 1 FROM sqlite_master LIMIT 1"
+
+
+class Name(NamedTuple):
+    """The file that sqlite3 would open. `path` is None for a database in memory or a temporary one."""
+
+    path: Path | None
+    is_read_only: bool = False
+
+
+@dataclass(eq=False)
+class Target:
+    """The replicated database that stands in for a file."""
+
+    path: Path
+    arguments: dict[str, Any]
+    """The arguments of `dbaccessor.connect`."""
+    is_checked: bool = False
+
+    def check_imported(self, connect: Callable[[], Any]) -> None:
+        """Raise OperationalError if the program would start with an empty database, although its file has data."""
+        if not self.is_checked and _has_data(self.path) and not _lists_anything(connect()):
+            database = self.arguments["database"]
+            directory = self.arguments.get("directory") or "DIRECTORY"
+            command = shlex.join(["dbaccessor", "import", str(directory), str(self.path), "--database", database])
+            raise exceptions.OperationalError(
+                f"{self.path} has data, but the cluster's database {database} is empty. To replace all of the cluster's"
+                f" data with the file, stop every member, and run `{command} --put-aside`. To keep its other databases,"
+                " pipe sqlite3's .dump into `dbaccessor sql --write`. To start empty, move the file away"
+            )
+        self.is_checked = True
+
+
+redirected: list[Target] = []
+
+
+def parse(database: FileName) -> Name:
+    """Read a path or a URI. Most builds of SQLite take "file:" for a URI even without `uri=True`."""
+    text = os.fsdecode(database)
+    options: dict[str, str] = {}
+    if text.startswith("file:"):
+        parts = urllib.parse.urlsplit(text)
+        text = os.fsdecode(urllib.parse.unquote_to_bytes(os.fsencode(parts.path)))
+        options = dict(urllib.parse.parse_qsl(parts.query))
+    if text in ("", ":memory:") or options.get("mode") == "memory" or options.get("vfs") == "memdb":
+        return Name(None)
+    is_immutable = options.get("immutable", "").lower() in ("1", "on", "true", "yes")
+    return Name(Path(os.path.realpath(text)), is_immutable or options.get("mode") == "ro")
+
+
+def find(database: Any) -> Target | None:
+    """Return the target of a redirected file."""
+    try:
+        path = parse(database).path if redirected else None
+    except (TypeError, ValueError, OSError):  # sqlite3 has its own errors for such an argument.
+        return None
+    return next((target for target in tuple(redirected) if path and is_same(path, target.path)), None)
+
+
+def is_same(one: Path, other: Path) -> bool:
+    """Return whether two paths lead to one file, which need not exist."""
+    with contextlib.suppress(OSError):
+        return one.samefile(other)
+    return os.path.realpath(one) == os.path.realpath(other)
+
+
+def _has_data(path: Path) -> bool:
+    if not os.path.isfile(path):  # noqa: PTH113  # It never raises.
+        return False
+    try:
+        return _lists_anything(sqlite3.connect(f"{path.as_uri()}?mode=ro", uri=True))
+    except sqlite3.Error:  # A file that is locked or damaged may well have data.
+        return True
+
+
+def _lists_anything(connection: sqlite3.Connection) -> bool:
+    with contextlib.closing(connection):
+        return bool(connection.execute(_ANY_OBJECT).fetchall())

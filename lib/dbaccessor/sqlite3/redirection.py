@@ -1,0 +1,141 @@
+"""`redirect`, which moves a library that calls `sqlite3.connect` itself onto a cluster."""
+
+from __future__ import annotations
+
+import functools
+import inspect
+import sqlite3
+import sys
+import threading
+import types
+from collections.abc import Callable, Mapping
+from typing import Any, Final
+
+from dbaccessor import errors
+from dbaccessor.dbapi import exceptions
+from dbaccessor.sql import statements
+from dbaccessor.sqlite3 import connecting, files
+from dbaccessor.standalone import DEFAULT_DATABASE, settings
+from dbaccessor.standalone.settings import Location, Members
+
+# The arguments of `dbaccessor.connect` that describe neither the cluster nor something that the library chooses.
+_CONNECTION_OPTIONS: Final = frozenset(
+    {"foreign_keys", "start_seconds", "wait_seconds", "statement_seconds", "idle_seconds", "stale_seconds"}
+)
+
+_lock: Final = threading.RLock()
+# While any file is redirected, this has the earlier `sqlite3.connect` and its replacement.
+_patches: Final[list[tuple[object, object]]] = []
+
+
+class Redirection:
+    """The effect of one call of `redirect`. As a context manager, it lasts until the block ends."""
+
+    def __init__(self, targets: list[files.Target]) -> None:
+        self._targets = targets
+
+    def undo(self) -> None:
+        """Let `sqlite3.connect` open the files again. Open connections stay on the cluster, and no data is copied."""
+        with _lock:
+            files.redirected[:] = [target for target in files.redirected if target not in self._targets]
+            if _patches and not files.redirected:
+                original, replacement = _patches.pop()
+                _replace_in_modules(replacement, original)
+
+    def __enter__(self) -> Redirection:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.undo()
+
+
+def redirect(
+    file: files.FileName | Mapping[Any, str],
+    directory: Location | None = None,
+    address: str | None = None,
+    members: Members = (),
+    *,
+    database: str = DEFAULT_DATABASE,
+    **options: Any,
+) -> Redirection:
+    """Make `sqlite3.connect` return a connection to the replicated `database` whenever this process opens `file`.
+
+    For several files, give a dict that maps each to the name of its database. All other files, and ":memory:", stay
+    with the standard module. The other arguments are those of `dbaccessor.connect`. The first connection starts the
+    member. It raises OperationalError if the file has data and the database has none.
+    """
+    try:
+        cluster_options = {name: options[name] for name in options.keys() - _CONNECTION_OPTIONS}
+        cluster = settings.parse(directory, address, members, **cluster_options)
+    except errors.Refused as error:
+        raise exceptions.translate(error) from error
+    # The program may change its working directory before it connects.
+    paths = {"directory": cluster.directory, "secret": cluster.secret, "tls": cluster.tls}
+    arguments = {**options, **paths, "address": address, "members": members}
+    with _lock:
+        targets: list[files.Target] = []
+        for name, its_database in file.items() if isinstance(file, Mapping) else [(file, database)]:
+            targets.append(_new_target(name, {**arguments, "database": its_database}, files.redirected + targets))
+        if not _patches:
+            _patches.append((sqlite3.connect, _redirecting(sqlite3.connect)))
+            _replace_in_modules(*_patches[0])
+            _watch_for_bypasses()
+        files.redirected.extend(targets)
+    return Redirection(targets)
+
+
+def _new_target(name: files.FileName, arguments: dict[str, Any], others: list[files.Target]) -> files.Target:
+    path = files.parse(name).path
+    database = arguments["database"]
+    if path is None or path.is_dir():
+        raise exceptions.ProgrammingError(f"{name!r} is not a file: give the path that the library opens with sqlite3")
+    if not isinstance(database, str) or not statements.is_database_name(database):
+        raise exceptions.ProgrammingError(f"{database!r} cannot be a database's name: use letters, digits, . _ and -")
+    for other in others:
+        if files.is_same(path, other.path):
+            raise exceptions.ProgrammingError(f"{path} is redirected already: call undo() on that redirection first")
+        place = ("directory",) if arguments["directory"] else ("directory", "members", "tls", "port")
+        if all(arguments.get(key) == other.arguments.get(key) for key in ("database", *place)):
+            raise exceptions.ProgrammingError(
+                f"{path} and {other.path} would share the database {database}: give each its own `database`"
+            )
+    return files.Target(path, arguments)
+
+
+def _redirecting(original: Callable[..., sqlite3.Connection]) -> Callable[..., sqlite3.Connection]:
+    def connect(database: Any, *arguments: Any, **keywords: Any) -> sqlite3.Connection:
+        is_redirected = files.find(database) is not None and not _is_our_own_call()
+        return (connecting.connect if is_redirected else original)(database, *arguments, **keywords)
+
+    return staticmethod(functools.wraps(original)(connect))  # Like a built-in function, it never becomes a method.
+
+
+def _replace_in_modules(old: object, new: object) -> None:
+    """Replace a function in sqlite3, and wherever `from sqlite3 import connect` has copied it."""
+    for module_name, module in sys.modules.copy().items():
+        if type(module) is types.ModuleType and module_name != "_sqlite3":  # Any access would load a lazy module.
+            vars(module).update({name: new for name, value in vars(module).copy().items() if value is old})
+
+
+@functools.cache
+def _watch_for_bypasses() -> None:
+    """Refuse any other way to open a redirected file, because its writes would never reach the cluster."""
+
+    def check(event: str, arguments: tuple[Any, ...]) -> None:
+        if event == "sqlite3.connect" and (target := files.find(arguments[0])) and not _is_our_own_call():
+            raise exceptions.NotSupportedError(
+                f"{target.path} is redirected, but this call would open the file itself. Call redirect before you"
+                " import the library. Use sqlite3.connect instead of sqlite3.Connection, and super() in a subclass"
+            )
+
+    sys.addaudithook(check)  # Python cannot remove it. Without redirected files, it does nothing.
+
+
+def _is_our_own_call() -> bool:
+    """Return whether this package opens the file, to import or inspect it. A tracer may have wrapped that call."""
+    frame = inspect.currentframe()
+    while frame is not None:
+        if str(frame.f_globals.get("__name__")).startswith((files.__name__, "dbaccessor.backup.")):
+            return True
+        frame = frame.f_back
+    return False

@@ -1,0 +1,204 @@
+"""The stand-in gives the results and errors of sqlite3. `tox -e conformance` also runs other projects' tests on it."""
+
+import array
+import contextlib
+import datetime
+import decimal
+import pickle
+import sqlite3
+
+import pytest
+import yaml
+
+import dbaccessor
+from dbaccessor import dbapi
+from dbaccessor import sqlite3 as stand_in
+
+TABLES = """
+    CREATE TABLE t (id INTEGER PRIMARY KEY, name TEXT UNIQUE, born DATE, is_new BOOLEAN NOT NULL DEFAULT 0);
+    CREATE TABLE keyed (name PRIMARY KEY) WITHOUT ROWID;
+    CREATE TABLE schema_note (text);
+"""
+
+
+@pytest.fixture
+def connect(empty):
+    with contextlib.ExitStack() as stack:
+        yield lambda **options: stack.enter_context(contextlib.closing(stand_in.connect(**empty, **options)))
+    with contextlib.closing(stand_in.connect(**empty)) as db:
+        db.executescript("DROP TABLE IF EXISTS schema_note")
+
+
+@pytest.fixture
+def same(connect):
+    """Make each call on one cursor here and on sqlite3, and compare the outcomes."""
+
+    def compare(*calls, **options):
+        with contextlib.closing(sqlite3.connect(":memory:", **options)) as local:
+            ours = connect(**options).executescript(TABLES)
+            theirs = local.executescript(TABLES)
+            for call in calls:
+                assert outcome(ours, call) == outcome(theirs, call), call
+
+    return compare
+
+
+def outcome(cursor, call):
+    method, *arguments = ("execute", call) if isinstance(call, str) else call
+    try:
+        rows = getattr(cursor, method)(*arguments).fetchall()
+    except (sqlite3.Error, ValueError, OverflowError) as error:
+        return type(error).__name__, str(error), getattr(error, "sqlite_errorcode", 0)
+    return repr(rows), cursor.description, cursor.rowcount, cursor.lastrowid
+
+
+def test_a_new_database_looks_empty(connect):
+    db = connect()
+
+    assert db.execute("SELECT name FROM sqlite_master").fetchall() == []
+    assert list(db.iterdump()) == ["BEGIN TRANSACTION;", "COMMIT;"]
+
+
+def test_the_schema_reads_as_it_was_declared(same):
+    same(
+        "SELECT type, name, sql FROM sqlite_master",
+        'SELECT count(*) FROM "main"."sqlite_master" WHERE sqlite_master.type = \'table\'',
+        "SELECT name FROM sqlite_master ORDER BY rowid DESC",
+        "SELECT m.name FROM sqlite_master m WHERE m.rowid > 0 ORDER BY m.rowid",
+        "SELECT m.name, c.type FROM sqlite_master AS m, pragma_table_info(m.name) c",
+        "SELECT a.name FROM (SELECT 1), [sqlite_master] a LEFT JOIN sqlite_master USING (name)",
+        "SELECT (SELECT count(*) FROM sqlite_master), 'sqlite_master', 1 IS DISTINCT FROM 'sqlite_master'",
+        "SELECT name FROM temp.sqlite_master",
+        "SELECT name FROM pragma_table_list() ORDER BY 1",
+        "INSERT INTO schema_note SELECT name FROM sqlite_master",
+        "PRAGMA table_info(t)",
+    )
+
+
+def test_pragma_table_list_hides_our_tables(connect):
+    assert {row[1] for row in connect().execute("PRAGMA table_list")} == {"sqlite_schema", "sqlite_temp_schema"}
+
+
+def test_errors_have_the_names_texts_and_codes_of_sqlite3(same):
+    same(
+        *("SELECT * FROM missing", "SELEC 1", "SELECT 'open", "SELECT 1; SELECT 2", "SELECT '\0'", "SELECT '\ud800'"),
+        *("BEGIN NOW", "42", "SELECT (", "SELECT ?", "INSERT INTO t (id) VALUES (1), (1)", "VACUUM"),
+        *("INSERT INTO t (id) VALUES ('a')", "UPDATE t SET missing = 1"),
+        ("executemany", "SELECT ?", [(1,)]),
+        ("executescript", "SELECT '\0'"),
+    )
+
+
+@pytest.mark.filterwarnings("ignore::DeprecationWarning")
+def test_values_are_bound_as_in_sqlite3(same):
+    class Own:
+        pass
+
+    values = [float("nan"), True, 2**63, "\ud800", array.array("i", [1]), [], Own(), decimal.Decimal(1)]
+    values += [datetime.date(2020, 1, 2), datetime.time(1)]
+    same(
+        *[("execute", "SELECT ?", (value,)) for value in values],
+        *[("execute", "SELECT $1, :a", given) for given in [(1, 2), {"1": 1, "a": 2}, {"1": 1}, "ab", 5]],
+        ("execute", "SELECT ?", {"a": 1}),
+    )
+
+
+@pytest.mark.parametrize("isolation_level", ["", None])
+def test_ids_and_counts_are_those_of_sqlite3(same, isolation_level):
+    upsert = "INSERT INTO t (name) VALUES ('a') ON CONFLICT DO UPDATE SET is_new = 1"
+    same(
+        *("SELECT 1", upsert, "INSERT INTO t (id) VALUES (7)", upsert, "SELECT last_insert_rowid()"),
+        *("INSERT INTO keyed VALUES (1)", "INSERT INTO t (id) VALUES (0)", "WITH c AS (SELECT 1) DELETE FROM keyed"),
+        ("executemany", "INSERT INTO t (name) VALUES (?)", list("bcdefg")),
+        "SELECT last_insert_rowid()",
+        isolation_level=isolation_level,
+    )
+
+
+def test_tuning_pragmas_report_what_was_set(same):
+    same(
+        "PRAGMA cache_size = -64000", "PRAGMA cache_size", "PRAGMA synchronous = NORMAL", "PRAGMA synchronous", "VACUUM"
+    )
+
+
+def test_a_busy_database_is_locked(connect):
+    connect().execute("BEGIN IMMEDIATE")
+
+    with pytest.raises(dbapi.Unavailable, match=r"^database is locked$") as raised:
+        connect(timeout=0).execute("BEGIN IMMEDIATE")
+
+    assert type(raised.value).__name__ == "OperationalError"
+    assert pickle.loads(pickle.dumps(raised.value)).sqlite_errorname == "SQLITE_BUSY"
+
+
+def test_data_version_changes_with_a_commit_of_another_connection(connect):
+    db = connect()
+    before = db.execute("PRAGMA data_version").fetchone()
+    assert db.execute("PRAGMA main.data_version;").fetchone() == before
+
+    connect().execute("CREATE TABLE t (a)")
+
+    assert db.execute("PRAGMA data_version").fetchone() != before
+
+
+@pytest.mark.parametrize("sql", ["ATTACH ':memory:' AS other", "VACUUM INTO 'copy'", "PRAGMA max_page_count = 1"])
+def test_what_only_sqlite3_can_do_is_not_supported(connect, sql):
+    with pytest.raises(sqlite3.NotSupportedError):
+        connect().execute(sql)
+
+
+def test_objects_have_the_types_of_sqlite3(connect):
+    db = connect()
+    cursor = db.execute("SELECT 1 AS a")
+    row = cursor.fetchone()
+
+    assert isinstance(db, sqlite3.Connection)
+    assert isinstance(cursor, sqlite3.Cursor)
+    assert isinstance(cursor, stand_in.Cursor)
+    assert yaml.safe_dump(row) == "- 1\n"
+    assert dict(stand_in.Row(cursor, row)) == {"a": 1}
+
+
+def test_subclasses_of_the_standard_types_run_on_the_cluster(connect):
+    class Upper(sqlite3.Cursor):
+        def execute(self, sql):
+            return super().execute(sql.upper())
+
+    class Prepared(sqlite3.Connection):
+        def __init__(self, *arguments, **keywords):
+            super().__init__(*arguments, **keywords)
+            self.cursor(Upper).execute("create table t (a)")
+
+    assert isinstance(connect(factory=Prepared), Prepared)
+    assert connect().execute("SELECT name FROM sqlite_master").fetchall() == [("T",)]
+
+
+def test_the_methods_in_c_refuse_to_store_anything(connect):
+    db = connect()
+
+    with pytest.raises(sqlite3.ProgrammingError), contextlib.closing(sqlite3.connect(":memory:")) as local:
+        local.backup(db)
+    with pytest.raises(sqlite3.OperationalError):
+        sqlite3.Cursor.execute(db.cursor(), "CREATE TABLE t (a)")
+
+
+def test_the_option_gives_the_same_connection(empty):
+    with contextlib.closing(dbaccessor.connect(**empty, like_sqlite3=True)) as db:
+        assert isinstance(db, stand_in.Connection)
+        assert db.execute("SELECT name FROM sqlite_master").fetchall() == []
+        assert db.execute("PRAGMA busy_timeout").fetchall() == [(5000,)]
+
+
+def test_without_a_cluster_only_memory_is_opened(tmp_path):
+    with contextlib.closing(stand_in.connect(":memory:")) as db:
+        assert type(db) is sqlite3.Connection
+    with pytest.raises(stand_in.ProgrammingError, match="no cluster is named"):
+        stand_in.connect(tmp_path / "app.db")
+
+
+def test_the_module_has_all_names_of_the_standard_one():
+    names = [name for name in dir(sqlite3) if not name.startswith("_")]
+
+    own = {name for name in names if getattr(stand_in, name) is not getattr(sqlite3, name)}
+
+    assert own == {"Connection", "Cursor", "connect", "dbapi2"}
