@@ -94,22 +94,23 @@ get-client-config:
 rebuild-cluster:
   description: |
     Make this unit's node the only member of the cluster. Use this when the quorum is lost for good and more than one
-    unit is left. The other running units move their data to aside/ and join again. Writes that only a silent unit has
-    stored are lost. So first run `get-cluster` on the units, and try to start the silent ones. The action is refused if
-    any controller has a leader, if this unit's node was not a voter, or if another unit that answers has a newer log.
+    unit is left. The other running units move their data to aside/ and join again. Writes that only an unreachable unit
+    has stored are lost. So first run `get-cluster` on the units, and try to start the unreachable ones. The action is
+    refused if any controller has a leader, if this unit's node was not a voter, or if another unit that answers has a
+    newer log.
   params:
     force:
       type: boolean
       default: false
       description: |
-        Confirms that the silent units are off and stay off. Without `force`, the action is refused if the silent units
-        could be a quorum that this unit cannot reach.
+        Confirms that the unreachable units are off and stay off. Without `force`, the action is refused if they could
+        form a quorum of their own.
   additionalProperties: false
 stop-service:
   description: |
     Stop this unit's controllerd for maintenance. It stays stopped, even after a hook or a reboot, until you run
     `start-service`. To stop several units, name them all. If half of the voters or more are stopped, nothing can be
-    written. The result `careful` says so.
+    written. The action warns of that in its result `careful`.
   additionalProperties: false
 start-service:
   description: |

@@ -12,7 +12,7 @@ options:
     type: int
     default: 5
     description: |
-      How many seconds a lease lasts, 5 to 300. When a controller dies, another one takes over its workers after this
+      How many seconds a lease lasts, 5 to 300. When a controller fails, another one takes over its workers after this
       time. Raise the value if machines sometimes pause for seconds. If `network-latency-ms` is above 60, leases also
       become longer: at 120, for example, a lease lasts at least 10 seconds. After a change, the units restart
       controllerd one by one.
@@ -52,8 +52,8 @@ options:
     type: string
     default: ""
     description: |
-      Host names at which clients reach the API, separated by commas. Each unit asks the authority of the relation
-      `certificates` for them, beside its addresses.
+      Host names at which clients reach the API, separated by commas. Each unit requests a certificate for these names
+      and its own addresses from the authority of the relation `certificates`.
   api-root-ca:
     type: string
     default: ""

@@ -92,7 +92,7 @@ class Options:
             return self.problems
         pairs = ((DQLITE_PORT, self.ports.dqlite, used.dqlite), (API_PORT, self.ports.api, used.api))
         changed = (
-            f"option {name} is {wanted}, and the cluster was founded with {port}: set it back"
+            f"option {name} is {wanted}, and the cluster was bootstrapped with {port}: set it back"
             for name, wanted, port in pairs
             if wanted != port
         )

@@ -128,7 +128,7 @@ def _decisions(
         return None  # The ports of a cluster can never change, so wait for valid ones. The status names the option.
     app = leader.publish(charm, facts, own, status) if charm.unit.is_leader() else facts.app
     if app is None:
-        status.add(ops.WaitingStatus("waiting for the next hook: it confirms which controller founds the cluster"))
+        status.add(ops.WaitingStatus("waiting for the next hook: it confirms which controller bootstraps the cluster"))
         return None
     if not app.generation:
         reason = status.map_problem or "the leader has not published the controllers yet"

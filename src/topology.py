@@ -255,7 +255,9 @@ def _with_cluster(view: View, app: AppBag, whole: bool, new_uuid: Callable[[], s
         founder = _founder(view, app)
         if founder is None:
             return app
-        reasons.append(f"no unit is left that held cluster {app.cluster_uuid}: controller {founder} founds a new one")
+        reasons.append(
+            f"no unit is left that held cluster {app.cluster_uuid}: controller {founder} bootstraps a new one"
+        )
         app = dataclasses.replace(app, previous=PreviousCluster(app.cluster_uuid, view.today))
         return dataclasses.replace(app, cluster_uuid=new_uuid(), bootstrap_controller=founder, bootstrapped=False)
     if app.bootstrapped and app.cluster_uuid:
@@ -275,7 +277,7 @@ def _with_cluster(view: View, app: AppBag, whole: bool, new_uuid: Callable[[], s
     founder = _founder(view, app)
     if founder is None:
         return app
-    reasons.append(f"controller {founder} is to found the cluster")
+    reasons.append(f"controller {founder} will bootstrap the cluster")
     return dataclasses.replace(app, cluster_uuid=new_uuid(), bootstrap_controller=founder)
 
 

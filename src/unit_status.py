@@ -31,7 +31,7 @@ def of_node(status: Status | None, *notes: str | None) -> ops.StatusBase:
     shown = _shown(status, status.headline.controller if status.headline is not None else None)
     if not isinstance(shown, ops.ActiveStatus):
         return shown
-    unproven = "" if status.dqlite_proven else f"libdqlite {status.dqlite_version} is unproven"
+    unproven = "" if status.dqlite_proven else f"libdqlite {status.dqlite_version} is untested"
     return ops.ActiveStatus("; ".join(text for text in (shown.message, unproven, *notes) if text))
 
 

@@ -286,7 +286,7 @@ def space_problem(name: str) -> str | None:
     if len(name) <= _MAX_SPACE_CHARACTERS and _SPACE.fullmatch(name):
         return None
     form = f"up to {_MAX_SPACE_CHARACTERS} lower case letters, digits and single hyphens"
-    return f"{name[:80]!r} is no name of a space: {form}"
+    return f"{name[:80]!r} is not a valid name for a space: {form}"
 
 
 def own_space_problem(name: str) -> str | None:

@@ -53,7 +53,7 @@ def recover(
     source = f"{chosen['directory']}, whose log ends at index {chosen['index']}"
     lost = "; ".join(f"{x['directory']}: {x['what']}" for x in answer["losses"])
     results = {
-        "done" if apply else "would-do": f"go on with the data in {source}",
+        "done" if apply else "would-do": f"continue with the data in {source}",
         "lost": lost or "nothing that can be seen from here",
         "not-compared": ", ".join(f"controller {x['controller-id']}" for x in answer["not-given"]),
         "careful": hactl_process.with_parameters("; ".join(answer["warnings"])),

@@ -55,8 +55,10 @@ def cost_of_stop(status: Status | str) -> str | None:
     if cluster is None or cluster.leader is None or not any(m.here and m.role == "voter" for m in cluster.members):
         return None
     if not cluster.has_quorum_without_this_member:
-        return "this costs the quorum: nothing can be read or written until you start this unit, or another voter"
-    return "stopping one more voter costs the quorum" if cluster.may_lose == 1 and len(cluster.members) <= 3 else None
+        return "the quorum is lost: nothing can be read or written until you start this unit, or another voter"
+    return (
+        "stopping one more voter would lose the quorum" if cluster.may_lose == 1 and len(cluster.members) <= 3 else None
+    )
 
 
 def _against_any(cluster: Cluster | None) -> str | None:

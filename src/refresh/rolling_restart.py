@@ -64,7 +64,7 @@ def is_its_turn(unit: ops.Unit, facts: Facts, report: HookStatus, *, resumes: bo
             case restarts.Pause(after):
                 workload.stop_count()
                 resume = f"juju run {unit.name} resume-refresh"
-                report.add(ops.BlockedStatus(f"restart pending: paused after {after}; to go on: {resume}"))
+                report.add(ops.BlockedStatus(f"restart pending: paused after {after}; to continue: {resume}"))
                 return False
             case restarts.Wait(reason, soon, unlimited):
                 if unlimited:

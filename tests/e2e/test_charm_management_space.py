@@ -188,7 +188,7 @@ def test_only_the_charm_option_sets_the_management_space(run: Run):
     assert "juju config controller juju-mgmt-space=" in said
     configure(juju_mgmt_space="Not A Name")
     run.client.wait(lambda _: all(workload(run, n)[0] == "blocked" for n in range(2)), 30, "a bad name blocks")
-    assert "option juju-mgmt-space: 'Not A Name' is no name of a space" in workload(run, 0)[1]
+    assert "option juju-mgmt-space: 'Not A Name' is not a valid name for a space" in workload(run, 0)[1]
     assert run.list_of(run.agents[0]) == {BACK[0], FRONT[1]}, "the previous space must stay in force"
     configure(juju_mgmt_space="backend")
 

@@ -73,7 +73,7 @@ def test_three_units_write_again_after_a_power_cut_although_no_hook_can_run(clie
 @pytest.mark.long
 @pytest.mark.timeout(280)
 def test_two_units_refuse_writes_after_power_cut_until_recovered(client: Client):
-    """Controller 0 may have gone on alone meanwhile."""
+    """Controller 0 may have continued alone meanwhile."""
     client.call("cut", units=[UNITS[0]])
     client.call("restart-all")
     until(lambda: waits_for(client, UNITS[0]) == "1, 2", 30, "controller 0 waits for the others")

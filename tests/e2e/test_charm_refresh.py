@@ -253,7 +253,7 @@ def refresh_with_pause(client: Client) -> None:
     client.call("refresh", app=APP, path=str(ROOT))
     client.call("config", app=APP, changes={"pause-after-unit-refresh": "first"})
     client.call("start-juju")
-    paused = f"restart pending: paused after {UNITS[0]}; to go on: juju run {UNITS[1]} resume-refresh"
+    paused = f"restart pending: paused after {UNITS[0]}; to continue: juju run {UNITS[1]} resume-refresh"
     waiting = f"restart pending: {UNITS[1]} first"
     client.wait(
         # The third unit's hook may end after the second one's.

@@ -107,7 +107,7 @@ def test_stop_service_survives_reboot_and_unit_rejoins_after_restore(three_units
 def test_stopped_units_rejoin_after_recover_cluster(operator: Operator):
     for unit in UNITS[1:]:
         operator.run(unit, "stop-service")
-    assert "go on with the data in" in operator.run(UNITS[0], "recover-cluster")["would-do"]
+    assert "continue with the data in" in operator.run(UNITS[0], "recover-cluster")["would-do"]
 
     operator.run(UNITS[0], "recover-cluster", apply=UNITS[0])
     operator.write(UNITS[0], 2)

@@ -85,7 +85,9 @@ class UserStore:
     async def add_application(self, user: str, password: str) -> dict[str, str]:
         """Add a related application's user, who can log in at once. An existing user stays as it is. Raises Refused."""
         if APPLICATION.fullmatch(user) is None:
-            raise errors.Refused(f"{user!r} is no name for the user of an application, such as wordpress@relation")
+            raise errors.Refused(
+                f"{user!r} is not a valid name for the user of an application, such as wordpress@relation"
+            )
         try:
             kept = await asyncio.to_thread(passwords.hashed, password)
         except passwords.Unsuitable as error:

@@ -58,7 +58,7 @@ class _ByPurpose(TyperGroup):
 
 app = typer.Typer(
     cls=_ByPurpose,
-    help="Look after the controllers, as root on a controller's machine. On any other machine, register first: then "
+    help="Manage the controllers, as root on a controller's machine. On any other machine, register first: then "
     "`hactl status` works there, too.",
     no_args_is_help=True,
     pretty_exceptions_enable=False,

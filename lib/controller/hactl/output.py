@@ -28,7 +28,7 @@ class Format(enum.StrEnum):
     JSON = "json"
 
 
-FormatOption = Annotated[Format, typer.Option("--format", help="How to print it.")]
+FormatOption = Annotated[Format, typer.Option("--format", help="The output format.")]
 
 
 def ends_program(verb: _F, codes: Mapping[type[Exception], int]) -> _F:

@@ -156,7 +156,7 @@ class Commands:
                 outcome = Outcome(
                     False,
                     f"perhaps the others run, and only this controller cannot reach them: {problem} ({remedy});"
-                    " mend that first. If you know that the others are off, repeat the command with"
+                    " fix that first. If you know that the others are off, repeat the command with"
                     f" {remedies.of(self.roster.conf).force} instead",
                 )
             else:

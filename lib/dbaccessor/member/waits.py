@@ -170,7 +170,7 @@ class Problems:
         if self.certificate is not None:
             waits.append(("certificate", str(self.certificate), self.certificate.remedy))
         if self.unparsed:
-            remedy = "give all members a version of libdqlite that this release has proven, and restart this one"
+            remedy = "give all members a version of libdqlite that this release was tested with, and restart this one"
             waits.append(("raft", self.unparsed, remedy))
         if self.restart:
             waits.append(("restart", self.restart, "remove that cause; the node then restarts by itself"))

@@ -17,7 +17,7 @@ from dbaccessor.support import files
 from fakes.charm_machine import AUTHORITY, FOUNDED, OWN, REQUEST, SECRET, Machine, app_bag, own_bag, relation, state
 from tls import certificate_secret, certificates
 
-FULL = "the disk of {} is full: it needs 24 MiB and free inodes; free some space there, and this controller goes on"
+FULL = "the disk of {} is full: it needs 24 MiB and free inodes; free some space there, and this controller continues"
 
 
 @pytest.fixture

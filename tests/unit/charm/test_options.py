@@ -56,7 +56,10 @@ def test_all_bad_values_are_named_at_once_and_change_nothing(machine: Machine):
         "option network-latency-ms is 2000: set it to 5...1000",
         "option lease-seconds is 4: set it to 5...300",
         "option log-level is loud: set it to debug, info, warning or error",
-        "option juju-mgmt-space: 'Mgmt' is no name of a space: up to 250 lower case letters, digits and single hyphens",
+        (
+            "option juju-mgmt-space: 'Mgmt' is not a valid name for a space:"
+            " up to 250 lower case letters, digits and single hyphens"
+        ),
         "option api-port is 0: set it to 1...65535",
     ]
     assert paths.UNIT_FILE.read_text() == before
@@ -90,7 +93,9 @@ def test_ports_cannot_change_after_the_cluster_is_founded(machine: Machine):
 
     later = machine.run(machine.context.on.start(), dataclasses.replace(out, config={"dqlite-port": 7001}))
 
-    assert "option api-port is 17070, and the cluster was founded with 7002: set it back" in later.unit_status.message
+    assert (
+        "option api-port is 17070, and the cluster was bootstrapped with 7002: set it back" in later.unit_status.message
+    )
     assert app_bag(later).ports == Ports(7001, 7002)
 
 

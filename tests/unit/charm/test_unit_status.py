@@ -35,7 +35,7 @@ LEADER, BLOCKED = Line("active", "leader, 3/3 nodes"), Line("blocked", "no quoru
         (said(BLOCKED), ops.BlockedStatus(BLOCKED.text)),
         (
             replaced(said(LEADER), dqlite_proven=False, dqlite_version="1.18.9"),
-            ops.ActiveStatus("leader, 3/3 nodes; libdqlite 1.18.9 is unproven"),
+            ops.ActiveStatus("leader, 3/3 nodes; libdqlite 1.18.9 is untested"),
         ),
         # After a refresh, the earlier version runs until it is this unit's turn.
         (SERVING, ops.ActiveStatus("controllerd is serving")),

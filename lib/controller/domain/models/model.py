@@ -38,9 +38,11 @@ class Model:
 def check_name(name: str) -> str:
     """Return the name if a model may have it. Raises Refused."""
     if not _NAME.fullmatch(name):
-        raise errors.Refused(f"{name!r} is no name for a model: up to 63 of a-z, 0-9 and '-', a letter or digit first")
+        raise errors.Refused(
+            f"{name!r} is not a valid name for a model: up to 63 of a-z, 0-9 and '-', a letter or digit first"
+        )
     if _is_uuid(name):
-        raise errors.Refused(f"{name!r} is no name for a model: it looks like a uuid")
+        raise errors.Refused(f"{name!r} is not a valid name for a model: it looks like a uuid")
     return name
 
 

@@ -122,7 +122,7 @@ def restore(
     ] = None,
     put_aside: Annotated[bool, typer.Option(help="Move the existing data to aside/.")] = False,
     new_cluster: Annotated[
-        bool, typer.Option(help="Found the cluster that controller.conf names, with the content of the archive.")
+        bool, typer.Option(help="Bootstrap the cluster that controller.conf names, with the content of the archive.")
     ] = False,
     force: ForceOption = False,
     dry_run: Annotated[bool, typer.Option("--dry-run", help="Only say what would be done, and what is lost.")] = False,
@@ -239,7 +239,7 @@ def _print_plan(file: Path, manifest: Manifest, where: Target, workers: list[str
         f"  controller {where.controller_id} alone, cluster {where.cluster_uuid}",
         f"  {len(manifest.databases)} databases, saved {manifest.made} by controller {manifest.controller_id}",
         f"  lost: everything that was written after {manifest.made}",
-        "  each other controller puts its data aside and joins anew",
+        "  each other controller puts its data aside and rejoins",
         "nothing was changed; do it without --dry-run",
     ]
     output.print_result(format, document, lines)

@@ -36,7 +36,7 @@ _Name = Annotated[str, typer.Argument(help="The controller's name on this machin
 
 
 def register(
-    text: Annotated[str, typer.Argument(help="The registration string. Better leave it out: then hactl asks.")] = "",
+    text: Annotated[str, typer.Argument(help="The registration string. It is safer to omit it: hactl then asks.")] = "",
     name: Annotated[str, typer.Option(help="Your name for these controllers.")] = "",
     replace: Annotated[bool, typer.Option("--replace", help="Forget another cluster that has this name here.")] = False,
 ) -> None:

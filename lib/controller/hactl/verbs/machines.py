@@ -78,7 +78,7 @@ def enrol_machine(
 ) -> None:
     """Print a new agent.conf for a machine.
 
-    Use this for a machine that you provide yourself, or that was set back to an earlier state. From then on, the
+    Use this for a machine that you provide yourself, or that was rolled back to a snapshot. From then on, the
     machine's agent can log in only with this file. Put the file into /var/lib/ha-agent on the machine.
 
     \b

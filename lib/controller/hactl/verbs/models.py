@@ -34,7 +34,7 @@ def add_model(
     name: Annotated[str, typer.Argument(help="Up to 63 of a-z, 0-9 and '-'.")],
     format: FormatOption = Format.TEXT,
 ) -> None:
-    """Make a model, with an empty database of its own.
+    """Create a model, with an empty database of its own.
 
     \b
     Examples:
@@ -52,7 +52,7 @@ def destroy_model(
     model: Annotated[str, typer.Argument(help="Its name or uuid.")],
     yes: Annotated[bool, typer.Option("--yes", help="Do not ask.")] = False,
     wait: Annotated[bool, typer.Option(help="Wait until it is gone.")] = True,
-    timeout: Annotated[float, typer.Option(help="Wait so many seconds at most.", min=1.0)] = 120.0,
+    timeout: Annotated[float, typer.Option(help="The longest wait, in seconds.", min=1.0)] = 120.0,
     format: FormatOption = Format.TEXT,
 ) -> None:
     """Destroy a model and all that is in it.

@@ -38,7 +38,7 @@ def recover(
     force: backup.ForceOption = False,
     format: FormatOption = Format.TEXT,
 ) -> None:
-    """Go on with the newest data, as a cluster of one.
+    """Continue with the newest data, as a cluster of one.
 
     Without --apply, this command only says what would be lost. With --apply, it begins a new epoch. The newest data has
     the highest (epoch, term, index). Give the directories of as many controllers as you can reach, because only these

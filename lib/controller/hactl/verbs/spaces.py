@@ -28,7 +28,7 @@ def add_space(
     subnets: Annotated[list[str], typer.Argument(help="All subnets of the space.", metavar="CIDR…")],
     format: FormatOption = Format.TEXT,
 ) -> None:
-    """Make a space of exactly these subnets.
+    """Create a space of exactly these subnets.
 
     If the space exists, these subnets replace its old ones.
 

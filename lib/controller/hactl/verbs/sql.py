@@ -154,9 +154,9 @@ def sql(
     write: Annotated[bool, typer.Option("--write", help="Allow this one statement to change something.")] = False,
     yes: Annotated[bool, typer.Option("--yes", help="Do not ask before a write is committed.")] = False,
     limit: Annotated[int, typer.Option(help="The most rows to show.", min=1, max=100_000)] = 1000,
-    timeout: Annotated[float, typer.Option(help="Wait so many seconds for a statement.", min=0.1)] = 10.0,
+    timeout: Annotated[float, typer.Option(help="A statement's timeout, in seconds.", min=0.1)] = 10.0,
     unlisted: Annotated[bool, typer.Option(help="Allow a database that .namespaces does not list.")] = False,
-    format: Annotated[SqlFormat, typer.Option(help="How to print it.")] = SqlFormat.TEXT,
+    format: Annotated[SqlFormat, typer.Option(help="The output format.")] = SqlFormat.TEXT,
 ) -> None:
     """Read the databases, or change one with --write.
 

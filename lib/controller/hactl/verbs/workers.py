@@ -24,13 +24,13 @@ _ANSWER_SECONDS = 160.0
 _POLL_SECONDS = 0.5
 
 _Wait = Annotated[bool, typer.Option(help="Wait until all controllers have restarted.")]
-_Timeout = Annotated[float, typer.Option(help="Wait so many seconds at most.", min=1.0)]
+_Timeout = Annotated[float, typer.Option(help="The longest wait, in seconds.", min=1.0)]
 
 
 def workers(context: typer.Context, format: FormatOption = Format.TEXT) -> None:
     """Which packages of workers are installed?
 
-    Also shows how far a change has come. `hactl jobs` shows the jobs, and `hactl engine` the manifolds.
+    Also shows the progress of a change. `hactl jobs` shows the jobs, and `hactl engine` the manifolds.
     """
     _print(context.obj, control_client.get(context.obj, "/workers", Rollout), format)
 

@@ -246,7 +246,7 @@ def ask_other_controllers(
     if leaders and not force:
         followed = (f"controller {i} is in touch with the leader, controller {leader}" for i, leader in leaders.items())
         raise CannotRecover(
-            f"{'; '.join(followed)}: that cluster lives, and this command would end it; start this controller to let "
+            f"{'; '.join(followed)}: that cluster still runs, and would lose its data; start this controller to let "
             "it join, or stop the others first, or say --force"
         )
     listed = asked if configuration is None else configuration.others

@@ -199,7 +199,9 @@ def _stopped(view: View, conf: ControllerConf, identity: Identity) -> Action:
     # Do not start if a later epoch exists: this node's vote could help the old epoch's voters to elect a leader on
     # abandoned data. If they have a leader already, the vote changes nothing, so this node may start.
     if (later := epochs.later_epoch(conf, identity)) and not _led_by_another(view, identity):
-        return Wait("epoch", later, f"start a controller of that epoch; if none is left, go on with {_recover(view)}")
+        return Wait(
+            "epoch", later, f"start a controller of that epoch; if none is left, continue with {_recover(view)}"
+        )
     wait = after_reboot.wait(view, identity)
     if wait is None and view.disk.copied:
         return epochs.rival_notice(view, identity) or copied_data.decide(view, conf, identity)
@@ -220,18 +222,20 @@ def _nothing_here(view: View, conf: ControllerConf) -> Action:
     if conf.local_address is None:
         return Wait("bind-address", *remedies.no_address(conf))
     if not conf.cluster_uuid or not conf.bootstrap_controller:
-        return Wait("cluster-uuid", "the charm's leader has not committed yet which cluster this is and who founds it")
+        return Wait(
+            "cluster-uuid", "the charm's leader has not committed yet which cluster this is and who bootstraps it"
+        )
     if not view.peers_asked:
         return Wait("peers", "asking the other controllers whether the cluster exists")
     held = conf.cluster_uuid in view.disk.held
     if conf.bootstrap_controller == me and not conf.bootstrapped and not held and not view.holders:
-        return Bootstrap(f"the configuration names controller {me} to found cluster {conf.cluster_uuid}")
+        return Bootstrap(f"the configuration names controller {me} to bootstrap cluster {conf.cluster_uuid}")
     if not conf.others:
         if conf.bootstrapped or held:
             return _last_one_without_data(conf, held=held)
         if conf.bootstrap_controller != me:
             return Wait(
-                "join", f"controller {conf.bootstrap_controller} is to found the cluster and has no address yet"
+                "join", f"controller {conf.bootstrap_controller} will bootstrap the cluster and has no address yet"
             )
     return _join(view, conf, resuming=False)
 
@@ -255,7 +259,7 @@ def _join(view: View, conf: ControllerConf, *, resuming: bool) -> Join | Wait:
         elif conf.bootstrapped:
             remedy = f"start one of the others{'' if resuming else remedies.of(conf).bootstrap}"
         else:
-            remedy = "the founding controller must run; see its status"
+            remedy = "the controller that bootstraps the cluster must run; see its status"
         told = f" (no answer from {silent})" if silent else ""
         return Wait("join", f"no member of cluster {conf.cluster_uuid} answers yet{told}", remedy)
     newest = max((p.epoch for p in members if p.epoch is not None), key=lambda e: e.number, default=None)

@@ -56,7 +56,7 @@ def _other_epoch_or_leader(view: View, identity: Identity) -> str | None:
     for peer in view.holders:
         if peer.leader:
             follows = f"controller {peer.controller_id} follows {peer.leader}"
-            return f"the cluster has a quorum: {follows}; mend the path to it"
+            return f"the cluster has a quorum: {follows}; fix the connection to it"
     if newer := newer_epoch(view, identity):
         # Refuse, because a rebuild here could begin an epoch with the same number as `newer`. The worker is about to
         # put this node's data aside anyway.
@@ -81,7 +81,9 @@ def _is_behind(view: View, identity: Identity, running: Running) -> str | None:
         if peer.last.index or peer.empty:
             continue
         if peer.running:
-            return f"controller {peer.controller_id} has not told yet where its log ends; ask again in a few seconds"
+            return (
+                f"controller {peer.controller_id} has not reported yet where its log ends; ask again in a few seconds"
+            )
         return (
             f"controller {peer.controller_id} has data of this cluster, its node does not run, and it has not told"
             f" where its log ends: ask again in a few seconds; if this stays, get that node to run ({told.status} there"
@@ -124,8 +126,8 @@ def _silent_majority(view: View, identity: Identity, voters: frozenset[str]) -> 
     told = remedies.of(view.conf)
     if len(silent) == 1:
         return (
-            f"controller {silent[0]} does not answer, and may have gone on alone: revive it, or, if you know that it is"
-            f" off, do it with {told.force}"
+            f"controller {silent[0]} does not answer, and may have continued alone: revive it, or, if you know that"
+            f" it is off, do it with {told.force}"
         )
     return (
         f"controllers {', '.join(silent)} do not answer, and together they would be a quorum: revive one of them, or,"

@@ -44,7 +44,7 @@ def of_proven_library(dialer: Dialer, version: str) -> FastElection | None:
     """Return a `FastElection`, or None for an untested libdqlite, which may not understand our raft messages."""
     if version in native.PROVEN:
         return FastElection(dialer)
-    log.warning("libdqlite %s is not proven: a killed leader is replaced only after raft's election timeout", version)
+    log.warning("libdqlite %s is untested: a killed leader is replaced only after raft's election timeout", version)
     return None
 
 

@@ -100,7 +100,7 @@ class LogTail:
             # The name of an open segment has no index. Its first entry follows the files that were there when it came.
             if next(segment.batches(), None) is not None and Listing.of(self._directory) == listing:
                 if not segment.has_known_format():
-                    raise file_format.UnknownFormat(f"{name} has an unknown format: install a proven libdqlite")
+                    raise file_format.UnknownFormat(f"{name} has an unknown format: install a tested libdqlite")
                 failure.pop_all()
                 return segment
         return None

@@ -67,7 +67,7 @@ class Replica:
         count = 0
         for entry in self._tail.read(term, last):
             if not log_content.is_understood(entry.kind, entry.data, wal_file.PAGE_BYTES):
-                raise ValueError(f"the log's entry {entry.number} has an unknown format: install a proven libdqlite")
+                raise ValueError(f"the log's entry {entry.number} has an unknown format: install a tested libdqlite")
             if entry.kind == file_format.CHANGE:
                 self.voters = membership.voters_in(bytes(entry.data))
                 self.changed = entry.number

@@ -221,7 +221,7 @@ def test_forced_restore_supersedes_the_epoch_of_a_live_cluster(cluster, tmp_path
     file = left_behind_with_a_backup(cluster, tmp_path)
     words = ("restore", file, "--into", cluster.state_dir(0), "--put-aside", "--format", "json")
     refused = hactl(*words)
-    assert (refused.returncode, "that cluster lives" in refused.stderr) == (1, True), refused.stderr
+    assert (refused.returncode, "that cluster still runs" in refused.stderr) == (1, True), refused.stderr
 
     restored = json_output(hactl(*words, "--force"))
 

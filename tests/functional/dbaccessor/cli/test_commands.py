@@ -132,7 +132,7 @@ def test_recover_goes_on_with_the_newest_data_and_refuses_beside_a_leader(run, t
         members.wait_for_status(0, lambda status: status["cluster"]["health"] == "healthy")
         members.kill(0)
         members.connect().executescript("INSERT INTO t VALUES ('new')")
-        assert "that cluster lives" in run("recover", tmp_path / "0", "--apply", status=1)
+        assert "that cluster still runs" in run("recover", tmp_path / "0", "--apply", status=1)
         assert "stop it first" in run("recover", tmp_path / "1", "--apply", "--force", status=1)
         members.kill(1, 2)
         dbaccessor.close_all()

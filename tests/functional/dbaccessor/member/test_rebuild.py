@@ -81,7 +81,7 @@ def test_rebuild_on_one_of_two_voters_needs_force(cluster: Cluster):
     write(cluster, 0, 1, value=0)
     cluster.kill(0)
     cluster.wait(lambda: cluster.state(1) == "waiting", "no quorum")
-    cluster.wait(lambda: "may have gone on alone" in rebuild(cluster, 1)[1], "it asks for the operator's word")
+    cluster.wait(lambda: "may have continued alone" in rebuild(cluster, 1)[1], "it asks for the operator's word")
 
     done, reason = rebuild(cluster, 1, force=True)
 

@@ -203,7 +203,7 @@ def test_each_user_has_a_registration_file_of_their_own(machine: Machine, user: 
 
 @pytest.mark.parametrize(
     ("members", "silent", "careful"),
-    [(1, 0, "this costs the quorum"), (3, 1, "this costs the quorum"), (3, 0, "stopping one more"), (5, 0, "")],
+    [(1, 0, "the quorum is lost"), (3, 1, "the quorum is lost"), (3, 0, "stopping one more"), (5, 0, "")],
 )
 def test_stop_service_warns_when_it_costs_the_quorum(machine: Machine, members: int, silent: int, careful: str):
     machine.controllerd.serve(members=members)

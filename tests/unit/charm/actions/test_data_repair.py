@@ -125,7 +125,7 @@ def test_recover_dry_run_reports_chosen_data_and_unknowns(machine: Machine, hact
 
     assert hactl.calls == [f"recover --into {machine.state_dir} --salvage --format json -- /old /new"]
     assert results == {
-        "would-do": "go on with the data in /new, whose log ends at index 9",
+        "would-do": "continue with the data in /new, whose log ends at index 9",
         "lost": "/old: 2 entries",
         "not-compared": "controller 1",
         "next": "juju run control/0 recover-cluster apply=control/0 salvage=true 'from=/old /new'",
@@ -152,7 +152,7 @@ def test_directory_named_like_an_option_is_passed_as_a_directory(machine: Machin
 def test_recover_defaults_to_the_units_own_data(machine: Machine, hactl: Hactl):
     hactl.answers(PLAN)
 
-    assert run(machine, "recover-cluster", apply="control/0")["done"].startswith("go on with the data in /new")
+    assert run(machine, "recover-cluster", apply="control/0")["done"].startswith("continue with the data in /new")
 
     assert hactl.calls == [f"recover --into {machine.state_dir} --apply --format json -- {machine.state_dir}"]
 

@@ -138,7 +138,7 @@ def test_paused_refresh_continues_after_resume_refresh(machine: Machine):
         paused = machine.run(machine.context.on.update_status(), given)
 
         assert paused.unit_status == ops.BlockedStatus(
-            f"restart pending: paused after {APP}/0; to go on: juju run {APP}/1 resume-refresh"
+            f"restart pending: paused after {APP}/0; to continue: juju run {APP}/1 resume-refresh"
         )
         assert (workload.due_seconds() or 0) < 60, "a pause must not use up the wait for the margin"
         assert RESTART not in machine.systemd.calls

@@ -195,8 +195,12 @@ def test_set_space_moves_subnets_and_rejects_bad_input():
         ("blue", ["10.1.0.1/16"], "10.1.0.1/16"),
         ("blue", ["here"], "'here' is no subnet"),
         ("alpha", ["10.1.0.0/16"], "'alpha' has no subnets of its own"),
-        ("", [], "'' is no name of a space"),
-        ("My Net", ["10.1.0.0/16"], "'My Net' is no name of a space"),  # It could never be the management space.
+        ("", [], "'' is not a valid name for a space"),
+        (
+            "My Net",
+            ["10.1.0.0/16"],
+            "'My Net' is not a valid name for a space",
+        ),  # It could never be the management space.
     ]:
         with pytest.raises(BadSpace, match=named):
             them.do(lambda tx, n=name, s=subnets: tables.set_space(tx, n, s))

@@ -25,7 +25,7 @@ def test_check_name_accepts_juju_model_names(name: str):
 
 @pytest.mark.parametrize("name", ["", "A", "-a", "a_b", "a b", "ä", "x" * 64, "a\n", "../a"])
 def test_check_name_refuses_other_names(name: str):
-    with pytest.raises(errors.Refused, match="is no name for a model"):
+    with pytest.raises(errors.Refused, match="is not a valid name for a model"):
         model.check_name(name)
 
 

@@ -60,7 +60,7 @@ def test_configuration_without_an_own_address_waits_with_a_remedy():
 def test_bootstrap_controller_bootstraps_when_no_cluster_exists():
     action = decide(View(conf=conf(bootstrapped=False), peers=(blank("1"), silent("2"))))
     assert isinstance(action, Bootstrap)
-    assert action.reason == f"the configuration names controller 0 to found cluster {UUID}"
+    assert action.reason == f"the configuration names controller 0 to bootstrap cluster {UUID}"
 
 
 @pytest.mark.parametrize(

@@ -82,7 +82,7 @@ def test_remedy_is_rebuild_cluster_if_all_named_controllers_hold_data():
     action = decide(dataclasses.replace(REPLACED, peers=(*SURVIVOR.peers, member("3"), member("4"))))
     assert isinstance(action, Wait)
     # Controllers 1 and 2 were removed: there is nothing left to revive.
-    assert action.remedy == "choose the unit to go on with and use its action rebuild-cluster"
+    assert action.remedy == "choose the unit to continue with and use its action rebuild-cluster"
 
 
 def test_a_long_election_is_no_lost_quorum():

@@ -159,7 +159,7 @@ TABLE: tuple[tuple[type, str, str, Callable[[View], bool]], ...] = (
     (
         Bootstrap,
         "",
-        "the configuration names controller 0 to found cluster (u|other)",
+        "the configuration names controller 0 to bootstrap cluster (u|other)",
         lambda v: (
             nothing(v)
             and not own(v).bootstrapped
@@ -186,7 +186,7 @@ TABLE: tuple[tuple[type, str, str, Callable[[View], bool]], ...] = (
     (
         Wait,
         "join",
-        "controller 1 is to found the cluster and has no address yet",
+        "controller 1 will bootstrap the cluster and has no address yet",
         lambda v: nothing(v) and not own(v).others,
     ),
     (

@@ -63,7 +63,7 @@ NEVER = {
     "a newer epoch by hearsay": ({"heard_epoch": E2}, "epoch 2 (cccc) exists"),
     "a spare": ({"running": dataclasses.replace(LONELY, role="spare")}, "this node is a spare"),
     "an older log": ({"peers": (stuck("1", term=4, index=2), silent("2"))}, "run it on controller 1"),
-    "an unknown log": ({"peers": (stuck("1", term=0, index=0), silent("2"))}, "has not told yet"),
+    "an unknown log": ({"peers": (stuck("1", term=0, index=0), silent("2"))}, "has not reported yet"),
     "a quorum": ({"peers": (stuck("1"), silent("2"))}, "2 of 3 voters answer"),
     "a newer log at rest": (
         {"peers": (stopped("1", index=52), stopped("2", index=51))},
@@ -160,7 +160,7 @@ def test_one_of_two_voters_needs_force_unless_the_other_departed():
     answer = forced_rebuild.plan(view, voters, force=False)
 
     assert isinstance(answer, str)
-    assert "controller 1 does not answer, and may have gone on alone" in answer
+    assert "controller 1 does not answer, and may have continued alone" in answer
     assert isinstance(forced_rebuild.plan(view, voters, force=True), Reconfigure)
     gone = msgspec.structs.replace(NAMED, departed=("1",))
     assert isinstance(forced_rebuild.plan(dataclasses.replace(view, conf=gone), voters, force=False), Reconfigure)

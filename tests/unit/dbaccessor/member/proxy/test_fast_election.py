@@ -282,7 +282,7 @@ def test_succession_is_on_with_each_proven_libdqlite(version: str):
 
 def test_succession_is_off_and_logged_with_an_unproven_libdqlite(caplog: pytest.LogCaptureFixture):
     assert fast_election.of_proven_library(Any, "1.19.0") is None
-    assert "libdqlite 1.19.0 is not proven" in caplog.text
+    assert "libdqlite 1.19.0 is untested" in caplog.text
 
 
 # Where the log of a node ends, whose leader is gone.
