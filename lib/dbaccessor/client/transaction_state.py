@@ -5,6 +5,8 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 
 from dbaccessor import errors
+from dbaccessor.sql import statements
+from dbaccessor.sql.statements import Statement
 
 
 @dataclass(eq=False)
@@ -19,8 +21,14 @@ class TransactionState:
     is_open: bool
     commit_error: errors.DbAccessorError | None = None
     """Why its commit has failed. A rollback or a later write clears this."""
-    savepoints: list[str] = field(default_factory=list)
-    """The names of its savepoints, but only if the first one has begun the transaction."""
+    like_sqlite3: bool = False
+    """Whether it ends after an error exactly if SQLite's does: at OR ROLLBACK, but not at a COMMIT that is refused."""
+    is_deferred: bool = False
+    """Whether its queries run on a snapshot until its first write. Otherwise any statement takes the write lock."""
+    wants_lock: bool = False
+    """Whether the program's present call writes, so that the queries which prepare for it need no snapshot."""
+    savepoints: list[Statement] = field(default_factory=list)
+    """Its savepoints, but only if the first one has begun the transaction."""
     sent_pragmas: dict[str, int | str] = field(default_factory=dict)
     has_inserted: bool = False
     """Whether the connection's last insert belongs to it, so that the leader knows `last_insert_rowid()`."""
@@ -34,3 +42,14 @@ class TransactionState:
     """The permanent tables and views that its temporary ones hide."""
     committed_names: frozenset[str] = frozenset()
     """What `hidden_names` was when sqlite3 would last have committed."""
+
+
+def savepoints_after(savepoints: list[Statement], statement: Statement) -> list[Statement]:
+    """Return the savepoints that exist after a SAVEPOINT, RELEASE or ROLLBACK TO. Raises Refused."""
+    if statement.verb == "SAVEPOINT":
+        return [*savepoints, statement]
+    name = statements.savepoint_name(statement.sql)
+    for at in reversed(range(len(savepoints))):
+        if statements.savepoint_name(savepoints[at].sql).encode().upper() == name.encode().upper():
+            return savepoints[: at + (statement.verb == "ROLLBACK")]
+    raise errors.Refused(f"no such savepoint: {name}", code=errors.ERROR)

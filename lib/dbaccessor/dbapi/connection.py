@@ -109,7 +109,7 @@ class Connection(Extensions):
         self.text_factory: Callable[[bytes], object] = str
         self._session = session
         self._local = session if isinstance(session, LocalQueries) else None
-        self._transactions = Transactions(session)
+        self._transactions = Transactions(session, like_sqlite3=self.like_sqlite3)
         self._detect_types = detect_types
         self._thread = threading.get_ident() if check_same_thread else None
         self._lock = threading.RLock()
@@ -130,6 +130,9 @@ class Connection(Extensions):
         if mode not in (True, False, LEGACY_TRANSACTION_CONTROL):
             raise ValueError("autocommit must be True, False, or sqlite3.LEGACY_TRANSACTION_CONTROL")
         self._autocommit = mode if mode == LEGACY_TRANSACTION_CONTROL else bool(mode)
+        self._apply_autocommit()
+
+    def _apply_autocommit(self) -> None:
         if self._autocommit is True and self.in_transaction:
             self.commit()
 
@@ -145,6 +148,9 @@ class Connection(Extensions):
         if level is not None and level.upper() not in _LEVELS:
             raise ValueError("isolation_level string must be '', 'DEFERRED', 'IMMEDIATE', or 'EXCLUSIVE'")
         self._level = level and level.upper()
+        self._apply_isolation_level()
+
+    def _apply_isolation_level(self) -> None:
         if self.commits_each_write and self.in_transaction:
             self.commit()
 
@@ -212,11 +218,11 @@ class Connection(Extensions):
     def _transaction_block(self) -> Generator[Connection]:
         try:
             try:
-                self._run("BEGIN", ())
+                self._lock_at_next_statement()
                 yield self
-                self.commit()
+                self._end("COMMIT")
             except BaseException:
-                self.rollback()
+                self._end("ROLLBACK")
                 raise
         except BaseException:
             self._abandon()  # A signal handler may have interrupted the rollback.
@@ -226,6 +232,7 @@ class Connection(Extensions):
         is_released = False
         try:
             self._run("SAVEPOINT block", ())
+            self._lock_at_next_statement()
             try:
                 yield self
             except BaseException:
@@ -241,6 +248,12 @@ class Connection(Extensions):
         finally:
             if not is_released and not self.is_inherited:
                 self._session.spoil()  # Otherwise a part of the block could be committed.
+
+    def _lock_at_next_statement(self) -> None:
+        """Let even a query take the write lock. This begins a transaction if none is open, and sends nothing."""
+        if not self.in_transaction:
+            self._run("BEGIN", ())
+        self._session.transaction.is_deferred = False
 
     def _abandon(self) -> None:
         """Roll back without a request, unless the caller has no right to use the connection now."""
@@ -320,18 +333,23 @@ class Connection(Extensions):
         statement, edits = self._read(sql)
         if statement.kind is not Kind.WRITE:
             raise self._refuse_many(statement)
-        with self.transaction() if self.commits_each_write and not self.in_transaction else contextlib.nullcontext():
-            if edits or self._tracer is not None or not statement.counts_rows:
+        needs_block = self.commits_each_write and not self.in_transaction and not self.like_sqlite3
+        commits_each_row = self.like_sqlite3 and not self.in_transaction
+        with self.transaction() if needs_block else contextlib.nullcontext():
+            if commits_each_row or edits or self._tracer is not None or not statement.counts_rows:
                 return sum(self._run(sql, parameters)[0].rows_affected for parameters in many)
             return self._run_batches(statement, many)
 
     @exclusive
     def _run_script(self, script: str) -> None:
         self._check_length(script)
-        if self.in_transaction:
-            self.commit()
+        self._commit_before_script()
         for sql in tokens.split_script(script):
             self._run(sql, (), in_script=True)
+
+    def _commit_before_script(self) -> None:
+        if self.in_transaction:
+            self.commit()
 
     def _check_open(self) -> None:
         if self._pid != os.getpid():

@@ -7,7 +7,7 @@ from typing import Final, Protocol, TypeVar, runtime_checkable
 
 from dbaccessor import errors
 from dbaccessor.client.local_reads.queries import Definitions
-from dbaccessor.client.transaction_state import TransactionState
+from dbaccessor.client.transaction_state import TransactionState, savepoints_after
 from dbaccessor.dbapi import pragmas, temporary_names
 from dbaccessor.dbapi.counters import Counters
 from dbaccessor.dbapi.exceptions import NotSupportedError
@@ -62,16 +62,21 @@ class Transactions:
     is_waiting = False
     """Whether a call of the session has not returned. Its thread may run a signal handler or a finalizer meanwhile."""
 
-    def __init__(self, session: Session) -> None:
+    def __init__(self, session: Session, *, like_sqlite3: bool = False) -> None:
         self.settings = pragmas.Settings()
         self.counters = Counters()
         self._session = session
+        self._like_sqlite3 = like_sqlite3
+        session.transaction.like_sqlite3 = like_sqlite3
         self._temporary_names = temporary_names.TemporaryNames()
         self._last_ended = session.transaction  # The last one that `note_ended` has seen.
 
-    def begin(self) -> None:
+    def begin(self, *, locks: bool = False) -> None:
+        """Begin a transaction, without a request. With `locks`, even a query takes the write lock in it."""
         self.note_ended()
         self._session.begin()
+        self._session.transaction.like_sqlite3 = self._like_sqlite3
+        self._session.transaction.is_deferred = self._like_sqlite3 and not locks
 
     def commit(self) -> None:
         """End the transaction. If that fails, each further commit fails too, until a rollback or new work.
@@ -87,7 +92,8 @@ class Transactions:
                 self.wait_for(self._session.commit)
             except errors.DbAccessorError as error:
                 # The error itself would keep the connection alive, through its traceback.
-                transaction.commit_error = type(error)(str(error), code=error.code)
+                copy = type(error)(str(error), code=error.code)
+                transaction.commit_error = None if self._session.transaction.is_open else copy
                 raise
             transaction.commit_error = None
             self.note_ended()
@@ -167,7 +173,8 @@ class Transactions:
 
     def _send(self, statement: Statement, values: tuple[Value, ...]) -> Result:
         transaction = self._session.transaction
-        if transaction.is_open:
+        # The settings concern only writes, so a snapshot does not need them.
+        if transaction.is_open and (transaction.wants_lock or not transaction.is_deferred):
             for name, value in self.settings.unsent(transaction.sent_pragmas).items():
                 pragma = statements.read(f"PRAGMA {name} = {('OFF', 'ON', 'FAST')[int(value)]}")
                 self.wait_for(self._session.run, pragma, ())
@@ -182,10 +189,10 @@ class Transactions:
         """Begin a transaction, and run its first statement. After any exception, no transaction is open."""
         try:
             try:
-                self.begin()
+                self.begin(locks=statement.verb != "SAVEPOINT")
                 result = self._send(statement, values)
                 if statement.verb == "SAVEPOINT":
-                    self._session.transaction.savepoints.append(_savepoint_name(statement))
+                    self._session.transaction.savepoints.append(statement)
                 if commits:
                     self.commit()
             except errors.DbAccessorError:
@@ -198,21 +205,16 @@ class Transactions:
 
     def _run_savepoint(self, statement: Statement) -> Result:
         """As in SQLite, a savepoint outside a transaction begins one, and its RELEASE commits."""
-        name = _savepoint_name(statement)
         transaction = self._session.transaction
+        remaining = savepoints_after(transaction.savepoints if transaction.is_open else [], statement)
         if not transaction.is_open:
-            if statement.verb != "SAVEPOINT":
-                raise errors.Refused(f"no such savepoint: {name.lower()}", code=errors.ERROR)
             return self._begin_with(statement, ())
+        if not remaining:
+            self.commit()
+            return Result(None, 0)
         try:
             result = self._send(statement, ())
-            if statement.verb == "SAVEPOINT":
-                transaction.savepoints.append(name)
-            elif name in transaction.savepoints:
-                newest = max(at for at, each in enumerate(transaction.savepoints) if each == name)
-                del transaction.savepoints[newest + (statement.verb == "ROLLBACK") :]
-                if not transaction.savepoints:
-                    self.commit()
+            transaction.savepoints = remaining
         except errors.DbAccessorError:
             raise
         except BaseException:
@@ -228,10 +230,6 @@ class Transactions:
                     f"dropping {table} would delete or change rows of {child}: send PRAGMA foreign_keys = OFF before"
                     f" the transaction, or empty {child} first"
                 )
-
-
-def _savepoint_name(statement: Statement) -> str:
-    return tokens.split(statement.sql)[-1].text.upper()
 
 
 def _asks_for_lock(begin: str) -> bool:

@@ -25,6 +25,7 @@ _CREATE: Final = (
 NEWEST: Final = (
     f"SELECT mark_number, mark_id, (SELECT min(mark_number) FROM {MARKS}) FROM {MARKS} ORDER BY 1 DESC LIMIT 1"
 )
+LAST_COMMIT: Final = f"SELECT mark_id FROM {MARKS} WHERE changed IS NOT NULL ORDER BY mark_number DESC LIMIT 1"
 # Yields the anchor's row and the mark's row, as far as they exist.
 FIND: Final = (
     f"SELECT mark_id, changed, inserted FROM {MARKS} WHERE mark_number >= ?1"

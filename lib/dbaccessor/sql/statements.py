@@ -204,6 +204,12 @@ def fails_in_part(sql: str) -> bool:
     return ("OR", "FAIL") in itertools.pairwise(words)
 
 
+def savepoint_name(sql: str) -> str:
+    """Return the name in this (checked) SAVEPOINT, RELEASE or ROLLBACK TO, as the statement spells it."""
+    name = split(sql)[-1]
+    return sql[name.start : name.end] if name.kind == "word" else name.text
+
+
 def dropped_table(sql: str) -> str | None:
     """Return the name of the table that this (checked) statement drops, None for any other statement."""
     tokens = split(sql)

@@ -43,6 +43,12 @@ class Journal:
         self.entries: list[Entry] | None = []
         self._bytes = 0
 
+    def copy(self) -> Journal:
+        other = Journal()
+        other.entries = None if self.entries is None else list(self.entries)
+        other._bytes = self._bytes
+        return other
+
     def add(self, call: Call, outcome: Outcome) -> None:
         self._bytes += len(call.request) + _ENTRY_BYTES
         if self._bytes > MAX_BYTES:

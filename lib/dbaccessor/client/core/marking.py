@@ -68,6 +68,20 @@ async def commit_alone(connection: BaseConnection, call: Call, mark: Mark, deadl
     raise errors.Indefinite("the statement's mark is missing")
 
 
+async def commit_nothing(route: Route[Any], deadline: float) -> None:
+    """Try once to commit a void mark. That changes no data, but lets the leader try a checkpoint."""
+    connection = await route.acquire(deadline)
+    try:
+        await lock(route, connection, deadline)
+        if connection.anchor is None:
+            connection.close()
+        else:
+            await commit_with(connection, Mark(connection.anchor).insert(void=True), route.leader_check.left(deadline))
+    except errors.DbAccessorError:
+        connection.close()
+    route.release(connection)
+
+
 async def resolve(route: Route[Any], mark: Mark, dialled_as: object, doubt: errors.Indefinite) -> wire.Result | None:
     """Return the counts in a committed mark, or None if its transaction can never commit. Raises Indefinite.
 

@@ -72,6 +72,10 @@ class ReplayableTransaction(Generic[_C]):
         self._wrote = False
         return connection
 
+    def adopt(self, reads: Journal) -> None:
+        """Replace the queries so far by those that the program has seen. Call this before the first write."""
+        self._journal = reads
+
     async def run(self, call: Call) -> Outcome:
         """Return the result, or a refusal after which the transaction goes on. Any exception ends the transaction."""
         self._note(call)

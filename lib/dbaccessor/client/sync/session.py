@@ -2,7 +2,8 @@
 
 A query outside a transaction runs by itself. Any other statement runs in a transaction, which takes the write lock at
 its first statement. Only this first statement is confirmed: the later ones see the same state, and what they change is
-committed only by a majority.
+committed only by a majority. A deferred transaction takes the lock only at its first write, and reads from a `snapshot`
+until then.
 """
 
 from __future__ import annotations
@@ -13,19 +14,25 @@ from typing import TypeVar, TypeVarTuple
 
 from dbaccessor import errors
 from dbaccessor.client import last_write
-from dbaccessor.client.core.journal import Outcome
+from dbaccessor.client.core.journal import Journal, Outcome
+from dbaccessor.client.core.replay import NO_LOCK, ReplayableTransaction
 from dbaccessor.client.sync.client import Client
 from dbaccessor.client.sync.connection import SyncConnection, finish
 from dbaccessor.client.sync.route import BlockingRetries, SessionRoute
 from dbaccessor.client.sync.route import Limits as Limits
+from dbaccessor.client.sync.snapshot import LAST_COMMIT, Snapshot
 from dbaccessor.client.sync.transaction import SyncTransaction
 from dbaccessor.client.sync.writer import ROLLBACK_SECONDS, Writer
+from dbaccessor.client.transaction_state import savepoints_after
+from dbaccessor.dqlite.protocol import wire
 from dbaccessor.dqlite.protocol.calls import Call
 from dbaccessor.dqlite.protocol.results import Result
 from dbaccessor.dqlite.protocol.wire import Value
 from dbaccessor.sql.statements import Kind, Statement
 
 _INTERRUPTED = "an exception has interrupted one of its statements"
+# The leader's proxy takes each COMMIT for the end of the write lock. This empty statement corrects that.
+_STILL_LOCKS = wire.Request(wire.RequestType.EXEC_SQL, (0, ""), mark=wire.LOCKS)
 
 _T = TypeVar("_T")
 _Arguments = TypeVarTuple("_Arguments")
@@ -48,6 +55,7 @@ class Session:
         self._database = database
         self._limits = limits
         self._route = SessionRoute(client, database, limits)
+        self._snapshot: Snapshot | None = None
 
     def begin(self) -> None:
         if self.transaction.is_open:
@@ -78,7 +86,7 @@ class Session:
 
     def spoil(self) -> None:
         """Roll back what the transaction has done, and let its later statements and its commit fail."""
-        if self.transaction.work is not None:
+        if self.transaction.work is not None or self.transaction.like_sqlite3:
             self.transaction.failure = _INTERRUPTED
         self._clean_up()
 
@@ -102,14 +110,18 @@ class Session:
         if not transaction.is_open or transaction.failure is not None or transaction.work is None:
             transaction.work = None
             self._route.close_borrowed()
+        if self._snapshot is not None and (not transaction.is_open or transaction.failure is not None):
+            self._snapshot.close()
+            self._snapshot = None
 
     def _run(self, statement: Statement, values: tuple[Value, ...]) -> Outcome:
         call = Call(statement, values)
         if self.transaction.is_open:
             return self._run_in_transaction(self.transaction, call)
         if statement.kind is Kind.READ:
-            retries = BlockingRetries(time.monotonic() + self._limits.wait_seconds, after=errors.LATER)
-            return finish(retries.run(self._read, call, retries.deadline))
+            return self._read_alone(call)
+        if self.transaction.like_sqlite3:
+            self._check_lock(self.lock_seconds)
         try:
             return finish(Writer(self._route, self.foreign_keys, self.lock_seconds).autocommit(call))
         finally:
@@ -117,23 +129,46 @@ class Session:
 
     def _commit(self) -> None:
         self.transaction.is_open = False
+        self._end_snapshot()
         self.transaction.check_alive()
         if (work := self.transaction.work) is not None:
             try:
                 finish(work.commit())
-            except errors.Refused:
-                self._roll_back()
+            except errors.Refused as error:
+                if self.transaction.like_sqlite3 and error.code == errors.FOREIGN_KEY and self._keep_lock(work):
+                    self.transaction.is_open = True
+                else:
+                    self._roll_back()
                 raise
             finally:
                 last_write.note()
             self.transaction.work = None
             work.release()
 
+    def _keep_lock(self, work: ReplayableTransaction[SyncConnection]) -> bool:
+        """Return whether the transaction goes on after its COMMIT was refused."""
+        if (connection := work.connection) is None:
+            return False
+        try:
+            finish(connection.ask(_STILL_LOCKS, wire.Result, self._limits.wait_seconds))
+            return finish(connection.is_in_transaction(deadline_seconds=self._limits.wait_seconds))
+        except errors.DbAccessorError:
+            return False
+
+    def _end_snapshot(self) -> None:
+        if self._snapshot is not None:
+            finish(self._snapshot.end())
+
     def _roll_back(self) -> None:
         self.transaction.is_open = False
+        self._end_snapshot()
         if (work := self.transaction.work) is not None:
             self.transaction.work = None
             finish(work.roll_back(ROLLBACK_SECONDS))
+
+    def _read_alone(self, call: Call) -> Outcome:
+        retries = BlockingRetries(time.monotonic() + self._limits.wait_seconds, after=errors.LATER)
+        return finish(retries.run(self._read, call, retries.deadline))
 
     async def _read(self, call: Call, deadline: float) -> Outcome:
         """Make one attempt at a confirmed query outside a transaction."""
@@ -152,6 +187,10 @@ class Session:
 
     def _run_in_transaction(self, transaction: SyncTransaction, call: Call) -> Outcome:
         transaction.check_alive()
+        if transaction.work is None and transaction.like_sqlite3:
+            if transaction.is_deferred and not transaction.wants_lock and call.statement.kind is not Kind.WRITE:
+                return self._run_without_lock(transaction, call)
+            self._catch_up(transaction)
         try:
             if transaction.work is None:
                 return self._run_first(transaction, call)
@@ -160,9 +199,52 @@ class Session:
         except errors.DbAccessorError as error:
             if transaction.work is not None:  # Otherwise nothing has happened yet.
                 transaction.failure = str(error)
+                if transaction.like_sqlite3 and isinstance(error, errors.ConstraintFailed) and transaction.holds_lock():
+                    self._roll_back()  # SQLite itself has ended the transaction, as OR ROLLBACK asks.
             raise
         transaction.failure = None
         return outcome
+
+    def _run_without_lock(self, transaction: SyncTransaction, call: Call) -> Outcome:
+        """Run a query or a savepoint's statement, before the first write of a deferred transaction."""
+        if call.statement.kind is Kind.SAVEPOINT:
+            transaction.unsent_savepoints = savepoints_after(transaction.unsent_savepoints, call.statement)
+            return Result(None, 0)
+        if not call.statement.uses_schema:
+            return self._read_alone(call)
+        if self._snapshot is None:
+            self._snapshot = Snapshot(SessionRoute(self._client, self._database, self._limits))
+        return finish(self._snapshot.run(call))
+
+    def _catch_up(self, transaction: SyncTransaction) -> None:
+        """If the transaction has read or set savepoints without the write lock, take the lock, and carry those over.
+
+        After an error, the transaction is as it was before.
+        """
+        snapshot = self._snapshot if self._snapshot is not None and self._snapshot.has_read else None
+        # As in SQLite, a transaction that has read does not wait, because the other writer will outdate its snapshot.
+        lock_seconds = self.lock_seconds if snapshot is None else 0
+        self._check_lock(lock_seconds)
+        if snapshot is None and not transaction.unsent_savepoints:
+            return
+        work, last_commit = finish(Writer(self._route, self.foreign_keys, lock_seconds).begin_with(LAST_COMMIT))
+        try:
+            work.adopt(Journal())
+            if snapshot is not None:
+                finish(snapshot.hand_over(work, last_commit))
+            for savepoint in transaction.unsent_savepoints:
+                if isinstance(outcome := finish(work.run(Call(savepoint, ()))), errors.Refused):
+                    raise outcome
+        except errors.DbAccessorError:
+            finish(work.roll_back(ROLLBACK_SECONDS))
+            raise
+        transaction.work = work
+        self._client.lock_holders[self._database] = transaction
+
+    def _check_lock(self, lock_seconds: float | None) -> None:
+        """Fail a write that must not wait, if this process has the lock. The leader would let it wait for a second."""
+        if lock_seconds == 0 and (holder := self._client.lock_holders.get(self._database)) and holder.holds_lock():
+            raise errors.NotReady(f"{NO_LOCK}: database is locked by a transaction of this process", code=errors.BUSY)
 
     def _run_first(self, transaction: SyncTransaction, call: Call) -> Outcome:
         """Take the write lock, and run the statement. The transaction has begun once the outcome is confirmed."""

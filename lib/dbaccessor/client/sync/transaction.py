@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 import time
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 
 from dbaccessor import errors
 from dbaccessor.client.core.replay import ReplayableTransaction
 from dbaccessor.client.sync.connection import SyncConnection
 from dbaccessor.client.transaction_state import TransactionState
+from dbaccessor.sql.statements import Statement
 
 
 @dataclass(eq=False, kw_only=True)
@@ -17,9 +18,17 @@ class SyncTransaction(TransactionState):
 
     idle_seconds: float
     work: ReplayableTransaction[SyncConnection] | None = None
-    """Its part on the leader. None until its first statement has run, and after it has ended."""
+    """Its part on the leader. None until it has the write lock, and after it has ended."""
     failure: str | None = None
     """Why it cannot go on. An exception must not skip this, so each statement sets it first."""
+    unsent_savepoints: list[Statement] = field(default_factory=list)
+    """The savepoints that a deferred transaction has set before its first write."""
+
+    def holds_lock(self) -> bool:
+        """Return whether the transaction has the write lock, as far as it knows. Any thread may call this."""
+        work = self.work
+        connection = None if work is None else work.connection
+        return self.is_open and connection is not None and connection.usable
 
     def claims_lock(self, other: SyncConnection) -> bool:
         """Return whether the transaction is lost, and can still be replayed. Any thread may call this."""

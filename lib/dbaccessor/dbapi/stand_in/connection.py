@@ -12,8 +12,9 @@ from collections.abc import Callable, Iterable, Iterator
 from typing import Any, Final
 
 from dbaccessor import errors
-from dbaccessor.dbapi import connection, exceptions, pragmas, rewriting
+from dbaccessor.dbapi import exceptions, pragmas, rewriting
 from dbaccessor.dbapi.counters import LastRowid
+from dbaccessor.dbapi.sqlite3_rules import Sqlite3Rules
 from dbaccessor.dbapi.stand_in import binding, catalog, failures, subclasses
 from dbaccessor.dbapi.stand_in.cursor import Cursor, EmptyDatabase
 from dbaccessor.dbapi.transactions import Session
@@ -34,13 +35,11 @@ _PRAGMAS_AS_QUERIES: Final = {
 }
 
 
-class Connection(connection.Connection, sqlite3.Connection):  # type: ignore[misc]
+class Connection(Sqlite3Rules, sqlite3.Connection):  # type: ignore[misc]
     """A connection to a replicated database that behaves like one of sqlite3.
 
     The part that is written in C is never initialized. So its methods raise an error, and cannot open any file.
     """
-
-    like_sqlite3 = True
 
     Warning = sqlite3.Warning  # type: ignore[assignment]
     Error = sqlite3.Error  # type: ignore[assignment]

@@ -18,13 +18,14 @@ import contextlib
 import ctypes
 import threading
 import time
+import weakref
 from collections.abc import Callable, Iterator
 from ctypes import CFUNCTYPE, POINTER, PYFUNCTYPE, byref, c_char_p, c_int, c_int64, c_void_p
 from dataclasses import dataclass
 from typing import Any, Final, NamedTuple
 
 from dbaccessor import errors
-from dbaccessor.dqlite.workarounds import size_limits
+from dbaccessor.dqlite.workarounds import reader_gate, size_limits
 
 _LIMIT_LENGTH: Final = 0
 _FCNTL_FILE_POINTER: Final = 7
@@ -33,6 +34,8 @@ _FCNTL_JOURNAL_POINTER: Final = 28
 _FIRST_READ_LOCK: Final = 3
 _TAKE_SHARED: Final = 2 | 4  # SQLITE_SHM_LOCK and SQLITE_SHM_SHARED.
 _FRAME_BYTES: Final = size_limits.PAGE_BYTES + 24
+_FIRST_READ_SECONDS: Final = 1.0  # An admitted connection counts as reading for so long, because it will soon begin.
+_COUNT_PAUSE_SECONDS: Final = 0.05  # Many waiting clients must not keep the member busy.
 _SHM_LOCK: Final = (c_int, c_void_p, c_int, c_int, c_int)
 _FILE_SIZE: Final = CFUNCTYPE(c_int, c_void_p, c_void_p)
 _ON_ROW: Final = CFUNCTYPE(c_int, c_void_p, c_int, POINTER(c_char_p), c_void_p)
@@ -72,10 +75,15 @@ class _Connection:
     loop_clock: int
     limit_bytes: int
     polls: int = 0
+    gate: reader_gate.Gate | None = None  # That of its database, once it has asked for a read transaction.
 
 
 class ClientConnections:
-    """`note_opening`, `add`, `remove` and `is_ended` run on the node's threads, and the others on the member's loop."""
+    """The open connections of all nodes in this process.
+
+    `note_opening`, `add`, `remove`, `is_ended` and `admit_reader` run on the node's threads, and the others on the
+    member's loop.
+    """
 
     def __init__(self) -> None:
         # How many connections the nodes have opened, and the CPU clock of the loop that has opened the last one.
@@ -84,6 +92,10 @@ class ClientConnections:
         self.reader_tokens: set[int] = set()  # Those of the open connections that never write.
         self._loop_clocks: dict[int, int] = {}  # By the address of the node's VFS.
         self._open: dict[int, _Connection] = {}
+        # By node and database. A gate lives as long as a connection that has used it.
+        self._gates: weakref.WeakValueDictionary[tuple[int, bytes], reader_gate.Gate] = weakref.WeakValueDictionary()
+        self._admitted_at: dict[int, float] = {}  # For each connection that may still be in its read transaction.
+        self._counted_at = 0.0
         self._ended_files: set[int] = set()
         # Our copies of the tables of file methods by the original's address, and the reverse.
         self._copies: dict[int, _Methods] = {}
@@ -95,6 +107,7 @@ class ClientConnections:
         """Look SQLite's functions up. Only `exec` releases the GIL, because it may wait for a checkpoint."""
         self._exec = CFUNCTYPE(c_int, c_void_p, c_char_p, c_void_p, c_void_p, c_void_p)(("sqlite3_exec", library))
         self._file_control = declare("file_control", c_int, c_char_p, c_int, c_void_p)
+        self._file_name = declare("db_filename", c_char_p, c_char_p)
         self._limit = declare("limit", c_int, c_int, c_int)
         self._mutex_of = declare("db_mutex", c_void_p)
         self._try_mutex = declare("mutex_try", c_int)
@@ -130,6 +143,34 @@ class ClientConnections:
             if connection := self._open.pop(db, None):
                 self._ended_files.discard(connection.file)
                 self.reader_tokens.discard(connection.token)
+                self._admitted_at.pop(db, None)
+
+    def admit_reader(self, db: int) -> reader_gate.Verdict:
+        """Decide whether this connection may begin a read transaction now."""
+        with self._lock:
+            if (connection := self._open.get(db)) is None:
+                return reader_gate.Verdict.ENTER
+            if connection.gate is None:
+                key = connection.loop_clock, self._file_name(db, b"main")
+                connection.gate = self._gates.setdefault(key, reader_gate.Gate())
+            now = time.monotonic()
+            frames = _file_bytes(connection.log) // _FRAME_BYTES
+            self._admitted_at.pop(db, None)
+            if frames >= reader_gate.CLOSING_FRAMES or len(self._admitted_at) >= reader_gate.MAX_PER_DATABASE:
+                self._forget_ended_readers(now)
+            open_since = [at for other, at in self._admitted_at.items() if self._open[other].gate is connection.gate]
+            verdict = connection.gate.admit(now, frames, open_since, len(self._admitted_at))
+            if verdict is reader_gate.Verdict.ENTER:
+                self._admitted_at[db] = now
+            return verdict
+
+    def _forget_ended_readers(self, now: float) -> None:
+        if now - self._counted_at < _COUNT_PAUSE_SECONDS:
+            return
+        self._counted_at = now
+        for db, admitted_at in list(self._admitted_at.items()):
+            if now - admitted_at > _FIRST_READ_SECONDS and not self._is_reading(self._open[db]):
+                del self._admitted_at[db]
 
     def is_ended(self, db: int) -> bool:
         return db in self._open and self._open[db].file in self._ended_files

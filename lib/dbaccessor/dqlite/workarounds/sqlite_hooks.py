@@ -29,7 +29,7 @@ from typing import Any, Final
 from dbaccessor import errors
 from dbaccessor.dqlite.protocol import batch
 from dbaccessor.dqlite.udf_bindings import FUNCTIONS
-from dbaccessor.dqlite.workarounds import autocommit_flag, interrupts, runaway, size_limits
+from dbaccessor.dqlite.workarounds import autocommit_flag, interrupts, reader_gate, runaway, size_limits
 from dbaccessor.dqlite.workarounds.client_connections import CONNECTIONS
 from dbaccessor.sql import counters, statements, wide_rows
 
@@ -86,12 +86,14 @@ class Hooks:
         self._column_name = declare("column_name", c_char_p, c_int)
         self._column_type = declare("column_decltype", c_char_p, c_int)
         self._result_blob = declare("result_blob", None, c_char_p, c_int, c_void_p)
+        self._result_integer = declare("result_int", None, c_int)
         self._result_error = declare("result_error", None, c_char_p, c_int)
         self._result_code = declare("result_error_code", None, c_int)
         self._prepare = CFUNCTYPE(c_int, c_void_p, c_char_p, c_int, c_void_p, c_void_p)(("sqlite3_prepare_v2", library))
         self._finalize = CFUNCTYPE(c_int, c_void_p)(("sqlite3_finalize", library))
         self._on_describe = CFUNCTYPE(None, c_void_p, c_int, POINTER(c_void_p))(self._describe)
         self._on_check = CFUNCTYPE(None, c_void_p, c_int, c_void_p)(self._check_deferred)
+        self._on_admit = CFUNCTYPE(None, c_void_p, c_int, c_void_p)(self._admit_reader)
         self._on_commit = CFUNCTYPE(c_int, c_void_p)(self._before_commit)
         self._on_rollback = CFUNCTYPE(None, c_void_p)(self._forget_rowid)
         self._on_rowid = CFUNCTYPE(None, c_void_p, c_int, POINTER(c_void_p))(self._take_rowid)
@@ -119,6 +121,7 @@ class Hooks:
             (wide_rows.FUNCTION, 2, self._on_describe),
             (batch.CHECK_FUNCTION, 0, self._on_check),
             (counters.FUNCTION, 1, self._on_rowid),
+            (reader_gate.FUNCTION, 0, self._on_admit),
         ):
             if code := self._create_function(db, name.encode(), count, _FUNCTION_FLAGS, None, function, None, None):
                 return int(code)
@@ -140,6 +143,9 @@ class Hooks:
         self._db_status(self._db_of(context), _DBSTATUS_DEFERRED_FKS, ctypes.byref(violated), ctypes.byref(highest), 0)
         if violated.value:
             self._result_error(context, batch.VIOLATED.encode(), -1)
+
+    def _admit_reader(self, context: int, _count: int, _arguments: int) -> None:
+        self._result_integer(context, CONNECTIONS.admit_reader(self._db_of(context)))
 
     def _take_rowid(self, context: int, _count: int, arguments: Any) -> None:
         db = self._db_of(context)

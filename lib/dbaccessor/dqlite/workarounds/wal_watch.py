@@ -23,6 +23,7 @@ import logging
 from collections.abc import Awaitable, Callable
 
 from dbaccessor import errors
+from dbaccessor.dqlite.workarounds import reader_gate
 from dbaccessor.dqlite.workarounds.client_connections import CONNECTIONS
 from dbaccessor.dqlite.workarounds.wal_length import WalIndexes
 from dbaccessor.support import ticks
@@ -33,7 +34,7 @@ _POLL_SECONDS = 0.5
 # Hand over leadership at LONG_FRAMES (32 MiB); failing that, restart at HUGE_FRAMES (128 MiB). libdqlite itself tries
 # to empty the write-ahead log with a checkpoint from 1,000 frames on.
 LONG_FRAMES = 8_000
-HUGE_FRAMES = 32_000
+HUGE_FRAMES = reader_gate.HUGE_FRAMES
 # Hand over only if a long log has grown in this many checks. libdqlite tries a checkpoint only after a commit, so a log
 # that does not grow says nothing about readers.
 _POLLS = 5

@@ -1,0 +1,221 @@
+"""The part of a deferred transaction before its first write, in which queries share one state and hold no lock.
+
+The snapshot is a read transaction on the leader, on a connection that never writes. Its first query is confirmed, so
+the transaction counts as having happened at that moment. If the connection is lost, the queries run again on the next
+leader, and must have the same results.
+
+The first write takes the write lock on another connection. It goes on only if what the program has read is still true.
+The coroutines here wait only by blocking.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import dataclasses
+from collections.abc import Awaitable, Callable
+from typing import Final
+
+from dbaccessor import errors
+from dbaccessor.client.core import marking
+from dbaccessor.client.core.journal import Journal, Outcome
+from dbaccessor.client.core.replay import ReplayableTransaction
+from dbaccessor.client.sync.connection import SyncConnection
+from dbaccessor.client.sync.route import SessionRoute
+from dbaccessor.client.sync.writer import ROLLBACK_SECONDS
+from dbaccessor.dqlite.protocol.calls import Call, Query
+from dbaccessor.dqlite.workarounds import reader_gate
+from dbaccessor.dqlite.workarounds.reader_gate import Verdict
+from dbaccessor.sql import marks, statements
+
+_OUTDATED: Final = (
+    "database is locked: another connection has written since this transaction's first query, so call rollback() and"
+    " repeat the transaction, or begin it with BEGIN IMMEDIATE"
+)
+_CHANGED: Final = "its snapshot was lost, and the data that it had read has changed since"
+_PAUSED: Final = "the leader lets no transaction begin to read until it has emptied its write-ahead log"
+_CROWDED: Final = "too many transactions are reading on the leader: end them sooner, or use smaller pools"
+
+
+def _own_query(sql: str) -> Call:
+    """Return a query that a program may not send."""
+    return Call(dataclasses.replace(statements.read("SELECT 1"), sql=sql), ())
+
+
+LAST_COMMIT: Final = Query(marks.LAST_COMMIT)
+_DATA_VERSION: Final = _own_query("PRAGMA data_version")
+_ADMIT: Final = _own_query(f"SELECT {reader_gate.FUNCTION}()")
+
+
+class Snapshot:
+    """The queries of one transaction. It needs a route of its own, whose connections `close` closes."""
+
+    def __init__(self, route: SessionRoute) -> None:
+        self._route = route
+        self._journal = Journal()
+        self._dialled_as: object = None
+        # None during each step, so that no connection is used again after an exception has interrupted one.
+        self._connection: SyncConnection | None = None
+
+    @property
+    def has_read(self) -> bool:
+        return self._journal.entries != []
+
+    async def run(self, call: Call) -> Outcome:
+        """Run a query. After an exception, the transaction can still go on if its earlier results are still true."""
+        retries = self._route.retries()
+        try:
+            return await retries.run(self._run_once, call, retries.deadline)
+        except _Changed as error:
+            raise errors.NotReady(f"call rollback() and repeat the transaction: {error}") from None
+        finally:
+            if self._connection is None:
+                self.close()
+
+    async def hand_over(self, work: ReplayableTransaction[SyncConnection], last_commit: Outcome) -> None:
+        """Make the queries a part of `work`, which has just got the write lock, and this outcome for LAST_COMMIT.
+
+        Raises NotReady with the code BUSY_SNAPSHOT if the snapshot is outdated.
+        """
+        writer = work.connection
+        assert writer is not None
+        if writer.dialled_as != self._dialled_as or await self._is_behind(last_commit):
+            raise errors.NotReady(_OUTDATED, code=errors.BUSY_SNAPSHOT)
+        if await self._end_unchanged(writer.name):
+            work.adopt(self._journal.copy())
+        elif not await self._has_same_results(work.run):
+            raise errors.NotReady(_OUTDATED, code=errors.BUSY_SNAPSHOT)
+
+    async def end(self) -> None:
+        """End the read transaction, and keep its connection for the next caller. Never fails."""
+        if (connection := self._take_connection()) is not None:
+            with contextlib.suppress(errors.DbAccessorError):
+                await connection.execute("ROLLBACK", deadline_seconds=ROLLBACK_SECONDS)
+                self._route.release(connection)
+        self.close()
+
+    def close(self) -> None:
+        """End the read transaction without a request."""
+        self._connection = None
+        self._route.close_borrowed()
+
+    def _take_connection(self) -> SyncConnection | None:
+        connection = self._connection
+        self._connection = None
+        return connection if connection is not None and connection.usable else None
+
+    async def _run_once(self, call: Call, deadline: float) -> Outcome:
+        route = self._route
+        connection = self._take_connection()
+        is_new = connection is None
+        connection = connection or await self._open(deadline)
+        try:
+            if is_new:
+                await self._restore(connection)
+            outcome = await (self._run_confirmed if is_new else self._query)(connection, call)
+            goes_on = not isinstance(outcome, errors.Refused) or await self._goes_on(connection)
+        except errors.LATER as error:
+            if connection.is_late:
+                raise errors.NotReady(str(error), code=errors.NOT_RESENT) from error
+            route.client.distrust(connection.name)
+            raise
+        if not goes_on:
+            return outcome
+        if not self.has_read and isinstance(outcome, errors.Refused) and outcome.code == errors.ERROR:
+            self._connection = connection
+            await self.end()  # As in SQLite, a query that does not compile takes no snapshot.
+            return outcome
+        self._journal.add(call, outcome)
+        self._connection = connection
+        return outcome
+
+    async def _open(self, deadline: float) -> SyncConnection:
+        """Try once to begin a read transaction on the leader."""
+        route = self._route
+        route.close_borrowed()
+        connection = route.borrow(deadline, writes=False)
+        verdict = _value_of(await self._ask(connection, _ADMIT))  # A leader of 0.4.0 or earlier has no gate.
+        if verdict not in (None, Verdict.ENTER):
+            route.release(connection)
+            if verdict == Verdict.COMMIT:
+                await marking.commit_nothing(route, deadline)
+            raise errors.NotReady(_CROWDED if verdict == Verdict.CROWDED else _PAUSED)
+        try:
+            await connection.execute("BEGIN", deadline_seconds=route.leader_check.left(deadline))
+        except errors.Indefinite as error:
+            raise errors.NotReady(str(error), code=error.code) from error
+        route.hold(connection)
+        return connection
+
+    async def _restore(self, connection: SyncConnection) -> None:
+        """Raise _Changed unless the program could have read the same in this new read transaction."""
+        if not self.has_read:
+            self._dialled_as = connection.dialled_as
+        elif connection.dialled_as != self._dialled_as:
+            raise _Changed("its snapshot was lost, and a new epoch has begun")
+        elif not await self._has_same_results(lambda call: self._run_confirmed(connection, call)):
+            raise _Changed(_CHANGED)
+
+    async def _has_same_results(self, run: Callable[[Call], Awaitable[Outcome]]) -> bool:
+        for entry in self._journal.entries or ():
+            if not entry.accept(await run(entry.call)):
+                return False
+        return self._journal.entries is not None
+
+    async def _is_behind(self, last_commit: Outcome) -> bool:
+        """Return whether the marks show a later commit. As in SQLite, the program can then go on reading."""
+        if (connection := self._take_connection()) is None:
+            return False
+        try:
+            own = await self._ask(connection, LAST_COMMIT)
+        except errors.LATER:
+            return False
+        self._connection = connection
+        return connection.usable and _value_of(own) != _value_of(last_commit)
+
+    async def _end_unchanged(self, leader: str) -> bool:
+        """End the read transaction. Return whether it is certain that `leader` has committed nothing since it began.
+
+        Marks cannot prove that, because some commits leave none. But SQLite's `data_version` changes with each commit.
+        """
+        before = None
+        after = None
+        if (connection := self._take_connection()) is not None and connection.name == leader:
+            with contextlib.suppress(errors.DbAccessorError):
+                before = _value_of(await self._ask(connection, _DATA_VERSION))
+                await connection.execute("ROLLBACK", deadline_seconds=ROLLBACK_SECONDS)
+                after = _value_of(await self._ask(connection, _DATA_VERSION))
+                self._route.release(connection)
+        self.close()
+        return before is not None and before == after
+
+    async def _goes_on(self, connection: SyncConnection) -> bool:
+        seconds = self._route.limits.wait_seconds
+        return connection.usable and await connection.is_in_transaction(deadline_seconds=seconds)
+
+    async def _run_confirmed(self, connection: SyncConnection, call: Call) -> Outcome:
+        route = self._route
+        return await route.leader_check.run(
+            connection, call, route.statement_deadline(), route.limits.wait_seconds, in_transaction=True
+        )
+
+    async def _query(self, connection: SyncConnection, call: Call) -> Outcome:
+        return await _outcome_of(connection, call, self._route.limits.statement_seconds)
+
+    async def _ask(self, connection: SyncConnection, call: Call) -> Outcome:
+        return await _outcome_of(connection, call, self._route.limits.wait_seconds)
+
+
+class _Changed(errors.Refused):
+    """A lost snapshot cannot be restored. This ends the retries."""
+
+
+async def _outcome_of(connection: SyncConnection, call: Call, seconds: float) -> Outcome:
+    try:
+        return await connection.run(call, deadline_seconds=seconds)
+    except errors.Refused as error:
+        return error
+
+
+def _value_of(outcome: Outcome) -> object:
+    """Return the only value of a query, or None if it has no row or was refused."""
+    return None if isinstance(outcome, errors.Refused) or not outcome.returned else outcome.returned.scalar()

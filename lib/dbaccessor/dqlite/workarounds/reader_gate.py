@@ -1,0 +1,69 @@
+"""Decides whether a client may begin a read transaction now, so that readers never cause a failover. No I/O.
+
+libdqlite empties the write-ahead log only right after a commit, and only if nothing reads at that moment. Transactions
+that overlap never leave such a moment, and `wal_watch` would hand leadership over. So once the log is long, new ones
+wait until the open ones have ended. The waiting clients commit empty transactions, because all writers may be among
+them. The gate also keeps some of the proxy's connections free for writers.
+
+`dbaccessor.client.sync.snapshot` asks by calling FUNCTION, which `client_connections` answers.
+
+Versions: seen with 1.18.7
+Test: tests/functional/dbaccessor/client/test_snapshot.py
+Remove when: the library completes a checkpoint although reads overlap
+"""
+
+from __future__ import annotations
+
+import enum
+import math
+from collections.abc import Sequence
+from dataclasses import dataclass
+from typing import Final
+
+FUNCTION: Final = "ha_controller_admit_reader"
+# A related application has 128 connections, and all other clients together have 384.
+MAX_PER_DATABASE = 96
+MAX_IN_ALL = 256
+# The gate closes each time that the log has grown by so much (16 MiB), which is before `wal_watch` acts.
+CLOSING_FRAMES = 4_000
+# From this length on (128 MiB), `wal_watch` ends slow reads. Until then, it is useless to wait for one.
+HUGE_FRAMES = 32_000
+SLOW_SECONDS = 2.0
+MAX_CLOSED_SECONDS = 4.0
+_COMMIT_PAUSE_SECONDS = 0.05
+
+
+class Verdict(enum.IntEnum):
+    """The result of FUNCTION. After any but ENTER, the client asks again."""
+
+    ENTER = 0
+    WAIT = 1
+    COMMIT = 2  # Commit an empty transaction, so that libdqlite tries a checkpoint.
+    CROWDED = 3
+
+
+@dataclass
+class Gate:
+    """The gate of one database."""
+
+    _closed_at_frames: int = 0
+    _opens_at: float = -math.inf
+    _commits_at: float = -math.inf
+
+    def admit(self, now: float, frames: int, open_since: Sequence[float], count_in_all: int) -> Verdict:
+        """`open_since` has the start of each open read transaction of this database, whose log has `frames`."""
+        if len(open_since) >= MAX_PER_DATABASE or count_in_all >= MAX_IN_ALL:
+            return Verdict.CROWDED
+        has_slow_reader = now - min(open_since, default=now) > SLOW_SECONDS
+        if frames < self._closed_at_frames or (has_slow_reader and frames < HUGE_FRAMES):
+            self._closed_at_frames = 0
+            self._opens_at = -math.inf
+        elif frames >= self._closed_at_frames + CLOSING_FRAMES:
+            self._closed_at_frames = frames
+            self._opens_at = now + MAX_CLOSED_SECONDS
+        if now >= self._opens_at:
+            return Verdict.ENTER
+        if now < self._commits_at:
+            return Verdict.WAIT
+        self._commits_at = now + _COMMIT_PAUSE_SECONDS
+        return Verdict.COMMIT
