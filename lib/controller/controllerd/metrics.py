@@ -32,7 +32,7 @@ def of_backups(times: BackupTimes) -> Iterator[Metric]:
 def of_jobs(jobs: Sequence[JobStatus]) -> Iterator[Metric]:
     """Yield the same values on every controller. The label is `name`, because Prometheus sets `job` itself."""
     failing = {(job.name, job.model): float(job.is_failing) for job in jobs}
-    yield gauge("job_failing", "1 from a failed run of a job until its next success.", failing, "name", "model")
+    yield gauge("job_failing", "1 while a job fails, or misses its slots.", failing, "name", "model")
     overdue = {(job.name, job.model): job.overdue_seconds for job in jobs}
     yield gauge("job_overdue_seconds", "For how long a run has been due, and not started.", overdue, "name", "model")
     good = {

@@ -18,6 +18,7 @@ from controller.hactl.verbs import (
     client,
     engine,
     history,
+    job_runs,
     jobs,
     leases,
     machines,
@@ -96,7 +97,15 @@ def options(
 VERBS: dict[str, tuple[Callable[..., None], ...]] = {
     "The cluster": (status.status, history.history, status.switchover, engine.engine, leases.leases),
     "Your workers": (workers.workers, workers.install_workers, workers.remove_workers),
-    "Your jobs": (jobs.jobs, jobs.pause_job, jobs.resume_job, jobs.run_job, jobs.move_job, jobs.job_config),
+    "Your jobs": (
+        jobs.jobs,
+        job_runs.job_runs,
+        jobs.pause_job,
+        jobs.resume_job,
+        job_runs.run_job,
+        jobs.move_job,
+        jobs.job_config,
+    ),
     "Its data": (sql.sql, backup.backup, backup.restore, recover.recover),
     "Models and machines": (
         *(models.models, models.add_model, models.destroy_model),

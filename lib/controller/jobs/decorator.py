@@ -10,7 +10,7 @@ from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 from typing import Any, Final, overload
 
-from controller.jobs.definition import DEFAULT_MEMORY_MIB, Definition, Setting
+from controller.jobs.definition import DEFAULT_MEMORY_MIB, DEFAULT_RETRY_DELAY_SECONDS, Definition, Setting
 from controller.jobs.run import Run
 
 Duration = float | datetime.timedelta
@@ -53,13 +53,15 @@ def job(
     *,
     every: Duration | None = None,
     cron: str | None = None,
-    timezone: str = "UTC",
+    timezone: str | datetime.tzinfo = "UTC",
     per_model: bool = False,
     schema: str | Sequence[str] | Path = (),
     settings: Mapping[str, Setting | None] | None = None,
     secrets: Sequence[str] = (),
     timeout: Duration | None = None,
     memory_mib: int = DEFAULT_MEMORY_MIB,
+    retries: int = 0,
+    retry_delay: Duration = DEFAULT_RETRY_DELAY_SECONDS,
 ) -> Callable[[Function], Job]: ...
 
 
@@ -69,13 +71,15 @@ def job(
     *,
     every: Duration | None = None,
     cron: str | None = None,
-    timezone: str = "UTC",
+    timezone: str | datetime.tzinfo = "UTC",
     per_model: bool = False,
     schema: str | Sequence[str] | Path = (),
     settings: Mapping[str, Setting | None] | None = None,
     secrets: Sequence[str] = (),
     timeout: Duration | None = None,
     memory_mib: int = DEFAULT_MEMORY_MIB,
+    retries: int = 0,
+    retry_delay: Duration = DEFAULT_RETRY_DELAY_SECONDS,
 ) -> Job | Callable[[Function], Job]:
     """Make a function, plain or async, a job. docs/reference/workers.md describes the arguments.
 
@@ -94,13 +98,15 @@ def job(
     definition = Definition(
         None if every_seconds is None else int(every_seconds),
         cron,
-        timezone,
+        str(timezone),
         per_model,
         _patches(schema),
         dict(settings or {}),
         (secrets,) if isinstance(secrets, str) else tuple(secrets),
         timeout_seconds,
         memory_mib,
+        retries,
+        _seconds("retry_delay", retry_delay) or 0.0,
     )
     return functools.partial(Job, definition=definition) if function is None else Job(function, definition)
 

@@ -12,6 +12,7 @@ from controller.jobs import setting_text
 
 GROUP: Final = "ha_controller.jobs"
 DEFAULT_MEMORY_MIB: Final = 1024
+DEFAULT_RETRY_DELAY_SECONDS: Final = 10.0
 
 Setting = str | int | float | bool
 
@@ -19,6 +20,7 @@ _KEY: Final = re.compile(r"[a-z][a-z0-9]*([-_][a-z0-9]+)*")
 _BOOLEANS: Final = {"true": True, "yes": True, "on": True, "1": True} | dict.fromkeys(
     ("false", "no", "off", "0"), False
 )
+_MAX_RETRIES: Final = 100
 _MAX_SECONDS: Final = 10 * 366 * 86400
 
 
@@ -35,6 +37,8 @@ class Definition:
     secrets: tuple[str, ...] = ()
     timeout_seconds: float | None = None
     memory_mib: int = DEFAULT_MEMORY_MIB
+    retries: int = 0
+    retry_delay_seconds: float = DEFAULT_RETRY_DELAY_SECONDS
 
     def __post_init__(self) -> None:
         if self.every_seconds is not None and self.cron is not None:
@@ -49,7 +53,16 @@ class Definition:
             raise ValueError("`timeout` must be above 0, and at most ten years")
         if type(self.memory_mib) is not int or self.memory_mib < 32:
             raise ValueError("`memory_mib` must be a whole number, and at least 32")
+        self._check_retries()
         self._check_settings()
+
+    def _check_retries(self) -> None:
+        if type(self.retries) is not int or not 0 <= self.retries <= _MAX_RETRIES:
+            raise ValueError(f"`retries` must be a whole number from 0 to {_MAX_RETRIES}")
+        if self.retries and not self.is_scheduled:
+            raise ValueError("`retries` needs `every` or `cron`: any other job is always restarted")
+        if not 1 <= self.retry_delay_seconds <= 86400:
+            raise ValueError("`retry_delay` must be between a second and a day")
 
     def _check_settings(self) -> None:
         for key in self.keys:

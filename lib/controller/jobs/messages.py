@@ -49,6 +49,7 @@ class Order:
     model: str | None = None
     timeout_seconds: float | None = None
     memory_mib: int = DEFAULT_MEMORY_MIB
+    attempt: int = 1
 
 
 @dataclass(frozen=True)

@@ -24,7 +24,9 @@ class Run:
     """One run of a job.
 
     - `settings` has the declared settings and secrets.
-    - `slot` is the time for which the run was scheduled, in UTC. It is None for any other run.
+    - `slot` is the time for which the run was scheduled, in UTC. It is None after `run-job` without `--slot`, and
+      for a job without a schedule.
+    - `attempt` counts the runs for this slot, from 1.
     - `previous` says how the run before this one ended. It is None for the first run.
     - `controller` is the id of the controller. `model` is the model's name, None unless the job runs for each model.
     """
@@ -39,11 +41,13 @@ class Run:
         previous: Outcome | None,
         controller: str,
         model: str | None,
+        attempt: int = 1,
     ) -> None:
         self.name = name
         self.settings = settings
         self.log = logging.getLogger(name)
         self.slot = slot
+        self.attempt = attempt
         self.previous = previous
         self.controller = controller
         self.model = model

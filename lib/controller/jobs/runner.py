@@ -100,6 +100,7 @@ def _run(order: Order, dial: socket.socket) -> Ending:
         previous=order.previous,
         controller=order.controller,
         model=order.model,
+        attempt=order.attempt,
     )
     with run.checking_writes():
         try:

@@ -9,6 +9,7 @@ import tempfile
 import time
 from collections.abc import Awaitable, Mapping
 from pathlib import Path
+from typing import Literal
 
 from controller.jobs import schedule, sqlite_channel
 from controller.jobs.connection import JobConnection, JobSession
@@ -51,17 +52,24 @@ class Harness:
         self._folder.cleanup()
 
     def run(
-        self, *, slot: datetime.datetime | None = None, previous: Outcome | None = None, model: str = "controller"
+        self,
+        *,
+        slot: datetime.datetime | Literal["next"] | None = "next",
+        previous: Outcome | None = None,
+        model: str = "controller",
+        attempt: int = 1,
     ) -> None:
-        """Call the function once, and raise what it raises. By default, the slot is the next of the schedule."""
+        """Call the function once, and raise what it raises.
+
+        By default, the slot is the next of the schedule. With None, the run is like one after a plain `run-job`.
+        """
         definition = self._job.definition
-        if slot is None and definition.is_scheduled:
-            slot = datetime.datetime.fromtimestamp(schedule.next_slot(definition, time.time()), datetime.UTC)
         run = Run(
             hyphenated(getattr(self._job, "__name__", "job")),
             dict(self._settings),
             self._open_session,
-            slot=slot,
+            slot=self._slot(slot),
+            attempt=attempt,
             previous=previous or self._previous,
             controller="0",
             model=model if definition.per_model else None,
@@ -75,6 +83,16 @@ class Harness:
             while self._channels:
                 self._channels.pop().close()
         self._previous = "succeeded"
+
+    def _slot(self, given: datetime.datetime | Literal["next"] | None) -> datetime.datetime | None:
+        """Return the slot as a controller would pass it: always in UTC."""
+        if isinstance(given, datetime.datetime):
+            return given.astimezone(datetime.UTC) if given.tzinfo else given.replace(tzinfo=datetime.UTC)
+        if given not in (None, "next"):
+            raise TypeError(f"`slot` must be a datetime or None, not {given!r}")
+        if given is None or not self._job.definition.is_scheduled:
+            return None
+        return datetime.datetime.fromtimestamp(schedule.next_slot(self._job.definition, time.time()), datetime.UTC)
 
     def _open_session(self) -> JobSession:
         self._channels.append(SqliteChannel(self._file))

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import io
+import math
 import re
 import time
 import zipfile
@@ -27,19 +28,21 @@ from controller.plugins import compatibility, loader, wheels
 from controller.plugins.rollout import Release, Wheel
 from controller.plugins.service import Packages
 from controller.plugins.wheel_table import WHEEL_SECONDS
-from controller.scheduler import broker, patches, store
+from controller.scheduler import broker, commands, patches, store
 from controller.scheduler.launcher import Launcher
-from controller.scheduler.listing import Changed
-from controller.scheduler.records import JobId
+from controller.scheduler.listing import Changed, stamp
+from controller.scheduler.records import JobId, Record
 from controller.scheduler.store import Package
 from controller.transactor import run_idempotent
 from dbaccessor import errors
+from dbaccessor.client.aio.database import Transaction
 from dbaccessor.client.aio.namespaces import CONTROLLER
 from dbaccessor.sql import statements
 from dbaccessor.support import decoding
 
 NAME: Final = "job-packages"
 
+_NEXT_RUNS: Final = 3
 _IMPORT_SECONDS = 60.0
 _IMPORT_MEMORY_MIB: Final = 2048
 _REHEARSAL_SECONDS = 30.0
@@ -86,12 +89,12 @@ class Installation:
             used = {wheel: content for wheel, content in contents.items() if wheel.name not in _PROVIDED}
             packages = await self._try(with_jobs, used)
             change = {package.wheel.name: package for package in packages}
-            await run_idempotent(self._database, lambda tx: store.put_packages(tx, id, change, used), WHEEL_SECONDS)
+            next_runs = await run_idempotent(self._database, lambda tx: self._put(tx, id, change, used), WHEEL_SECONDS)
         except errors.LATER:
             raise
         except (errors.Refused, OSError) as error:
             raise errors.Refused(f"nothing was changed: with {names}, {error}") from error
-        return Changed.of(rollout, restarts=False)
+        return msgspec.structs.replace(Changed.of(rollout, restarts=False), next_runs=next_runs)
 
     async def remove(self, id: str, names: Sequence[str]) -> Changed:
         catalogue = await self._database.run(store.catalogue, read_only=True)
@@ -109,8 +112,25 @@ class Installation:
             jobs = f"; packages with jobs: {Release(wheels=tuple(installed))}" if installed else ""
             raise type(error)(f"{error}{jobs}") from error
         if with_jobs:
-            await run_idempotent(self._database, lambda tx: store.put_packages(tx, id, dict.fromkeys(with_jobs), {}))
+            await run_idempotent(self._database, lambda tx: self._put(tx, id, dict.fromkeys(with_jobs), {}))
         return Changed.of(rollout, restarts=bool(others))
+
+    async def _put(
+        self, tx: Transaction, id: str, packages: Mapping[str, Package | None], contents: Mapping[Wheel, bytes]
+    ) -> dict[str, list[str]]:
+        """Store or remove packages, and let each new schedule begin now. Return the next runs of their jobs."""
+        old = (await store.catalogue(tx)).definitions
+        await store.put_packages(tx, id, packages, contents)
+        new = (await store.catalogue(tx)).definitions
+        now = time.time()
+        for name in old | new:
+            await commands.reschedule(tx, name, old.get(name), new.get(name), str(self._databases.epoch), now)
+        return {
+            name: _next_runs(definition, (await store.records_of(tx, name)).get(JobId(name), Record()), now)
+            for package in filter(None, packages.values())
+            for name, definition in package.definitions.items()
+            if definition.is_scheduled
+        }
 
     async def _try(self, with_jobs: Mapping[Wheel, Mapping[str, str]], used: Mapping[Wheel, bytes]) -> list[Package]:
         await asyncio.to_thread(_check_wheels, used)
@@ -162,6 +182,16 @@ class Installation:
                 raise errors.Refused(f"the patches could not be tried on {database}: {error}; {remedy}") from error
             except errors.Refused as error:
                 raise errors.Refused(f"the patches fail on {database}: {error}") from error
+
+
+def _next_runs(definition: Definition, record: Record, now: float) -> list[str]:
+    if record.is_paused:
+        return []
+    found: list[str] = []
+    slot = max(now, record.cursor)
+    while len(found) < _NEXT_RUNS and (slot := schedule.next_slot(definition, slot)) < math.inf:
+        found.append(stamp(slot))
+    return found
 
 
 def _check_wheels(used: Mapping[Wheel, bytes]) -> None:

@@ -1,7 +1,8 @@
 """The job-manager: on every controller, it runs a small engine for each job that this controller may hold.
 
 The engine has the flag of the job's own lease, and the job's worker under `is_responsible`. Ending the engine stops the
-process, and then gives the lease up. That is all there is to a pause, a move and a removal.
+process, and then gives the lease up. A pause and a removal end the engine at once. A move and a planned stop first let
+a scheduled run finish.
 """
 
 from __future__ import annotations
@@ -21,16 +22,16 @@ import msgspec
 from controller.domain.models.model import ALIVE
 from controller.domain.models.service import Models
 from controller.engine import Engine, Manifold, lend
-from controller.jobs import job_log, schedule
+from controller.jobs import job_log
 from controller.jobs.definition import Definition
 from controller.leases import Manager, is_responsible, responsibility, singular
 from controller.leases.lease import JOB
-from controller.scheduler import listing, settings, store
+from controller.scheduler import health, listing, settings, store
 from controller.scheduler.launcher import Launcher
 from controller.scheduler.limits import MAX_STATEMENTS, Limits
 from controller.scheduler.listing import JobStatus
 from controller.scheduler.mirror import Mirror
-from controller.scheduler.records import JobId, Record
+from controller.scheduler.records import JobId, Record, Started
 from controller.scheduler.store import Package
 from controller.scheduler.worker import Assignment, JobWorker, Setup, Surroundings, title
 from controller.unit import charm_settings
@@ -50,6 +51,7 @@ _IDLE_POLL_SECONDS: Final = 1.0
 _UNPACK_AGAIN_SECONDS: Final = 5.0
 # How long the others leave a job to the target of a move. The old holder may need four seconds to stop it.
 _MOVE_SECONDS = 8.0
+_FINISH_POLL_SECONDS: Final = 0.1
 _MAX_STATUS_CHARACTERS: Final = 300
 _UNPACKING: Final = "its package is being unpacked"
 _PROXY: Final = tuple(form for name in ("http", "https", "no") for form in (f"{name}_proxy", f"{name}_proxy".upper()))
@@ -94,6 +96,8 @@ class JobManager:
         self._idle_since: dict[JobId, float] = {}
         self._unpack_problems: dict[str, str] = {}
         self._charm_problem: str | None = None
+        self._overdue = health.Overdue()
+        self._is_finishing = False
         self._wake = asyncio.Event()
         leases.namespaces.add(JOB)
 
@@ -107,6 +111,7 @@ class JobManager:
                     await self.refresh()
                 except errors.DbAccessorError as error:
                     log.debug("the jobs cannot be read: %s", error)
+                    self._overdue = health.Overdue()  # This controller would not learn that a run has started.
                 self._start_and_stop(group)
                 self._judge()
                 await ticks.next_tick(_POLL_SECONDS if self._jobs else _IDLE_POLL_SECONDS, self._wake)
@@ -132,6 +137,33 @@ class JobManager:
         if confirmed:
             self._wake.set()
 
+    async def finish_runs(self, seconds: float) -> bool:
+        """Start no further scheduled run here, and return whether those in progress have ended within `seconds`.
+
+        Each scheduled job goes to another controller as soon as it is idle. This stops no process.
+        """
+        if not self._is_finishing:
+            self._wake.set()
+        self._is_finishing = True
+        for running in self._running.values():
+            running.assignment.is_leaving |= running.assignment.setup.definition.is_scheduled
+        loop = asyncio.get_running_loop()
+        deadline = loop.time() + seconds
+        while self.runs_in_progress():
+            if loop.time() >= deadline:
+                return False
+            await asyncio.sleep(_FINISH_POLL_SECONDS)
+        return True
+
+    def allow_runs(self) -> None:
+        """Undo `finish_runs`."""
+        self._is_finishing = False
+        self._wake.set()
+
+    def runs_in_progress(self) -> list[str]:
+        """Return the titles of the scheduled jobs that have a run on this controller."""
+        return [each.assignment.title for each in self._running.values() if each.assignment.scheduled_run]
+
     def jobs(self) -> dict[JobId, str | None]:
         """Return each job with the name of its model."""
         return self._jobs
@@ -154,9 +186,10 @@ class JobManager:
         holder = self.holder(job)
         now = time.time()
         state, reason = self._state(job, definition, record, holder)
-        next_run = None
-        if definition.is_scheduled and not record.is_paused:
-            next_run = now if record.is_requested else schedule.next_slot(definition, record.cursor or now)
+        problem = self._problem_of(job, now)
+        failure = record.last_failure if record.failures else None
+        next_run = record.due_at(definition, now) if definition.is_scheduled else None
+        run = record.running if holder else None
         due_since = next_run if definition.is_scheduled else self._idle_since.get(job)
         return JobStatus(
             job.name,
@@ -164,32 +197,45 @@ class JobManager:
             str(package.wheel),
             definition.schedule,
             state,
-            reason or record.problem or "",
+            reason or problem or "",
             holder,
-            record.problem is not None,
+            problem is not None,
             listing.stamp(record.last_success),
             listing.stamp(record.last_failure.time if record.last_failure else None),
             record.last_failure.error if record.last_failure else "",
             listing.stamp(next_run),
-            0 if due_since is None or state == "running" else int(max(0.0, now - due_since)),
+            0 if due_since is None or run is not None else int(max(0.0, now - due_since)),
             job.database,
+            listing.stamp(run.time if run else None),
+            listing.stamp(failure.run.slot if failure else None),
         )
 
     def report(self) -> dict[str, Any]:
         return {"jobs": {each.assignment.title: each.engine.report() for each in self._running.values()}}
 
     def _state(self, job: JobId, definition: Definition, record: Record, holder: str) -> tuple[listing.State, str]:
-        if record.is_paused:
+        if not record.needs_holder:
             return ("stopping" if holder else "paused"), ""
         if not holder and isinstance(setup := self._setups[job.name], str):
             return "waiting", setup
         if record.move is not None and holder != record.move.to:
+            if holder and record.running is not None and definition.is_scheduled:
+                return "moving", f"to controller {record.move.to}, when the run in progress has ended"
             return "moving", record.problem or f"to controller {record.move.to}"
         if not holder:
             return "waiting", "no controller has taken its lease yet"
         if record.running is not None:
-            return "running", ""
+            is_outdated = definition.is_scheduled and self._is_outdated(job, record.running)
+            return "running", "its new version or settings apply from the next run on" if is_outdated else ""
+        if (retry := record.next_retry(definition)) is not None and record.problem is not None:
+            return "scheduled", f"{record.problem}; attempt {retry.attempt} of {definition.retries + 1} follows"
         return ("scheduled" if definition.is_scheduled else "waiting"), ""
+
+    def _is_outdated(self, job: JobId, run: Started) -> bool:
+        """Return whether the run has an old setup. Only its own controller knows which settings it has."""
+        if (running := self._running.get(job)) is not None and running.assignment.scheduled_run is not None:
+            return running.assignment.scheduled_run != self._setups[job.name]
+        return run.digest != self._definitions[job.name][0].digest
 
     def _read_charm_settings(self) -> None:
         try:
@@ -226,22 +272,32 @@ class JobManager:
             if (move := record.move) is not None:
                 if move.id not in self._moves and move.to == self._leases.holder and isinstance(setup, str):
                     log.warning("job %s is moved here, but cannot start yet: %s", job.name, setup)
-                moves[move.id] = self._moves.get(move.id, now)
+                moves[move.id] = now if self._is_finishing_run(job) else self._moves.get(move.id, now)
                 expired = move.id if now - moves[move.id] >= _MOVE_SECONDS else None
                 is_for_another = expired is None and move.to != self._leases.holder
-            if job not in self._jobs or not isinstance(setup, Setup) or record.is_paused or is_for_another:
+            must_stop = job not in self._jobs or not record.needs_holder
+            is_held_back = self._is_finishing and isinstance(setup, Setup) and setup.definition.is_scheduled
+            if must_stop or is_for_another or is_held_back or not isinstance(setup, Setup):
                 if running is not None:
-                    running.engine.end()
+                    running.assignment.is_leaving = True
+                    if must_stop or running.assignment.scheduled_run is None:
+                        running.engine.end()
                 continue
             if running is None:
                 running = self._running[job] = self._new_engine(job, setup)
                 group.create_task(self._run_engine(running), name=running.assignment.title)
             running.assignment.setup = setup
             running.assignment.expired_move = expired
-            if running.seen != (seen := (record, setup, setup.revision, expired)):
+            if running.seen != (seen := (record, setup, setup.revision, expired)) or running.assignment.is_leaving:
                 running.seen = seen
+                running.assignment.is_leaving = False
                 running.assignment.changed.set()
         self._moves = moves
+
+    def _is_finishing_run(self, job: JobId) -> bool:
+        """Return whether the job has a scheduled run in progress. A move then does not expire."""
+        is_scheduled = job in self._jobs and self._definitions[job.name][1].is_scheduled
+        return is_scheduled and self._runs(job)
 
     def _new_engine(self, job: JobId, setup: Setup) -> _Running:
         limits = self._limits.setdefault(job.name, Limits(self._statements))
@@ -285,14 +341,19 @@ class JobManager:
                     self._unpack_problems[digest] = f"{package.wheel} cannot be unpacked: {error}"
                     again_at = loop.time() + _UNPACK_AGAIN_SECONDS
                 self._wake.set()
+            in_use = {setup.digest for each in self._running.values() if (setup := each.assignment.scheduled_run)}
             with contextlib.suppress(OSError):
-                await self._cache.sweep(packages)
+                await self._cache.sweep({*packages, *in_use})
             await ticks.next_tick(_POLL_SECONDS if packages else _IDLE_POLL_SECONDS)
 
     def _judge(self) -> None:
         now = time.time()
         idle = (job for job in self._jobs if not self.mirror.record(job).is_paused and not self._runs(job))
         self._idle_since = {job: self._idle_since.get(job, now) for job in idle}
+        busy = {job.name for job in self._jobs if self._runs(job)}  # The copies of a job wait for each other.
+        waiting = (job for job in self._idle_since if job.name not in busy and self.holder(job))
+        states = {job: (self._definitions[job.name][1], self.mirror.record(job)) for job in waiting}
+        self._overdue.observe(states, now, time.monotonic())
         problem, *others = *self._problems(now), None
         more = f" (and {len(others) - 1} more: see the list of jobs)" if len(others) > 1 else ""
         unused = next(settings.unused(self.mirror.catalogue, self.charm), None) if self._jobs else None
@@ -301,6 +362,11 @@ class JobManager:
 
     def _runs(self, job: JobId) -> bool:
         return self.mirror.record(job).running is not None and bool(self.holder(job))
+
+    def _problem_of(self, job: JobId, now: float) -> str | None:
+        if job in self._overdue.jobs:
+            return f"is due, but controller {self.holder(job)} does not start it: compare the controllers' clocks"
+        return health.problem(self._definitions[job.name][1], self.mirror.record(job), now)
 
     def _problems(self, now: float) -> Iterator[str]:
         if self._jobs and self._charm_problem is not None:
@@ -311,12 +377,10 @@ class JobManager:
             named = title(job.name, model_name)
             if record.is_paused:
                 continue
-            if record.problem is not None:
-                yield f"{named} {record.problem}"
+            if (problem := self._problem_of(job, now)) is not None:
+                yield f"{named} {problem}"
             if isinstance(setup, str) and setup != _UNPACKING:
                 yield f"{named} waits: {setup}"
-            if record.is_ahead(now):
-                yield f"{named} has run under a clock that was far ahead: pause and resume it"
         for running in self._running.values():
             for failure in running.engine.failures().values():
                 yield f"the worker of {running.assignment.title} has failed: {failure.reason}"

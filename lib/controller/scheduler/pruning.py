@@ -8,6 +8,7 @@ from typing import Final
 from controller.leases import Responsibility
 from controller.node import Databases
 from controller.poller import Poller
+from controller.scheduler import runs
 from controller.scheduler.records import JobId
 from dbaccessor.client.aio.database import Transaction
 from dbaccessor.client.aio.namespaces import CONTROLLER
@@ -41,4 +42,5 @@ class JobPruner(Poller):
 
 async def _forget(job: JobId, tx: Transaction) -> None:
     await tx.execute("DELETE FROM controller_job WHERE name = ? AND model = ?", job)
+    await runs.forget(tx, job)
     await tx.execute("DELETE FROM fence WHERE name = ?", (str(job.lease),))

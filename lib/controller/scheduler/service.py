@@ -1,4 +1,4 @@
-"""Serves `hactl jobs`, `pause-job`, `resume-job`, `run-job`, `move-job` and `job-config`, on any controller.
+"""Serves `hactl jobs`, `job-runs`, `pause-job`, `resume-job`, `run-job`, `move-job` and `job-config`.
 
 A command only writes a row, which the job's holder finds within a second. So it needs a quorum, and nothing else.
 """
@@ -6,16 +6,17 @@ A command only writes a row, which the job's holder finds within a second. So it
 from __future__ import annotations
 
 import time
-from collections.abc import Callable, Mapping
+from collections.abc import Awaitable, Callable, Mapping
+from functools import partial
 from typing import Final
 
 from msgspec.structs import replace
 
-from controller.jobs.definition import hyphenated
-from controller.scheduler import settings, store
-from controller.scheduler.listing import JobStatus, SettingStatus
+from controller.jobs.definition import Definition, hyphenated
+from controller.scheduler import commands, records, runs, settings, store
+from controller.scheduler.listing import JobStatus, RunStatus, SettingStatus, stamp
 from controller.scheduler.manager import JobManager
-from controller.scheduler.records import JobId, Move, Record
+from controller.scheduler.records import JobId, Move, Record, Request
 from controller.transactor import run_idempotent
 from dbaccessor import errors
 from dbaccessor.client.aio.database import Transaction
@@ -23,6 +24,8 @@ from dbaccessor.client.aio.namespaces import CONTROLLER
 
 NAME: Final = "job-commands"
 MAX_VALUE_BYTES: Final = 1 << 16
+
+_Change = Callable[[Transaction, JobId, Definition], Awaitable[object]]
 
 
 class Jobs:
@@ -41,26 +44,51 @@ class Jobs:
         found = [self._manager.status_of(job) for job in await self._find(name, model)]
         return sorted(found, key=lambda status: (status.name, status.model))
 
+    async def list_runs(self, name: str, model: str, outcome: str, request: str, limit: int) -> list[RunStatus]:
+        """Return the requests that wait, and then the runs and skipped slots, the newest first."""
+        name = hyphenated(name)
+        jobs = await self._find(name, model)
+        models = {job.model: self._manager.jobs()[job] or "" for job in jobs}
+        unheld = (self._manager.mirror.record(job) for job in jobs if not self._manager.holder(job))
+        lost = {record.running.id for record in unheld if record.running is not None}
+
+        async def read(tx: Transaction) -> tuple[dict[JobId, Record], list[RunStatus]]:
+            rows = await runs.latest(tx, name, models, outcome=outcome, request=request, limit=limit)
+            return await store.records_of(tx, name), rows
+
+        stored, rows = await self._database.run(read, read_only=True)
+        found = [
+            RunStatus(name, models[job.model], "requested", stamp(asked.slot), attempt=asked.attempt, request=asked.id)
+            for job, record in stored.items()
+            if (asked := record.request) and job.model in models and request in ("", asked.id) and not outcome
+        ]
+        alive = {record.running.id for record in stored.values() if record.running is not None} - lost
+        for row in rows:
+            is_lost = row.outcome == "running" and row.id not in alive  # Only the next holder corrects the row.
+            found.append(replace(row, outcome="interrupted", reason=records.LOST) if is_lost else row)
+        return found[:limit]
+
     async def pause(self, name: str, model: str) -> list[JobStatus]:
-        def pause(_: JobId, record: Record) -> Record:
-            return replace(record, is_paused=True, is_requested=False, move=None)
+        async def pause(tx: Transaction, job: JobId, _: Definition) -> None:
+            await store.change_record(tx, job, Record.pause)
 
         return await self._change(name, model, pause, with_later_models=True)
 
     async def resume(self, name: str, model: str) -> list[JobStatus]:
-        return await self._change(name, model, lambda _, record: record.resume(time.time()), with_later_models=True)
+        async def resume(tx: Transaction, job: JobId, definition: Definition) -> None:
+            await commands.resume(tx, job, definition, time.time())
 
-    async def request_run(self, id: str, name: str, model: str) -> list[JobStatus]:
-        def request(job: JobId, record: Record) -> Record:
-            if record.request_id == id:
-                return record
-            _check_not_paused(job, record)
-            definition = self._manager.mirror.catalogue.package_of(job.name).definitions[job.name]
-            if not definition.is_scheduled and record.running is not None:
-                return record
-            return replace(record, is_requested=True, request_id=id)
+        return await self._change(name, model, resume, with_later_models=True)
 
-        return await self._change(name, model, request)
+    async def request_run(self, id: str, name: str, model: str, slot: float | None, force: bool) -> list[JobStatus]:
+        ids: dict[str, str] = {}
+        asked = Request(id, str(self._manager.databases.epoch), slot)
+
+        async def request(tx: Transaction, job: JobId, definition: Definition) -> None:
+            ids[job.database] = await commands.request_run(tx, job, definition, asked, time.time(), force=force)
+
+        found = await self._change(name, model, request)
+        return [replace(status, request=ids[status.database]) for status in found if status.database in ids]
 
     async def move(self, id: str, name: str, model: str, to: str) -> list[JobStatus]:
         """Move the job to the controller `to`, by default to the next one that answers."""
@@ -70,13 +98,14 @@ class Jobs:
         def move(job: JobId, record: Record) -> Record:
             if record.request_id == id:
                 return record
-            _check_not_paused(job, record)
+            if record.is_paused:
+                raise errors.Refused(f"job {job.name} is paused: resume it first")
             if not (target := to or self._manager.successor(self._manager.holder(job))):
                 raise errors.Refused(f"no other controller answers, so job {job.name} stays")
             is_there = target == self._manager.holder(job) and record.move is None
             return record if is_there else replace(record, move=Move(id, target), request_id=id)
 
-        return await self._change(name, model, move)
+        return await self._change(name, model, lambda tx, job, _: store.change_record(tx, job, partial(move, job)))
 
     async def config(self, name: str, changes: Mapping[str, str]) -> list[SettingStatus]:
         """Set each key, or unset it with "". Return all of the job's settings, without the values of secrets."""
@@ -117,15 +146,17 @@ class Jobs:
             await store.put_setting(tx, name, hyphenated(spelling), text)
 
     async def _change(
-        self, name: str, model: str, change: Callable[[JobId, Record], Record], *, with_later_models: bool = False
+        self, name: str, model: str, change: _Change, *, with_later_models: bool = False
     ) -> list[JobStatus]:
+        name = hyphenated(name)
         jobs = await self._find(name, model)
-        if with_later_models and not model and (whole := JobId(hyphenated(name))) not in jobs:
+        if with_later_models and not model and (whole := JobId(name)) not in jobs:
             jobs.append(whole)
 
         async def apply(tx: Transaction) -> None:
+            definition = (await store.catalogue(tx)).package_of(name).definitions[name]
             for job in jobs:
-                await store.change_record(tx, job, lambda record, job=job: change(job, record))  # type: ignore[misc]
+                await change(tx, job, definition)
 
         await run_idempotent(self._database, apply)
         try:
@@ -145,8 +176,3 @@ class Jobs:
         if model and not found:
             raise errors.Refused(f"there is no model {model} with such a job")
         return found
-
-
-def _check_not_paused(job: JobId, record: Record) -> None:
-    if record.is_paused:
-        raise errors.Refused(f"job {job.name} is paused: resume it first")

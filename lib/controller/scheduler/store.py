@@ -55,6 +55,10 @@ class Catalogue(msgspec.Struct, frozen=True):
     def jobs(self) -> dict[str, Package]:
         return {name: package for package in self.packages for name in package.definitions}
 
+    @property
+    def definitions(self) -> dict[str, Definition]:
+        return {name: package.definitions[name] for name, package in self.jobs.items()}
+
     def package_of(self, name: str) -> Package:
         if name not in (jobs := self.jobs):
             raise errors.Refused(f"there is no job {name}; installed: {', '.join(sorted(jobs)) or 'none'}")
@@ -118,6 +122,11 @@ async def change_record(tx: Transaction, job: JobId, change: Callable[[Record], 
     row = (*job, msgspec.json.encode(after).decode())
     written = await tx.execute("INSERT OR REPLACE INTO controller_job (name, model, state) VALUES (?, ?, ?)", row)
     return written.last_insert_id or 0, after
+
+
+async def records_of(tx: Transaction, name: str) -> dict[JobId, Record]:
+    found = await tx.query("SELECT model, state FROM controller_job WHERE name = ?", (name,))
+    return {JobId(name, model): decoding.from_json(state, Record) for model, state in found}
 
 
 async def records_after(tx: Transaction, changed: int) -> dict[JobId, tuple[int, Record]]:

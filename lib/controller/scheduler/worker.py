@@ -20,12 +20,11 @@ from msgspec.structs import replace
 
 from controller.domain.history import events
 from controller.domain.models import store as model_store
-from controller.jobs import schedule
 from controller.jobs.definition import Definition, Setting
 from controller.jobs.messages import Ending, Order
 from controller.leases import Responsibility
 from controller.node import Databases
-from controller.scheduler import broker, patches, records, store
+from controller.scheduler import broker, patches, records, runs, store
 from controller.scheduler.launcher import Launcher
 from controller.scheduler.limits import Limits
 from controller.scheduler.mirror import Mirror
@@ -47,7 +46,10 @@ _RETURNED: Final = "it has returned, but a job without `every` or `cron` must ru
 
 @dataclass(frozen=True, repr=False)
 class Setup:
-    """All that a run gets. A job whose setup changes is restarted. It was made from the catalogue's `revision`."""
+    """All that a run gets, as of the catalogue's `revision`.
+
+    If the setup changes, a job without a schedule is restarted. A scheduled run finishes with the old one.
+    """
 
     definition: Definition
     digest: str
@@ -68,6 +70,8 @@ class Assignment:
     setup: Setup
     limits: Limits
     expired_move: str | None = None  # The id of a move whose target has not taken the job in time.
+    is_leaving: bool = False  # The worker must start no further run.
+    scheduled_run: Setup | None = None  # The worker sets this from before such a run until its end is recorded.
     changed: asyncio.Event = field(default_factory=asyncio.Event)
 
     @property
@@ -110,13 +114,21 @@ class JobWorker:
             await self._until_due()
             setup = self._assignment.setup
             async with self._assignment.limits.runs if setup.definition.is_scheduled else contextlib.nullcontext():
-                # The run has a task of its own, so that a stop can wait for its process and for its record.
-                run = asyncio.create_task(self._run_once(self._assignment.setup), name=self._assignment.title)
-                try:
-                    await asyncio.shield(run)
-                finally:
-                    self._is_cancelled = not run.done()
-                    await asyncio.gather(run, return_exceptions=True)
+                if not self._assignment.is_leaving:
+                    await self._run_shielded(self._assignment.setup)
+
+    async def _run_shielded(self, setup: Setup) -> None:
+        """Run once in a task of its own, so that a stop can wait for the run's process and for its record."""
+        self._assignment.scheduled_run = setup if setup.definition.is_scheduled else None
+        run = asyncio.create_task(self._run_once(setup), name=self._assignment.title)
+        try:
+            await asyncio.shield(run)
+        finally:
+            self._is_cancelled = not run.done()
+            try:
+                await asyncio.gather(run, return_exceptions=True)
+            finally:
+                self._assignment.scheduled_run = None
 
     def report(self) -> dict[str, Any]:
         return {"running": self._around.mirror.record(self._job).running is not None}
@@ -137,12 +149,13 @@ class JobWorker:
             setup = self._assignment.setup
             if self._arrive(record) != record:
                 record = await self._change(self._arrive)
-            if not record.may_start:
+            if self._assignment.is_leaving or not record.may_start:
                 seconds = _MAX_SLEEP_SECONDS
             elif record.is_requested:
                 return
             elif setup.definition.is_scheduled:
-                seconds = schedule.next_slot(setup.definition, record.cursor) - time.time()
+                now = time.time()
+                seconds = record.due_at(setup.definition, now) - now
             else:
                 seconds = since + record.delay_seconds(setup.digest) - loop.time() if setup == first else 0.0
             if seconds <= 0:
@@ -157,18 +170,18 @@ class JobWorker:
 
         def start(record: Record) -> Record:
             run = Started(run_id, self._held.holder, setup.digest, time.time())
-            return record if self._is_cancelled else record.start(definition, run)
+            return record if self._is_cancelled or self._assignment.is_leaving else record.start(definition, run)
 
-        record = await self._change(start, revision=setup.revision)
+        record = await self._change(start, only_with=setup)
         if (run := record.running) is None or run.id != run_id:
             await asyncio.sleep(_AGAIN_SECONDS)  # The mirror is behind the database.
             return
         ending = await self._prepare(setup) or await self._launch(setup, record, run)
         if ending.error is None and not definition.is_scheduled:
-            ending = Ending(_RETURNED)
+            ending = Ending(_RETURNED, output=ending.output)
         ended = self._outcome(run, ending, setup)
         successor = self._around.successor(self._held.holder)
-        await self._change(lambda record: record.end(definition, ended, successor))
+        await self._change(lambda record: record.end(definition, ended, successor), output=ending.output)
 
     async def _prepare(self, setup: Setup) -> Ending | None:
         """Create and patch the job's database. Return the end of the run if that fails."""
@@ -213,6 +226,7 @@ class JobWorker:
             self._assignment.model_name,
             setup.definition.timeout_seconds,
             setup.definition.memory_mib,
+            attempt=run.attempt,
         )
         recovery = None if setup.definition.is_scheduled else asyncio.create_task(self._recover(record))
         database = self._held.fenced(self._around.databases.database(self._job.database))
@@ -230,20 +244,23 @@ class JobWorker:
         await self._change(lambda present: present.recover(time.time()))
 
     def _must_stop(self, setup: Setup) -> bool:
-        return self._is_cancelled or self._assignment.setup != setup
+        return self._is_cancelled or self._must_restart(setup)
+
+    def _must_restart(self, setup: Setup) -> bool:
+        return not setup.definition.is_scheduled and self._assignment.setup != setup
 
     def _outcome(self, run: Started, ending: Ending, setup: Setup) -> Ended:
         if ending.error is None:
             return Ended(run, "succeeded", time.time())
         if not ending.was_stopped:
             return Ended(run, "failed", time.time(), ending.error)
-        is_new = self._assignment.setup != setup
-        return Ended(
-            run, "interrupted", time.time(), "its package or settings have changed" if is_new else ending.error
-        )
+        reason = "its package or settings have changed" if self._must_restart(setup) else ending.error
+        return Ended(run, "interrupted", time.time(), reason)
 
-    async def _change(self, change: Callable[[Record], Record], revision: int | None = None) -> Record:
-        """Apply an idempotent change, but with `revision` only if packages and settings are still of that revision.
+    async def _change(
+        self, change: Callable[[Record], Record], *, only_with: Setup | None = None, output: str = ""
+    ) -> Record:
+        """Apply an idempotent change, unless packages or settings have changed since the setup `only_with`.
 
         Tries for as long as the lease lasts.
         """
@@ -256,8 +273,10 @@ class JobWorker:
             return after
 
         async def apply(tx: Transaction) -> tuple[int, Record]:
-            is_current = revision is None or await store.revision(tx) == revision
-            return await store.change_record(tx, self._job, told if is_current else lambda record: record)
+            if only_with is not None and await store.revision(tx) != only_with.revision:
+                return await store.change_record(tx, self._job, lambda record: record)
+            definition = (only_with or self._assignment.setup).definition
+            return await runs.change_record(tx, self._job, definition, told, output)
 
         async with self._assignment.limits.changes:
             changed, record = await until_done(lambda: self._controller.run(apply, deadline_seconds=_ATTEMPT_SECONDS))

@@ -24,6 +24,7 @@ from controller.plugins.service import Packages
 from controller.scheduler import installation
 from controller.scheduler import service as jobs
 from controller.scheduler.installation import Installation
+from controller.scheduler.listing import MAX_LISTED_RUNS
 from controller.scheduler.service import Jobs
 
 # The fields of request bodies. Each has a name, a type, and a default value if the field is optional.
@@ -39,6 +40,9 @@ _NUMBERS: Final = ("numbers", Annotated[tuple[int, ...], msgspec.Meta(min_length
 _ID: Final = ("id", Annotated[str, msgspec.Meta(min_length=1, max_length=64)])
 _NAMES: Final = ("names", Annotated[tuple[str, ...], msgspec.Meta(min_length=1)])
 _JOB: Final = (("name", Annotated[str, msgspec.Meta(min_length=1)]), (*_MODEL, ""))
+_SLOT: Final = ("slot", Annotated[float, msgspec.Meta(gt=0, lt=2e11)] | None, None)  # In seconds since 1970.
+_RUNS_LIMIT: Final = ("limit", Annotated[int, msgspec.Meta(ge=1, le=MAX_LISTED_RUNS)], 20)
+_RUNS: Final = (*_JOB, ("outcome", str, ""), ("request", str, ""), _RUNS_LIMIT)
 _LIMIT: Final = ("limit", Annotated[int, msgspec.Meta(ge=1, le=100_000)], 100)
 _EVENTS: Final = (_LIMIT, ("since", str, ""), ("kind", str, ""))
 # The caller chooses the uuids of new machines, so that a repeated request adds the same machines, and no others.
@@ -63,7 +67,8 @@ ROUTES: Final = (
     Route("POST", "/jobs", jobs.NAME, Jobs.all, ((*_NAME, ""), (*_MODEL, "")), key="jobs", reads=True),
     Route("POST", "/jobs/pause", jobs.NAME, Jobs.pause, _JOB, key="jobs"),
     Route("POST", "/jobs/resume", jobs.NAME, Jobs.resume, _JOB, key="jobs"),
-    Route("POST", "/jobs/run", jobs.NAME, Jobs.request_run, (_ID, *_JOB), key="jobs"),
+    Route("POST", "/jobs/run", jobs.NAME, Jobs.request_run, (_ID, *_JOB, _SLOT, ("force", bool, False)), key="jobs"),
+    Route("POST", "/jobs/runs", jobs.NAME, Jobs.list_runs, _RUNS, key="runs", reads=True),
     Route("POST", "/jobs/move", jobs.NAME, Jobs.move, (_ID, *_JOB, ("to", str, "")), key="jobs"),
     Route("POST", "/jobs/config", jobs.NAME, Jobs.config, (_NAME, ("changes", dict[str, str], {})), key="settings"),
     Route("GET", "/leases", "lease-manager", _leases),

@@ -1,7 +1,8 @@
-"""`hactl jobs` and the commands that pause, resume, run, move, configure and try a job."""
+"""`hactl jobs` and the commands that pause, resume, move, configure and try a job."""
 
 from __future__ import annotations
 
+import datetime
 import importlib
 import logging
 import secrets
@@ -30,8 +31,10 @@ if TYPE_CHECKING:
 _SETTLE_SECONDS = 30.0
 _POLL_SECONDS = 0.2
 
-_Name = Annotated[str, typer.Argument(help="A job that `hactl jobs` lists.", metavar="JOB")]
-_Model = Annotated[str, typer.Option("--model", "-m", help="For a job of each model: only this one. Default: all.")]
+JobArgument = Annotated[str, typer.Argument(help="A job that `hactl jobs` lists.", metavar="JOB")]
+ModelOption = Annotated[
+    str, typer.Option("--model", "-m", help="For a job of each model: only this one. Default: all.")
+]
 _Settings = Annotated[list[str] | None, typer.Argument(metavar="[KEY=VALUE]…", show_default=False)]
 _Files = Annotated[
     list[str] | None,
@@ -48,63 +51,61 @@ def jobs(
 
     Shows each job's holder, last success, last failure and next run. Times are in UTC.
     """
-    _print(_ask(context.obj, "/jobs", name=name), format)
+    print_jobs(ask(context.obj, "/jobs", name=name), format)
 
 
-def pause_job(context: typer.Context, name: _Name, model: _Model = "", format: FormatOption = Format.TEXT) -> None:
+def pause_job(
+    context: typer.Context, name: JobArgument, model: ModelOption = "", format: FormatOption = Format.TEXT
+) -> None:
     """Stop a job, and keep it stopped.
 
     A run in progress is interrupted. The command returns when the job's process is gone.
     """
-    found = _ask(context.obj, "/jobs/pause", name=name, model=model)
-    _print(_await_end(context.obj, found, "stopping", name, model), format)
+    found = ask(context.obj, "/jobs/pause", name=name, model=model)
+    print_jobs(_await_end(context.obj, found, "stopping", name, model), format)
 
 
-def resume_job(context: typer.Context, name: _Name, model: _Model = "", format: FormatOption = Format.TEXT) -> None:
+def resume_job(
+    context: typer.Context, name: JobArgument, model: ModelOption = "", format: FormatOption = Format.TEXT
+) -> None:
     """Let a paused job run again.
 
     The slots of the pause are skipped.
     """
-    _print(_ask(context.obj, "/jobs/resume", name=name, model=model), format)
-
-
-def run_job(context: typer.Context, name: _Name, model: _Model = "", format: FormatOption = Format.TEXT) -> None:
-    """Run a job now, besides its schedule.
-
-    If a run is in progress, the new one follows it. The command does not wait: `hactl jobs` shows the outcome.
-    """
-    _print(_ask(context.obj, "/jobs/run", id=secrets.token_hex(8), name=name, model=model), format)
+    print_jobs(ask(context.obj, "/jobs/resume", name=name, model=model), format)
 
 
 def move_job(
     context: typer.Context,
-    name: _Name,
-    model: _Model = "",
+    name: JobArgument,
+    model: ModelOption = "",
     to: Annotated[str, typer.Option(help="A controller's id. Default: the next one that answers.")] = "",
     format: FormatOption = Format.TEXT,
 ) -> None:
     """Move a job to another controller.
 
-    A run in progress is interrupted. The job stays there until it fails, or that controller stops.
+    A scheduled run in progress finishes first. The job stays there until it fails, or that controller stops.
     """
-    before = {job.model: job.holder for job in _ask(context.obj, "/jobs", name=name, model=model)}
-    found = _ask(context.obj, "/jobs/move", id=secrets.token_hex(8), name=name, model=model, to=to)
+    before = {job.model: job.holder for job in ask(context.obj, "/jobs", name=name, model=model)}
+    found = ask(context.obj, "/jobs/move", id=secrets.token_hex(8), name=name, model=model, to=to)
     found = _await_end(context.obj, found, "moving", name, model)
-    _print(found, format)
-    if any(job.holder != to if to else job.holder == before.get(job.model) for job in found):
+    print_jobs(found, format)
+    settled = [job for job in found if job.state != "moving"]
+    if any(job.holder != to if to else job.holder == before.get(job.model) for job in settled):
         raise Failure(f"the other controller has not kept job {name}: see its log, and try again")
 
 
 def job_config(
     context: typer.Context,
-    name: _Name,
+    name: JobArgument,
     settings: _Settings = None,
     file: _Files = None,
     format: FormatOption = Format.TEXT,
 ) -> None:
     """Show or change the settings of a job.
 
-    A change restarts the job. KEY= unsets a key. Give secrets with --file, because other users can see arguments.
+    A change applies from the next run on, and restarts a job without a schedule. KEY= unsets a key.
+    Give secrets with --file, because other users can see arguments.
 
     \b
     Examples:
@@ -125,6 +126,10 @@ def try_job(
     settings: _Settings = None,
     file: _Files = None,
     database: Annotated[Path | None, typer.Option(help="Keep the job's database in this SQLite file.")] = None,
+    slot: Annotated[
+        str | None,
+        typer.Option(help="The run's slot, or `none` as after a plain `run-job`. Default: the next.", metavar="TIME"),
+    ] = None,
 ) -> None:
     """Run a job once, here, without a controller.
 
@@ -138,6 +143,7 @@ def try_job(
     """
     from controller.jobs.testing import Harness
 
+    given = None if slot is None or slot.lower() == "none" else parse_slot(slot)
     interrupts.describe(lambda: "the job was stopped")
     logging.basicConfig(level=logging.INFO, format="%(levelname)s %(message)s")
     del sys.argv[1:]  # As on a controller. A job may parse them.
@@ -148,13 +154,22 @@ def try_job(
         raise Failure(str(error)) from error
     with harness:
         try:
-            harness.run()
+            harness.run(slot="next" if slot is None else given)
         except SystemExit as error:
             if error.code not in (None, 0):
                 raise Failure(f"the job has called sys.exit({error.code!r})") from error
         except Exception as error:
             traceback.print_exception(error)
             raise typer.Exit(REFUSED) from error
+
+
+def parse_slot(text: str) -> datetime.datetime:
+    """Return the time that the operator has typed. Without an offset it is in UTC, like all times that hactl prints."""
+    try:
+        slot = datetime.datetime.fromisoformat(text.strip())
+    except ValueError:
+        raise Failure(f"the slot {text!r} is not a time: write it like 2026-05-04T03:30:00Z", USAGE) from None
+    return slot if slot.tzinfo else slot.replace(tzinfo=datetime.UTC)
 
 
 def _load(target: str) -> Job:
@@ -196,7 +211,7 @@ def _values(settings: Sequence[str], files: Sequence[str]) -> dict[str, str]:
     return values
 
 
-def _ask(state_dir: Path, target: str, **document: str) -> list[JobStatus]:
+def ask(state_dir: Path, target: str, **document: object) -> list[JobStatus]:
     if target == "/jobs":
         answer = control_client.ask(state_dir, "POST", target, document, control_client.DATABASE_SECONDS)
         return control_client.decoded(answer, dict[str, list[JobStatus]])["jobs"]
@@ -208,13 +223,19 @@ def _await_end(state_dir: Path, found: list[JobStatus], state: str, name: str, m
     end = time.monotonic() + _SETTLE_SECONDS
     while any(job.state == state for job in found):
         if time.monotonic() >= end:
+            if all(_moves_after_run(job) for job in found if job.state == state):
+                break
             raise Failure(f"the command was stored, but job {name} is still {state}: see `hactl jobs`")
         time.sleep(_POLL_SECONDS)
-        found = _ask(state_dir, "/jobs", name=name, model=model)
+        found = ask(state_dir, "/jobs", name=name, model=model)
     return found
 
 
-def _print(found: list[JobStatus], format: Format) -> None:
+def _moves_after_run(job: JobStatus) -> bool:
+    return job.state == "moving" and job.schedule != "always" and bool(job.running_since)
+
+
+def print_jobs(found: list[JobStatus], format: Format) -> None:
     output.print_result(format, {"jobs": found}, _lines(found) if found else ["no jobs are installed"])
 
 

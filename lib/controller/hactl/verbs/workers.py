@@ -85,7 +85,13 @@ def _print(state_dir: Path, rollout: Rollout, format: Format) -> None:
         with_jobs = []
         output.warn(f"packages with jobs are not listed: {error}")
     installed = sorted([*rollout.installed.wheels, *with_jobs], key=lambda wheel: wheel.name)
-    output.print_result(format, _document(rollout, installed), _lines(rollout, installed))
+    document = _document(rollout, installed)
+    lines = list(_lines(rollout, installed))
+    if isinstance(rollout, Changed) and rollout.next_runs:
+        document["next-runs"] = rollout.next_runs
+        rows = [(name, ", ".join(times) or "none: it is paused") for name, times in rollout.next_runs.items()]
+        lines += ["", *columns(("JOB", "NEXT RUNS"), rows)]
+    output.print_result(format, document, lines)
 
 
 def _await_end(state_dir: Path, rollout: Rollout, release_id: str, seconds: float) -> Rollout:

@@ -146,13 +146,14 @@ def test_the_how_to_as_typed(single, tmp_path, path):
         "PIP_NO_BUILD_ISOLATION": "0",
         "PIP_NO_CACHE_DIR": "1",  # pip reads 0 as "no isolation".
     }
-    typed = re.findall(r"^(?:hactl try-job|pytest|pip wheel|tar|hactl install-workers|hactl run-job)\b.*", page, re.M)
+    typed = re.findall(r"^(?:pytest|pip wheel|tar|hactl (?:try-job|install-workers|run-job|job-runs))\b.*", page, re.M)
 
     for line in typed:
         done = subprocess.run(["sh", "-c", line], cwd=tmp_path, env=environment, capture_output=True, text=True)
         assert done.returncode == 0, f"{line}\n{done.stdout}{done.stderr}"
 
-    assert len(typed) == 6 and len(program.splitlines()) <= 12
+    assert len(typed) == (8 if path == PAGE else 6)
+    assert len(program.splitlines()) <= 12
     single.until("census", "last-success")
     assert single.rows("job-census", "SELECT DISTINCT controller FROM census") == [["0"]]
 

@@ -24,7 +24,7 @@ PROGRAM = """
         threading.Thread(target=work).start()
         time.sleep(600)
 
-    @job(every=1, schema="CREATE TABLE tick (slot PRIMARY KEY)")
+    @job(every=2, schema="CREATE TABLE tick (slot PRIMARY KEY)")
     def ticker(run):
         run.db.execute("INSERT INTO tick VALUES (?)", (run.slot,))
         for _ in range(40):
@@ -96,6 +96,8 @@ def test_killed_controllers_run_is_known_as_interrupted_and_a_failing_job_moves(
 
     assert next(step[3] for step in steps(three, "ticker") if int(step[1]) != first) == "interrupted"
     three.wait(lambda: f"job ticker was interrupted on controller {first}" in three.history(other), "the history")
+    lost = three.ask("job-runs", "ticker", "--outcome", "interrupted", on=other)["runs"][-1]
+    assert (lost["controller"], lost["reason"]) == (str(first), "its controller has stopped, or has lost the lease")
 
     three.start(first)
     three.wait(lambda: three.serving(first), "it is back")

@@ -4,6 +4,7 @@ from mutation.change import Change
 
 _LAUNCHER = "tests/unit/controller/scheduler/test_launcher.py"
 _RECORDS = "tests/unit/controller/scheduler/test_records.py"
+_RUNS = "tests/unit/controller/scheduler/test_runs.py"
 
 CHANGES = (
     Change(
@@ -41,6 +42,24 @@ CHANGES = (
         "controller.scheduler.records:Record.adopt",
         "lambda self, definition, epoch, now: original(self, definition, self.epoch or epoch, now)",
         f"{_RECORDS}::test_no_slot_starts_twice_under_failovers_restores_pauses_and_skewed_clocks",
+    ),
+    Change(
+        "a new schedule starts a slot of the past",
+        "controller.scheduler.records:Record.reschedule",
+        "lambda self, epoch, now, keeps_work: original(self, epoch, self.cursor or now, keeps_work=keeps_work)",
+        f"{_RUNS}::test_new_schedule_begins_now",
+    ),
+    Change(
+        "a slot that has run under a wrong clock starts again",
+        "controller.scheduler.records:Record.resume",
+        "lambda self, now, early_slots=(): original(self, now)",
+        f"{_RUNS}::test_clock_that_was_ahead_is_reported_and_its_slot_does_not_run_again",
+    ),
+    Change(
+        "run-job repeats a slot that has succeeded",
+        "controller.scheduler.commands:_check_repeat",
+        "lambda *arguments, **options: None",
+        f"{_RUNS}::test_slot_that_has_succeeded_is_repeated_only_with_force",
     ),
     Change(
         "the trial of a job keeps its patches",

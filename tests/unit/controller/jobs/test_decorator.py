@@ -19,6 +19,10 @@ from controller.jobs import job
         ({"settings": {"a_b": 1}, "secrets": ["a-b"]}, "declared twice"),
         ({"settings": {"hosts": []}}, "default of hosts"),
         ({"settings": {"share": float("nan")}}, "default of share"),
+        ({"retries": 1}, "needs `every` or `cron`"),
+        ({"every": 5, "retries": -1}, "from 0 to 100"),
+        ({"every": 5, "retries": True}, "from 0 to 100"),
+        ({"every": 5, "retries": 1, "retry_delay": 0}, "between a second and a day"),
         ({"schema": [1]}, "list of SQL texts"),
     ],
 )

@@ -1,3 +1,5 @@
+import datetime
+
 import pytest
 
 from contracts import job_database
@@ -38,6 +40,16 @@ def test_run_has_settings_a_slot_and_the_previous_outcome():
         ("succeeded", "shop", 0),
     ]
     assert seen[0].settings == {"page_size": 5}
+
+
+def test_slot_is_in_utc_or_none_as_on_a_controller():
+    seen = []
+
+    with Harness(job(every=60)(seen.append)) as harness:
+        harness.run(slot=None)
+        harness.run(slot=datetime.datetime.fromisoformat("2026-05-04T05:00+02:00"), attempt=2)
+
+    assert [(str(run.slot), run.attempt) for run in seen] == [("None", 1), ("2026-05-04 03:00:00+00:00", 2)]
 
 
 def test_patches_run_once_on_a_file_and_all_or_none(tmp_path):

@@ -1,0 +1,138 @@
+"""`hactl job-runs` and `run-job`: show a job's runs, and start one more."""
+
+from __future__ import annotations
+
+import enum
+import secrets
+import time
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Annotated, Any
+
+import typer
+
+from controller.hactl import output
+from controller.hactl.output import Format, FormatOption, columns
+from controller.hactl.verbs import jobs
+from controller.hactl.verbs.jobs import JobArgument, ModelOption
+from controller.scheduler.listing import MAX_LISTED_RUNS, JobStatus, RunStatus
+from controller.unit import control_client
+from controller.unit.failure import NO_QUORUM, UNREACHABLE, Failure
+from dbaccessor.cli import interrupts
+
+_POLL_SECONDS = 0.5
+
+
+class Outcome(enum.StrEnum):
+    SUCCEEDED = "succeeded"
+    FAILED = "failed"
+    INTERRUPTED = "interrupted"
+    SKIPPED = "skipped"
+
+
+def job_runs(
+    context: typer.Context,
+    name: JobArgument,
+    model: ModelOption = "",
+    outcome: Annotated[Outcome | None, typer.Option(help="Only rows with this outcome.")] = None,
+    limit: Annotated[int, typer.Option(help="At most this many rows.", min=1, max=MAX_LISTED_RUNS)] = 20,
+    with_output: Annotated[bool, typer.Option("--output", help="Also show the end of each run's output.")] = False,
+    format: FormatOption = Format.TEXT,
+) -> None:
+    """Show a job's runs and skipped slots.
+
+    The newest come first. Times are in UTC.
+
+    \b
+    Examples:
+      hactl job-runs census
+      hactl job-runs census --outcome failed --limit 1 --output
+    """
+    found = _runs(context.obj, name=name, model=model, outcome=outcome or "", limit=limit)
+    lines = _lines(found, with_output) if found else [f"no {'such ' if outcome else ''}run of job {name} is recorded"]
+    output.print_result(format, {"runs": found}, lines)
+
+
+def run_job(
+    context: typer.Context,
+    name: JobArgument,
+    model: ModelOption = "",
+    slot: Annotated[
+        str | None, typer.Option(help="Run for this past slot, as `hactl job-runs` shows it.", metavar="TIME")
+    ] = None,
+    force: Annotated[bool, typer.Option("--force", help="Run the slot even if it has already succeeded.")] = False,
+    wait: Annotated[bool, typer.Option("--wait", help="Wait for the run, and exit with 1 unless it succeeds.")] = False,
+    timeout: Annotated[float, typer.Option(help="With --wait: wait so many seconds at most.", min=1.0)] = 7200.0,
+    format: FormatOption = Format.TEXT,
+) -> None:
+    """Run a job now, or repeat one of its slots.
+
+    If a run is in progress, the new one follows it. A paused job runs once, and stays paused. Without --slot, the job's
+    `run.slot` is None.
+
+    \b
+    Examples:
+      hactl run-job census --wait
+      hactl run-job census --slot 2026-05-04T03:30:00Z --wait
+    """
+    state_dir = context.obj
+    seconds = None if slot is None else jobs.parse_slot(slot).timestamp()
+    if wait or slot is not None:
+        _runs(state_dir, name=name, model=model, limit=1)  # A controllerd of 0.4.0 fails here. It would ignore `slot`.
+    if wait and any(job.schedule == "always" for job in jobs.ask(state_dir, "/jobs", name=name, model=model)):
+        raise Failure(f"job {name} has no schedule, so its run does not end: do not wait for it")
+    found = jobs.ask(state_dir, "/jobs/run", id=secrets.token_hex(8), name=name, model=model, slot=seconds, force=force)
+    if slot is None and (failed_slot := max((job.failed_slot for job in found), default="")):
+        output.warn(f"this run has no slot; to repeat the one that has failed, give the slot {failed_slot}")
+    if not wait:
+        jobs.print_jobs(found, format)
+        return
+    interrupts.describe(lambda: f"the run was requested, and is not cancelled: see `hactl job-runs {name}`")
+    deadline = time.monotonic() + timeout
+    ended = [_await_run(state_dir, job, deadline) for job in found]
+    output.print_result(format, {"runs": ended}, _lines(ended, with_output=True))
+    if bad := next((run for run in ended if run.outcome != "succeeded"), None):
+        verb = "failed" if bad.outcome == "failed" else "was interrupted"
+        raise Failure(f"job {name} {verb} on controller {bad.controller}: {bad.reason}")
+
+
+def _await_run(state_dir: Path, job: JobStatus, deadline: float) -> RunStatus:
+    while True:
+        try:
+            found = _runs(state_dir, name=job.name, model=job.model, request=job.request)
+        except Failure as error:
+            if error.code not in (NO_QUORUM, UNREACHABLE):
+                raise
+            state = f"cannot be read ({error})"  # The run may outlive a failover, or a restart of this controller.
+        else:
+            if not found:
+                causes = "a pause or a restore has cancelled it, or a controller with an older version has taken it"
+                raise Failure(f"the run of job {job.name} is not recorded: {causes}; see `hactl jobs`")
+            if found[0].outcome not in ("requested", "running"):
+                return found[0]
+            state = "is still in progress" if found[0].outcome == "running" else "has not started yet"
+        if time.monotonic() >= deadline:
+            remedy = f"it is not cancelled, so see `hactl job-runs {job.name}` later"
+            raise Failure(f"the timeout has passed, and the run of job {job.name} {state}: {remedy}")
+        time.sleep(_POLL_SECONDS)
+
+
+def _runs(state_dir: Path, **document: Any) -> list[RunStatus]:
+    answer = control_client.ask(state_dir, "POST", "/jobs/runs", document, control_client.DATABASE_SECONDS)
+    return control_client.decoded(answer, dict[str, list[RunStatus]])["runs"]
+
+
+def _lines(found: list[RunStatus], with_output: bool) -> Iterator[str]:
+    head = ("MODEL", "SLOT", "ATTEMPT", "CONTROLLER", "STARTED", "ENDED", "OUTCOME")
+    first = 0 if any(run.model for run in found) else 1
+    rows = ((r.model, r.slot, str(r.attempt or ""), r.controller, r.started, r.ended, r.outcome) for r in found)
+    heading, *lines = columns(head[first:], ([cell or "-" for cell in row[first:]] for row in rows))
+    yield heading
+    for run, line in zip(found, lines, strict=True):
+        yield line
+        if run.last_slot not in ("", run.slot):
+            yield f"  with all slots up to {run.last_slot}: {run.reason}"
+        elif run.reason:
+            yield f"  {run.reason}"
+        if with_output:
+            yield from (f"  | {text}" for text in run.output.splitlines())

@@ -1,0 +1,134 @@
+"""The runs of jobs on real controllers: their rows, retries and repeats, also beside release 0.4.0 and on its data."""
+
+import datetime
+import gzip
+import json
+from pathlib import Path
+
+import pytest
+
+from controller.unit import charm_settings
+from samples import releases
+
+BACKUP = Path(__file__).parents[3] / "golden" / "released-data" / "format-4" / "backup.tar.gz"
+SLOT = "2020-01-01T00:00:00Z"
+
+
+def runs(cluster, name, outcome="", on=0):
+    """Return the job's runs, the oldest first."""
+    answer = cluster.request(on, "POST", "/jobs/runs", 25, {"name": name, "outcome": outcome, "limit": 500})[1]
+    return answer.get("runs", [])[::-1]
+
+
+def test_failed_slot_is_repeated_by_hand_while_the_job_is_paused(single):
+    program = """
+        @job(cron="@yearly", secrets=["token"])
+        def export(run):
+            print("sending", run.slot.year, "with", run.settings["token"])
+            if run.attempt == 1:
+                raise ConnectionError("503")
+    """
+    year = datetime.datetime.now(datetime.UTC).year
+    installed = single.install("export", "1", program)
+    single.ask("job-config", "export", "token=not-a-real-token")
+
+    failed = single.hactl("run-job", "export", "--slot", SLOT, "--wait")
+    single.ask("pause-job", "export")
+    (repeated,) = single.ask("run-job", "export", "--slot", "2020-01-01 01:00+01:00", "--wait")["runs"]
+    shown = single.hactl("job-runs", "export", "--output").stdout
+
+    assert installed["next-runs"] == {"export": [f"{year + n}-01-01T00:00:00Z" for n in (1, 2, 3)]}
+    assert failed.returncode == 1
+    assert "job export failed on controller 0: ConnectionError: 503" in failed.stderr
+    assert (repeated["slot"], repeated["attempt"], repeated["outcome"]) == (SLOT, 2, "succeeded")
+    assert shown.count("sending 2020 with ***") == 2
+    assert "not-a-real-token" not in str(single.rows("controller", "SELECT * FROM controller_job_run"))
+    assert "has already succeeded" in single.hactl("run-job", "export", "--slot", SLOT).stderr
+    assert "is not a time" in single.hactl("run-job", "export", "--slot", "yesterday").stderr
+    single.wait(lambda: single.job("export")["state"] == "paused", "it stays paused")
+
+
+@pytest.mark.long
+def test_run_outlasts_a_setting_a_version_and_a_move_and_is_retried_after_a_crash(cluster):
+    program = """
+        @job(every=2, retries=1, retry_delay=1, settings={{"word": "old"}})
+        def slow(run):
+            open({root!r} + "/started-" + run.controller, "a").close()
+            print("version {version}", run.settings["word"])
+            while not os.path.exists({root!r} + "/go-{version}"):
+                time.sleep(0.1)
+    """
+    cluster.ready(3).install("slow", "1", program.format(root=str(cluster.root), version=1))
+    cluster.wait(lambda: list(cluster.root.glob("started-*")), "the first run", 60)
+    first = int(cluster.job("slow")["holder"])
+    second = (first + 1) % 3
+
+    cluster.ask("job-config", "slow", "word=new")
+    cluster.install("slow", "2", program.format(root=str(cluster.root), version=2))
+    impatient = cluster.hactl("run-job", "slow", "--wait", "--timeout", 1)
+    cluster.request(0, "POST", "/jobs/move", 25, {"id": "move", "name": "slow", "to": str(second)})
+    assert "has not started yet" in impatient.stderr
+    assert "when the run in progress has ended" in cluster.job("slow", first)["reason"]
+    (cluster.root / "go-2").touch()
+    (cluster.root / "go-1").touch()
+    cluster.wait(lambda: len(runs(cluster, "slow", "succeeded")) > 1, "the old run and the requested one", 60)
+    old, new, *_ = runs(cluster, "slow", "succeeded")
+    assert "version 1 old" in old["output"]
+    assert "version 2 new" in new["output"]
+    assert new["controller"] == str(second)
+
+    (cluster.root / "go-2").unlink()
+    (started := cluster.root / f"started-{second}").unlink()
+    cluster.wait(started.exists, "a run that cannot end")
+    cluster.kill(second)
+    (cluster.root / "go-2").touch()
+
+    def retried():
+        return [run["slot"] for run in runs(cluster, "slow", "succeeded", first) if run["attempt"] == 2]
+
+    cluster.wait(retried, "the retry", 60)
+    assert retried() == [run["slot"] for run in runs(cluster, "slow", "interrupted", first)]
+
+
+@pytest.mark.long
+def test_jobs_of_format_4_keep_their_schedules_settings_and_pauses(cluster):
+    cluster.configure([0])
+    (backup := cluster.root / "backup.tar").write_bytes(gzip.decompress(BACKUP.read_bytes()))
+    restored = cluster.hactl("restore", backup, "--into", cluster.state_dir(0), "--new-cluster")
+    assert restored.returncode == 0, restored.stderr
+    (cluster.state_dir(0) / charm_settings.FILE_NAME).write_text(json.dumps({"settings": {"tally": {"word": "café"}}}))
+
+    cluster.start(0)
+    cluster.wait(lambda: runs(cluster, "tally", "succeeded"), "the next slot", 120)
+
+    old, *_, new = cluster.rows("job-tally", "SELECT * FROM tally")
+    assert new[0] > old[0]
+    assert new[1:] == old[1:] == ["café", 20, 17]
+    assert [(job["model"], job["schedule"], job["state"]) for job in cluster.jobs("sweep")] == [
+        ("controller", "30 3 * * * UTC", "scheduled"),
+        ("prod", "30 3 * * * UTC", "paused"),
+    ]
+    assert [run["model"] for run in cluster.ask("run-job", "sweep", "--wait")["runs"]] == ["controller", "prod"]
+
+
+@pytest.mark.long
+def test_job_goes_on_through_a_rollback_to_release_0_4_0_and_back(cluster, tmp_path):
+    program = """
+        @job(every=2, schema="CREATE TABLE tick (slot, is_new)")
+        def ticker(run):
+            run.db.execute("INSERT INTO tick VALUES (?, ?)", (run.slot, hasattr(run, "attempt")))
+            time.sleep(600)
+    """
+    releases.unpack("bd6b14e0", tmp_path, "lib")
+    cluster.ready(1).install("ticker", "1", program)
+    cluster.wait(lambda: cluster.rows("job-ticker", "SELECT * FROM tick"), "the first run", 60)
+
+    for count, paths in ((2, [tmp_path / "lib"]), (3, cluster.paths)):
+        cluster.kill(0)
+        cluster.paths = paths
+        cluster.start(0)
+        cluster.wait(lambda n=count: len(cluster.rows("job-ticker", "SELECT * FROM tick")) == n, "the next run", 90)
+
+    assert cluster.rows("job-ticker", "SELECT is_new FROM tick GROUP BY slot") == [[1], [0], [1]]
+    outcomes = [run["outcome"] for run in runs(cluster, "ticker") if run["attempt"]]
+    assert outcomes == ["interrupted", "interrupted", "running"]
