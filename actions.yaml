@@ -208,6 +208,31 @@ list-jobs:
       default: ""
       description: List only this job.
   additionalProperties: false
+list-job-runs:
+  description: |
+    List the runs and skipped slots of a job, the newest first. The result `output` has the end of the output of the
+    newest listed run that has ended, and `json` has that of every run.
+  params:
+    name:
+      type: string
+      description: The job, as `list-jobs` names it.
+    model:
+      type: string
+      default: ""
+      description: For a job that runs for each model, the name of one model.
+    outcome:
+      type: string
+      default: ""
+      enum: ["", succeeded, failed, interrupted, skipped]
+      description: List only runs with this outcome.
+    limit:
+      type: integer
+      default: 20
+      minimum: 1
+      maximum: 500
+      description: List at most this many runs.
+  required: [name]
+  additionalProperties: false
 pause-job:
   description: |
     Stop a job, and start it no more until `resume-job`.
@@ -236,7 +261,7 @@ resume-job:
   additionalProperties: false
 run-job:
   description: |
-    Start a run of a job now. The action does not wait for the run: `list-jobs` shows how it ends.
+    Run a job now, or repeat one of its slots. A paused job runs once, and stays paused.
   params:
     name:
       type: string
@@ -245,11 +270,28 @@ run-job:
       type: string
       default: ""
       description: For a job that runs for each model, the name of one model.
+    slot:
+      type: string
+      default: ""
+      description: A past slot, as `list-job-runs` shows it, such as 2026-05-04T03:30:00Z. By default, the run has none.
+    force:
+      type: boolean
+      default: false
+      description: Run the slot even if it has already succeeded.
+    wait:
+      type: boolean
+      default: false
+      description: Wait for the run, and fail unless it succeeds. Juju runs no hook on this unit meanwhile.
+    timeout:
+      type: integer
+      default: 600
+      minimum: 1
+      description: With `wait`, fail after this many seconds. The run is not cancelled.
   required: [name]
   additionalProperties: false
 move-job:
   description: |
-    Move a job to another unit.
+    Move a job to another unit. A scheduled run in progress finishes first.
   params:
     name:
       type: string

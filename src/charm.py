@@ -139,6 +139,7 @@ class ControllerCharm(ops.CharmBase):
         framework.observe(self.on.remove_workers_action, self._worker_actions.remove_workers)
         self._job_actions = jobs.JobActions(self)
         framework.observe(self.on.list_jobs_action, self._job_actions.list_jobs)
+        framework.observe(self.on.list_job_runs_action, self._job_actions.list_job_runs)
         framework.observe(self.on.pause_job_action, self._job_actions.pause_job)
         framework.observe(self.on.resume_job_action, self._job_actions.resume_job)
         framework.observe(self.on.run_job_action, self._job_actions.run_job)

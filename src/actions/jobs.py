@@ -12,6 +12,7 @@ from actions import parameters, results
 from controller.unit.failure import Failure
 
 _DETAILS = ("reason", "holder", "last-success", "last-failure", "last-error", "next-run")
+_RUN_DETAILS = ("model", "attempt", "unit", "started", "ended", "reason")
 
 
 class JobActions(ops.Object):
@@ -21,6 +22,11 @@ class JobActions(ops.Object):
     def list_jobs(self, event: ops.ActionEvent) -> None:
         self._run(event, ["jobs"], event.load_params(parameters.ListJobs).name.split())
 
+    def list_job_runs(self, event: ops.ActionEvent) -> None:
+        asked = event.load_params(parameters.ListJobRuns)
+        options = _options(model=asked.model, outcome=asked.outcome, limit=str(asked.limit))
+        self._run(event, ["job-runs", *options], [asked.name.strip()])
+
     def pause_job(self, event: ops.ActionEvent) -> None:
         self._order(event, "pause-job")
 
@@ -28,7 +34,13 @@ class JobActions(ops.Object):
         self._order(event, "resume-job")
 
     def run_job(self, event: ops.ActionEvent) -> None:
-        self._order(event, "run-job")
+        asked = event.load_params(parameters.RunJob)
+        words = ["run-job", *_options(model=asked.model, slot=asked.slot)]
+        if asked.force:
+            words.append("--force")
+        if asked.wait:
+            words += ["--wait", f"--timeout={asked.timeout}"]
+        self._run(event, words, [asked.name.strip()])
 
     def move_job(self, event: ops.ActionEvent) -> None:
         target = event.load_params(parameters.Job).to.strip()
@@ -40,23 +52,38 @@ class JobActions(ops.Object):
 
     def _order(self, event: ops.ActionEvent, *words: str) -> None:
         job = event.load_params(parameters.Job)
-        model = [f"--model={job.model.strip()}"] if job.model.strip() else []
-        self._run(event, [*words, *model], [job.name.strip()])
+        self._run(event, [*words, *_options(model=job.model)], [job.name.strip()])
 
     def _run(self, event: ops.ActionEvent, words: Sequence[str], names: Sequence[str]) -> None:
         try:
-            jobs = hactl_process.run(words, names, event.log)["jobs"]
+            found = hactl_process.run(words, names, event.log)
         except (Failure, OSError, ValueError) as error:
             event.fail(str(error))
             return
         units = self._units()
-        event.set_results(results.listing("jobs", jobs, lambda job: _line(job, units)))
+        if "runs" in found:
+            listed = results.listing("runs", found["runs"], lambda run: _run_line(run, units))
+            output = next((run["output"] for run in found["runs"] if run["ended"]), "")
+            event.set_results(listed | ({"output": output} if output else {}))
+        else:
+            event.set_results(results.listing("jobs", found["jobs"], lambda job: _line(job, units)))
 
     def _units(self) -> dict[str, str]:
         """Return the unit of each controller id."""
         relation = self.model.get_relation(db_cluster.ENDPOINT)
         units = db_cluster.AppBag.parse(relation.data[self.model.app]).units if relation else {}
         return {i: unit for i, unit in units.items() if unit}
+
+
+def _options(**values: str) -> list[str]:
+    return [f"--{name}={value.strip()}" for name, value in values.items() if value.strip()]
+
+
+def _run_line(run: Mapping[str, str], units: Mapping[str, str]) -> str:
+    shown = {**run, "unit": units.get(run["controller"], run["controller"])}
+    slots = run["slot"] if run["last-slot"] in ("", run["slot"]) else f"{run['slot']} to {run['last-slot']}"
+    details = (f"{key}: {shown[key]}" for key in _RUN_DETAILS if shown[key])
+    return "; ".join([f"{slots or 'no slot'}: {run['outcome']}", *details])
 
 
 def _line(job: Mapping[str, str], units: Mapping[str, str]) -> str:

@@ -72,3 +72,21 @@ class Job:
     name: str
     model: str = ""
     to: str = ""  # Only move-job has it.
+
+
+@dataclass(frozen=True)
+class ListJobRuns:
+    name: str
+    model: str = ""
+    outcome: str = ""
+    limit: int = 20
+
+
+@dataclass(frozen=True)
+class RunJob:
+    name: str
+    model: str = ""
+    slot: str = ""
+    force: bool = False
+    wait: bool = False
+    timeout: int = 600

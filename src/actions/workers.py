@@ -73,11 +73,14 @@ def _run(event: ops.ActionEvent, verb: str, arguments: list[str]) -> None:
     except (Failure, OSError, ValueError) as error:
         event.fail(str(error))
         return
+    schedules = found.get("next-runs", {})
+    next_runs = "\n".join(f"{job}: {', '.join(times) or 'none, it is paused'}" for job, times in schedules.items())
     event.set_results(
         {
             "installed": ", ".join(f"{wheel['name']} {wheel['version']}" for wheel in found["installed"]) or "nothing",
             "controllers": "; ".join(f"{i}: {state}" for i, state in found["controllers"].items()),
             "json": msgspec.json.encode(found).decode(),
+            **({"next-runs": next_runs} if next_runs else {}),
             **({"rejected": found["rejected"]} if found["rejected"] else {}),
         }
     )

@@ -4,11 +4,13 @@ import dataclasses
 import json
 import stat
 
+import msgspec
 import pytest
 from ops import testing
 
 import paths
 import workload
+from controller.scheduler.listing import RunStatus
 from controller.unit import charm_settings
 from fakes.charm_machine import APP, FOUNDED, OWN, Machine, relation, state
 from jobs import settings
@@ -134,10 +136,10 @@ CENSUS = {
 }
 
 
-def act(machine: Machine, action: str, jobs: list[dict[str, str]], **params: str) -> list[str]:
+def act(machine: Machine, action: str, jobs: list[dict], key: str = "jobs", **params: object) -> list[str]:
     """Run an action while a refresh is pending, with a hactl that lists `jobs`. Return hactl's arguments."""
     answer, asked = machine.root / "answer", machine.root / "asked"
-    answer.write_text(json.dumps({"jobs": jobs, "installed": [], "controllers": {}, "rejected": None}))
+    answer.write_text(json.dumps({key: jobs, "installed": [], "controllers": {}, "rejected": None}))
     paths.HACTL.parent.mkdir(exist_ok=True)
     paths.HACTL.write_text(f'#!/bin/sh\necho "$@" >{asked}\ncat {answer}\n')
     paths.HACTL.chmod(0o755)
@@ -162,6 +164,29 @@ def test_actions_ask_hactl_and_speak_of_units(machine: Machine, action: str, par
 
     line = f"census (every 5 s): running; holder: {APP}/1; last success: noon"
     assert machine.context.action_results["jobs"] == line
+
+
+@pytest.mark.parametrize(
+    ("action", "params", "words"),
+    [
+        ("list-job-runs", {"outcome": "failed"}, "job-runs --outcome=failed --limit=20"),
+        ("run-job", {"slot": "3:00", "wait": True, "force": True}, "run-job --slot=3:00 --force --wait --timeout=600"),
+    ],
+)
+def test_runs_are_shown_with_their_unit_and_output(machine: Machine, action: str, params: dict, words: str):
+    runs = [
+        RunStatus("census", "", "skipped", "4:00", "6:00", reason="paused"),
+        RunStatus("census", "", "succeeded", "3:00", ended="3:01", attempt=2, controller="7", output="007"),
+    ]
+
+    asked = act(machine, action, msgspec.to_builtins(runs), "runs", name="census", **params)
+
+    assert asked == f"{words} --format json -- census".split()
+    assert machine.context.action_results["output"] == "007"
+    assert machine.context.action_results["runs"].splitlines() == [
+        "4:00 to 6:00: skipped; reason: paused",
+        f"3:00: succeeded; attempt: 2; unit: {APP}/1; ended: 3:01",
+    ]
 
 
 def test_move_job_to_an_unknown_unit_names_the_units(machine: Machine):
