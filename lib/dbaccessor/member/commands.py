@@ -12,7 +12,7 @@ import logging
 import random
 import time
 from collections.abc import Callable
-from contextlib import closing
+from contextlib import AsyncExitStack, closing
 from dataclasses import dataclass
 
 import msgspec
@@ -32,7 +32,9 @@ from dbaccessor.member.peer_watch import PeerWatch
 from dbaccessor.member.policy import forced_rebuild, remedies
 from dbaccessor.member.policy.actions import Reconfigure
 from dbaccessor.member.policy.decide import restart_problem
+from dbaccessor.member.proxy import drain
 from dbaccessor.member.proxy.advertisement import Advertisement
+from dbaccessor.member.proxy.drain import Drain
 from dbaccessor.member.roster import Roster
 from dbaccessor.member.waits import Departure, StatusRecord
 from dbaccessor.network.dial import Dialer, DialError
@@ -58,6 +60,7 @@ class Commands:
     store: Store
     roster: Roster
     advertisement: Advertisement
+    drain: Drain
     node: NodeManager
     peers: PeerWatch
     connector: Connector
@@ -74,20 +77,29 @@ class Commands:
         self.failure: RuntimeError | None = None
 
     async def stop(self, absence: Absence = "stop") -> None:
-        """Hand leadership and vote to other members, and stop the node. The caller then cancels `Worker.run`."""
+        """Let open transactions finish, hand leadership and vote to other members, and stop the node.
+
+        The caller then cancels `Worker.run`.
+        """
         self.departure.stopping = True
         # Read the role first: the leader may replace a retiring voter before the announcement has ended.
         was_voter = self.monitor.cluster_view().local_role == "voter"
         if self.node.running:
             self.monitor.publish()  # Until this node is `retiring`, the others would take its answers for its return.
             await self.peers.announce(absence)
-        async with self.acting:
+        async with self.acting, AsyncExitStack() as draining:
             self.status_record.set_state("stopped", "it was told to stop")
+            if self.node.running:
+                await self.node.poll()  # Another member that stops may just have made this one the leader.
+            if self.monitor.cluster_view().leading:
+                await draining.enter_async_context(self.drain.drained())
+            elif self.monitor.cluster_view().leader:
+                await self.drain.finish_own_transactions()
             self.databases.close()
             cluster_view = self.monitor.cluster_view()
             voter = was_voter or cluster_view.local_role == "voter"
             if voter and cluster_view.leader and len(cluster_view.members) > 1:
-                await self._hand_over(cluster_view)
+                await self._hand_over(cluster_view, draining)
             self.advertisement.raft_dialer.stop()  # Retries of failed connections would delay the node's stop.
             ran = self.node.running
             await self.node.stop()
@@ -116,7 +128,9 @@ class Commands:
         outcome = Outcome(False, "it was not done")
         try:
             self.status_record.set_state("leaving", "asking the leader to remove this node")
-            outcome = await request_removal(self.advertisement.dialer, self.monitor.cluster_view, identity, local)
+            outcome = await request_removal(
+                self.advertisement.dialer, self.monitor.cluster_view, identity, local, self.drain
+            )
             async with self.acting:
                 identity = self.monitor.identity
                 if outcome.done and identity is not None:
@@ -221,14 +235,15 @@ class Commands:
         if successor is None or successor not in fit.values():
             choices = ", ".join(units.get(i, i) for i in natural_order.sort(fit))
             return Outcome(False, f"{target} is no sound voter of this cluster; choose one of {choices}")
-        deadline = asyncio.get_running_loop().time() + _TIMEOUT_SECONDS
-        with closing(await self.connector.to_member(view.leader, deadline=deadline)) as connection:
-            log.info("handing leadership to %s", successor.name)
-            await connection.transfer(successor.dqlite_id)
+        async with self.drain.drained() if view.leading else drain.drained_leader(self.connector.dialer, view.leader):
+            deadline = asyncio.get_running_loop().time() + _TIMEOUT_SECONDS
+            with closing(await self.connector.to_member(view.leader, deadline=deadline)) as connection:
+                log.info("handing leadership to %s", successor.name)
+                await connection.transfer(successor.dqlite_id)
         return Outcome(True, f"{successor.name} leads now")
 
-    async def transfer_leadership(self) -> str | None:
-        """Hand leadership over.
+    async def transfer_leadership(self, *, is_urgent: bool = False) -> str | None:
+        """Hand leadership over. Unless that is urgent, let the open transactions finish first.
 
         Return the new leader, None if none could keep it. Raises DbAccessorError or OSError.
         """
@@ -240,7 +255,10 @@ class Commands:
         if not quorum.has_quorum(cluster_view.members, cluster_view.alive - {identity.dqlite_id, *cluster_view.ailing}):
             # The others have no quorum without this node, which is usually about to stop.
             return None
-        return await hand_leadership_over(identity, local, cluster_view)
+        if is_urgent or not cluster_view.leading:
+            return await hand_leadership_over(identity, local, cluster_view)
+        async with self.drain.drained():
+            return await hand_leadership_over(identity, local, self.monitor.cluster_view())
 
     async def restart_node(self) -> None:
         """Stop the node, so that the worker starts it again. Raises NotReady if the worker would not start it."""
@@ -256,7 +274,7 @@ class Commands:
             await self.executor.stop_node()
         self.wake.set()
 
-    async def _hand_over(self, cluster_view: ClusterView) -> None:
+    async def _hand_over(self, cluster_view: ClusterView, draining: AsyncExitStack) -> None:
         """Hand over leadership, then the vote. After the first step, the other members can already write again."""
         identity = self.monitor.identity
         local = self.node.local
@@ -267,6 +285,7 @@ class Commands:
                 await hand_leadership_over(identity, local, cluster_view)
             except (errors.DbAccessorError, OSError) as error:
                 log.info("leadership could not be handed over: %s", error)  # Usual when all members stop together.
+        await draining.aclose()
         result = await self._await_replacement(began + self.advertisement.dialer.timing.handover_seconds)
         log.info("handover: %s", result)
         self.status_record.handed_over(Handover(result, round(time.monotonic() - began, 3)))
@@ -293,7 +312,7 @@ def _can_be_replaced(view: ClusterView) -> bool:
 
 
 async def request_removal(
-    dialer: Dialer, cluster_view: Callable[[], ClusterView], identity: Identity, local: LocalNode
+    dialer: Dialer, cluster_view: Callable[[], ClusterView], identity: Identity, local: LocalNode, own_drain: Drain
 ) -> Outcome:
     """Ask the leader again and again, until this node is removed, or until no other member is left.
 
@@ -318,7 +337,8 @@ async def request_removal(
                 await asyncio.sleep(random.uniform(0, timeout_seconds))
                 timeout_seconds = _TIMEOUT_SECONDS
                 try:
-                    await hand_leadership_over(identity, local, cluster_view())
+                    async with own_drain.drained():
+                        await hand_leadership_over(identity, local, cluster_view())
                 except (errors.DbAccessorError, OSError) as error:
                     log.info("leadership was not handed over: %s", error)  # It may have moved already, so go on.
             elif leader:

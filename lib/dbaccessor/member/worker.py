@@ -16,6 +16,7 @@ from __future__ import annotations
 import asyncio
 import dataclasses
 import datetime
+import functools
 import logging
 from collections.abc import AsyncIterator, Callable, Collection, Sequence
 from pathlib import Path
@@ -116,6 +117,7 @@ class Worker:
             is_changing=gate.is_changing,
         )
         dialer = advertisement.dialer
+        drain = advertisement.proxy.drain
         self._peers = peers = PeerWatch(dialer, advertisement.targets, wake.set)
         self._roster = roster = Roster(state_dir / FILE_NAME, KnownMembers(store), advertisement)
         self._addresses = AddressWatch(roster=roster, advertisement=advertisement, peers=peers, cluster_view=view)
@@ -143,7 +145,7 @@ class Worker:
 
         # What a leader does.
         leader = LocalLeader(
-            node=node, peers=peers, dialer=dialer, roster=roster, departure=departure, cluster_view=view
+            node=node, peers=peers, dialer=dialer, roster=roster, departure=departure, cluster_view=view, drain=drain
         )
         roles = RoleManager(leader, gate.assign)
         self._membership = Membership(leader, gate, roles, roster, database)
@@ -179,6 +181,7 @@ class Worker:
             store=store,
             roster=roster,
             advertisement=advertisement,
+            drain=drain,
             node=node,
             peers=peers,
             connector=connector,
@@ -189,9 +192,8 @@ class Worker:
             departure=departure,
             wake=wake,
         )
-        wal = WalWatch(
-            node.wal_indexes, node.leads, commands.transfer_leadership, commands.restart_node, metrics.relieved
-        )
+        hand_over = functools.partial(commands.transfer_leadership, is_urgent=True)
+        wal = WalWatch(node.wal_indexes, node.leads, hand_over, commands.restart_node, metrics.relieved)
 
         # What others are told.
         self._document = status_document.StatusDocument(
@@ -200,6 +202,7 @@ class Worker:
             node=node,
             disk=disk,
             wal=wal,
+            drain=drain,
             status_record=status_record,
             cluster_view=view,
             workers=workers,

@@ -14,6 +14,7 @@ certificate.
 | read-index | the same, with the answers of `dbaccessor.dqlite.raft.read_index` |
 | copy | the node's snapshot and log (`dbaccessor.dqlite.workarounds.data_copy`), under the same conditions |
 | membership | one Outcome, when the MembershipRequest in the Hello is done |
+| drain | one byte, when the open transactions have finished (`dbaccessor.member.proxy.drain`) |
 
 Any other purpose is refused (`dbaccessor.member.proxy.admission`). So a newer version must still work if an older
 version refuses a new purpose.
@@ -41,7 +42,7 @@ HANDSHAKE = b"\x16"
 # The largest frame accepted, in bytes. Ours stay below it: with a hundred members, an Answer has about 10 kB.
 MAX_FRAME = 256 * 1024
 
-Purpose = Literal["identity", "raft", "client", "terms", "read-index", "copy", "membership"]
+Purpose = Literal["identity", "raft", "client", "terms", "read-index", "copy", "membership", "drain"]
 PURPOSES: Final = frozenset(get_args(Purpose))
 CLIENT_PURPOSES: Final = ("client", "terms", "read-index")
 

@@ -2,10 +2,12 @@
 
 Their connections go directly to the local node, not through the proxy. If the program blocks its event loop during a
 transaction, other controllers may wait for the write lock. Only another thread can then end the transaction.
+Before a planned transfer of leadership, that thread also waits for them (`dbaccessor.member.proxy.drain`).
 """
 
 from __future__ import annotations
 
+import asyncio
 import contextlib
 import os
 import socket
@@ -13,10 +15,15 @@ import time
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
 
+from dbaccessor.dqlite.protocol.unanswered import Activity
 from dbaccessor.dqlite.workarounds import draining
 
 # Any thread may copy this set without a lock, because Python copies a set in one step.
 writers: set[LocalWriter] = set()
+_slow_queries: set[LocalWriter] = set()
+# The raft names of this process's nodes on which new transactions must wait.
+draining_nodes: set[str] = set()
+_POLL_SECONDS = 0.01
 
 
 @dataclass(eq=False)
@@ -25,6 +32,23 @@ class LocalWriter:
 
     heard: float = field(default_factory=time.monotonic)
     descriptor: Callable[[], int] | None = None
+    member: str = ""  # The raft name of the member whose program has begun it.
+    activity: Activity = Activity.IDLE
+    is_held: bool = False
+
+    async def open(self, member: str, deadline: float, *, read_only: bool) -> None:
+        """Record that BEGIN has succeeded. If the member drains, wait for `resume`, but not beyond the deadline."""
+        self.member = member
+        # In this order, either the drain sees the transaction, or the transaction sees the drain.
+        self.activity = Activity.READING if read_only else Activity.WRITING
+        self.is_held = member in draining_nodes
+        while self.is_held and member in draining_nodes and asyncio.get_running_loop().time() < deadline:
+            await asyncio.sleep(_POLL_SECONDS)
+            self.beat()
+        self.is_held = False
+
+    def resume(self) -> None:
+        self.is_held = False
 
     @property
     def silent_seconds(self) -> float:
@@ -51,3 +75,19 @@ def writing() -> Iterator[LocalWriter]:
         yield writer
     finally:
         writers.discard(writer)
+
+
+@contextlib.contextmanager
+def querying_slowly(member: str) -> Iterator[None]:
+    """List a slow query of this member's program while the block runs."""
+    query = LocalWriter(member=member, activity=Activity.READING)
+    _slow_queries.add(query)
+    try:
+        yield
+    finally:
+        _slow_queries.discard(query)
+
+
+def of_member(name: str) -> set[LocalWriter]:
+    """Return the open transactions and the slow queries of this member's program. Any thread may call this."""
+    return {each for each in writers.copy() | _slow_queries.copy() if name and each.member == name}

@@ -53,6 +53,11 @@ class Served:
         line = [sys.executable, "-m", "dbaccessor", "serve", "--log-level", "error"]
         self._processes[n] = subprocess.Popen(line, env={**os.environ, **variables, "PYTHONPATH": self._path})
 
+    def stop(self, n):
+        self._processes[n].terminate()
+        assert self._processes[n].wait(60) == 0
+        del self._processes[n]
+
     def kill(self, n):
         (process := self._processes.pop(n)).kill()
         process.wait(30)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 from collections.abc import Awaitable, Callable
 from typing import Any, cast
 
@@ -95,6 +96,9 @@ class Leader:
     async def assign(self, dqlite_id: int, role: Role) -> None:
         members = [Member(m.dqlite_id, m.name, role) if m.dqlite_id == dqlite_id else m for m in self.members]
         self._change(f"assign {dqlite_id} {role}", members)
+
+    def drained(self) -> contextlib.nullcontext[None]:
+        return contextlib.nullcontext()
 
     async def transfer(self, dqlite_id: int) -> None:
         self.requests.append(f"transfer {dqlite_id}")

@@ -21,6 +21,7 @@ from dbaccessor import errors
 from dbaccessor.client import instruments, retry
 from dbaccessor.client.connectors import Connector
 from dbaccessor.dqlite.protocol.connection import Connection
+from dbaccessor.network import local_writers
 
 MAX_WAITING = 256
 DIALS_AT_ONCE = 8
@@ -236,9 +237,16 @@ class Pool:
     def _suspect(self, connection: Connection) -> None:
         # Watch each connection with one task at most. On a slow disk every answer gets here, and tasks would pile up.
         if connection not in self._suspicions:
-            task = asyncio.get_running_loop().create_task(self._end_if_deposed(connection))
+            task = asyncio.get_running_loop().create_task(self._follow_slow_request(connection))
             self._suspicions[connection] = task
             task.add_done_callback(lambda _: self._suspicions.pop(connection))
+
+    async def _follow_slow_request(self, connection: Connection) -> None:
+        if self._read_only:
+            with local_writers.querying_slowly(self._connector.own_name):
+                await self._end_if_deposed(connection)
+        else:
+            await self._end_if_deposed(connection)
 
     async def _end_if_deposed(self, connection: Connection) -> None:
         """Watch a connection whose node does not answer, and close it as soon as another node leads.

@@ -168,9 +168,10 @@ class ReplayableTransaction(Generic[_C]):
                 return await step(connection, *arguments, **keywords)
             except _LOST as error:
                 losses += was_usable
-                is_suspect = error.code == errors.NOT_RESENT or losses >= MAX_LOSSES or self.retries_exhausted
-                if not self.replays or connection.is_late or is_suspect:
+                if not self.replays or connection.is_late or error.code == errors.NOT_RESENT:
                     raise
+                if losses >= MAX_LOSSES or self.retries_exhausted:
+                    raise _not_replayed(error, "it has lost its leader twice", error.code) from error
                 await self._replay(error)
 
     def release(self, *, close: bool = False) -> None:
@@ -266,8 +267,7 @@ class ReplayableTransaction(Generic[_C]):
             log.debug("refused: %s", error)
             if error.code == errors.NOT_RESENT:
                 raise
-            reason = f"{str(cause).removeprefix('nothing was committed: ')}; it cannot be replayed: {error}"
-            raise errors.NotReady(f"nothing was committed, so repeat the transaction: {reason}") from error
+            raise _not_replayed(cause, str(error)) from error
         log.debug("replayed: %s", cause)
 
     async def _replay_once(self, deadline: float) -> None:
@@ -284,3 +284,12 @@ class ReplayableTransaction(Generic[_C]):
         except BaseException:
             self.release(close=True)
             raise
+
+
+def _not_replayed(cause: errors.DbAccessorError, obstacle: str, code: int = 0) -> errors.NotReady:
+    """Return the error for a transaction that was lost through `cause`, and that only its program can repeat."""
+    return errors.NotReady(
+        "nothing was committed, so repeat the transaction: nothing was stored, because it lost its leader"
+        f" ({str(cause).removeprefix('nothing was committed: ')}), and it cannot be replayed: {obstacle}",
+        code=code,
+    )

@@ -1,4 +1,4 @@
-"""Finds out whether a client waits for a response or for the write lock, from the bytes between client and node.
+"""Finds out what a client waits for, and whether it has a transaction, from the bytes between client and node.
 
 A client may send several requests at once, so this module counts them and their responses
 (`dbaccessor.dqlite.protocol.wire`).
@@ -6,6 +6,7 @@ A client may send several requests at once, so this module counts them and their
 
 from __future__ import annotations
 
+import enum
 from collections.abc import Callable
 
 from dbaccessor.dqlite.protocol import wire
@@ -14,6 +15,20 @@ _ROWS = 7
 _FAILURE = 0
 # A message with rows ends with this byte if, and only if, more rows follow.
 _MORE = 0xEE
+# The start of a read-only transaction, which has no mark. Clients send it alone.
+_BEGIN = wire.encode(wire.Request(wire.RequestType.EXEC_SQL, (0, "BEGIN")))
+_DEFERRED = b"FOREIGN KEY constraint failed"
+# A client repeats a quicker statement on the next leader. It does not repeat one that has taken three times as long.
+_SLOW_SECONDS = 0.5
+
+
+class Activity(enum.Enum):
+    """What a change of leader would interrupt."""
+
+    IDLE = enum.auto()
+    READING = enum.auto()  # A read-only transaction, or a slow statement outside a transaction.
+    WRITING = enum.auto()
+    ENDING = enum.auto()  # COMMIT or ROLLBACK is under way.
 
 
 class PendingResponses:
@@ -28,6 +43,17 @@ class PendingResponses:
         # The time at which the client asked for the write lock. None if it has not asked, or has released the lock.
         self._locks_since: float | None = None
         self.holds_lock = False
+        self.has_just_begun = False  # Whether the latest bytes of the node have completed the answer to a BEGIN.
+        self._held_lock = False  # Before the latest COMMIT or ROLLBACK.
+        self._asked_at = self._moved
+        self._transaction = Activity.IDLE
+        self._beginning: Activity | None = None  # The transaction that an unanswered BEGIN asks for.
+
+    @property
+    def activity(self) -> Activity:
+        if self._transaction is Activity.IDLE and self._count and self._beginning is None:
+            return Activity.READING if self._clock() - self._asked_at >= _SLOW_SECONDS else Activity.IDLE
+        return self._transaction
 
     @property
     def idle_seconds(self) -> float:
@@ -48,20 +74,39 @@ class PendingResponses:
 
     def asked(self, data: memoryview) -> None:
         """Take the client's next bytes, in pieces of any size."""
-        self.restart_idle_clock()
+        self._moved = self._clock()
+        self._asked_at = self._moved
         for _, _, mark in self._requests.feed(data):
             self._count += 1
-            if mark == wire.UNLOCKS:
+            if not mark:
+                if len(data) == len(_BEGIN) and data == _BEGIN and self._transaction is Activity.IDLE:
+                    self._beginning = Activity.READING
+            elif mark == wire.UNLOCKS:
                 self._locks_since = None
+                self._held_lock = self.holds_lock
                 self.holds_lock = False
-            elif mark == wire.LOCKS and self._locks_since is None:
-                self._locks_since = self._moved
+                self._beginning = None
+                self._transaction = Activity.ENDING
+            elif mark == wire.LOCKS:
+                self._beginning = Activity.WRITING
+                if self._locks_since is None:
+                    self._locks_since = self._moved
 
     def answered(self, data: memoryview) -> None:
-        self.restart_idle_clock()
+        self._moved = self._clock()
+        self.has_just_begun = False
         for kind, last, _ in self._answers.feed(data):
             self._count -= kind != _ROWS or last != _MORE
-            self.holds_lock |= self._locks_since is not None and kind != _FAILURE
+            if self._beginning is not None:
+                if kind != _FAILURE:
+                    self.has_just_begun = self._transaction is Activity.IDLE and not self._count
+                    self.holds_lock = self._beginning is Activity.WRITING
+                    self._transaction = self._beginning
+                self._beginning = None
+            elif not self._count and self._transaction is Activity.ENDING:
+                # After a COMMIT that a deferred constraint has refused, the transaction goes on.
+                self.holds_lock = kind == _FAILURE and self._held_lock and _DEFERRED in data.tobytes()
+                self._transaction = Activity.WRITING if self.holds_lock else Activity.IDLE
 
     def restart_idle_clock(self) -> None:
         """Reset `idle_seconds` to 0. Also call this while the client is still reading a response: it is not idle."""

@@ -6,7 +6,7 @@ import asyncio
 import dataclasses
 import logging
 from collections.abc import Awaitable, Callable
-from contextlib import closing
+from contextlib import AbstractAsyncContextManager, closing, nullcontext
 from typing import Protocol
 
 from dbaccessor import errors
@@ -35,6 +35,9 @@ class Leader(Protocol):
 
     async def connect(self) -> Connection:
         """Return a new connection to the node. Raises DbAccessorError or OSError."""
+
+    def drained(self) -> AbstractAsyncContextManager[None]:
+        """Let the open transactions finish, and make new ones wait until the block ends."""
 
 
 class RoleManager:
@@ -95,7 +98,10 @@ class RoleManager:
                 await self._assign(change.member.dqlite_id, change.role)
                 log.info("%s is a %s now: %s", change.member.name, change.role, change.reason)
             elif isinstance(change, Transfer):
-                await connection.transfer(change.member.dqlite_id)
+                own = survey.reports.get(survey.leader_id)
+                is_planned = own is not None and own.retiring and not own.ailing
+                async with self._leader.drained() if is_planned else nullcontext():
+                    await connection.transfer(change.member.dqlite_id)
                 log.warning("handed leadership to %s: %s", change.member.name, change.reason)
         self._failure = ""
         return isinstance(change, Assign | Wait)

@@ -13,6 +13,7 @@ from dbaccessor import errors
 from dbaccessor.client.connectors import Connector
 from dbaccessor.member.cluster_view import ClusterView
 from dbaccessor.member.leader.membership import Membership
+from dbaccessor.member.proxy import drain
 from dbaccessor.member.roster import Roster
 from dbaccessor.state.disk_health import Disk
 from dbaccessor.state.identity import controller_of
@@ -78,7 +79,9 @@ class LeaderDuties:
             return
         if identity.controller_id in conf.departed or clock < self._deposed_at + _DEPOSE_SECONDS:
             return
-        self._deposed_at = clock
-        with closing(await self.connector.to_member(view.leader, deadline=clock + _DEPOSE_SECONDS)) as connection:
-            log.warning("taking over leadership from %s: %s", view.leader, why)
-            await connection.transfer(identity.dqlite_id)
+        async with drain.drained_leader(self.connector.dialer, view.leader):
+            self._deposed_at = asyncio.get_running_loop().time()
+            deadline = self._deposed_at + _DEPOSE_SECONDS
+            with closing(await self.connector.to_member(view.leader, deadline=deadline)) as connection:
+                log.warning("taking over leadership from %s: %s", view.leader, why)
+                await connection.transfer(identity.dqlite_id)

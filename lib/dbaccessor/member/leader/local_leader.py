@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from contextlib import AbstractAsyncContextManager
 from dataclasses import dataclass
 
 from dbaccessor import errors
@@ -13,6 +14,7 @@ from dbaccessor.member import cluster_view
 from dbaccessor.member.cluster_view import ClusterView
 from dbaccessor.member.node_manager import NodeManager
 from dbaccessor.member.peer_watch import PeerWatch
+from dbaccessor.member.proxy.drain import Drain
 from dbaccessor.member.roster import Roster
 from dbaccessor.member.waits import Departure
 from dbaccessor.network.dial import Dialer
@@ -42,6 +44,7 @@ class LocalLeader:
     roster: Roster
     departure: Departure
     cluster_view: Callable[[], ClusterView]
+    drain: Drain
 
     @property
     def timing(self) -> Timing:
@@ -77,6 +80,9 @@ class LocalLeader:
 
     async def connect(self) -> Connection:
         return await connect(self.node)
+
+    def drained(self) -> AbstractAsyncContextManager[None]:
+        return self.drain.drained()
 
 
 async def connect(node: NodeManager) -> Connection:

@@ -45,6 +45,7 @@ class Applications:
     admitted: Admitted
     grants: Callable[[], Collection[Grant]]
     terms: Callable[[], Terms | None]
+    is_draining: Callable[[], bool]
     addresses: Mapping[str, str] = field(default_factory=dict)
     connections: dict[asyncio.Task[Any], tuple[str, Grant]] = field(default_factory=dict)
     _reads: ReadQueue = field(default_factory=ReadQueue)
@@ -146,7 +147,9 @@ class Applications:
                 self._reads.finish(reader)
             return data
 
-        guest.pump = Pump(stream, inner, node=True, owed=owed, arriving=to_node, passing=to_application)
+        guest.pump = Pump(
+            stream, inner, node=True, owed=owed, arriving=to_node, passing=to_application, is_draining=self.is_draining
+        )
         reader = Reader(grant.database, guest.pump.send_held)
         try:
             await guest.pump.run()

@@ -29,6 +29,7 @@ from dbaccessor.dqlite.workarounds.old_entries import OldEntries
 from dbaccessor.member.proxy import admission, fast_election, listener
 from dbaccessor.member.proxy.admission import Refusal
 from dbaccessor.member.proxy.applications import Applications
+from dbaccessor.member.proxy.drain import Drain
 from dbaccessor.member.proxy.fast_election import FastElection
 from dbaccessor.member.proxy.proxy_thread import ProxyThread
 from dbaccessor.member.proxy.pump import Filter, Pump
@@ -105,7 +106,10 @@ class Proxy:
         # The tasks of connections that have not passed the preamble, oldest first.
         self._strangers: dict[asyncio.Task[None], None] = {}
         self.admitted = Admitted(lambda: self._current_facts(), lambda: self.departed, self._count_and_log)
-        self.applications = Applications(self.admitted, lambda: self.keyring.grants() if self.keyring else (), terms)
+        self.drain = Drain(self.thread, self.admitted.pumps, lambda: self.facts.name)
+        self.applications = Applications(
+            self.admitted, lambda: self.keyring.grants() if self.keyring else (), terms, self.drain.is_active
+        )
         self.thread.background += [self.admitted.watch, self.admitted.watch_writers, self.applications.watch]
         # Asks the local node for its leader. `_current_facts` replaces this object when a node with another id runs.
         self._local = LocalNode(0)
@@ -252,6 +256,14 @@ class Proxy:
             await data_copy.send(stream.write, self._data_dir)
             await stream.close_gracefully()
             return
+        if hello.purpose == "drain":
+            await self.drain.serve(stream)
+            return
+        await self._relay(stream, guest, dqlite_id)
+
+    async def _relay(self, stream: Stream, guest: Accepted, dqlite_id: int) -> None:
+        """Copy the bytes between the local node and a client or another node."""
+        hello = guest.hello
         inner = await local_node.open_socket(dqlite_id)
         terms = None
         hearing = None
@@ -267,6 +279,7 @@ class Proxy:
             stale_seconds = _STALE_SECONDS
         owed = PendingResponses(self.thread.loop.time) if hello.purpose == "client" else None
         guest.pump = Pump(stream, inner, node=True, stale_seconds=stale_seconds, owed=owed, arriving=arriving)
+        guest.pump.is_draining = self.drain.is_active
         if hearing is not None:
             hearing.is_taken = guest.pump.is_taken
         try:

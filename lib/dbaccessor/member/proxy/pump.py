@@ -19,7 +19,7 @@ import termios
 from collections.abc import Callable
 from dataclasses import KW_ONLY, dataclass
 
-from dbaccessor.dqlite.protocol.unanswered import PendingResponses
+from dbaccessor.dqlite.protocol.unanswered import Activity, PendingResponses
 from dbaccessor.dqlite.workarounds import draining
 from dbaccessor.network.tls_stream import NOT_NOW, Socket, Stream, forget_failure
 
@@ -44,6 +44,7 @@ class Pump:
     - `owed` sees all bytes on a client's connection, and knows which requests are unanswered.
     - `passing` decides which of the local side's bytes the other controller gets.
     - `arriving` does the same in the other direction.
+    - `is_draining`: while it returns true, the answer to a client's BEGIN is held back until `resume`.
     """
 
     outer: Stream
@@ -54,6 +55,7 @@ class Pump:
     owed: PendingResponses | None = None
     passing: Filter | None = None
     arriving: Filter | None = None
+    is_draining: Callable[[], bool] = lambda: False
 
     def __post_init__(self) -> None:
         self.inner.setblocking(False)
@@ -62,12 +64,41 @@ class Pump:
         buffer, stream, inner = memoryview(bytearray(_CHUNK)), self.outer.socket, self.inner
         asked, answers = (None, None) if self.owed is None else (self.owed.asked, self.owed.answered)
         loop, stale_seconds = self._loop, self.stale_seconds
+        self._held_answer = b""
+        passing = self.passing if self.owed is None else self._pass_answer
         self._ways = (
             _Direction(
                 loop, stream, inner, buffer, lambda: self._end(inside=False), asked, stale_seconds, self.arriving
             ),
-            _Direction(loop, inner, stream, buffer, lambda: self._end(inside=True), answers, passing=self.passing),
+            _Direction(loop, inner, stream, buffer, lambda: self._end(inside=True), answers, passing=passing),
         )
+
+    @property
+    def activity(self) -> Activity:
+        return Activity.IDLE if self.owed is None else self.owed.activity
+
+    @property
+    def is_held(self) -> bool:
+        return bool(self._held_answer)
+
+    def resume(self) -> None:
+        """Send the client the answer to its BEGIN, if that is held back."""
+        if self._held_answer and self.owed is not None:
+            self.owed.restart_idle_clock()
+            self._ways[1].send_held(memoryview(self._held_answer))
+            self._held_answer = b""
+
+    def _pass_answer(self, data: memoryview) -> memoryview:
+        assert self.owed is not None
+        if self.passing is not None:
+            data = self.passing(data)
+        if self._held_answer:  # The client has gone on without waiting for it.
+            data = memoryview(self._held_answer + data)
+            self._held_answer = b""
+        elif self.owed.has_just_begun and self.is_draining():
+            self._held_answer = data.tobytes()
+            return data[:0]
+        return data
 
     @property
     def stuck_seconds(self) -> float:

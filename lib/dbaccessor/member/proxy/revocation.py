@@ -69,6 +69,9 @@ class Admitted:
         self.guests[task] = guest
         task.add_done_callback(lambda done: self.guests.pop(done, None))
 
+    def pumps(self) -> list[Pump]:
+        return [guest.pump for guest in self.guests.values() if guest.pump is not None]
+
     def count_clients(self) -> int:
         """Return the number of clients' connections, without those of applications."""
         ordinary = (guest for guest in self.guests.values() if guest.peer is None or guest.peer.grant is None)
@@ -102,7 +105,7 @@ class Admitted:
         others_wait = any(owed.lock_wait_seconds >= _WAIT_SECONDS for *_, owed in clients)
         if others_wait or any(w.descriptor is None and w.silent_seconds >= _WAIT_SECONDS for w in own):
             for task, guest, pump, owed in clients:
-                if owed.holds_lock and max(pump.stuck_seconds, owed.idle_seconds) >= limit_seconds:
+                if owed.holds_lock and not pump.is_held and max(pump.stuck_seconds, owed.idle_seconds) >= limit_seconds:
                     reason = f"others wait to write, and it was silent for {limit_seconds:g} s in its transaction"
                     self._end(task, guest, "frozen", reason)
         # End this process's writer only if a client waits. Our other writers share its blocked event loop anyway.

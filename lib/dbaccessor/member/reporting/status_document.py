@@ -19,8 +19,9 @@ from dbaccessor.dqlite.workarounds.wal_watch import WalWatch
 from dbaccessor.member.cluster_view import ClusterView
 from dbaccessor.member.node_manager import NodeManager
 from dbaccessor.member.policy import remedies
+from dbaccessor.member.proxy.drain import Drain
 from dbaccessor.member.roster import Roster
-from dbaccessor.member.waits import StatusRecord
+from dbaccessor.member.waits import StatusRecord, stamp
 from dbaccessor.network.dial import AddressBook, Dialer
 from dbaccessor.state.disk_health import Disk
 from dbaccessor.state.identity import Identity, Known, controller_of
@@ -39,6 +40,7 @@ class StatusDocument:
     node: NodeManager
     disk: Disk
     wal: WalWatch
+    drain: Drain
     status_record: StatusRecord
     cluster_view: Callable[[], ClusterView]
     workers: Callable[[], Workers] = Workers
@@ -63,8 +65,12 @@ class StatusDocument:
                 db_unresolved=list(conf.db_unresolved),
                 departed=list(conf.departed),
             )
+        waits = status_record.waits
+        if (reason := self.drain.reason) is not None:
+            waits = [Wait(for_="transactions", since=stamp(self.drain.began_at), reason=reason), *waits]
         return msgspec.structs.replace(
             status_record,
+            waits=waits,
             controller_id=conf.controller_id if conf is not None else "",
             log_frames=self.wal.frames,
             disk_free_bytes=self.disk.free_bytes,

@@ -184,6 +184,12 @@ async def changed(*_):
         "tests/unit/dbaccessor/member/test_handover.py::test_request_removal_retries_until_a_leader_removes_the_node",
     ),
     Change(
+        "a leader that stops does not wait for the open transaction",
+        "dbaccessor.member.proxy.drain:wait_until_idle",
+        "lambda clients, show: asyncio.sleep(0)",
+        "tests/unit/dbaccessor/member/proxy/test_drain.py::test_drain_waits_for_the_open_transaction_and_holds_the_next",
+    ),
+    Change(
         "a damaged database of a backup is restored",
         "dbaccessor.backup.archive:check_database",
         "lambda name, path: None",

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import errno
 from pathlib import Path
 from types import SimpleNamespace
@@ -45,6 +46,7 @@ def commands(store: Store) -> Commands:
     )
     return Commands(
         store=store,
+        drain=SimpleNamespace(drained=contextlib.nullcontext, finish_own_transactions=AsyncMock()),
         node=SimpleNamespace(local=SimpleNamespace()),
         roster=Mock(conf=None),
         monitor=monitor,
@@ -144,7 +146,9 @@ def test_give_leadership_away_needs_a_quorum_without_this_node(
     )
     made = commands(Store(tmp_path))
     members = tuple(Member(i, f"controller-{i - 1}-{i}", Role.VOTER) for i in (1, 2, 3))
-    made.monitor.cluster_view = lambda: SimpleNamespace(members=members, alive=frozenset(alive), ailing=ailing)
+    made.monitor.cluster_view = lambda: SimpleNamespace(
+        members=members, alive=frozenset(alive), ailing=ailing, leading=True
+    )
 
     assert asyncio.run(made.transfer_leadership()) == (heir or None)
 
@@ -154,7 +158,7 @@ def test_stop_records_the_handover_of_a_voter_replaced_during_the_announcement(t
     made = commands(Store(tmp_path))
     view = SimpleNamespace(local_role=role, leader="controller-1-2", leading=False, members=range(4))
     made.monitor.cluster_view = lambda: view
-    made.node = SimpleNamespace(local=None, running=True, stop=AsyncMock())
+    made.node = SimpleNamespace(local=None, running=True, stop=AsyncMock(), poll=AsyncMock())
     made.peers.announce = AsyncMock(side_effect=lambda _: setattr(view, "local_role", "stand-by"))
     made.advertisement.dialer.timing.handover_seconds = 5
     made.status_record = StatusRecord(tmp_path)

@@ -78,7 +78,7 @@ def test_request_removal_retries_until_a_leader_removes_the_node():
     dialer: Any = SimpleNamespace(membership=membership)
 
     outcome = jumping_loop.run(
-        commands.request_removal(dialer, lambda: view, cast(Any, me), cast(Any, SimpleNamespace(probe=probe)))
+        commands.request_removal(dialer, lambda: view, cast(Any, me), cast(Any, SimpleNamespace(probe=probe)), None)
     )
 
     assert outcome == Outcome(True, "removed")
@@ -93,6 +93,6 @@ def test_request_removal_refuses_the_last_member():
     local = cast(Any, SimpleNamespace(probe=probe))
     view = SimpleNamespace(removed=False, leader="controller-0-1", members=MEMBERS[:1])
 
-    outcome = jumping_loop.run(commands.request_removal(None, lambda: view, me, local))
+    outcome = jumping_loop.run(commands.request_removal(None, lambda: view, me, local, None))
 
     assert outcome == Outcome(False, "this is the last controller")

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from dbaccessor.dqlite.protocol import wire
-from dbaccessor.dqlite.protocol.unanswered import PendingResponses
+from dbaccessor.dqlite.protocol.unanswered import Activity, PendingResponses
 from dbaccessor.dqlite.protocol.wire import Request, RequestType
 from fakes import fake_node
 
@@ -111,3 +111,48 @@ def test_write_lock_is_awaited_until_begin_and_held_until_commit(step: int):
     talk.ask(COMMIT)
     talk.answer(fake_node.result())
     assert (talk.owed.lock_wait_seconds, talk.owed.holds_lock) == (0, False)
+
+
+def test_query_between_two_attempts_does_not_end_the_wait_for_the_lock():
+    talk = Talk()
+    talk.ask(BEGIN)
+    talk.answer(fake_node.failure(5))
+    talk.ask(ASK)
+    talk.answer(fake_node.rows(1))
+
+    assert not talk.owed.holds_lock
+
+
+@pytest.mark.parametrize(("begin", "activity"), [(BEGIN, Activity.WRITING), (marked("BEGIN", 0), Activity.READING)])
+def test_transaction_lasts_from_the_answer_to_begin_until_the_answer_to_commit(begin: bytes, activity: Activity):
+    talk = Talk()
+    talk.ask(begin)
+    talk.clock.now += 1
+    assert talk.owed.activity is Activity.IDLE
+    talk.answer(fake_node.result())
+    assert talk.owed.has_just_begun
+    assert talk.owed.activity is activity
+    talk.ask(COMMIT)
+    assert talk.owed.activity is Activity.ENDING
+    talk.answer(fake_node.result())
+    assert not talk.owed.has_just_begun
+    assert talk.owed.activity is Activity.IDLE
+
+
+def test_transaction_goes_on_after_a_deferred_constraint_refuses_its_commit():
+    talk = Talk()
+    talk.ask(BEGIN)
+    talk.answer(fake_node.result())
+    talk.ask(COMMIT)
+    talk.answer(fake_node.failure(787, "FOREIGN KEY constraint failed"))
+
+    assert talk.owed.holds_lock
+    assert talk.owed.activity is Activity.WRITING
+
+
+def test_only_a_slow_query_counts_as_activity():
+    talk = Talk()
+    talk.ask(ASK)
+    assert talk.owed.activity is Activity.IDLE
+    talk.clock.now += 1
+    assert talk.owed.activity is Activity.READING

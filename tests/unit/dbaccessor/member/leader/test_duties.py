@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 from types import SimpleNamespace
 from typing import Any
+from unittest.mock import AsyncMock
 
 import msgspec
 import pytest
@@ -34,6 +35,7 @@ class Follower:
             answers={"1": Answer(accepted=True, dqlite_id=101), "3": joins},
         )
         self.refuses = False
+        self.dialer = SimpleNamespace(open_stream=AsyncMock(side_effect=ConnectionError("0.4.0 does not drain")))
 
     def cluster_view(self) -> Any:
         return self.view

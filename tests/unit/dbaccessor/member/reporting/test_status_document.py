@@ -99,6 +99,7 @@ def section_of(view: Any, dropped: Iterable[str] = (), **more: Any) -> Cluster:
         dialer=SimpleNamespace(book=AddressBook(), keyring=None),
         node=SimpleNamespace(running=True),
         disk=SimpleNamespace(free_bytes=None),
+        drain=SimpleNamespace(reason=None),
         wal=SimpleNamespace(frames=None),
         status_record=SimpleNamespace(section=lambda: typed({"state": "serving", "waits": more.get("waits", ())})),
         cluster_view=lambda: view,

@@ -1,0 +1,69 @@
+"""When a drain ends, and which new transactions it lets begin. The clock is simulated."""
+
+import asyncio
+import math
+from dataclasses import dataclass
+
+import pytest
+
+from dbaccessor.dqlite.protocol.unanswered import Activity
+from dbaccessor.member.proxy import drain
+from fakes import jumping_loop
+
+
+@dataclass(eq=False)
+class Client:
+    """A transaction that works for `seconds` once it is not held. It cannot end before `needs` has."""
+
+    seconds: float
+    kind: Activity = Activity.WRITING
+    is_held: bool = False
+    needs: "Client | None" = None
+    began: float | None = None
+
+    @property
+    def activity(self):
+        if self.is_held or (self.needs is not None and self.needs.activity is not Activity.IDLE):
+            return self.kind
+        now = asyncio.get_running_loop().time()
+        self.began = now if self.began is None else self.began
+        return self.kind if now < self.began + self.seconds else Activity.IDLE
+
+    def resume(self):
+        self.is_held = False
+
+
+def seconds_to_drain(*clients, show=lambda _: None):
+    async def play():
+        began = asyncio.get_running_loop().time()
+        await drain.wait_until_idle(lambda: clients, show)
+        return asyncio.get_running_loop().time() - began
+
+    return pytest.approx(jumping_loop.run(play()), abs=0.1)
+
+
+def test_drain_waits_for_the_open_transaction_and_holds_the_next():
+    waiting = Client(0.5, is_held=True)
+
+    assert seconds_to_drain(Client(0.5), waiting) == 0.5
+    assert waiting.is_held
+
+
+@pytest.mark.parametrize("outer", [Activity.WRITING, Activity.READING])
+def test_overdue_transaction_may_write_a_second_database(outer):
+    inner = Client(0.5, is_held=True)
+
+    assert seconds_to_drain(Client(0, outer, needs=inner), inner) == drain.PATIENCE_SECONDS + 0.5
+
+
+def test_overdue_reader_lets_no_other_reader_in():
+    assert seconds_to_drain(Client(2, Activity.READING), Client(2, Activity.READING, is_held=True)) == 2
+
+
+def test_endless_transaction_is_shown_until_the_deadline(caplog):
+    shown = []
+
+    assert seconds_to_drain(Client(math.inf), show=shown.append) == drain.DRAIN_SECONDS
+    assert shown[0] == "waiting for 1 open transaction or query to finish, for at most 5.0 s more"
+    assert shown[-1] is None
+    assert "did not finish within 5 s" in caplog.text
