@@ -109,6 +109,9 @@ _FULL = (
     "a database has at most 5 GiB, or the charm's application-database-mib if it is a related application's: delete"
     " rows, or move tables to another database; if it is smaller, make room in the leader's temporary directory"
 )
+# libdqlite has this one text for all of raft's I/O errors.
+_RAFT_FAILURE = "leader exec failed"
+_NOT_STORED = "the leader could not write its raft log, probably because its disk is full or broken"
 _TOO_BIG = (
     "the statement builds or reads a value or row above the limit: check its joins and aggregates, or raise"
     " max-value-mib on all members (by default at least 128, at most 954)"
@@ -142,6 +145,8 @@ def spoils_connection(code: int) -> bool:
 
 def from_failure(code: int, text: str, *, changes: bool) -> DbAccessorError:
     """Translate a failure that a node sent. `changes` says whether the request could have changed anything."""
+    if code == IOERR and text == _RAFT_FAILURE:
+        text = _NOT_STORED
     message = f"{text} (code {code})"
     if code == NOT_LEADER:
         return NotLeader(message, code=code)

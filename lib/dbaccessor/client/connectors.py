@@ -192,6 +192,8 @@ class Connector:
             answer = await conversation.ask()
             objection = self._objection(answer)
             self._problems[address] = f"controller {answer.controller_id} {objection}" if objection else ""
+            if answer.ailing and not objection:
+                self._problems[address] = f"{address}: {answer.ailing}"
             self._record(conversation, None if objection else answer)
             if answer.leading and not objection:
                 self._notify(answer.name)

@@ -60,7 +60,8 @@ class State(msgspec.Struct, frozen=True, tag=True):
         waits = without_node_ids(waits)
         cluster = status.cluster
         if status.state == "serving" and cluster is not None and cluster.health in ("healthy", "degraded"):
-            return cls(listens=True, is_ready=True, waits_for=waits)
+            has_disk_fault = any(wait.for_ == "disk" for wait in status.waits)
+            return cls(listens=True, is_ready=not has_disk_fault, waits_for=waits)
         return cls(listens=True, waits_for=waits or (cluster and cluster.problem) or status.reason or status.state)
 
 
