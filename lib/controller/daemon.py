@@ -54,13 +54,14 @@ from controller.scheduler import manager as job_manager
 from controller.scheduler.cache import Cache
 from controller.scheduler.launcher import Launcher
 from controller.scheduler.manager import JobManager
-from controller.unit import backup_times, confinement, unix_http
+from controller.unit import confinement, unix_http
 from dbaccessor import errors, process
 from dbaccessor.client.aio import schema as patching
 from dbaccessor.dqlite import native, udf_loader
 from dbaccessor.member import watchdog
+from dbaccessor.member.reporting.metrics import of_backups
 from dbaccessor.network.handshake import Outcome
-from dbaccessor.state import directory_lock, sqlite_version
+from dbaccessor.state import backup_times, directory_lock, sqlite_version
 from dbaccessor.state.reading import NewerFile
 from dbaccessor.status import Workers
 
@@ -109,7 +110,7 @@ class Daemon:
             self.report,
             lambda: chain(
                 metrics.collect(self._engine.report(), self._starts),
-                metrics.of_backups(backup_times.read(state_dir)),
+                of_backups(backup_times.read(state_dir)),
                 metrics.of_jobs([jobs.status_of(job) for job in jobs.jobs()] if (jobs := self._jobs()) else []),
             ),
             self._address_notes,

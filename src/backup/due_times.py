@@ -7,7 +7,7 @@ import datetime
 import msgspec
 
 import paths
-from controller.unit import backup_times
+from dbaccessor.state import backup_times
 
 _DAILY = "*-*-* %H:%M:%S UTC"
 

@@ -9,11 +9,11 @@ from pathlib import Path
 import pytest
 
 import workload
-from controller.unit import backup_times, hold, unix_http
+from controller.unit import hold, unix_http
 from dbaccessor import conf
 from dbaccessor.member import waits
 from dbaccessor.network.tls import cert_files
-from dbaccessor.state import directory_lock, store
+from dbaccessor.state import backup_times, directory_lock, store
 
 ROOT = Path(__file__).parents[2]
 PAGES = sorted([*ROOT.glob("*.md"), *(ROOT / "docs").rglob("*.md")])

@@ -13,20 +13,9 @@ from typing import Any
 from prometheus_client.metrics_core import HistogramMetricFamily, Metric
 
 from controller.scheduler.listing import JobStatus
-from controller.unit.backup_times import BackupTimes
 from dbaccessor.member.reporting.metrics import Values, counter, gauge
 
 Report = Mapping[str, Any]
-
-
-def of_backups(times: BackupTimes) -> Iterator[Metric]:
-    """Yield the times of this machine's last backup and of the next scheduled one, each only if it is known."""
-    if times.last is not None:
-        what = "When this machine last made a good backup."
-        yield gauge("backup_last_timestamp_seconds", what, times.last.timestamp())
-    if times.due is not None:
-        what = "When the next backup is due, by the schedule."
-        yield gauge("backup_due_timestamp_seconds", what, times.due.timestamp())
 
 
 def of_jobs(jobs: Sequence[JobStatus]) -> Iterator[Metric]:

@@ -11,7 +11,7 @@ import yaml
 from prometheus_client.parser import text_string_to_metric_families
 
 from clusters.loopback import Cluster
-from controller.unit import backup_times
+from dbaccessor.state import backup_times
 from monitoring import relations
 
 

@@ -22,6 +22,7 @@ from prometheus_client.metrics_core import (
 )
 
 from dbaccessor.client.instruments import Namespace
+from dbaccessor.state.backup_times import BackupTimes
 from dbaccessor.status import Cluster, Status
 from dbaccessor.support.sanitize import plain
 
@@ -120,6 +121,16 @@ def state_of(status: Status) -> Iterator[Metric]:
     if (handover := status.last_handover) is not None:
         took = {handover.result: handover.seconds}
         yield gauge("db_last_handover_seconds", "How long the last handover took.", took, "result")
+
+
+def of_backups(times: BackupTimes) -> Iterator[Metric]:
+    """Yield the times of this machine's last backup and of the next scheduled one, each only if it is known."""
+    if times.last is not None:
+        what = "When this machine last made a good backup."
+        yield gauge("backup_last_timestamp_seconds", what, times.last.timestamp())
+    if times.due is not None:
+        what = "When the next backup is due, by the schedule."
+        yield gauge("backup_due_timestamp_seconds", what, times.due.timestamp())
 
 
 def _cluster(cluster: Cluster | None) -> Iterator[Metric]:

@@ -11,8 +11,8 @@ from ops import testing
 
 import paths
 from backup import due_times, last_backup, names, scheduled
-from controller.unit import backup_times
 from controller.unit.failure import Failure
+from dbaccessor.state import backup_times
 from fakes.charm_machine import FOUNDED, OWN, Machine, relation, state
 
 NIGHT = datetime.datetime(2026, 12, 21, 3, 30, tzinfo=datetime.UTC)

@@ -16,9 +16,9 @@ from ops import testing
 
 import paths
 from backup import archives, names, s3, s3_relation, s3_settings, scheduled
-from controller.unit import backup_times
 from controller.unit.failure import Failure
 from dbaccessor.network.tls import signing
+from dbaccessor.state import backup_times
 from fakes.charm_machine import FOUNDED, OWN, SECRET, Machine, relation, state
 from system import s3_server
 

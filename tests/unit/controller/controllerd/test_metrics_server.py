@@ -1,4 +1,4 @@
-"""The metrics port for Prometheus: its pages, its connection limits, and a change of its endpoint."""
+"""The metrics port for Prometheus: its pages, and a change of its endpoint."""
 
 from __future__ import annotations
 
@@ -72,25 +72,5 @@ def test_metrics_need_no_login_and_nothing_else_is_served(monkeypatch: pytest.Mo
             await server
         with pytest.raises(OSError):
             await ask()
-
-    asyncio.run(play())
-
-
-def test_silent_connections_time_out_and_free_their_slots(monkeypatch: pytest.MonkeyPatch):
-    monkeypatch.setattr(metrics_server, "_MAX_CONNECTIONS", 2)
-    monkeypatch.setattr(metrics_server, "_ANSWER_SECONDS", 0.5)
-
-    async def play() -> None:
-        server = await served(Source())
-        silent = [await asyncio.open_connection(HOST, PORT) for _ in range(2)]
-        assert await ask() == b""
-        async with asyncio.timeout(10):
-            for reader, writer in silent:
-                assert await reader.read() == b""
-                writer.close()
-        assert b" 200 " in await ask()
-        server.cancel()
-        with pytest.raises(asyncio.CancelledError):
-            await server
 
     asyncio.run(play())

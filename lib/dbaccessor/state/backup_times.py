@@ -1,15 +1,17 @@
 """Stores when this machine last made a good backup of all databases, and when the next one is due.
 
-The charm writes these times, and controllerd reads them for its metrics.
+The charm or `dbaccessor backup` writes these times, and the member reads them for its metrics.
 """
 
 from __future__ import annotations
 
 import datetime
+import os
 from pathlib import Path
 
 import msgspec
 
+from dbaccessor import conf
 from dbaccessor.support import decoding, files
 
 FILE_NAME = "backups.json"
@@ -33,3 +35,13 @@ def read(state_dir: Path) -> BackupTimes:
 
 def write(state_dir: Path, times: BackupTimes) -> None:
     files.replace(state_dir / FILE_NAME, msgspec.json.encode(times))
+
+
+def record_backup(state_dir: Path) -> None:
+    """Store that a backup has just succeeded. Root gives the file to the service's user. Raises OSError."""
+    times = msgspec.structs.replace(read(state_dir), last=datetime.datetime.now(datetime.UTC))
+    with files.replacing(state_dir / FILE_NAME) as file:
+        if os.geteuid() == 0:
+            owner = (state_dir / conf.FILE_NAME).stat()
+            os.fchown(file.fileno(), owner.st_uid, owner.st_gid)
+        file.write(msgspec.json.encode(times))
