@@ -13,6 +13,7 @@ import msgspec
 
 from dbaccessor.backup import archive, checking, source_check, sqlite_files
 from dbaccessor.backup.archive import Manifest
+from dbaccessor.backup.progress import Progress
 from dbaccessor.backup.recover import comparison, force_new_cluster
 from dbaccessor.backup.recover.force_new_cluster import CannotRecover, Target
 from dbaccessor.client.aio.namespaces import CONTROLLER
@@ -44,16 +45,19 @@ def restore(
     member: str | None = None,
     keep_name: bool = False,
     inquiry: Inquiry | None = None,
+    shown: Progress | None = None,
 ) -> Restored:
     """Restore `file` into the state directory `into`, which the caller has locked.
 
     If `into` has no controller.conf, the data goes to the controller `member`, by default to the one that made `file`.
     With `keep_name`, a new cluster may have the name of the backup's, and differ from it only by its id. Pass the
-    `inquiry` of an earlier `prepare`, so that a silent member is waited for only once.
+    `inquiry` of an earlier `prepare`, so that a silent member is waited for only once. `progress` gets warnings, and
+    `shown` the current step.
 
     Raises BadArchive, CannotRecover or OSError. After an error, nothing has changed. The only exception is a
     CannotRecover whose text says that the restore stopped half way.
     """
+    shown = shown or Progress()
     # `build` checks the whole archive, before the old data is touched.
     manifest, where = prepare(
         file,
@@ -70,16 +74,19 @@ def restore(
     warnings: list[str] = []
 
     def build(staging: Path, identity: Identity) -> tuple[Known, ...]:
+        shown.set("checking the backup")
         content = checking.unpack(file, where.store.make_unpacked())
         rows.update(content.rows)
         for name in content.entered:
             progress(f"{name}: added to the list of databases, because the backup's list has no correct row for it")
+        shown.set("compacting the databases")
         compacted = {name: sqlite_files.compact(name, path) for name, path in content.databases.items()}
         for name, path in compacted.items():
             too_large = size_limits.database_warning(name, path.stat().st_size)
             for warning in filter(None, (too_large, *sqlite_files.collation_warnings(name, path))):
                 warnings.append(warning)
                 progress(warning)
+        shown.set("writing the data")
         new_log.write(staging, identity.dqlite_id, identity.name, compacted)
         _try(staging, identity)
         return () if new_cluster else _left_behind(content.members, manifest, where, force)
@@ -133,9 +140,11 @@ def prepare(
     Changes nothing, so it is safe while controllerd runs. Raises BadArchive, CannotRecover or OSError if `restore`
     would refuse. For `skims`, see `archive.unpack`.
     """
-    manifest, members = _read(file, with_members=not (new_cluster or force), skims=skims)
+    manifest, members = read(file, with_members=not (new_cluster or force), skims=skims)
     saved = _identity_of(manifest, member)
     where = _new_cluster(into, saved, keep_name) if new_cluster else _same_cluster(into, saved, force)
+    if member and force_new_cluster.configuration_of(into) is None:
+        where = dataclasses.replace(where, controller_id=member)  # An earlier restore may have had the wrong member.
     if where.store.has_files() and not put_aside:
         raise CannotRecover(f"{into} holds data: to move this data to {into / 'aside'}, add --put-aside")
     inquiry = inquiry or Inquiry()
@@ -148,7 +157,8 @@ def prepare(
     return manifest, where
 
 
-def _read(file: Path, *, with_members: bool, skims: bool) -> tuple[Manifest, tuple[Known, ...]]:
+def read(file: Path, *, with_members: bool, skims: bool) -> tuple[Manifest, tuple[Known, ...]]:
+    """Return a backup's manifest, and the members that it lists. Raises BadArchive or OSError."""
     if not with_members:
         return archive.unpack(file, None, skims=skims)[0], ()
     with archive.scratch_folder() as folder:

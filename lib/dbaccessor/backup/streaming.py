@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import functools
 import hashlib
 import os
 import secrets
@@ -21,6 +22,7 @@ from dbaccessor import errors
 from dbaccessor.backup import archive, checking, log_content
 from dbaccessor.backup.archive import Entry, Manifest
 from dbaccessor.backup.log_content import Content
+from dbaccessor.backup.progress import Progress
 from dbaccessor.client import retry
 from dbaccessor.client.aio.database import Connector
 from dbaccessor.client.aio.namespaces import CONTROLLER
@@ -41,14 +43,16 @@ async def stream(
     wanted: Sequence[str],
     listed: Collection[str],
     manifest: Manifest,
+    progress: Progress | None = None,
 ) -> AsyncIterator[bytes]:
     """Yield the archive part by part. Always close the iterator, even after an error. Raises DbAccessorError.
 
     `local_data` is the data directory of this controller, which may be the leader. If a database in `listed` has no
     content yet, its file in the archive is empty. This function adds `index` and `databases` to `manifest`.
     """
+    progress = progress or Progress()
     with _temporary_folder() as folder:
-        content = await _take_with_retries(connector, dialer, local_data, folder)
+        content = await _take_with_retries(connector, dialer, local_data, folder, progress)
         if missing := [name for name in wanted if name not in listed and name not in content.databases]:
             raise errors.NotReady(f"there is no database {missing[0]}")
         entries: list[Entry] = []
@@ -60,9 +64,11 @@ async def stream(
             yield archive.header(name, size)
             with path.open("rb") as file:
                 while part := await asyncio.to_thread(_read_part, file, digest.update):
+                    progress.set(f"writing {name}", file.tell(), size)
                     yield part
             yield archive.padding(size)
             entries.append(Entry(name=name, size=size, sha256=digest.hexdigest(), patches=_patches(path)))
+        progress.set("checking the backup")
         yield archive.ending(msgspec.structs.replace(manifest, index=content.index, databases=tuple(entries)))
 
 
@@ -93,16 +99,18 @@ def _append(file: IO[bytes], part: bytes) -> None:
     files.begin_writing(file.fileno())
 
 
-async def _take_with_retries(connector: Connector, dialer: Dialer, local_data: Path, folder: Path) -> Content:
+async def _take_with_retries(
+    connector: Connector, dialer: Dialer, local_data: Path, folder: Path, progress: Progress
+) -> Content:
     for _ in range(_MAX_RETRIES):
         with contextlib.suppress(log_content.MarkMissing):
-            return await _take(connector, dialer, local_data, folder)
+            return await _take(connector, dialer, local_data, folder, progress)
         for file in folder.iterdir():
             await asyncio.to_thread(file.unlink)
-    return await _take(connector, dialer, local_data, folder)
+    return await _take(connector, dialer, local_data, folder, progress)
 
 
-async def _take(connector: Connector, dialer: Dialer, local_data: Path, folder: Path) -> Content:
+async def _take(connector: Connector, dialer: Dialer, local_data: Path, folder: Path, progress: Progress) -> Content:
     """Write all databases of the cluster into `folder`, as they are now. Raises DbAccessorError or OSError.
 
     First, a transaction marks the end of the backup in the leader's log. Then the leader's files are copied and read.
@@ -130,11 +138,13 @@ async def _take(connector: Connector, dialer: Dialer, local_data: Path, folder: 
         try:
             reader, writer = await dialer.open_stream(leader, "copy")
             try:
-                await data_copy.fetch(reader, copied, lambda _done, _total: None, is_temporary=True)
+                show = functools.partial(progress.set, "copying from the leader")
+                await data_copy.fetch(reader, copied, show, is_temporary=True)
             finally:
                 writer.transport.abort()
         except ConnectionError as error:
             raise errors.NotReady(f"the data of the leader could not be copied: {error}") from error
+    progress.set("reading the raft log")
     return await asyncio.to_thread(_read, copied, folder, mark)
 
 

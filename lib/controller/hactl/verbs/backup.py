@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
+import sys
 from collections.abc import Callable, Iterable
-from contextlib import closing
+from contextlib import closing, redirect_stdout
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Any
 
@@ -15,7 +16,7 @@ from controller.hactl import output, unit_service
 from controller.hactl.output import Format, FormatOption
 from controller.unit import control_client, unix_http
 from controller.unit.failure import Failure
-from dbaccessor.backup import archive, checking
+from dbaccessor.backup import archive, checking, pipes, progress
 from dbaccessor.backup.archive import BadArchive, Manifest
 from dbaccessor.cli import interrupts
 from dbaccessor.support import files
@@ -44,7 +45,15 @@ ForceOption = Annotated[
 
 def backup(
     context: typer.Context,
-    file: Annotated[Path, typer.Argument(help="The archive to write, or with --check to read.", dir_okay=False)],
+    file: Annotated[
+        Path,
+        typer.Argument(
+            help="The archive to write, or with --check to read; - is stdout or stdin.",
+            dir_okay=False,
+            readable=False,
+            allow_dash=True,
+        ),
+    ],
     check: Annotated[bool, typer.Option("--check", help="Only check an archive; needs no controllerd.")] = False,
     namespace: Annotated[
         list[str] | None,
@@ -63,13 +72,16 @@ def backup(
     \b
     Examples:
       hactl backup /root/ha-2026-11-22.tar
+      hactl backup - | gzip > ha.tar.gz
       hactl backup --check /root/ha-2026-11-22.tar
     """
     manifest = _check(file) if check else _write(context.obj, file, namespace, unlisted)
-    output.print_result(format, {"file": str(file), **msgspec.to_builtins(manifest)}, lines(file, manifest, check))
+    name = pipes.input_name(file) if check else pipes.output_name(file)
+    with redirect_stdout(sys.stderr if not check and pipes.is_stream(file) else sys.stdout):
+        output.print_result(format, {"file": str(file), **msgspec.to_builtins(manifest)}, lines(name, manifest, check))
 
 
-def lines(file: Path, manifest: Manifest, checked: bool) -> list[str]:
+def lines(file: Path | str, manifest: Manifest, checked: bool) -> list[str]:
     verb = "is whole" if checked else "written and checked"
     head = (
         f"{file} {verb}: cluster {manifest.cluster_uuid}, epoch {manifest.epoch}, index {manifest.index}, "
@@ -81,14 +93,25 @@ def lines(file: Path, manifest: Manifest, checked: bool) -> list[str]:
 
 def _write(state_dir: Path, file: Path, namespaces: list[str] | None, unlisted: bool) -> Manifest:
     try:
-        with files.replacing(file) as out:
-            _download(state_dir, {"databases": namespaces, "unlisted": unlisted}, out.write)
+        with (
+            pipes.writing(file) as path,
+            files.replacing(path) as out,
+            progress.on_terminal("copying from the leader") as shown,
+        ):
+
+            def write(part: bytes) -> None:
+                out.write(part)
+                shown.set("writing", out.tell())
+
+            _download(state_dir, {"databases": namespaces, "unlisted": unlisted}, write)
             out.flush()
-            manifest = _check(Path(out.name), file.parent)
-            interrupts.defer()
+            shown.set("checking the backup")
+            manifest = _check(Path(out.name), path.parent)
+            if path == file:  # The reader of a stream may take any time.
+                interrupts.defer()
             return manifest
     except OSError as error:
-        raise Failure(f"{file} was not written: {error.strerror or error}") from error
+        raise Failure(f"{pipes.output_name(file)} was not written: {error.strerror or error}") from error
 
 
 def _download(state_dir: Path, wanted: dict[str, Any], write: Callable[[bytes], object]) -> None:
@@ -107,16 +130,26 @@ def _download(state_dir: Path, wanted: dict[str, Any], write: Callable[[bytes], 
 
 def _check(file: Path, scratch: Path | None = None) -> Manifest:
     try:
-        return checking.check(file, scratch)
+        with pipes.reading(file) as path:
+            return checking.check(path, scratch)
     except BadArchive as error:
         raise Failure(str(error)) from error
     except OSError as error:
-        raise Failure(f"{file} cannot be checked: {error.strerror or error}") from error
+        raise Failure(f"{pipes.input_name(file)} cannot be checked: {error.strerror or error}") from error
 
 
 def restore(
     context: typer.Context,
-    file: Annotated[Path, typer.Argument(help="The archive, which may be compressed.", exists=True, dir_okay=False)],
+    file: Annotated[
+        Path,
+        typer.Argument(
+            help="The archive, which may be compressed; - is stdin.",
+            exists=True,
+            dir_okay=False,
+            readable=False,
+            allow_dash=True,
+        ),
+    ],
     into: Annotated[
         Path | None, typer.Option(help="The state directory. Default: this machine's own.", show_default=False)
     ] = None,
@@ -148,7 +181,9 @@ def restore(
     inquiry = Inquiry()
     place = into if into is not None else context.obj
     require_access([place])
+    source = Path(pipes.input_name(file))
     try:
+        file = context.with_resource(pipes.reading(file))
         # Find every reason to refuse before controllerd is stopped. Otherwise the restore's own checksums suffice.
         skims = not (dry_run or unit_service.uses([place]))
         manifest, where = restoring.prepare(
@@ -159,7 +194,7 @@ def restore(
         if dry_run:
             if not new_cluster and _has_models(file):
                 output.warn(UNKNOWN_INSTANCES)
-            _print_plan(file, manifest, where, workers, format)
+            _print_plan(source, manifest, where, workers, format)
             return
         place.mkdir(mode=0o700, parents=True, exist_ok=True)
         interrupts.describe(force_new_cluster.outcome_in(place))
@@ -173,7 +208,7 @@ def restore(
                 progress=output.warn,
                 inquiry=inquiry,
             )
-            text = f"restore {file.name}, made {manifest.made} by {manifest.version}"
+            text = f"restore {source.name}, made {manifest.made} by {manifest.version}"
             events.spool(place, events.new(events.Kind.RESTORE, text, unix_http.actor()))
     except (force_new_cluster.CannotRecover, BadArchive) as error:
         raise Failure(str(error)) from error

@@ -1,4 +1,4 @@
-"""Deliberate bugs in how a restore treats the other members."""
+"""Deliberate bugs in how a restore treats the other members, and in which backups are deleted."""
 
 from mutation.change import Change
 
@@ -6,6 +6,18 @@ _MISTAKES = "tests/functional/dbaccessor/standalone/test_mistakes.py::"
 _SERVING = _MISTAKES + "test_a_restored_member_that_finds_the_others_serving_never_replaces_their_data"
 
 CHANGES = (
+    Change(
+        "--keep deletes another cluster's backups",
+        "dbaccessor.backup.retention:_is_of_cluster",
+        "lambda *_: True",
+        "tests/unit/dbaccessor/backup/test_retention.py::test_other_files_neither_expire_nor_count",
+    ),
+    Change(
+        "--keep deletes a backup that another member has made meanwhile",
+        "dbaccessor.backup.retention:expired",
+        "lambda new, *rest: original(new.with_name('z'), *rest)",
+        "tests/unit/dbaccessor/backup/test_retention.py::test_neither_the_new_backup_nor_a_later_one_expires",
+    ),
     Change(
         "a restore takes a slow member for a stopped one",
         "dbaccessor.network.inquiry:Inquiry.ask",

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import hashlib
 import sqlite3
+import subprocess
+import sys
 import tempfile
 import threading
 from collections.abc import Iterator
@@ -129,3 +131,19 @@ def test_dry_run_warns_about_instances_if_the_backup_has_models(tmp_path: Path, 
 
     assert done.exit_code == 0, done.output
     assert (backup.UNKNOWN_INSTANCES in done.output) == warns
+
+
+def test_a_backup_goes_to_stdout_alone_and_is_read_from_stdin(short: Path, tmp_path: Path):
+    content = empty_archive(tmp_path / "b.tar").read_bytes()
+
+    def hactl(*words: str, stdin: bytes = b"") -> subprocess.CompletedProcess[bytes]:
+        line = [sys.executable, "-m", "controller.cli", "--state-dir", str(short), *words]
+        return subprocess.run(line, input=stdin, capture_output=True, cwd=tmp_path, timeout=100, check=False)
+
+    routes = {("POST", "/backup"): lambda _: (200, "application/x-tar", iter([content]))}
+    with unix_http.serving(short / unix_http.CONTROL, routes):
+        made = hactl("backup", "-")
+
+    assert made.stdout == content
+    assert b"stdout written and checked" in made.stderr
+    assert b"would restore stdin" in hactl("restore", "-", "--into", "new", "--dry-run", stdin=content).stdout

@@ -56,7 +56,7 @@ def test_leader_that_refuses_the_copy_raises_not_ready():
 def test_a_mark_that_a_snapshot_has_overtaken_is_set_three_times_in_an_empty_folder(monkeypatch):
     found = []
 
-    async def take(_connector, _dialer, _local_data, folder):
+    async def take(_connector, _dialer, _local_data, folder, _progress):
         found.append(list(folder.iterdir()))
         (folder / "0.sqlite").touch()
         return log_content.write_marked(folder, folder, 7)
