@@ -1,4 +1,4 @@
-"""`dbaccessor backup`, `restore`, `export`, `import` and `recover`. Most functions return what they did, in words."""
+"""`dbaccessor backup` and `export`. Each prints what it did."""
 
 from __future__ import annotations
 
@@ -6,157 +6,188 @@ import asyncio
 import contextlib
 import dataclasses
 import datetime
-import json
-import os
+import errno
+import signal
+import socket
 import sqlite3
+import sys
 import tempfile
 from collections import defaultdict
-from collections.abc import AsyncGenerator, Iterator, Sequence
-from dataclasses import dataclass
+from collections.abc import AsyncGenerator, Iterator
 from pathlib import Path
 from typing import cast
 
 import msgspec
 
-from dbaccessor import __version__, conf, errors
-from dbaccessor.backup import archive, checking, restoring, sqlite_files, streaming
+from dbaccessor import __version__, errors
+from dbaccessor.backup import archive, checking, pipes, progress, retention, sqlite_files, streaming
 from dbaccessor.backup.archive import Manifest
+from dbaccessor.backup.progress import Progress
 from dbaccessor.backup.recover import force_new_cluster
-from dbaccessor.cli import interrupts, recovery, table
-from dbaccessor.client.aio import namespaces
+from dbaccessor.cli import interrupts
 from dbaccessor.client.aio.leader_check import AsyncLeaderCheck
 from dbaccessor.client.aio.namespaces import Databases
+from dbaccessor.client.connectors import OutsideConnector
+from dbaccessor.client.directory_connector import DirectoryConnector
 from dbaccessor.client.instruments import Namespace
-from dbaccessor.dqlite import native
+from dbaccessor.dqlite import local_node, native
 from dbaccessor.epoch import Epoch
-from dbaccessor.sql import internal_tables
 from dbaccessor.standalone import settings
-from dbaccessor.standalone.program import supervisor
+from dbaccessor.state import backup_times
+from dbaccessor.state.reading import NewerFile, StateReader
 from dbaccessor.support import files
+from dbaccessor.support.sanitize import plain
 
 
-@dataclass(frozen=True)
-class Target:
-    """The options of a restore or an import.
-
-    `member` is the id of the member that gets the data, if its directory does not say so.
-    """
-
-    member: str | None
-    put_aside: bool
-    force: bool
-    new_cluster: bool = False
+def back_up(directory: Path, file: Path) -> None:
+    """Write a backup into a file or a stream."""
+    with _writing(file) as path:
+        manifest = _make(directory, path)
+    _record(directory)
+    _report(file, f"has the databases {_names(manifest)}, and is checked")
 
 
-def back_up(directory: Path, file: Path) -> str:
-    before = files.stamp(file)
-    interrupts.describe(lambda: interrupts.UNCHANGED if files.stamp(file) == before else f"{file} was written")
-    manifest = asyncio.run(_back_up(directory, file, None))
-    return f"{file} has the databases {', '.join(entry.name for entry in manifest.databases)}, and is checked"
+def back_up_into(directory: Path, folder: Path, keep: int) -> None:
+    """Add a backup to a folder. When it is checked and on the disk, delete the cluster's backups beyond `keep`."""
+    if folder.resolve().is_relative_to(directory.resolve()):
+        raise errors.Refused(f"{folder} would be lost with the member's data: name a folder outside of {directory}")
+    began = datetime.datetime.now(datetime.UTC)
+    with _sigterm_as_interrupt(), _work_folder(folder) as work:
+        manifest = _make(directory, work / "backup.tar")
+        file = folder / retention.file_name(began, manifest)
+        interrupts.defer()
+        (work / "backup.tar").rename(file)
+        files.sync(folder)
+    _record(directory)
+    _report(file, f"has the databases {_names(manifest)}, and is checked")
+    for old in retention.expired(file, manifest, keep):
+        try:
+            old.unlink(missing_ok=True)
+        except OSError as error:
+            raise errors.Refused(f"the new backup is good, but {old} cannot be deleted: {error.strerror}") from error
+        print(f"deleted {old}")
 
 
-def check(file: Path) -> str:
-    return f"{file} is whole, and has the databases {', '.join(e.name for e in checking.check(file).databases)}"
+def check(file: Path) -> None:
+    with _sigterm_as_interrupt(), pipes.reading(file) as path, progress.on_terminal("checking the backup"):
+        manifest = checking.check(path)
+    print(f"{pipes.input_name(file)} is whole, and has the databases {_names(manifest)}")
 
 
-def export(directory: Path, file: Path, database: str) -> str:
-    if file.exists():
+def export(source: Path, file: Path, database: str) -> None:
+    """Write one database as a SQLite file. `source` is a member's state directory, or a backup."""
+    if not (pipes.is_stream(source) or source.exists()):
+        raise errors.Refused(f"{source} does not exist: name a member's state directory, or a backup")
+    if file.exists() and not pipes.is_stream(file):
         # A program may have it open, or it may have a write-ahead log that would damage the new content.
         raise errors.Refused(f"{file} exists: name a new file")
-    with tempfile.TemporaryDirectory(prefix=".export-", dir=file.parent) as name:
-        folder = Path(name)
-        asyncio.run(_back_up(directory, folder / "backup.tar", database))
-        unpacked = archive.unpack(folder / "backup.tar", folder)[1][database]
-        try:
-            sqlite_files.make_plain(unpacked)
-        except sqlite3.Error as error:
-            raise errors.Refused(f"{database} cannot be exported: {error}") from error
-        unpacked.chmod(0o600)
-        files.sync(unpacked)
-        interrupts.defer()
-        unpacked.rename(file)
-    return f"{file} is a plain SQLite file with the content of {database}"
+    with _writing(file) as path, _work_folder(path.parent) as work:
+        if source.is_dir():
+            _make(source, work / "backup.tar", database)
+            source = work / "backup.tar"
+        with pipes.reading(source) as backup, progress.on_terminal(f"unpacking {database}"):
+            manifest = _unpack_plain(backup, database, work, path)
+    _report(file, f"is a plain SQLite file with the content of {database} at {plain(manifest.made)}")
 
 
-def restore(directory: Path, file: Path, target: Target) -> str:
-    _prepare(directory, target)
-    interrupts.describe(force_new_cluster.outcome_in(directory))
-    with force_new_cluster.owning([directory]):
-        done = restoring.restore(
-            file,
-            directory,
-            put_aside=target.put_aside,
-            new_cluster=target.new_cluster,
-            force=target.force,
-            progress=lambda _: None,
-            member=target.member,
-            keep_name=True,
-        )
-    counts = [
-        f"{name}: {sum(count for named, count in tables.items() if named not in internal_tables.RESERVED)} rows"
-        for name, tables in done.rows.items()
-        if name != namespaces.CONTROLLER
-    ]
-    next_step = f"start member {done.identity.controller_id} in {directory}, and the others once it runs"
-    return "\n".join([*counts, *done.warnings, next_step])
-
-
-def import_file(directory: Path, file: Path, database: str, cluster: str | None, target: Target) -> str:
-    namespaces.check_name(database)
-    known = force_new_cluster.configuration_of(directory)
-    member = known.controller_id if known else target.member
-    if member is None:
-        raise errors.Refused(f"no member has run in {directory}: add --member with the address of the one that will")
-    cluster = cluster or (known.cluster_uuid if known else settings.DEFAULT_CLUSTER)
-    _prepare(directory, target)
-    with tempfile.TemporaryDirectory(prefix=".import-", dir=directory) as folder:
-        backup = sqlite_files.to_backup(file, database, _manifest(member, cluster, Epoch(0, "")), Path(folder))
-        return restore(directory, backup, target)
-
-
-def recover(request: recovery.Request, *, apply: bool, as_json: bool) -> bool:
-    """Print what is done, or would be. Return False if no directory can be chosen."""
-    result = recovery.apply(request, _taken_over) if apply else recovery.plan(request)
-    if as_json:
-        print(json.dumps(recovery.document(result), indent=2))
-    else:
-        table.print_lines(recovery.lines(result, lambda: "start this member first, and then the others"))
-    return not result.plan.refusal
+def _unpack_plain(backup: Path, database: str, work: Path, file: Path) -> Manifest:
+    manifest, databases = archive.unpack(backup, work, only=database, skims=True)
+    if (unpacked := databases.get(database)) is None:
+        raise errors.NoDatabase(f"the backup has no database {database}: give --database one of {_names(manifest)}")
+    try:
+        sqlite_files.make_plain(unpacked)
+    except sqlite3.Error as error:
+        raise errors.Refused(f"{database} cannot be exported: {error}") from error
+    unpacked.chmod(0o600)
+    files.sync(unpacked)
+    unpacked.rename(file)
+    return manifest
 
 
 @contextlib.contextmanager
-def _taken_over(directories: Sequence[Path]) -> Iterator[None]:
-    for directory in directories:
-        if not directory.is_dir():
-            raise errors.Refused(f"there is no directory {directory}")
-        _prepare(directory, Target(None, put_aside=True, force=False))
-    yield
+def _writing(file: Path) -> Iterator[Path]:
+    """Do `pipes.writing`, and let an interruption say what has become of the file."""
+    if pipes.is_stream(file):
+        interrupts.describe(lambda: "the output may be incomplete, so do not use it")
+    else:
+        before = files.stamp(file)
+        interrupts.describe(lambda: interrupts.UNCHANGED if files.stamp(file) == before else f"{file} was written")
+    with _sigterm_as_interrupt(), pipes.writing(file) as path:
+        yield path
 
 
-def _prepare(directory: Path, target: Target) -> None:
-    _check_user(directory)
-    supervisor.stop_if_unused(directory)
-    directory.mkdir(mode=0o700, parents=True, exist_ok=True)
-    known = force_new_cluster.configuration_of(directory)
-    if known and target.member not in (None, known.controller_id):
-        raise errors.Refused(f"{directory} belongs to member {known.controller_id}, not to {target.member}")
+@contextlib.contextmanager
+def _sigterm_as_interrupt() -> Iterator[None]:
+    """Let SIGTERM act like Ctrl-C, so that a backup that its scheduler stops deletes its temporary files."""
+    with contextlib.ExitStack() as stack:
+        with contextlib.suppress(ValueError):  # Only the main thread handles signals.
+            before = signal.signal(signal.SIGTERM, signal.default_int_handler)
+            stack.callback(signal.signal, signal.SIGTERM, before)
+        yield
 
 
-def _check_user(directory: Path) -> None:
-    """Raise Refused if the service probably runs as another user, and so could not read this process's files."""
-    written = directory / conf.FILE_NAME
-    deciding = next(path for path in (written, directory, *directory.absolute().parents) if path.exists())
-    owner = deciding.stat().st_uid
-    user = os.geteuid()
-    # A folder binds only root: a container's volume is root's, and the service writes there through its group.
-    if owner == user or (user != 0 and deciding != written):
-        return
-    other_way = "" if directory.exists() else f"; or first create {directory} as the service's user"
-    raise errors.Refused(f"run this as the user that owns {deciding}, or the service cannot read the files{other_way}")
+@contextlib.contextmanager
+def _work_folder(within: Path) -> Iterator[Path]:
+    try:
+        folder = tempfile.TemporaryDirectory(prefix=".partial-", dir=within)
+    except OSError as error:
+        raise errors.Refused(f"this user cannot create files in {within}: {error.strerror}") from error
+    with folder as name:
+        yield Path(name)
 
 
-async def _back_up(directory: Path, file: Path, only: str | None) -> Manifest:
+def _report(file: Path, fact: str) -> None:
+    """Print a fact about the output. A stream may be stdout, which must have nothing else."""
+    print(f"{pipes.output_name(file)} {fact}", file=sys.stderr if pipes.is_stream(file) else sys.stdout)
+
+
+def _names(manifest: Manifest) -> str:
+    return ", ".join(entry.name for entry in manifest.databases)
+
+
+def _record(directory: Path) -> None:
+    try:
+        backup_times.record_backup(directory)
+    except OSError as error:
+        problem = f"{directory} cannot be written: {error.strerror}"
+        print(f"dbaccessor: the backup is good, but the metrics will not show it, because {problem}", file=sys.stderr)
+
+
+def _make(directory: Path, file: Path, only: str | None = None) -> Manifest:
+    try:
+        with progress.on_terminal("waiting for the leader") as shown:
+            return asyncio.run(_download(directory, file, only, shown))
+    except OSError as error:
+        if error.errno not in (errno.ENOSPC, errno.EDQUOT):
+            raise
+        remedy = "it needs room for the backup, and as much again for the check"
+        raise errors.Refused(f"no backup was made, because the disk of {file.parent} is full: {remedy}") from error
+
+
+def _connector(directory: Path) -> OutsideConnector:
+    """Return a connector that also works in another container, which shares only the member's volume."""
     connector = settings.parse(directory, None, ()).connector()
+    known = force_new_cluster.configuration_of(directory)
+    if known is None or not known.listen or _is_node_here(directory):
+        return connector
+    # The usual connector would look for this member on the loopback address.
+    return DirectoryConnector(
+        directory, lambda: known.db_bind_addresses, known.dqlite_port, known.cluster_uuid, connector.dialer.keyring
+    )
+
+
+def _is_node_here(directory: Path) -> bool:
+    """Return whether the directory's node runs in this network namespace, to which its abstract socket belongs."""
+    with contextlib.suppress(OSError, NewerFile), socket.socket(socket.AF_UNIX) as stream:
+        if (identity := StateReader(directory).identity()) is not None:
+            stream.setblocking(False)
+            stream.connect("\0" + local_node.bind_address(identity.dqlite_id)[1:])
+            return True
+    return False
+
+
+async def _download(directory: Path, file: Path, only: str | None, shown: Progress) -> Manifest:
+    connector = _connector(directory)
     local_conf = force_new_cluster.configuration_of(directory)
     assert local_conf is not None
     with (
@@ -172,14 +203,14 @@ async def _back_up(directory: Path, file: Path, only: str | None) -> Manifest:
     dialer = dataclasses.replace(
         connector.dialer, caller=dataclasses.replace(caller, controller_id=local_conf.controller_id)
     )
-    manifest = _manifest(local_conf.controller_id, caller.cluster_uuid, caller.epoch)
+    manifest = new_manifest(local_conf.controller_id, caller.cluster_uuid, caller.epoch)
     manifest = msgspec.structs.replace(manifest, port=local_conf.dqlite_port)
-    parts = streaming.stream(connector, dialer, directory, listed if only is None else [only], listed, manifest)
+    parts = streaming.stream(connector, dialer, directory, listed if only is None else [only], listed, manifest, shown)
     async with contextlib.aclosing(cast("AsyncGenerator[bytes, None]", parts)):
         return await streaming.to_file(file, parts)
 
 
-def _manifest(member: str, cluster: str, epoch: Epoch) -> Manifest:
+def new_manifest(member: str, cluster: str, epoch: Epoch) -> Manifest:
     made = datetime.datetime.now(datetime.UTC).isoformat(timespec="seconds")
     library = native.load().version
     return Manifest(

@@ -9,7 +9,7 @@ from pathlib import Path
 from dbaccessor import dbapi, errors
 from dbaccessor.backup.archive import BadArchive
 from dbaccessor.backup.recover.force_new_cluster import CannotRecover
-from dbaccessor.cli import backups, interrupts, member_status, members, recovery, serving, sql
+from dbaccessor.cli import backups, interrupts, member_status, members, recovery, restores, serving, sql
 from dbaccessor.support.sanitize import plain
 from dbaccessor.support.text.reader import Unreadable
 
@@ -50,21 +50,25 @@ def _execute(options: argparse.Namespace) -> int:
         case "recover":
             paths = list(dict.fromkeys([directory, *map(Path, options.more)]))
             request = recovery.Request(paths, options.use, options.into, options.salvage, options.force)
-            return 0 if backups.recover(request, apply=options.apply, as_json=options.format == "json") else _FAILED
+            return 0 if restores.recover(request, apply=options.apply, as_json=options.format == "json") else _FAILED
         case "sql":
             shell = sql.Shell(directory, options.database, may_write=options.write, as_json=options.format == "json")
             shell.run(options.statement)
+        case "backup" if options.check:
+            backups.check(options.file)
+        case "backup" if options.keep:
+            backups.back_up_into(directory, options.file, options.keep)
         case "backup":
-            print(backups.check(options.file) if options.check else backups.back_up(directory, options.file))
+            backups.back_up(directory, options.file)
         case "export":
-            print(backups.export(directory, options.file, options.database))
+            backups.export(directory, options.file, options.database)
         case "restore":
-            print(backups.restore(directory, options.file, _target(options)))
+            print(restores.restore(directory, options.file, _target(options)))
         case _:
-            print(backups.import_file(directory, options.file, options.database, options.cluster, _target(options)))
+            print(restores.import_file(directory, options.file, options.database, options.cluster, _target(options)))
     return 0
 
 
-def _target(options: argparse.Namespace) -> backups.Target:
+def _target(options: argparse.Namespace) -> restores.Target:
     new_cluster = options.command == "restore" and options.new_cluster
-    return backups.Target(options.member, put_aside=options.put_aside, force=options.force, new_cluster=new_cluster)
+    return restores.Target(options.member, put_aside=options.put_aside, force=options.force, new_cluster=new_cluster)

@@ -10,6 +10,7 @@ from typing import Any, Final
 
 from dbaccessor import __version__
 from dbaccessor.standalone import DEFAULT_DATABASE
+from dbaccessor.support.text import spelling
 
 DIRECTORY_VARIABLE: Final = "DBACCESSOR_DIRECTORY"
 # The positional arguments that may follow the directory, in their order.
@@ -57,8 +58,12 @@ def make_parser() -> argparse.ArgumentParser:
     shell.add_argument("--yes", action="store_true", help=argparse.SUPPRESS)  # This shell never asks.
     status.add_argument("--verbose", "-v", action="store_true", help="also show the ids of the cluster and the nodes")
     status.add_argument("--watch", "-w", action="store_true", help="show it every second, until Ctrl-C")
-    backup = add("backup", "Write all databases into one checked file, while the cluster serves.", "the backup")
-    backup.add_argument("--check", action="store_true", help="only check the file; needs no directory")
+    text = "the backup; - for stdout, or with --check for stdin; with --keep, a folder"
+    backup = add("backup", "Write all databases into one checked file, while the cluster serves.", text)
+    either = backup.add_mutually_exclusive_group()
+    either.add_argument("--check", action="store_true", help="only check the file; needs no directory")
+    text = "add the backup to a folder, and then keep only this cluster's newest N backups there"
+    either.add_argument("--keep", type=_positive, metavar="N", help=text)
     recover = add("recover", "Go on with the newest data, as a cluster of one. Stop every member first.")
     recover.add_argument("more", nargs="*", metavar="DIRECTORY", help="copies of other members', or folders in aside/")
     recover.add_argument("--apply", "--yes", action="store_true", help="do it; otherwise only say what would be lost")
@@ -66,8 +71,9 @@ def make_parser() -> argparse.ArgumentParser:
     recover.add_argument("--into", type=Path, metavar="DIRECTORY", help="the state directory for the result")
     recover.add_argument("--salvage", action="store_true", help="also use a damaged log, up to the damage")
     recover.add_argument("--force", action="store_true", help="even if another member has a leader or newer data")
-    restore = add("restore", "Replace all data with a backup. Stop every member first.", "the backup")
-    export = add("export", "Write one database as a plain SQLite file, while the cluster serves.", "a new file")
+    restore = add("restore", "Replace all data with a backup. Stop every member first.", "the backup; - for stdin")
+    text = "Write one database as a plain SQLite file. To read a backup, give it in place of DIRECTORY."
+    export = add("export", text, "a new file; - for stdout")
     load = add("import", "Replace all data with a SQLite file. Stop every member first.", "the SQLite file")
     _add_member_commands(add)
     load.add_argument("--cluster", help="for a new directory: the cluster's name, if it is not the default")
@@ -77,7 +83,7 @@ def make_parser() -> argparse.ArgumentParser:
     for command in (shell, export, load):
         command.add_argument("--database", "--namespace", default=DEFAULT_DATABASE, help="default: %(default)s")
     for command in (restore, load):
-        command.add_argument("--member", help="for a new directory: the id of its member, which is usually its address")
+        command.add_argument("--member", help="for a new directory: the id or the address of its member")
         command.add_argument("--put-aside", action="store_true", help="move the existing data to aside/")
         command.add_argument("--force", action="store_true", help="replace the data of members that may still serve")
     return parser
@@ -105,7 +111,7 @@ def _add_serve_and_ready(commands: Any) -> None:
     what = "Run a member in the foreground. SIGTERM hands over its role, and ends it with status 0."
     variables = "Each argument is also an environment variable, such as DBACCESSOR_DIRECTORY or DBACCESSOR_MEMBERS."
     serve = commands.add_parser("serve", help=what, description=f"{what} {variables}")
-    what = "Exit with 0 if the member serves in a cluster with a quorum. Otherwise say why not, and exit with 1."
+    what = "Exit with 0 if the member has a quorum and a working disk. Otherwise say why not, and exit with 1."
     ready = commands.add_parser("ready", help=what, description=what)
     for command in (serve, ready):
         text = "the member's state directory; default: $DBACCESSOR_DIRECTORY"
@@ -114,6 +120,11 @@ def _add_serve_and_ready(commands: Any) -> None:
         serve.add_argument(f"--{name.replace('_', '-')}", type=kind, default=_variable(name), help=text)
     text = "the databases to create, with commas; default: main"
     serve.add_argument("--database", default=_variable("database") or DEFAULT_DATABASE, help=text)
+    text = "serve /metrics and /livez over HTTP here; the default port is 17667; default: off"
+    serve.add_argument("--metrics-listen", metavar="HOST[:PORT]", default=_variable("metrics_listen"), help=text)
+    text = "how often you make a backup, for the alert about an overdue one; default: no alert"
+    hours = _variable("backup_interval_hours")
+    serve.add_argument("--backup-interval-hours", type=_positive, metavar="N", default=hours, help=text)
     text = f"{', '.join(_LEVELS)}; default: warning"
     serve.add_argument("--log-level", type=_level, default=_variable("log_level") or "warning", help=text)
 
@@ -122,6 +133,13 @@ def _variable(name: str) -> str | None:
     value = os.environ.get(PREFIX + name.upper())
     # Kubernetes sets DBACCESSOR_PORT to a URL if a Service has the name dbaccessor.
     return None if not value or (name == "port" and value.startswith("tcp://")) else value
+
+
+def _positive(text: str) -> int:
+    number = spelling.clean(text)
+    if not number.isdecimal() or int(number) < 1:
+        raise argparse.ArgumentTypeError(f"give a whole number of at least 1, not {text!r}")
+    return int(number)
 
 
 def _level(text: str) -> str:
@@ -165,8 +183,16 @@ def place_positionals(options: argparse.Namespace, rest: list[str]) -> str | Non
     vars(options).update(dict.fromkeys(names), **dict(zip(names, words, strict=False)))
     options.directory = Path(directory)
     options.more = words
-    if "file" in options:
-        options.file = Path(options.file)
-        if options.file.is_dir():
-            return f"{options.file} is a directory: name the file too"
+    return _place_file(options) if "file" in options else None
+
+
+def _place_file(options: argparse.Namespace) -> str | None:
+    """Make a path of `options.file`. Return what is wrong with it, or None."""
+    typed = options.file
+    options.file = Path(typed).absolute() if typed == "./-" else Path(typed)  # A Path drops the dot, and - is a stream.
+    if getattr(options, "keep", None):
+        return None if options.file.is_dir() else f"--keep needs a folder, and {typed} is none: create or mount it"
+    if options.file.is_dir() or typed.endswith("/"):
+        can_keep = options.command == "backup" and not options.check
+        return f"{typed} is a directory: name the file too{', or add --keep N' if can_keep else ''}"
     return None

@@ -17,6 +17,7 @@ from pathlib import Path
 from typing import Final, NoReturn
 
 from dbaccessor import errors
+from dbaccessor.cli import monitoring
 from dbaccessor.cli.grammar import PREFIX, SERVE_OPTIONS
 from dbaccessor.client.aio import namespaces
 from dbaccessor.client.aio.leader_check import AsyncLeaderCheck
@@ -46,7 +47,8 @@ def _refuse_misspelt_variables() -> None:
     A member without its `members` would bootstrap a separate cluster. Other unknown names pass, because Kubernetes sets
     DBACCESSOR_… variables too.
     """
-    known = [name.upper() for name in (*SERVE_OPTIONS, "directory", "database", "log_level")]
+    only_for_serve = ("directory", "database", "log_level", "metrics_listen", "backup_interval_hours")
+    known = [name.upper() for name in (*SERVE_OPTIONS, *only_for_serve)]
     for name in (name.removeprefix(PREFIX) for name in os.environ if name.startswith(PREFIX)):
         for meant in difflib.get_close_matches(name.upper(), known, 1, 0.8):
             if PREFIX + meant not in os.environ:
@@ -64,6 +66,7 @@ def serve(options: argparse.Namespace) -> NoReturn:
     databases = [name.strip() for name in options.database.split(",")]
     for name in databases:
         namespaces.check_name(name)
+    monitored = monitoring.parse(options.metrics_listen, options.backup_interval_hours)
     to_stderr = logging.StreamHandler()
     to_stderr.setLevel(options.log_level)
     logging.basicConfig(format="%(asctime)s %(levelname)s %(name)s: %(message)s", handlers=[to_stderr])
@@ -75,7 +78,7 @@ def serve(options: argparse.Namespace) -> NoReturn:
     with contextlib.ExitStack() as locks:
         _take_directory(parsed.directory, locks)
         (parsed.directory / launcher.CRASH_FILE).unlink(missing_ok=True)  # Clients would take it for this member's.
-        asyncio.run(_run(parsed, parsed.directory, locks, databases))
+        asyncio.run(_run(parsed, parsed.directory, locks, databases, monitored))
 
 
 def _take_directory(directory: Path, locks: contextlib.ExitStack) -> None:
@@ -103,7 +106,13 @@ def _take(directory: Path, name: str, locks: contextlib.ExitStack) -> bool:
     return True
 
 
-async def _run(parsed: Settings, directory: Path, locks: contextlib.ExitStack, databases: list[str]) -> NoReturn:
+async def _run(
+    parsed: Settings,
+    directory: Path,
+    locks: contextlib.ExitStack,
+    databases: list[str],
+    monitored: monitoring.Monitoring | None,
+) -> NoReturn:
     member = Member(parsed, directory, None)
     member.also_waits_for = "the databases are not created yet"
 
@@ -111,6 +120,8 @@ async def _run(parsed: Settings, directory: Path, locks: contextlib.ExitStack, d
         async with asyncio.TaskGroup() as group:
             group.create_task(_create(member, parsed, databases))
             group.create_task(_tell_systemd(member))
+            if monitored is not None:
+                group.create_task(monitoring.serve(monitored, member, directory))
 
     await member.run(locks, sockets.listen(directory, locks), udf_loader.installed(), companion)
 

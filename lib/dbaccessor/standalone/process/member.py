@@ -9,16 +9,19 @@ import os
 import signal
 import socket
 import threading
-from collections.abc import Callable, Collection, Coroutine
+from collections.abc import Callable, Collection, Coroutine, Iterable
 from pathlib import Path
 from typing import NoReturn
 
-from dbaccessor import authority, errors, process
+from prometheus_client.metrics_core import Metric
+
+from dbaccessor import __version__, authority, errors, process
 from dbaccessor.accessor import DbAccessor
 from dbaccessor.conf import BadConf, Changes
 from dbaccessor.dqlite import native
 from dbaccessor.member import watchdog
 from dbaccessor.member.proxy import listener
+from dbaccessor.member.reporting.metrics import Metrics
 from dbaccessor.standalone import messages, sockets
 from dbaccessor.standalone.messages import Ending, Hello, State
 from dbaccessor.standalone.process import bootstrap, member_conf, membership_service
@@ -28,6 +31,7 @@ from dbaccessor.standalone.settings import Settings, unpack
 from dbaccessor.state import socket_server
 from dbaccessor.state.socket_server import Caller
 from dbaccessor.state.store import Store
+from dbaccessor.status import Status
 from dbaccessor.support import ticks
 from dbaccessor.support.text import host_port
 
@@ -94,6 +98,13 @@ class Member:
             return State(self._listens, waits_for=self._wait or "the member starts")
         state = State.of(status)
         return State(listens=True, waits_for=self.also_waits_for) if state.is_ready and self.also_waits_for else state
+
+    def metrics(self, more: Iterable[Metric]) -> bytes:
+        """Return the page for Prometheus. Before the node exists, it shows a member without a leader."""
+        if self._accessor is None or self._accessor._worker is None:
+            status = Status(state="waiting", controller_id=self._settings.listed_id, version=__version__)
+            return Metrics().text(status, more)
+        return self._accessor._worker.metrics.text(self._accessor.describe(), more)
 
     async def run(
         self,

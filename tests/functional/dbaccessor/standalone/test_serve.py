@@ -3,6 +3,7 @@
 import os
 import socket
 import time
+import urllib.request
 
 import pytest
 
@@ -52,10 +53,13 @@ def test_a_member_from_variables_tells_systemd_serves_clients_and_stops_quietly(
         systemd.settimeout(60)
         variables = {"DBACCESSOR_DIRECTORY": str(tmp_path / "a"), "DBACCESSOR_ADDRESS": NETWORK + "1"}
         variables |= {"DBACCESSOR_SERVICE_PORT": "1", "DBACCESSOR_PORT_1_TCP": "tcp://a:1"}  # As Kubernetes sets them.
+        variables["DBACCESSOR_METRICS_LISTEN"] = NETWORK + "1"
         member = serve(**variables, DBACCESSOR_PORT="17700", NOTIFY_SOCKET=str(tmp_path / "notify"))
 
         until(lambda: b"READY=1" in systemd.recv(4096))
         assert is_ready(tmp_path / "a")
+        with urllib.request.urlopen(f"http://{NETWORK}1:17667/metrics", timeout=60) as page:
+            assert b"ha_controller_db_has_leader 1.0" in page.read()
         db = dbaccessor.connect(tmp_path / "a")
         assert db.execute("SELECT 'abc' REGEXP 'b', django_date_extract('year', '2031-01-02')").fetchall() == [
             (1, 2031)
@@ -140,3 +144,10 @@ def test_a_new_member_joins_a_cluster_that_has_quotes_in_its_name(serve, tmp_pat
 
     until(lambda: is_ready(tmp_path / "b"))
     assert dbaccessor.connect(members=second, cluster='"shop"').execute("SELECT 1").scalar() == 1
+
+
+def test_serve_names_a_metrics_port_that_is_taken(serve, tmp_path):
+    with socket.create_server((NETWORK + "1", 17667)):
+        assert serve(tmp_path / "a", "--address", NETWORK + "1", "--metrics-listen", NETWORK + "1").wait(60) == 1
+
+    assert "give --metrics-listen an address of this machine, and a free port" in (tmp_path / "said").read_text()

@@ -60,7 +60,7 @@ CHANGES = (
     ),
     Change(
         "root restores into files that the service cannot read",
-        "dbaccessor.cli.backups:_check_user",
+        "dbaccessor.cli.restores:_check_user",
         "lambda *_: None",
         "tests/unit/dbaccessor/cli/test_members.py::test_root_makes_no_file_where_another_user_runs_the_service",
     ),

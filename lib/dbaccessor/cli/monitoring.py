@@ -1,0 +1,87 @@
+"""The metrics and the liveness probe of `dbaccessor serve`."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import datetime
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Final
+
+import msgspec
+
+from dbaccessor import errors
+from dbaccessor.member.reporting import metrics, metrics_http
+from dbaccessor.standalone.process.member import Member
+from dbaccessor.state import backup_times
+from dbaccessor.state.backup_times import BackupTimes
+from dbaccessor.support.text import host_port, spelling
+
+_DEFAULT_PORT: Final = 17667
+_MAX_INTERVAL_HOURS: Final = 366 * 24
+
+
+@dataclass(frozen=True)
+class Monitoring:
+    """Where the metrics are served, and how often the operator makes a backup. None for `host` means all addresses."""
+
+    host: str | None
+    port: int
+    backup_interval: datetime.timedelta | None
+
+
+def parse(listen: str | None, backup_interval_hours: int | None) -> Monitoring | None:
+    """Return what the two options ask for, None if the metrics are off. Raises Refused."""
+    interval = None
+    if backup_interval_hours is not None:
+        if not 1 <= backup_interval_hours <= _MAX_INTERVAL_HOURS:
+            raise errors.Refused(f"--backup-interval-hours takes a whole number from 1 to {_MAX_INTERVAL_HOURS}")
+        interval = datetime.timedelta(hours=backup_interval_hours)
+    if not (listen := spelling.clean(listen or "")):
+        if interval is not None:
+            raise errors.Refused(
+                "--backup-interval-hours only sets a metric, and makes no backup: add --metrics-listen"
+            )
+        return None
+    is_only_port = listen.startswith(":") and listen[1:].isdigit()
+    try:
+        place = host_port.parse(f"0.0.0.0{listen}" if is_only_port else listen)
+    except host_port.BadAddress as error:
+        raise errors.Refused(f"--metrics-listen takes HOST[:PORT], such as 127.0.0.1:17667: {error}") from None
+    return Monitoring(None if is_only_port else place.host, place.port or _DEFAULT_PORT, interval)
+
+
+async def serve(wanted: Monitoring, member: Member, directory: Path) -> None:
+    """Serve until cancelled, also while the member waits for its cluster. Raises Refused."""
+
+    async def page() -> tuple[str, bytes]:
+        times = await asyncio.to_thread(expected_backups, directory, wanted.backup_interval)
+        return metrics.CONTENT_TYPE, member.metrics(metrics.of_backups(times))
+
+    try:
+        async with metrics_http.serving([wanted.host] if wanted.host else None, wanted.port, page):
+            await asyncio.Event().wait()
+    except OSError as error:
+        raise errors.Refused(
+            f"the metrics cannot be served on {wanted.host or 'every address'}, port {wanted.port}:"
+            f" {error.strerror or error}; give --metrics-listen an address of this machine, and a free port"
+        ) from error
+
+
+def expected_backups(directory: Path, interval: datetime.timedelta | None) -> BackupTimes:
+    """Return when the last backup was made here, and when the next is due.
+
+    The first backup is due one interval after the first call. That time is stored, so that no restart postpones it.
+    """
+    times = backup_times.read(directory)
+    if interval is None:
+        return BackupTimes(times.last)
+    if times.last is not None:
+        return BackupTimes(times.last, times.last + interval)
+    calendar = f"every {interval}"
+    if times.calendar != calendar:
+        times = msgspec.structs.replace(times, due=datetime.datetime.now(datetime.UTC) + interval, calendar=calendar)
+        with contextlib.suppress(OSError):  # A member with a full disk needs its metrics most.
+            backup_times.write(directory, times)
+    return times

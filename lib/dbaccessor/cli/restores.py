@@ -1,0 +1,144 @@
+"""`dbaccessor restore`, `import` and `recover`. Most functions return what they did, in words."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import json
+import os
+import tempfile
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass
+from pathlib import Path
+
+from dbaccessor import conf, errors
+from dbaccessor.backup import pipes, progress, restoring, sqlite_files, target_member
+from dbaccessor.backup.recover import force_new_cluster
+from dbaccessor.cli import backups, interrupts, recovery, table
+from dbaccessor.client.aio import namespaces
+from dbaccessor.epoch import Epoch
+from dbaccessor.sql import internal_tables
+from dbaccessor.standalone import member_names, settings
+from dbaccessor.standalone.program import supervisor
+from dbaccessor.state import reading
+from dbaccessor.support.text import spelling
+
+
+@dataclass(frozen=True)
+class Target:
+    """The options of a restore or an import.
+
+    `member` is the id or the address of the member that gets the data, if its directory does not say so.
+    """
+
+    member: str | None
+    put_aside: bool
+    force: bool
+    new_cluster: bool = False
+
+
+def restore(directory: Path, file: Path, target: Target) -> str:
+    with pipes.reading(file) as backup, progress.on_terminal("asking the other members") as shown:
+        _prepare(directory)
+        interrupts.describe(force_new_cluster.outcome_in(directory))
+        with force_new_cluster.owning([directory]):
+            done = restoring.restore(
+                backup,
+                directory,
+                put_aside=target.put_aside,
+                new_cluster=target.new_cluster,
+                force=target.force,
+                progress=lambda _: None,
+                member=_owner(directory, target.member) or _new_owner(directory, backup, target),
+                keep_name=True,
+                shown=shown,
+            )
+    counts = [
+        f"{name}: {sum(count for named, count in tables.items() if named not in internal_tables.RESERVED)} rows"
+        for name, tables in done.rows.items()
+        if name != namespaces.CONTROLLER
+    ]
+    next_step = f"start member {done.identity.controller_id} in {directory}, and the others once it runs"
+    return "\n".join([*counts, *done.warnings, next_step])
+
+
+def import_file(directory: Path, file: Path, database: str, cluster: str | None, target: Target) -> str:
+    namespaces.check_name(database)
+    if pipes.is_stream(file):  # A SQLite file has no checksum, and even an empty one is valid.
+        raise errors.Refused(
+            f"import cannot tell whether {pipes.input_name(file)} is complete: save it as a file first"
+        )
+    known = force_new_cluster.configuration_of(directory)
+    member = known.controller_id if known else target.member
+    if member is None:
+        raise errors.Refused(f"no member has run in {directory}: add --member with the address of the one that will")
+    cluster = cluster or (known.cluster_uuid if known else settings.DEFAULT_CLUSTER)
+    _prepare(directory)
+    with tempfile.TemporaryDirectory(prefix=".import-", dir=directory) as folder:
+        backup = sqlite_files.to_backup(
+            file, database, backups.new_manifest(member, cluster, Epoch(0, "")), Path(folder)
+        )
+        return restore(directory, backup, target)
+
+
+def recover(request: recovery.Request, *, apply: bool, as_json: bool) -> bool:
+    """Print what is done, or would be. Return False if no directory can be chosen."""
+    result = recovery.apply(request, _taken_over) if apply else recovery.plan(request)
+    if as_json:
+        print(json.dumps(recovery.document(result), indent=2))
+    else:
+        table.print_lines(recovery.lines(result, lambda: "start this member first, and then the others"))
+    return not result.plan.refusal
+
+
+@contextlib.contextmanager
+def _taken_over(directories: Sequence[Path]) -> Iterator[None]:
+    for directory in directories:
+        if not directory.is_dir():
+            raise errors.Refused(f"there is no directory {directory}")
+        _prepare(directory)
+    yield
+
+
+def _prepare(directory: Path) -> None:
+    _check_user(directory)
+    supervisor.stop_if_unused(directory)
+    directory.mkdir(mode=0o700, parents=True, exist_ok=True)
+
+
+def _owner(directory: Path, named: str | None) -> str | None:
+    """Return the id of the member that has run in the directory, if any. Raises Refused if `named` is another one."""
+    if (known := force_new_cluster.configuration_of(directory)) is None:
+        return None
+    if named and _id_of(named, known.db_bind_addresses, known.dqlite_port) != known.controller_id:
+        raise errors.Refused(f"{directory} belongs to member {known.controller_id}, not to {named}")
+    return known.controller_id
+
+
+def _new_owner(directory: Path, backup: Path, target: Target) -> str | None:
+    """Return the id of the member that will run in a new directory, None to keep a stored id. Raises Refused."""
+    if not target.member and (directory / reading.IDENTITY).exists():
+        return None
+    manifest, listed = restoring.read(backup, with_members=not target.new_cluster, skims=True)
+    members = {known.controller_id: known.address for known in listed if known.address}
+    if target.member:
+        return _id_of(target.member, members, manifest.port or settings.Settings.port)
+    return target_member.choose(manifest.controller_id, members, asyncio.run(target_member.on_this_machine(members)))
+
+
+def _id_of(named: str, members: Mapping[str, str], port: int) -> str:
+    """Return the id for a member's id or address. An unknown word is the id of a new member."""
+    return member_names.find(named, members, port) or spelling.clean(named)
+
+
+def _check_user(directory: Path) -> None:
+    """Raise Refused if the service probably runs as another user, and so could not read this process's files."""
+    written = directory / conf.FILE_NAME
+    deciding = next(path for path in (written, directory, *directory.absolute().parents) if path.exists())
+    owner = deciding.stat().st_uid
+    user = os.geteuid()
+    # A folder binds only root: a container's volume is root's, and the service writes there through its group.
+    if owner == user or (user != 0 and deciding != written):
+        return
+    other_way = "" if directory.exists() else f"; or first create {directory} as the service's user"
+    raise errors.Refused(f"run this as the user that owns {deciding}, or the service cannot read the files{other_way}")

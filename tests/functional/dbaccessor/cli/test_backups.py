@@ -1,0 +1,152 @@
+"""`dbaccessor backup`, `export` and `restore` with folders and pipes, and the commands of their page."""
+
+import contextlib
+import os
+import signal
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+import dbaccessor
+from clusters.embedded_members import Members
+from dbaccessor.backup import archive, checking, target_member
+from dbaccessor.cli import entry_point
+from dbaccessor.state import backup_times
+from dbaccessor.support import files
+from system import typed_commands
+
+
+def run(*words):
+    return entry_point.main(list(map(str, words)))
+
+
+def block(heading, number=0):
+    return "\n".join(typed_commands.commands("back-up-members", heading, number))
+
+
+@pytest.fixture
+def directory(alone, empty):
+    return alone.root / "0"
+
+
+@pytest.fixture
+def shell(directory, tmp_path):
+    """Return a function that runs a script of the page, with this test's folders in place of the page's."""
+
+    def shell(script, status=0):
+        script = script.replace("/var/lib/shop", str(directory)).replace("/var/backups/shop", str(tmp_path))
+        environment = {**os.environ, "PATH": f"{Path(sys.executable).parent}:{os.environ['PATH']}"}
+        line = ["bash", "-ec", script]
+        done = subprocess.run(line, cwd=tmp_path, env=environment, capture_output=True, text=True, timeout=200)
+        assert done.returncode == status, done.stderr
+        return done.stdout + done.stderr
+
+    return shell
+
+
+def test_keep_deletes_only_after_the_new_backup_is_durable(directory, tmp_path, monkeypatch):
+    assert run("backup", directory, tmp_path, "--keep", 1) == 0
+    (old,) = tmp_path.iterdir()
+    before = backup_times.read(directory).last
+    synced = {}
+    monkeypatch.setattr(files, "sync", lambda folder: synced.update({folder: sorted(folder.glob("*.tar"))}))
+
+    assert run("backup", directory, tmp_path, "--keep", 1) == 0
+
+    (new,) = tmp_path.iterdir()
+    assert synced[tmp_path] == [old, new]
+    assert backup_times.read(directory).last > before
+
+
+@pytest.mark.parametrize("fault", ["damage", "SIGTERM"])
+def test_a_failed_backup_changes_neither_the_folder_nor_the_metric(directory, tmp_path, monkeypatch, fault):
+    def check(*_):
+        if fault == "SIGTERM":
+            os.kill(os.getpid(), signal.SIGTERM)
+        raise archive.BadArchive("it is damaged")
+
+    assert run("backup", directory, tmp_path, "--keep", 1) == 0
+    (old,) = tmp_path.iterdir()
+    before = backup_times.read(directory)
+    monkeypatch.setattr(checking, "check", check)
+
+    assert run("backup", directory, tmp_path, "--keep", 1) == 1
+
+    assert list(tmp_path.iterdir()) == [old]
+    assert backup_times.read(directory) == before
+
+
+def test_stdout_has_only_the_backup_and_a_closed_pipe_is_no_backup(directory, tmp_path, capfdbinary):
+    assert run("backup", directory, "-") == 0
+    (tmp_path / "sent").write_bytes(sent := capfdbinary.readouterr().out)
+    assert sent.endswith(archive.ending(checking.check(tmp_path / "sent")))
+    assert run("export", tmp_path / "sent", "-") == 0
+    assert capfdbinary.readouterr().out.startswith(b"SQLite format 3")
+    before = backup_times.read(directory)
+
+    reader, writer = os.pipe()
+    os.close(reader)
+    with os.fdopen(writer, "wb"):
+        assert run("backup", directory, f"/dev/fd/{writer}") == 1
+
+    assert b"its reader has closed it" in capfdbinary.readouterr().err
+    assert backup_times.read(directory) == before
+
+
+@pytest.mark.long
+def test_the_commands_for_files_folders_and_pipes_run_as_typed(shell, tmp_path):
+    assert "shop.tar is whole" in shell(block("Make a backup"))
+    assert f"{tmp_path}/backup-" in shell(block("Keep the last backups in a folder"))
+    assert "stdin is whole" in shell(block("Use a pipe"))
+    assert "main.sqlite is a plain SQLite file" in shell(block("Export or import a SQLite file"))
+    assert "schema_patch" in shell(block("Try a backup, or make a staging copy"))
+    assert "stdin is no backup, or its end" in shell("head -c 9000 shop.tar | dbaccessor restore cut -", 1)
+    assert "save it as a file" in shell("true | dbaccessor import cut - --member 127.0.0.1", 1)
+    assert not (tmp_path / "cut").exists()
+    assert "main: 0 rows" in shell("cat shop.tar.gz | dbaccessor restore new /dev/stdin --new-cluster")
+    assert "plain SQLite" in shell("cat shop.tar.gz | dbaccessor export - piped.sqlite")
+    assert "no database maim" in shell("dbaccessor export shop.tar out --database maim", 1)
+
+
+def test_a_wrong_delete_is_undone_as_typed_and_later_writes_stay(shell, alone, directory, tmp_path):
+    with contextlib.closing(alone.connect(autocommit=True)) as db:
+        db.execute("CREATE TABLE orders (id INTEGER PRIMARY KEY, customer, total)")
+        db.execute("INSERT INTO orders VALUES (1, 'ada', 0.1), (2, 'ada', NULL), (3, 'bob', 3)")
+        assert run("backup", directory, tmp_path / "shop.tar") == 0
+        db.execute("DELETE FROM orders WHERE customer = 'ada'")
+        db.execute("UPDATE orders SET total = 4")
+
+        shell(block("Undo a wrong DELETE"))
+        shell(f"python - <<'END'\n{block('Undo a wrong DELETE', 1)}\nEND")
+
+        assert db.execute("SELECT * FROM orders").fetchall() == [(1, "ada", 0.1), (2, "ada", None), (3, "bob", 4)]
+
+
+@pytest.mark.long
+def test_a_restore_into_a_new_volume_asks_for_its_member_and_can_be_corrected(tmp_path, monkeypatch, capsys):
+    async def is_local(_):
+        return False
+
+    with Members(tmp_path, block=82) as members:
+        listed = {f"shop-{n}": address for n, address in enumerate(members.addresses)}
+        members.form(members=listed)
+        members.connect().executescript("CREATE TABLE t AS SELECT 7")
+        assert run("backup", tmp_path / "0", tmp_path / "b.tar") == 0
+        members.kill(0, 1, 2)
+        dbaccessor.close_all()
+        for n in "012":
+            (tmp_path / n).rename(tmp_path / f"lost-{n}")
+        restore = "restore", tmp_path / "1", tmp_path / "b.tar"
+
+        with monkeypatch.context() as elsewhere:
+            elsewhere.setattr(target_member, "_is_local", is_local)
+            assert run(*restore) == 1
+        assert "add --member" in capsys.readouterr().err
+        assert run(*restore) == 0
+        assert "start member shop-0" in capsys.readouterr().out
+        assert run(*restore, "--put-aside", "--member", members.addresses[1]) == 0
+        members.form(members=listed)
+
+        assert members.connect().execute("SELECT * FROM t").scalar() == 7
