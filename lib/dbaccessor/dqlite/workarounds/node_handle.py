@@ -32,7 +32,7 @@ _MAX_OBJECT_BYTES = 1 << 16
 # Two valid pairs of snapshot settings, which no other field of a node object is likely to hold.
 _MARKS = ((0x1A2B3C4D, 0x5E6F7081), (0x2B3C4D5E, 0x6F708192))
 # The messages of failed `dqlite_node_create` calls. Such a failure can corrupt memory, so this process creates no more
-# nodes afterwards. See docs/reference/libdqlite.md.
+# nodes afterwards. See docs/contribute/workarounds.md.
 _failures: list[str] = []
 
 
