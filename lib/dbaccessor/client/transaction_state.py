@@ -32,10 +32,12 @@ class TransactionState:
     sent_pragmas: dict[str, int | str] = field(default_factory=dict)
     has_inserted: bool = False
     """Whether the connection's last insert belongs to it, so that the leader knows `last_insert_rowid()`."""
-    began_with_ddl: bool = False
-    """Whether DDL has begun it, for which sqlite3 would have begun no transaction."""
+    began_with_savepoint: bool = False
+    """Whether the connection has begun it for a SAVEPOINT, at whose RELEASE sqlite3 would commit."""
+    stored_by_sqlite3: str | None = None
+    """Names the work that sqlite3 would have stored without a commit, for the warning at a rollback."""
     has_only_ddl: bool = False
-    """Whether sqlite3 would have begun none for its later statements either."""
+    """Whether it has only DDL and queries, for which sqlite3 would have begun no transaction."""
     has_temporary: bool = False
     """Whether it has created a temporary table, view or trigger."""
     hidden_names: frozenset[str] = frozenset()

@@ -62,7 +62,7 @@ def connect(
     if like_sqlite3:
         factory = _like_sqlite3(factory)
         timeout = _SQLITE3_TIMEOUT_SECONDS if timeout is None else timeout
-    elif sqlite3.Connection in getattr(factory, "__mro__", ()):
+    elif _opens_file(factory):
         raise exceptions.NotSupportedError("`factory` would open a file: derive it from dbaccessor.dbapi.Connection")
     lock_seconds = wait_seconds if timeout is None else max(0.0, timeout)
 
@@ -91,6 +91,11 @@ def connect(
     )
     connection._check_open()
     return connection
+
+
+def _opens_file(factory: object) -> bool:
+    bases = [base for base in getattr(factory, "__mro__", ()) if base in (Connection, sqlite3.Connection)]
+    return bases[:1] == [sqlite3.Connection]
 
 
 def _like_sqlite3(factory: Callable[..., Connection]) -> Callable[..., Connection]:

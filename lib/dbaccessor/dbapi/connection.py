@@ -40,10 +40,12 @@ _PLAIN_QUERY: Final = re.compile(
 )
 _SCHEMA_WITH_LIKE: Final = "SELECT name, sql FROM sqlite_schema WHERE instr(lower(sql), 'like')"
 _STORED_LIKE: Final = "PRAGMA case_sensitive_like cannot apply to the LIKE in {}, which all connections share: use GLOB"
-_LOST_DDL: Final = (
-    "a connection has ended without commit(), so its changes are rolled back. DDL had begun their transaction, which it"
-    ' does not in sqlite3: call commit(), or connect with isolation_level=""'
+_LOST_WORK: Final = (
+    "a transaction has ended without commit(), so %s is rolled back, which sqlite3 would have stored: call commit(), or"
+    " connect with like_sqlite3=True"
 )
+# sqlite3 begins a transaction only for a statement whose first word is one of these, and so not for `WITH … INSERT`.
+CHANGES_ROWS: Final = re.compile(r"(?:\s|--[^\n]*|/\*.*?\*/)*+(?:INSERT|UPDATE|DELETE|REPLACE)", re.I | re.DOTALL)
 _INTERRUPTED: Final = (
     "this call has interrupted another one on the same connection, and nothing was done: in a signal handler, only set"
     " a flag, or raise an exception"
@@ -272,7 +274,7 @@ class Connection(Extensions):
                 if self._local is not None:
                     self._local.close_results()
                 if not was_closed and not self._transactions.is_waiting:  # Otherwise `exclusive` rolls back.
-                    self._warn_of_lost_ddl()
+                    self._warn_of_lost_work()
                     self._transactions.wait_for(self._session.roll_back)
 
     def __enter__(self) -> Connection:
@@ -291,7 +293,7 @@ class Connection(Extensions):
 
     def __del__(self) -> None:
         if self._pid == os.getpid():
-            self._warn_of_lost_ddl()
+            self._warn_of_lost_work()
             self._session.abandon()
 
     # The methods for `Cursor`.
@@ -426,6 +428,8 @@ class Connection(Extensions):
         if transaction.has_only_ddl and statement.verb == "BEGIN":
             # sqlite3 has committed the DDL. If that has failed here, a repeated BEGIN fails too.
             self.commit()
+        if transaction.began_with_savepoint and statement.verb == "RELEASE":
+            transaction.stored_by_sqlite3 = "a released savepoint"
         transaction.has_only_ddl &= transaction.is_open and (is_ddl or statement.kind is Kind.READ)
         if transaction.is_open or in_script or self.commits_each_write or statement.kind is Kind.CONTROL:
             return
@@ -433,14 +437,23 @@ class Connection(Extensions):
         if self.serializable or (statement.counts_rows if only_for_rows else statement.kind is not Kind.READ):
             self._trace(f"BEGIN {self.isolation_level or ''}")
             self._transactions.begin()
-            is_default = self._autocommit == LEGACY_TRANSACTION_CONTROL and not self.serializable
-            transaction = self._session.transaction
-            # One line, so that an exception cannot come between the two.
-            transaction.has_only_ddl = transaction.began_with_ddl = is_ddl and is_default
+            if self._autocommit == LEGACY_TRANSACTION_CONTROL and not self.serializable:
+                self._note_first(statement, is_ddl=is_ddl)
 
-    def _warn_of_lost_ddl(self) -> None:
-        if self.in_transaction and self._session.transaction.began_with_ddl:
-            log.warning(_LOST_DDL)
+    def _note_first(self, statement: Statement, *, is_ddl: bool) -> None:
+        """Note if a statement has begun a transaction, which it would not do in sqlite3."""
+        transaction = self._session.transaction
+        if is_ddl:
+            transaction.stored_by_sqlite3 = "its DDL"
+            transaction.has_only_ddl = True
+        elif statement.kind is Kind.SAVEPOINT:
+            transaction.began_with_savepoint = True
+        elif not CHANGES_ROWS.match(statement.sql):
+            transaction.stored_by_sqlite3 = "a write that begins with WITH"
+
+    def _warn_of_lost_work(self) -> None:
+        if self.in_transaction and (work := self._session.transaction.stored_by_sqlite3):
+            log.warning(_LOST_WORK, work)
 
     def _run_batches(self, statement: Statement, many: Iterable[Parameters]) -> int:
         batch = batching.Batch(statement, self._transactions.run, foreign_keys=self._session.foreign_keys)
@@ -482,6 +495,8 @@ class Connection(Extensions):
     def _end(self, verb: str) -> None:
         if self.in_transaction:
             self._trace(verb)
+        if verb == "ROLLBACK":
+            self._warn_of_lost_work()
         self._transactions.control(verb, verb)
 
 

@@ -8,14 +8,11 @@ from typing import Final, TypeVar
 
 from dbaccessor import errors
 from dbaccessor.dbapi import exceptions
-from dbaccessor.dbapi.connection import LEGACY_TRANSACTION_CONTROL, Connection, exclusive
+from dbaccessor.dbapi.connection import CHANGES_ROWS, LEGACY_TRANSACTION_CONTROL, Connection, exclusive
 from dbaccessor.dqlite.protocol.results import Result
 from dbaccessor.sql import statements
 from dbaccessor.sql.parameters import Parameters
 from dbaccessor.sql.statements import Kind, Statement
-
-# sqlite3 looks only at the first word, so `WITH … INSERT` begins no transaction.
-_CHANGES_ROWS: Final = re.compile(r"(?:\s|--[^\n]*|/\*.*?\*/)*+(?:INSERT|UPDATE|DELETE|REPLACE)", re.I | re.DOTALL)
 
 _T = TypeVar("_T")
 
@@ -92,7 +89,7 @@ class Sqlite3Rules(Connection):
 
     def _begins_transaction(self, sql: object) -> bool:
         is_implicit = self._autocommit == LEGACY_TRANSACTION_CONTROL and self._level is not None
-        return is_implicit and isinstance(sql, str) and _CHANGES_ROWS.match(sql) is not None
+        return is_implicit and isinstance(sql, str) and CHANGES_ROWS.match(sql) is not None
 
     @exclusive
     def _after_begin(self, sql: str, run: Callable[[], _T]) -> _T:
@@ -124,7 +121,7 @@ class Sqlite3Rules(Connection):
         if statement.kind is Kind.CONTROL:
             if statement.verb != "BEGIN":
                 self._require_transaction(statement.verb)
-        elif self.serializable and not (in_script or self.commits_each_write):
+        elif self.serializable and (self.in_transaction or not (in_script or self.commits_each_write)):
             self._lock_at_next_statement()
         self._session.transaction.wants_lock = statement.kind is Kind.WRITE
 

@@ -6,6 +6,7 @@ Its other scheme, `sqlite+dbaccessor`, is for programs that choose their SQL by 
 from __future__ import annotations
 
 import functools
+import sqlite3
 from collections.abc import Callable
 from typing import Any, Final
 
@@ -32,8 +33,20 @@ _ARGUMENTS: Final[dict[str, Callable[[str], object]]] = {
     **dict.fromkeys(("port", "network_latency_ms", "max_value_mib", "detect_types", "cached_statements"), int),
     **dict.fromkeys(("start_seconds", "wait_seconds", "statement_seconds", "idle_seconds", "timeout"), float),
     "stale_seconds": float,
-    **dict.fromkeys(("foreign_keys", "check_same_thread", "local_reads"), _boolean),
+    **dict.fromkeys(("foreign_keys", "check_same_thread", "local_reads", "like_sqlite3"), _boolean),
 }
+
+
+class _Connection(dbapi.Connection, sqlite3.Connection):  # type: ignore[misc]
+    """A connection that passes for one of sqlite3, because many listeners switch foreign keys on only for those.
+
+    The part that is written in C is never initialized, and so cannot open any file.
+    """
+
+
+def _as_integer(number: str) -> str:
+    """Return SQL for a whole number as an integer. For sqlite3, SQLAlchemy replaces `floor` by Python's."""
+    return f"iif({number} BETWEEN -9e18 AND 9e18, CAST({number} AS INTEGER), {number})"
 
 
 class _Compiler(SQLiteCompiler):
@@ -43,13 +56,20 @@ class _Compiler(SQLiteCompiler):
         self.locks = True
         return ""
 
+    def visit_floor_func(self, function: Any, **kw: Any) -> str:
+        return _as_integer(f"floor{self.function_argspec(function, **kw)}")
+
+    def visit_floordiv_binary(self, binary: Any, operator: Any, **kw: Any) -> str:
+        sql: str = super().visit_floordiv_binary(binary, operator, **kw)
+        return _as_integer(sql) if sql.startswith("FLOOR(") else sql
+
 
 class _Context(SQLiteExecutionContext):
     def pre_exec(self) -> None:
         """SQLite has no FOR UPDATE. Such a query begins the transaction, and so runs under the write lock."""
         connection = self.cursor.connection
-        if getattr(self.compiled, "locks", False) and not (connection.in_transaction or connection.commits_each_write):
-            connection.execute("BEGIN")  # This sends nothing, so it does not block an event loop.
+        if getattr(self.compiled, "locks", False) and (connection.in_transaction or not connection.commits_each_write):
+            connection._lock_at_next_statement()  # This sends nothing, so it does not block an event loop.
 
     def create_server_side_cursor(self) -> Any:
         return self.create_default_cursor()
@@ -96,6 +116,8 @@ class Dialect(SQLiteDialect):
         return AsyncDialect
 
     def connect(self, *cargs: Any, **cparams: Any) -> Any:
+        if not cparams.get("like_sqlite3"):
+            cparams.setdefault("factory", _Connection)
         connection = dbapi.connect(*cargs, **cparams)
         connection.named_rows = False
         return connection
@@ -128,7 +150,10 @@ class Dialect(SQLiteDialect):
 
     def set_isolation_level(self, dbapi_connection: Any, level: str) -> None:
         connection = self.get_driver_connection(dbapi_connection)
-        connection.autocommit = level == "AUTOCOMMIT" or dbapi.LEGACY_TRANSACTION_CONTROL
+        if connection.like_sqlite3:
+            connection.isolation_level = None if level == "AUTOCOMMIT" else ""
+        else:
+            connection.autocommit = level == "AUTOCOMMIT" or dbapi.LEGACY_TRANSACTION_CONTROL
         connection.serializable = level == "SERIALIZABLE"
 
     def detect_autocommit_setting(self, dbapi_conn: Any) -> bool:

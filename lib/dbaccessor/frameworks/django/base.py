@@ -158,7 +158,10 @@ class DatabaseWrapper(base.DatabaseWrapper):
 
     def _set_autocommit(self, autocommit: bool) -> None:
         with self.wrap_database_errors:
-            self.connection.autocommit = autocommit
+            if self.connection.like_sqlite3:  # There, `autocommit` would turn commit() and rollback() off.
+                self.connection.isolation_level = None if autocommit else ""
+            else:
+                self.connection.autocommit = autocommit
 
     def _start_transaction_under_autocommit(self) -> None:
         mode = self.settings_dict["OPTIONS"].get("transaction_mode")

@@ -208,6 +208,35 @@ class NestedBlock(WriteInTransaction):
             self.insert("c")
 
 
+class ReadThenWrite(Story):
+    """With sqlite3's `autocommit=False`, a transaction is always open, and reads from a snapshot at first."""
+
+    whole = "a"
+    outcomes = ("", "a")
+
+    def connect(self, members):
+        return members.connect(autocommit=True, like_sqlite3=True)
+
+    def prepare(self):
+        self.db.autocommit = False
+
+    def call(self):
+        assert self.db.execute("SELECT part FROM entry WHERE key = ?", [self.key]).fetchall() == []
+        self.db.execute("SAVEPOINT early")
+        self.insert("a")
+        self.db.commit()
+
+    def go_on(self):
+        with contextlib.suppress(dbapi.Unavailable):
+            self.insert("never committed")
+        self.db.rollback()
+        self.db.autocommit = True
+
+    def read_under_lock(self, db):
+        with db.transaction():
+            return "".join(part for (part,) in db.execute("SELECT part FROM entry WHERE key = ?", [self.key]))
+
+
 class Block(Story):
     whole = "ab"
     outcomes = ("", "ab")
@@ -297,6 +326,7 @@ STORIES = [
     Replay,
     Commit,
     NestedBlock,
+    ReadThenWrite,
     Block,
     FailingBlock,
     ConnectionAsBlock,

@@ -40,6 +40,21 @@ if not (child := os.fork()):
     os._exit(0)
 assert os.waitpid(child, 0)[1] == 0 and ask("SELECT a FROM t") == [("child",)]
 """
+LIKE_SQLITE3 = """
+options.update(like_sqlite3=True, transaction_mode=None)
+other = connection.Database.connect(**json.loads(sys.argv[1]), autocommit=True)
+ask("CREATE TABLE t (a)")
+with transaction.atomic():
+    assert ask("SELECT a FROM t") == []
+    other.execute("INSERT INTO t VALUES (1)")
+    assert ask("SELECT a FROM t") == []
+with transaction.atomic():
+    with transaction.atomic():
+        ask("DELETE FROM t")
+        transaction.set_rollback(True)
+    ask("INSERT INTO t VALUES (2)")
+assert other.execute("SELECT a FROM t").fetchall() == [(1,), (2,)]
+"""
 LARGE_TABLE = """
 from dbaccessor.dqlite.workarounds import size_limits
 from dbaccessor.frameworks.django import schema
@@ -80,6 +95,7 @@ assert ask("SELECT * FROM app_note") == [(1, 1, "5%", 0)]
     "story",
     [
         pytest.param(OPTIONS_AND_FORK, id="options of SQLite apply, and a fork gets its own connection"),
+        pytest.param(LIKE_SQLITE3, id="with like_sqlite3, a block reads from a snapshot"),
         pytest.param(LARGE_TABLE, id="a large table gains a field in place, and is never copied in vain"),
     ],
 )

@@ -2,7 +2,9 @@
 
 import asyncio
 import datetime
+import sqlite3
 import tomllib
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import pytest
@@ -188,3 +190,115 @@ def test_a_failed_commit_does_not_fail_the_next_user_of_its_pooled_connection(en
 
     with engine.begin() as connection:
         assert connection.exec_driver_sql("SELECT count(*) FROM item").scalar() == 2
+
+
+LIKE_SQLITE3 = "&like_sqlite3=true"
+both_urls = pytest.mark.parametrize("option", ["", LIKE_SQLITE3])
+
+
+@pytest.fixture
+def second_engine(engine, url, option):
+    made = sa.create_engine(url + option)
+    yield made
+    made.dispose()
+
+
+def begin_explicitly(engine):
+    """Follow SQLAlchemy's advice for savepoints on SQLite."""
+    sa.event.listen(engine, "connect", lambda driver, _: setattr(driver, "isolation_level", None))
+    sa.event.listen(engine, "begin", lambda connection: connection.exec_driver_sql("BEGIN"))
+
+
+@both_urls
+def test_a_listener_for_sqlite3_switches_foreign_keys_on(second_engine):
+    @sa.event.listens_for(second_engine, "connect")
+    def prepare(driver, _):
+        if isinstance(driver, sqlite3.Connection):
+            driver.cursor().execute("PRAGMA foreign_keys = ON")
+
+    with second_engine.begin() as connection:
+        connection.execute(sa.delete(Shop))
+
+    assert count_items(second_engine) == 0
+
+
+def drop_table(connection):
+    connection.exec_driver_sql("DROP TABLE item")
+
+
+def delete_after_with(connection):
+    connection.exec_driver_sql("WITH unused AS (SELECT 1) DELETE FROM item")
+
+
+def delete_nested(connection):
+    with connection.begin_nested():
+        connection.execute(sa.delete(Item))
+
+
+@both_urls
+@pytest.mark.parametrize("remove_items", [drop_table, delete_after_with, delete_nested])
+def test_what_sqlite3_stores_without_a_commit_is_stored_or_reported(second_engine, option, remove_items, caplog):
+    with second_engine.connect() as connection:
+        remove_items(connection)
+    Base.metadata.create_all(second_engine)
+
+    assert count_items(second_engine) == (0 if option else 2)
+    assert ("sqlite3 would have stored" in caplog.text) == (not option)
+
+
+def test_an_ordinary_rollback_gives_no_warning(engine, caplog):
+    with engine.connect() as connection:
+        connection.execute(sa.delete(Item))
+        delete_nested(connection)
+
+    assert "sqlite3 would have stored" not in caplog.text
+
+
+@pytest.mark.parametrize("option", [LIKE_SQLITE3])
+def test_a_reader_keeps_its_snapshot_and_blocks_no_writer(second_engine):
+    begin_explicitly(second_engine)
+    with second_engine.connect() as reader:
+        before = reader.execute(sa.select(Item)).all()
+        with second_engine.begin() as writer:
+            writer.execute(sa.delete(Item))
+
+        assert count_items(second_engine) == 0
+        assert reader.execute(sa.select(Item)).all() == before
+
+
+@both_urls
+def test_concurrent_transactions_that_read_under_the_lock_all_commit(second_engine, option):
+    begin_explicitly(second_engine)
+    newest = sa.select(sa.func.max(Item.id))
+
+    def add_item(_):
+        with second_engine.begin() as connection:
+            number = connection.scalar(newest.with_for_update() if option else newest)
+            connection.execute(sa.insert(Item).values(id=number + 1, shop_id=1))
+
+    with ThreadPoolExecutor(5) as threads:
+        list(threads.map(add_item, range(30)))
+
+    assert count_items(second_engine) == 32
+
+
+def test_an_async_engine_takes_like_sqlite3(engine, url):
+    async def use():
+        second = create_async_engine(url + LIKE_SQLITE3)
+        async with AsyncSession(second) as session:
+            session.add(Item(shop_id=1))
+            await session.commit()
+            await session.execute(sa.delete(Item))
+        await second.dispose()
+
+    asyncio.run(use())
+
+    assert count_items(engine) == 3
+
+
+def test_floor_gives_an_integer_as_with_sqlite3(engine):
+    floor = sa.func.floor
+    with engine.connect() as connection:
+        row = connection.execute(sa.select(floor(-2.5), sa.literal(5.5) // 2, floor(1e30), floor(None))).one()
+
+    assert repr(tuple(row)) == "(-3, 2, 1e+30, None)"

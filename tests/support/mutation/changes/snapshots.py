@@ -27,4 +27,10 @@ CHANGES = (
         "lambda self: Journal()",
         f"{_TESTS}::test_a_replay_checks_what_the_snapshot_had_read",
     ),
+    Change(
+        "overlapping snapshots keep the checkpoint away",
+        "dbaccessor.client.sync.snapshot:_ADMIT",
+        'Query("SELECT 0")',
+        f"{_TESTS}::test_overlapping_readers_cost_no_leader[0.3-120]",
+    ),
 )

@@ -113,7 +113,7 @@ def test_ddl_that_sqlite3_would_have_kept_is_not_lost_in_silence(connect, caplog
     for call in (*calls, end):
         getattr(db, call)()
 
-    assert ('connect with isolation_level=""' in caplog.text) == warns
+    assert ("its DDL is rolled back" in caplog.text) == warns
 
 
 def test_no_temporary_object_ends_unnoticed(db):
