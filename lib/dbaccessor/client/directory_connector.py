@@ -9,7 +9,8 @@ from pathlib import Path
 from dbaccessor import errors
 from dbaccessor.client.following_connector import FollowingConnector
 from dbaccessor.epoch import Epoch
-from dbaccessor.network.handshake import Answer
+from dbaccessor.network import processes
+from dbaccessor.network.handshake import Answer, Program
 from dbaccessor.network.tls.tls_contexts import Keyring
 from dbaccessor.state.identity import Identity, controller_of, withdrawal
 from dbaccessor.state.reading import NewerFile, StateReader
@@ -32,11 +33,14 @@ class DirectoryConnector(FollowingConnector):
         super().__init__(addresses, port, cluster, keyring)
         self._store = StateReader(directory)
         self._identity: Identity | None = None
+        self._process = processes.current()
 
     def _addresses_to_ask(self) -> Iterable[str]:
         # Keep the last identity while there is none: a member that rejoins under a new Dqlite id stays in its cluster.
         with contextlib.suppress(OSError, NewerFile):
             self._identity = self._store.identity() or self._identity
+        if self._identity is not None and self._process is not None:
+            self.dialer.program = Program(self._identity.name, self._process)
         return super()._addresses_to_ask()
 
     def _no_leader(self, reason: str = "") -> errors.NotReady:

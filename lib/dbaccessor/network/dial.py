@@ -16,7 +16,7 @@ import msgspec
 from dbaccessor.conf import Changes
 from dbaccessor.dqlite import local_node
 from dbaccessor.network import handshake, lookup, peer_user
-from dbaccessor.network.handshake import Answer, Hello, MembershipRequest, Outcome, Purpose, newer_epoch
+from dbaccessor.network.handshake import Answer, Hello, MembershipRequest, Outcome, Program, Purpose, newer_epoch
 from dbaccessor.network.lookup import Endpoint, family
 from dbaccessor.network.tls import tls_contexts
 from dbaccessor.network.tls.cert_files import BadCredentials
@@ -138,6 +138,7 @@ class Dialer:
     process: str = ""
     barred: tuple[str, ...] = ()
     hides_epoch: bool = False
+    program: Program | None = None  # As in a Hello.
     _seen: dict[str, float] = field(default_factory=dict)
 
     @property
@@ -156,7 +157,9 @@ class Dialer:
         """Return the frame for this Hello, which then also says where and in which process the caller runs."""
         if self.hides_epoch:
             hello = msgspec.structs.replace(hello, cluster_uuid="", epoch=None, dropped=())
-        return handshake.encode(msgspec.structs.replace(hello, address=self.address, process=self.process))
+        return handshake.encode(
+            msgspec.structs.replace(hello, address=self.address, process=self.process, program=self.program)
+        )
 
     def saw(self, controller_id: str) -> None:
         """Record that this controller was reached just now."""

@@ -15,6 +15,7 @@ certificate.
 | copy | the node's snapshot and log (`dbaccessor.dqlite.workarounds.data_copy`), under the same conditions |
 | membership | one Outcome, when the MembershipRequest in the Hello is done |
 | drain | one byte, when the open transactions have finished (`dbaccessor.member.proxy.drain`) |
+| program | the caller sends a Program, and gets reports of one byte (`dbaccessor.member.proxy.busy_programs`) |
 
 Any other purpose is refused (`dbaccessor.member.proxy.admission`). So a newer version must still work if an older
 version refuses a new purpose.
@@ -30,6 +31,7 @@ import msgspec
 from dbaccessor.conf import Changes
 from dbaccessor.dqlite.local_node import MemberFact
 from dbaccessor.dqlite.raft.entries import Entry, LastEntry
+from dbaccessor.network.processes import Process
 from dbaccessor.network.tls.tls_contexts import Peer
 from dbaccessor.state.identity import Epoch
 from dbaccessor.status import Workers
@@ -42,7 +44,7 @@ HANDSHAKE = b"\x16"
 # The largest frame accepted, in bytes. Ours stay below it: with a hundred members, an Answer has about 10 kB.
 MAX_FRAME = 256 * 1024
 
-Purpose = Literal["identity", "raft", "client", "terms", "read-index", "copy", "membership", "drain"]
+Purpose = Literal["identity", "raft", "client", "terms", "read-index", "copy", "membership", "drain", "program"]
 PURPOSES: Final = frozenset(get_args(Purpose))
 CLIENT_PURPOSES: Final = ("client", "terms", "read-index")
 
@@ -66,13 +68,21 @@ class MembershipRequest(msgspec.Struct, frozen=True, rename="kebab", kw_only=Tru
     generation: int = 0
 
 
+class Program(msgspec.Struct, frozen=True):
+    """A client's process, and the raft name of the member on its machine."""
+
+    member: str
+    process: Process
+
+
 class Hello(msgspec.Struct, frozen=True, rename="kebab", kw_only=True):
     """The caller's message. `target` is the raft name of the node to reach, "" if the caller does not know it yet.
 
     A caller of another version may send a `purpose` that this version does not know. `entry` is the index of the log
     entry that the Answer must describe, or 0. `token` names a client's connection, so that the proxy can interrupt its
     query when the connection ends (`dbaccessor.dqlite.workarounds.interrupts`). `absence` announces that the caller
-    is about to stop (`dbaccessor.status.Absence`). The remaining fields are as in an Answer.
+    is about to stop (`dbaccessor.status.Absence`). `program` is set by a client that has a member on its machine.
+    The remaining fields are as in an Answer.
     """
 
     purpose: str
@@ -85,6 +95,7 @@ class Hello(msgspec.Struct, frozen=True, rename="kebab", kw_only=True):
     entry: int = 0
     token: int = 0
     absence: str = ""
+    program: Program | None = None
     address: str = ""
     process: str = ""
     dropped: tuple[str, ...] = ()
@@ -182,10 +193,10 @@ class Outcome(msgspec.Struct, frozen=True):
     reason: str
 
 
-_T = TypeVar("_T", Hello, Answer, Outcome)
+_T = TypeVar("_T", Hello, Answer, Outcome, Program)
 
 
-def encode(frame: Hello | Answer | Outcome) -> bytes:
+def encode(frame: Hello | Answer | Outcome | Program) -> bytes:
     body = msgspec.json.encode(frame)
     return HEADER.pack(MAGIC, len(body)) + body
 

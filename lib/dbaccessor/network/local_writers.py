@@ -20,7 +20,7 @@ from dbaccessor.dqlite.workarounds import draining
 
 # Any thread may copy this set without a lock, because Python copies a set in one step.
 writers: set[LocalWriter] = set()
-_slow_queries: set[LocalWriter] = set()
+_other_work: set[LocalWriter] = set()
 # The raft names of this process's nodes on which new transactions must wait.
 draining_nodes: set[str] = set()
 _POLL_SECONDS = 0.01
@@ -78,16 +78,16 @@ def writing() -> Iterator[LocalWriter]:
 
 
 @contextlib.contextmanager
-def querying_slowly(member: str) -> Iterator[None]:
-    """List a slow query of this member's program while the block runs."""
-    query = LocalWriter(member=member, activity=Activity.READING)
-    _slow_queries.add(query)
+def delaying_stop(member: str) -> Iterator[None]:
+    """Make a planned stop of this member wait for the block, as it would for a read-only transaction."""
+    work = LocalWriter(member=member, activity=Activity.READING)
+    _other_work.add(work)
     try:
         yield
     finally:
-        _slow_queries.discard(query)
+        _other_work.discard(work)
 
 
 def of_member(name: str) -> set[LocalWriter]:
-    """Return the open transactions and the slow queries of this member's program. Any thread may call this."""
-    return {each for each in writers.copy() | _slow_queries.copy() if name and each.member == name}
+    """Return this member's open transactions, and the blocks of `delaying_stop`. Any thread may call this."""
+    return {each for each in writers.copy() | _other_work.copy() if name and each.member == name}

@@ -243,7 +243,7 @@ class Pool:
 
     async def _follow_slow_request(self, connection: Connection) -> None:
         if self._read_only:
-            with local_writers.querying_slowly(self._connector.own_name):
+            with local_writers.delaying_stop(self._connector.own_name):
                 await self._end_if_deposed(connection)
         else:
             await self._end_if_deposed(connection)

@@ -171,7 +171,7 @@ class ReplayableTransaction(Generic[_C]):
                 if not self.replays or connection.is_late or error.code == errors.NOT_RESENT:
                     raise
                 if losses >= MAX_LOSSES or self.retries_exhausted:
-                    raise _not_replayed(error, "it has lost its leader twice", error.code) from error
+                    raise _not_replayed(error, "that has happened twice", error.code) from error
                 await self._replay(error)
 
     def release(self, *, close: bool = False) -> None:
@@ -289,7 +289,7 @@ class ReplayableTransaction(Generic[_C]):
 def _not_replayed(cause: errors.DbAccessorError, obstacle: str, code: int = 0) -> errors.NotReady:
     """Return the error for a transaction that was lost through `cause`, and that only its program can repeat."""
     return errors.NotReady(
-        "nothing was committed, so repeat the transaction: nothing was stored, because it lost its leader"
+        "nothing was committed, so repeat the transaction: nothing was stored, because its connection was lost"
         f" ({str(cause).removeprefix('nothing was committed: ')}), and it cannot be replayed: {obstacle}",
         code=code,
     )

@@ -138,6 +138,8 @@ class Client:
         """Send heartbeats for the connection's transaction until `release`, so that it may keep the write lock."""
         with self._lock:
             self._writing[connection] = idle_limit_seconds
+        if connection.announced_limit_seconds != idle_limit_seconds and self.connector.dialer.program is not None:
+            connection.beat(idle_limit_seconds)
 
     def distrust(self, leader: str) -> None:
         """Close the idle connections to a node that has failed on another connection."""

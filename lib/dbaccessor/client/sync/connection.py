@@ -6,6 +6,7 @@ of one.
 
 from __future__ import annotations
 
+import math
 import socket
 import threading
 import time
@@ -22,7 +23,6 @@ from dbaccessor.dqlite.protocol.results import Rows, Sink
 
 _CHUNK_BYTES = 64 * 1024
 _DEFAULT_SECONDS = 10.0
-_HEARTBEAT = wire.encode(calls.LEADER)
 
 _T = TypeVar("_T")
 
@@ -35,6 +35,12 @@ def finish(work: Coroutine[Any, Any, _T]) -> _T:
         return cast(_T, end.value)
     work.close()
     raise RuntimeError("a blocking request has waited for an event loop")
+
+
+def _heartbeat(idle_limit_seconds: float) -> bytes:
+    """Return a heartbeat. It names the limit, which the leader must enforce while the program holds the GIL."""
+    seconds = math.ceil(min(wire.BUSY_LIMIT - 1, idle_limit_seconds))
+    return wire.encode(calls.LEADER._replace(mark=wire.BUSY_LIMIT | seconds))
 
 
 class SyncConnection(BaseConnection):
@@ -55,6 +61,7 @@ class SyncConnection(BaseConnection):
         self.used_at = time.monotonic()
         self.has_failed = False  # Whether the node has ended the connection, or has stopped answering.
         self.is_reserved = False  # It stays set if an exception cuts a request short.
+        self.announced_limit_seconds: float | None = None  # The limit that the latest heartbeat has named.
         self._stream = Stream(stream)
         self._find_leader = find_leader
         self._decoder = wire.Decoder()
@@ -84,8 +91,9 @@ class SyncConnection(BaseConnection):
             self.is_reserved = True  # Under gevent, a signal handler can raise here too.
             try:
                 self._read_what_has_arrived()
-                self._stream.send_at_once(_HEARTBEAT)
+                self._stream.send_at_once(_heartbeat(idle_limit_seconds))
                 self._unread_beats += 1
+                self.announced_limit_seconds = idle_limit_seconds
             except Disconnected:
                 self.has_failed = True
                 self.close()

@@ -36,7 +36,7 @@ def _open(dialer: Dialer, endpoint: Endpoint, hello: Hello) -> socket.socket:
             contexts = dialer.keyring.current()
             stream = contexts.client.wrap_socket(stream)
             handshake.check_peer(contexts.identify(stream), controller_of(hello.target))
-        stream.sendall(handshake.encode(hello))
+        stream.sendall(dialer.encode(hello))
         length = handshake.body_length(read_exactly(stream, handshake.HEADER.size))
         answer = handshake.decode(Answer, read_exactly(stream, length))
         if not answer.accepted:

@@ -20,6 +20,8 @@ _BEGIN = wire.encode(wire.Request(wire.RequestType.EXEC_SQL, (0, "BEGIN")))
 _DEFERRED = b"FOREIGN KEY constraint failed"
 # A client repeats a quicker statement on the next leader. It does not repeat one that has taken three times as long.
 _SLOW_SECONDS = 0.5
+# The asyncio client names no limit. This is the default deadline of its transactions.
+_BUSY_LIMIT_SECONDS = 10
 
 
 class Activity(enum.Enum):
@@ -43,6 +45,7 @@ class PendingResponses:
         # The time at which the client asked for the write lock. None if it has not asked, or has released the lock.
         self._locks_since: float | None = None
         self.holds_lock = False
+        self.busy_limit_seconds = _BUSY_LIMIT_SECONDS
         self.has_just_begun = False  # Whether the latest bytes of the node have completed the answer to a BEGIN.
         self._held_lock = False  # Before the latest COMMIT or ROLLBACK.
         self._asked_at = self._moved
@@ -91,6 +94,8 @@ class PendingResponses:
                 self._beginning = Activity.WRITING
                 if self._locks_since is None:
                     self._locks_since = self._moved
+            elif mark & wire.BUSY_LIMIT:
+                self.busy_limit_seconds = mark - wire.BUSY_LIMIT
 
     def answered(self, data: memoryview) -> None:
         self._moved = self._clock()

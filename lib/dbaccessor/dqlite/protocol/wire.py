@@ -39,6 +39,8 @@ _MAX_SHORT_PARAMETERS = 255
 # lock of its database, or releases this lock.
 LOCKS: Final = 1
 UNLOCKS: Final = 2
+# With this bit, the lower bits say for how many seconds a busy program may be silent in its transactions.
+BUSY_LIMIT: Final = 0x8000
 
 
 class RequestType(enum.IntEnum):

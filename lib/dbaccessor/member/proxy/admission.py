@@ -92,7 +92,7 @@ def is_credible(hello: Hello, own: Answer, peer: Peer) -> bool:
 def _false_claim(hello: Hello, peer: Peer) -> str | None:
     if hello.controller_id and hello.controller_id != peer.controller_id:
         return f"the caller says that it is controller {hello.controller_id}, but its certificate is that of {peer}"
-    if hello.purpose in ("raft", "copy", "membership", "drain") and not hello.controller_id:
+    if hello.purpose in ("raft", "copy", "membership", "drain", "program") and not hello.controller_id:
         return f"only controllers may use {hello.purpose}, and the caller does not say which controller it is"
     if hello.request is not None and hello.request.controller_id != peer.controller_id:
         return f"the caller asks for controller {hello.request.controller_id}, but its certificate is that of {peer}"

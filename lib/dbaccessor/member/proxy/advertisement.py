@@ -94,6 +94,7 @@ class Advertisement:
         self.proxy = Proxy(
             on_request, self._hello, terms=terms, data_dir=data_dir, on_refused=on_refused, fast_election=early
         )
+        self.proxy.admitted.dialer = self.dialer
         self.raft_dialer = RaftDialer(
             self.dialer,
             self.proxy.thread,

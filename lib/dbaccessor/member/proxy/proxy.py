@@ -26,7 +26,7 @@ from dbaccessor.dqlite.protocol.unanswered import PendingResponses
 from dbaccessor.dqlite.raft import log_comparison
 from dbaccessor.dqlite.workarounds import data_copy, interrupts, raft_aliases
 from dbaccessor.dqlite.workarounds.old_entries import OldEntries
-from dbaccessor.member.proxy import admission, fast_election, listener
+from dbaccessor.member.proxy import admission, busy_programs, fast_election, listener
 from dbaccessor.member.proxy.admission import Refusal
 from dbaccessor.member.proxy.applications import Applications
 from dbaccessor.member.proxy.drain import Drain
@@ -258,6 +258,9 @@ class Proxy:
             return
         if hello.purpose == "drain":
             await self.drain.serve(stream)
+            return
+        if hello.purpose == "program":
+            await busy_programs.serve(stream)
             return
         await self._relay(stream, guest, dqlite_id)
 

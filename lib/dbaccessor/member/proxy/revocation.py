@@ -10,6 +10,8 @@
 TCP does not notice that a client is frozen, because the client's kernel still answers. So during a transaction, the
 client's event loop sends something several times a second (`dbaccessor.client.aio.transaction`). After a client was
 frozen, it can connect again. docs/contribute/workarounds.md says what a missing checkpoint costs.
+
+A silent program keeps its transaction up to its own limit, if its member reports that it runs (`busy_programs`).
 """
 
 from __future__ import annotations
@@ -18,9 +20,12 @@ import asyncio
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, field
 
+from dbaccessor.dqlite.protocol.unanswered import Activity
 from dbaccessor.member.proxy import admission
+from dbaccessor.member.proxy.busy_programs import Inquiry
 from dbaccessor.member.proxy.pump import Pump
 from dbaccessor.network import local_writers
+from dbaccessor.network.dial import Dialer
 from dbaccessor.network.handshake import CLIENT_PURPOSES, Answer, Hello
 from dbaccessor.network.tls import tls_contexts
 from dbaccessor.support import ticks
@@ -38,6 +43,8 @@ IDLE_CLIENT_SECONDS = 15.0
 WRITERS_POLL_SECONDS = 0.25
 FROZEN_SECONDS = 0.6
 _WAIT_SECONDS = 0.2
+# After this much silence, a heartbeat is missing, and the program's member is asked.
+_INQUIRY_SECONDS = 0.3
 
 
 @dataclass(eq=False)
@@ -49,6 +56,15 @@ class Accepted:
     peer: tls_contexts.Peer | None
     pump: Pump | None = None
 
+    def may_be_busy(self) -> bool:
+        """Return whether this is a member's program that is silent in a transaction, but within its own limit."""
+        pump = self.pump
+        if self.hello.program is None or pump is None or pump.owed is None or pump.is_held:
+            return False
+        if pump.activity is Activity.IDLE or (self.peer is not None and self.peer.grant is not None):
+            return False
+        return _INQUIRY_SECONDS <= max(pump.stuck_seconds, pump.owed.idle_seconds) < pump.owed.busy_limit_seconds
+
 
 @dataclass(eq=False)
 class Admitted:
@@ -57,6 +73,7 @@ class Admitted:
     `facts` returns the local node's present Answer. `departed` returns the ids of controllers that left for good. For
     each connection that is closed, `count_and_log` gets the address, the reason in one word, and a sentence. `stretch`
     is greater than 1 on a slow network: it multiplies the time for which a client with a write lock may be silent.
+    `dialer` reaches the member of a silent program.
     """
 
     facts: Callable[[], Awaitable[Answer]]
@@ -64,6 +81,8 @@ class Admitted:
     count_and_log: Callable[[str, str, str], None]
     guests: dict[asyncio.Task[None], Accepted] = field(default_factory=dict)
     stretch: float = 1.0
+    dialer: Dialer | None = None
+    _inquiries: dict[Accepted, Inquiry] = field(default_factory=dict)
 
     def add(self, task: asyncio.Task[None], guest: Accepted) -> None:
         self.guests[task] = guest
@@ -86,7 +105,7 @@ class Admitted:
                     continue
                 if guest.pump.stuck_seconds >= STUCK_SECONDS:
                     self._end(task, guest, "stuck", f"it has read nothing of a response for {STUCK_SECONDS:g} s")
-                elif guest.pump.idle_seconds() >= IDLE_CLIENT_SECONDS:
+                elif guest.pump.idle_seconds() >= IDLE_CLIENT_SECONDS and not self._is_busy(guest):
                     reason = f"no request was pending, and none came for {IDLE_CLIENT_SECONDS:g} s"
                     self._end(task, guest, "idle", reason)
             peers = [guest.peer for guest in self.guests.values() if guest.peer is not None]
@@ -95,9 +114,22 @@ class Admitted:
 
     async def watch_writers(self) -> None:
         """Close the connection of a frozen client if another client waits for its write lock. Runs until cancelled."""
-        while True:
-            await ticks.next_tick(WRITERS_POLL_SECONDS)
-            self._end_frozen_writers(FROZEN_SECONDS * self.stretch)
+        async with asyncio.TaskGroup() as group:
+            while True:
+                await ticks.next_tick(WRITERS_POLL_SECONDS)
+                self._update_inquiries(group)
+                self._end_frozen_writers(FROZEN_SECONDS * self.stretch)
+
+    def _update_inquiries(self, group: asyncio.TaskGroup) -> None:
+        silent = {guest for guest in self.guests.values() if guest.may_be_busy()}
+        for guest in self._inquiries.keys() - silent:
+            self._inquiries.pop(guest).close()
+        for guest in silent - self._inquiries.keys():
+            if self.dialer is not None and guest.hello.program is not None:
+                self._inquiries[guest] = Inquiry(self.dialer, guest.hello.program, FROZEN_SECONDS * self.stretch, group)
+
+    def _is_busy(self, guest: Accepted) -> bool:
+        return guest in self._inquiries and self._inquiries[guest].is_busy
 
     def _end_frozen_writers(self, limit_seconds: float) -> None:
         clients = [(t, g, g.pump, g.pump.owed) for t, g in self.guests.items() if g.pump and g.pump.owed]
@@ -105,8 +137,11 @@ class Admitted:
         others_wait = any(owed.lock_wait_seconds >= _WAIT_SECONDS for *_, owed in clients)
         if others_wait or any(w.descriptor is None and w.silent_seconds >= _WAIT_SECONDS for w in own):
             for task, guest, pump, owed in clients:
-                if owed.holds_lock and not pump.is_held and max(pump.stuck_seconds, owed.idle_seconds) >= limit_seconds:
+                is_silent = max(pump.stuck_seconds, owed.idle_seconds) >= limit_seconds and not pump.is_held
+                if owed.holds_lock and is_silent and not self._is_busy(guest):
                     reason = f"others wait to write, and it was silent for {limit_seconds:g} s in its transaction"
+                    if guest.hello.program is not None and owed.idle_seconds >= owed.busy_limit_seconds:
+                        reason = f"others wait to write, and its transaction was idle for {owed.busy_limit_seconds} s"
                     self._end(task, guest, "frozen", reason)
         # End this process's writer only if a client waits. Our other writers share its blocked event loop anyway.
         if others_wait:

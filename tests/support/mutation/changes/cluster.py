@@ -190,6 +190,12 @@ async def changed(*_):
         "tests/unit/dbaccessor/member/proxy/test_drain.py::test_drain_waits_for_the_open_transaction_and_holds_the_next",
     ),
     Change(
+        "a stopped program counts as busy, and keeps the write lock",
+        "dbaccessor.network.processes:is_running",
+        "lambda process: True",
+        "tests/unit/dbaccessor/network/test_processes.py::test_process_runs_unless_it_is_stopped_or_dead",
+    ),
+    Change(
         "a damaged database of a backup is restored",
         "dbaccessor.backup.archive:check_database",
         "lambda name, path: None",
