@@ -6,6 +6,8 @@ import contextlib
 import pytest
 
 from dbaccessor.accessor import DbAccessor
+from dbaccessor.dqlite import native
+from dbaccessor.dqlite.protocol.wire_connection import SLOW_STATEMENT_SECONDS
 from dbaccessor.member.proxy import drain
 from dbaccessor.modes import Mode
 from dbaccessor.schema import Patch
@@ -110,5 +112,27 @@ def test_transaction_that_outlasts_the_deadline_is_replayed(cluster, monkeypatch
             await tx.execute(INSERT)
             await leader._running.commands.stop()
         assert await follower.database("shop").scalar("SELECT count(*) FROM sale") == 1
+
+    on_three(cluster, play)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("reader", [0, 1], ids=["on-the-leader", "on-a-follower"])
+def test_transfer_waits_for_a_slow_query(cluster, reader):
+    endless = "WITH RECURSIVE c(x) AS (SELECT 1 UNION ALL SELECT x + 1 FROM c) SELECT count(*) FROM c"
+    if native.load().version == "1.18.1":
+        pytest.skip("a slow query blocks the whole node of this libdqlite")
+
+    async def play(*members):
+        leader = members[0]
+        query = asyncio.create_task(members[reader].database("shop").read(endless, **PATIENT))
+        await asyncio.wait({query}, timeout=SLOW_STATEMENT_SECONDS)
+        transfer = asyncio.create_task(leader.transfer_leadership())
+        await until(lambda: drains(leader))
+        await asyncio.wait({transfer}, timeout=drain.PATIENCE_SECONDS)
+        assert not transfer.done()
+        query.cancel()
+        await transfer
+        await until(lambda: not leader._running.view.leading)
 
     on_three(cluster, play)
