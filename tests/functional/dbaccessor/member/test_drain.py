@@ -6,11 +6,11 @@ import contextlib
 import pytest
 
 from dbaccessor.accessor import DbAccessor
-from dbaccessor.dqlite import native
 from dbaccessor.dqlite.protocol.wire_connection import SLOW_STATEMENT_SECONDS
 from dbaccessor.member.proxy import drain
 from dbaccessor.modes import Mode
 from dbaccessor.schema import Patch
+from plugins import library_version
 
 TABLE = Patch(1, "0001-sale.sql", ("CREATE TABLE sale (id INTEGER PRIMARY KEY)",))
 INSERT = "INSERT INTO sale DEFAULT VALUES"
@@ -117,11 +117,10 @@ def test_transaction_that_outlasts_the_deadline_is_replayed(cluster, monkeypatch
 
 
 @pytest.mark.long
+@library_version.queries_on_threads
 @pytest.mark.parametrize("reader", [0, 1], ids=["on-the-leader", "on-a-follower"])
 def test_transfer_waits_for_a_slow_query(cluster, reader):
     endless = "WITH RECURSIVE c(x) AS (SELECT 1 UNION ALL SELECT x + 1 FROM c) SELECT count(*) FROM c"
-    if native.load().version == "1.18.1":
-        pytest.skip("a slow query blocks the whole node of this libdqlite")
 
     async def play(*members):
         leader = members[0]
