@@ -208,11 +208,16 @@ def explain(error: OSError | EOFError) -> str:
     if isinstance(error, ssl.SSLCertVerificationError):
         return _FAULTS.get(error.verify_code, f"its certificate is not of a trusted authority ({error.verify_message})")
     gone = isinstance(error, ssl.SSLEOFError | EOFError | ConnectionResetError | BrokenPipeError)
+    # Which error a cut handshake gives depends on its step, and on the versions of Python and OpenSSL.
+    gone |= isinstance(error, ssl.SSLZeroReturnError | ssl.SSLSyscallError)
+    gone |= getattr(error, "reason", None) == "UNEXPECTED_EOF_WHILE_READING"
     # The ssl module raises ENOTCONN if the connection was reset before the handshake began.
     if gone or (isinstance(error, OSError) and error.errno == errno.ENOTCONN):
         return "it closed the connection during the handshake"
     if isinstance(error, ssl.SSLError):
-        reason = error.reason or ""
+        reason = getattr(error, "reason", None) or ""
+        if not reason:
+            return f"the TLS handshake has failed ({error})"
         return _ALERTS.get(reason, f"it does not speak TLS 1.3 ({reason.replace('_', ' ').lower() or error})")
     return str(error) or type(error).__name__
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import datetime
 import logging
+import socket
 import ssl
 from collections.abc import Callable
 from pathlib import Path
@@ -308,3 +309,18 @@ class TestReload:
             put(tmp_path / name, files[name])
 
         assert ring.current().credentials.controller_id == "0"
+
+
+@pytest.mark.parametrize("sent", [b"", b"\x16", b"\x16\x03\x01\x02\x00\x01"])
+@pytest.mark.parametrize("options", [0, getattr(ssl, "OP_IGNORE_UNEXPECTED_EOF", 0)])
+def test_a_cut_handshake_is_not_blamed_on_the_version_of_tls(sent, options):
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    context.options |= options
+    ours, theirs = socket.socketpair()
+    with theirs:
+        theirs.sendall(sent)
+
+    with ours, pytest.raises(ssl.SSLError) as caught:
+        context.wrap_socket(ours, server_side=True)
+
+    assert tls_contexts.explain(caught.value) == "it closed the connection during the handshake"
