@@ -9,9 +9,12 @@ from typing import Any, Final, NamedTuple
 from dbaccessor import errors
 from dbaccessor.dqlite.protocol.calls import Call
 from dbaccessor.dqlite.protocol.results import Result, Rowid
+from dbaccessor.sql.statements import Kind
 
 MAX_BYTES = 16 << 20
 _ENTRY_BYTES: Final = 300
+_MAX_SMALL_BYTES: Final = 1 << 20
+_MAX_SMALL_ROWS: Final = 10
 # Later versions of the format depend on which objects are shared.
 _MARSHAL_VERSION: Final = 2
 
@@ -42,6 +45,15 @@ class Journal:
     def __init__(self) -> None:
         self.entries: list[Entry] | None = []
         self._bytes = 0
+        self._changed_rows = 0
+
+    @property
+    def may_be_large(self) -> bool:
+        """Whether the statements may have changed megabytes. One that counts no rows, such as CREATE INDEX, may."""
+        if self.entries is None or self._bytes > _MAX_SMALL_BYTES or self._changed_rows > _MAX_SMALL_ROWS:
+            return True
+        statements = (entry.call.statement for entry in self.entries)
+        return any(statement.kind is Kind.WRITE and not statement.counts_rows for statement in statements)
 
     def copy(self) -> Journal:
         other = Journal()
@@ -54,7 +66,11 @@ class Journal:
         if self._bytes > MAX_BYTES:
             self.entries = None
         if self.entries is not None:
-            self.entries.append(Entry(call, digest(outcome), outcome._rowid if isinstance(outcome, Result) else None))
+            rowid = None
+            if isinstance(outcome, Result):
+                rowid = outcome._rowid
+                self._changed_rows += outcome.rows_affected
+            self.entries.append(Entry(call, digest(outcome), rowid))
 
 
 def digest(outcome: Outcome) -> bytes:

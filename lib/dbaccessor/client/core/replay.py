@@ -245,7 +245,7 @@ class ReplayableTransaction(Generic[_C]):
             # If COMMIT succeeds, the node has led since BEGIN: a node that loses leadership closes the database.
             await connection.execute("COMMIT", deadline_seconds=self._leader_check.left(deadline))
         except errors.Indefinite as error:
-            is_slow = self._wrote and self._leader_check.now() - began >= _SLOW_COMMIT_SECONDS
+            is_slow = self._journal.may_be_large and self._leader_check.now() - began >= _SLOW_COMMIT_SECONDS
             doubt = errors.Indefinite(f"{error}; {_TOO_LARGE}" if is_slow else str(error), code=error.code)
             if self._wrote and mark is None:
                 raise doubt from error

@@ -123,12 +123,19 @@ def test_commit_in_doubt_raises_indefinite_without_a_retry(trouble: object):
     hold_database(play)
 
 
-@pytest.mark.parametrize(("trouble", "names_the_limit"), [(failure(10506), False), (SILENCE, True)])
-def test_only_a_slow_commit_failure_names_the_size_limit(trouble: object, names_the_limit: bool):
+@pytest.mark.parametrize(
+    ("trouble", "sql", "names_the_limit"),
+    [
+        (failure(10506), "CREATE INDEX i ON t (a)", False),
+        (SILENCE, "CREATE INDEX i ON t (a)", True),
+        (SILENCE, "INSERT INTO t VALUES (1)", False),
+    ],
+)
+def test_only_a_slow_commit_of_a_large_change_names_the_size_limit(trouble: object, sql: str, names_the_limit: bool):
     async def play(node: FakeNode, database: Database) -> None:
         node.script = answering(COMMIT=trouble)
         with pytest.raises(errors.Indefinite) as caught:
-            await database.run(insert, deadline_seconds=0.3)
+            await database.run(lambda tx: tx.execute(sql), deadline_seconds=0.3)
         assert ("15 times network-latency-ms: write less" in str(caught.value)) is names_the_limit
 
     hold_database(play)
