@@ -21,6 +21,8 @@ PROVIDER_ADVICE = "see `hactl machines`"
 
 _VOTERS = 3
 _NODE_NAME = re.compile(r"\bcontroller-(?:(\d+)-\d+|(\S+?)-\d{12,})\b")
+# The word "controller" in a sentence, but not in the name of a file, a node, a host, a unit or a database.
+_NOUN = r"(?<![^\s(])(?<!database )(?<!cluster )controller(?! database| port \d)(?=(s|'s)?[,;:)]?(\s|$))"
 
 Health = Literal["healthy", "degraded", "no-quorum", "down"]
 # Why a controller stops in order. "stop" is any other SIGTERM, which may be followed by a start or not.
@@ -172,6 +174,16 @@ class Status(msgspec.Struct, frozen=True, rename="kebab", kw_only=True):
     api_addresses: Sequence[str] = []  # Where other machines can connect to this controller.
 
 
-def without_node_ids(text: str) -> str:
+def without_node_ids(text: str, noun: str = "controller") -> str:
     """Return the text with names as operators know them: `controller 2` instead of the raft name `controller-2-17`."""
-    return _NODE_NAME.sub(r"controller \1\2", text)
+    return _NODE_NAME.sub(rf"{noun} \1\2", text)
+
+
+def with_noun(text: str, noun: str) -> str:
+    """Return one of our sentences with this word wherever it calls a member a controller."""
+    return re.sub(_NOUN, noun, text)
+
+
+def in_member_words(text: str) -> str:
+    """Return one of our sentences for a user of `connect` or `serve`: without "controller" and raft names."""
+    return with_noun(without_node_ids(text), "member")

@@ -3,12 +3,22 @@
 from __future__ import annotations
 
 import sys
-from pathlib import Path
 
+from dbaccessor import errors
 from dbaccessor.cli import grammar, interrupts, readiness
+from dbaccessor.standalone import paths
+from dbaccessor.support.sanitize import plain
 
 
 def main(arguments: list[str] | None = None) -> int:
+    try:
+        return _run(arguments)
+    except errors.Refused as error:
+        print(f"dbaccessor: {plain(str(error))}", file=sys.stderr)
+        return 1
+
+
+def _run(arguments: list[str] | None) -> int:
     parser = grammar.make_parser()
     options, rest = parser.parse_known_args(arguments)
     if problem := grammar.place_positionals(options, rest):
@@ -19,7 +29,7 @@ def main(arguments: list[str] | None = None) -> int:
     if options.command == "ready":
         try:
             with interrupts.reported():
-                return readiness.check(Path(options.directory))
+                return readiness.check(paths.directory(options.directory, "the state directory"))
         except interrupts.Interrupted as error:
             print(f"dbaccessor: {error}", file=sys.stderr)
             return 1

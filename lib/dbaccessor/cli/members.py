@@ -25,7 +25,7 @@ def execute(options: argparse.Namespace) -> None:
     """Send the command to the member, and print its reply. Raises NoMember, Refused, NotReady and Indefinite."""
     directory: Path = options.directory
     request = _request(options)
-    interrupts.describe(lambda: "the member may go on with the command: see dbaccessor status")
+    interrupts.describe(lambda: "the member may continue with the command: see dbaccessor status")
     try:
         _check_writer(directory, request.command)
         text = command_socket.ask(directory, request)

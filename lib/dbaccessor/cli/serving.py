@@ -5,7 +5,6 @@ from __future__ import annotations
 import argparse
 import asyncio
 import contextlib
-import difflib
 import logging
 import os
 import signal
@@ -17,22 +16,23 @@ from pathlib import Path
 from typing import Final, NoReturn
 
 from dbaccessor import errors
-from dbaccessor.cli import monitoring
-from dbaccessor.cli.grammar import PREFIX, SERVE_OPTIONS
+from dbaccessor.cli import monitoring, serve_arguments
 from dbaccessor.client.aio import namespaces
 from dbaccessor.client.aio.leader_check import AsyncLeaderCheck
 from dbaccessor.client.aio.namespaces import Databases
 from dbaccessor.client.instruments import Namespace
 from dbaccessor.dqlite import udf_loader
 from dbaccessor.embedded import launcher
-from dbaccessor.standalone import member_client, settings, sockets
+from dbaccessor.standalone import member_client, sockets
 from dbaccessor.standalone.messages import Replace
 from dbaccessor.standalone.process import owner
+from dbaccessor.standalone.process.log_format import MemberFormatter
 from dbaccessor.standalone.process.member import Member
 from dbaccessor.standalone.program import creation
 from dbaccessor.standalone.settings import Settings
 from dbaccessor.state import directory_lock
 from dbaccessor.support import ticks
+from dbaccessor.support.text import spelling
 
 log = logging.getLogger(__name__)
 
@@ -41,35 +41,18 @@ _READY_SECONDS: Final = 2.0
 _REPLACE_SECONDS: Final = 1.0
 
 
-def _refuse_misspelt_variables() -> None:
-    """Raise Refused for a variable whose name is close to that of a setting.
-
-    A member without its `members` would bootstrap a separate cluster. Other unknown names pass, because Kubernetes sets
-    DBACCESSOR_… variables too.
-    """
-    only_for_serve = ("directory", "database", "log_level", "metrics_listen", "backup_interval_hours")
-    known = [name.upper() for name in (*SERVE_OPTIONS, *only_for_serve)]
-    for name in (name.removeprefix(PREFIX) for name in os.environ if name.startswith(PREFIX)):
-        for meant in difflib.get_close_matches(name.upper(), known, 1, 0.8):
-            if PREFIX + meant not in os.environ:
-                raise errors.Refused(f"{PREFIX}{name} is no setting: rename it to {PREFIX}{meant}, or unset it")
-
-
 def serve(options: argparse.Namespace) -> NoReturn:
     """Run a member in this process until it is told to stop. Raises Refused and OSError."""
-    given = {name: value for name in SERVE_OPTIONS if (value := getattr(options, name)) is not None}
-    if "address" not in given:
-        raise errors.Refused("give this member's address with --address, or set DBACCESSOR_ADDRESS")
-    parsed = settings.parse(options.directory, given.pop("address"), given.pop("members", ()), **given)
+    parsed = serve_arguments.parse(options)
     assert parsed.directory is not None
-    _refuse_misspelt_variables()
-    databases = [name.strip() for name in options.database.split(",")]
+    databases = [" ".join(words) for words in spelling.groups(options.database)] or [options.database]
     for name in databases:
         namespaces.check_name(name)
     monitored = monitoring.parse(options.metrics_listen, options.backup_interval_hours)
     to_stderr = logging.StreamHandler()
     to_stderr.setLevel(options.log_level)
-    logging.basicConfig(format="%(asctime)s %(levelname)s %(name)s: %(message)s", handlers=[to_stderr])
+    to_stderr.setFormatter(MemberFormatter("%(asctime)s %(levelname)s %(name)s: %(message)s"))
+    logging.basicConfig(handlers=[to_stderr])
     logging.getLogger("dbaccessor").setLevel(min(to_stderr.level, logging.INFO))
     for number in (signal.SIGTERM, signal.SIGINT):
         signal.signal(number, lambda *_: sys.exit(0))
@@ -115,6 +98,7 @@ async def _run(
 ) -> NoReturn:
     member = Member(parsed, directory, None)
     member.also_waits_for = "the databases are not created yet"
+    member.creates = tuple(databases)
 
     async def companion() -> None:
         async with asyncio.TaskGroup() as group:
@@ -141,6 +125,7 @@ async def _create(member: Member, parsed: Settings, names: list[str]) -> None:
                 deadline = loop.time() + creation.ATTEMPT_SECONDS
                 await creation.attempt(connector, databases, names[0], parsed.count_members(), deadline)
                 names = names[1:]
+                member.creates = tuple(names)
             except errors.DbAccessorError as error:
                 member.also_waits_for = f"the database {names[0]} is not created yet: {error}"
                 await asyncio.sleep(_PAUSE_SECONDS)

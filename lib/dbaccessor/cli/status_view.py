@@ -3,21 +3,18 @@
 from __future__ import annotations
 
 import datetime
-import re
 from collections.abc import Iterable, Iterator
 from typing import Final, NamedTuple
 
 from dbaccessor.cli.table import Line, columns
 from dbaccessor.member.policy import tentative_epoch
-from dbaccessor.status import NOT_HA, Cluster, Member, Status, without_node_ids
+from dbaccessor.status import NOT_HA, Cluster, Member, Status, with_noun, without_node_ids
 from dbaccessor.support import natural_order
 
 HEALTHY = 0
 DEGRADED = 3
 NO_QUORUM = 4
 
-# The word "controller" in a sentence, but not in the name of a file, a node, a host, a unit or a database.
-_NOUN = re.compile(r"(?<![^\s(])(?<!database )(?<!cluster )controller(?=(s|'s)?[,;:)]?(\s|$))")
 _ABSENT = {"restart": "restarting", "hold": "stopped on purpose"}
 _STYLES: dict[str, str] = {"healthy": "green", "degraded": "yellow", "no-quorum": "red", "down": "red"}
 
@@ -30,7 +27,7 @@ class Words(NamedTuple):
 
     def reworded(self, sentence: str) -> str:
         """Return a sentence of the status document, which may call a member a controller, with this noun."""
-        return _NOUN.sub(self.noun, sentence)
+        return with_noun(sentence, self.noun)
 
 
 CONTROLLER: Final = Words("controller", "ha-controller")
@@ -56,7 +53,7 @@ def lines(status: Status, now: datetime.datetime, verbose: bool = False, words: 
     Only `verbose` text has Dqlite ids and the cluster's uuid and epoch. No line depends on the terminal's width.
     """
     for line in _lines(status, now, verbose, words):
-        yield line if verbose else Line(without_node_ids(line.plain), line.style)
+        yield line if verbose else Line(without_node_ids(line.plain, words.noun), line.style)
 
 
 def _lines(status: Status, now: datetime.datetime, verbose: bool, words: Words) -> Iterator[Line]:

@@ -14,6 +14,7 @@ from dbaccessor.network.handshake import Answer
 from dbaccessor.network.raft_terms import LocalTerms, RemoteTerms
 from dbaccessor.network.tls.tls_contexts import Keyring
 from dbaccessor.state.identity import controller_of
+from dbaccessor.status import in_member_words
 
 # While a voter cannot be reached, ask the other members for its address this often.
 _REFRESH_SECONDS: Final = 1.0
@@ -48,6 +49,9 @@ class FollowingConnector(OutsideConnector):
                 self._refreshed_at = time.monotonic()
                 await self.leader_name(deadline=deadline)
             raise
+
+    def _no_leader(self, reason: str = "") -> errors.NotReady:
+        return errors.NotReady(in_member_words(str(super()._no_leader(reason))))
 
     def _addresses_to_ask(self) -> Iterable[str]:
         self._given = dict(self._addresses())

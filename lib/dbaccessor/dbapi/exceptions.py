@@ -5,6 +5,7 @@ from __future__ import annotations
 import sqlite3
 
 from dbaccessor import errors
+from dbaccessor.status import in_member_words
 
 _TOO_BIG = 18
 _MISMATCH = 20
@@ -70,7 +71,9 @@ class NotSupportedError(DatabaseError, sqlite3.NotSupportedError):
 
 
 def translate(error: errors.DbAccessorError) -> DatabaseError:
-    translated = _class_of(error)(str(error))
+    # Any other error may quote the program's SQL, which must stay as it is.
+    is_of_cluster = isinstance(error, errors.NotReady | errors.NotLeader | errors.Indefinite)
+    translated = _class_of(error)(in_member_words(str(error)) if is_of_cluster else str(error))
     translated.sqlite_errorcode = error.code
     if error.code in _NAMES and error.code:
         translated.sqlite_errorname = _NAMES[error.code]

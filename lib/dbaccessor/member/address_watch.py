@@ -20,6 +20,7 @@ from dbaccessor.member.cluster_view import ClusterView
 from dbaccessor.member.peer_watch import PeerWatch
 from dbaccessor.member.policy import moves
 from dbaccessor.member.policy.actions import Wait
+from dbaccessor.member.proxy import listener
 from dbaccessor.member.proxy.advertisement import Advertisement, Call
 from dbaccessor.member.roster import Roster
 from dbaccessor.modes import Rule
@@ -128,9 +129,15 @@ class AddressWatch:
             i: (problem, "correct the name or the list of members; this member keeps trying")
             for i, problem in self.peers.address_problems().items()
         } | {i: (reason, _FOLLOWS) for i, reason in self._not_followed.items()}
-        return tuple(
+        return self._loopback_waits(conf) + tuple(
             (f"address of {i}", f"controller {i}: {found[i][0]}", found[i][1]) for i in conf.others if i in found
         )
+
+    def _loopback_waits(self, conf: ControllerConf) -> tuple[tuple[str, str, str], ...]:
+        """Return a wait if no other member can reach this running node. One that does not run has a listen problem."""
+        proxy = self.advertisement.proxy
+        problem = listener.loopback_problem(conf, proxy.listening, conf.others.values())
+        return (("loopback", problem.cause, problem.remedy),) if problem and proxy.facts.running else ()
 
     @property
     def _conf(self) -> ControllerConf | None:

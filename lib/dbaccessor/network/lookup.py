@@ -2,6 +2,7 @@
 
 The resolver cannot be cancelled, and may take half a minute. So each name has at most one lookup at a time, on a thread
 of its own. While DNS is slow or down, the name's last IP addresses are used: the handshake shows who answers there.
+A program that has just started has none, and gets them from its member.
 """
 
 from __future__ import annotations
@@ -13,6 +14,7 @@ import os
 import socket
 import threading
 import time
+from collections.abc import Callable, Hashable, Mapping
 from concurrent import futures
 from dataclasses import dataclass, field
 from typing import Final
@@ -24,6 +26,7 @@ from dbaccessor.support.text.host_port import HostPort
 _SHARED_SECONDS: Final = 0.1
 # A dial waits this long for a lookup if the name has IP addresses from an earlier one.
 _FRESH_SECONDS: Final = 0.1
+_FALLBACK_SECONDS: Final = 0.5  # The fallbacks are asked at most this often.
 _UNKNOWN_NAME: Final = (socket.EAI_NONAME, socket.EAI_NODATA)
 
 
@@ -74,7 +77,19 @@ class Endpoint:
 
 
 _names: dict[str, _Name] = {}
+_fallbacks: dict[Hashable, Callable[[], Mapping[str, tuple[str, ...]]]] = {}
+_fallbacks_asked_at = -math.inf
 _lock = threading.Lock()
+
+
+def known_ips() -> dict[str, tuple[str, ...]]:
+    """Return the last IP addresses of each name that this process has looked up."""
+    return {host: name.ips for host, name in _names.copy().items() if name.ips}
+
+
+def add_fallback(key: Hashable, ask: Callable[[], Mapping[str, tuple[str, ...]]]) -> None:
+    """Use another process's `known_ips` while DNS fails. `ask` may block, and replaces an earlier one of this key."""
+    _fallbacks[key] = ask
 
 
 async def resolve(address: str, common_port: int, seconds: float, *, local_only: bool) -> list[Endpoint]:
@@ -139,6 +154,8 @@ def _endpoints(place: HostPort, local_only: bool) -> list[Endpoint]:
     ips = name.ips
     failed_at = name.failed_at
     if not ips:
+        if not name.is_certain:
+            _begin_fallback()
         raise Unresolved(f"the name {host} does not resolve: {name.problem}")
     usable = [Endpoint(host, ip, port) for ip in ips if not local_only or HostPort(ip).is_loopback]
     if not usable:
@@ -178,6 +195,23 @@ def _ask_resolver(host: str, name: _Name, done: futures.Future[None]) -> None:
             name.ips = ()
     finally:
         done.set_result(None)
+
+
+def _begin_fallback() -> None:
+    """Ask the fallbacks in the background. The present dial fails, and its retry finds their addresses."""
+    global _fallbacks_asked_at
+    if _fallbacks and time.monotonic() - _fallbacks_asked_at >= _FALLBACK_SECONDS:
+        _fallbacks_asked_at = time.monotonic()
+        with contextlib.suppress(RuntimeError):  # As in `_look_up`.
+            threading.Thread(target=_ask_fallbacks, name="dbaccessor-fallback", daemon=True).start()
+
+
+def _ask_fallbacks() -> None:
+    for ask in _fallbacks.copy().values():
+        for host, ips in ask().items():
+            name = _names.setdefault(host, _Name())
+            if not name.ips and not name.is_certain:
+                name.ips = ips
 
 
 def _forget() -> None:

@@ -21,6 +21,12 @@ def ask(state_dir: Path) -> State | None:
         return next((answer for answer in answers if isinstance(answer, State)), None)
 
 
+def known_ips(state_dir: Path) -> dict[str, tuple[str, ...]]:
+    """Return the IP addresses that the member has for each host name."""
+    state = ask(state_dir)
+    return {} if state is None else state.ips
+
+
 def tell(state_dir: Path, message: Message, seconds: float) -> Generator[Message | None]:
     """Send a message without being a client, and yield the answers until the member is gone, or silent for so long."""
     with socket.socket(socket.AF_UNIX) as stream, contextlib.suppress(OSError):

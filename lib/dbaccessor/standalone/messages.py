@@ -11,7 +11,7 @@ import msgspec
 
 from dbaccessor import errors
 from dbaccessor.state import socket_codec
-from dbaccessor.status import Status, without_node_ids
+from dbaccessor.status import Status, in_member_words
 
 # What the member does if no other client is left. `yield` is `linger`, after the member has given leadership away.
 Afterwards = Literal["stop", "linger", "yield"]
@@ -47,22 +47,31 @@ class Ask(msgspec.Struct, frozen=True, tag=True):
 
 
 class State(msgspec.Struct, frozen=True, tag=True):
-    """Says whether the member is ready, and which frameworks' SQL functions it has loaded."""
+    """Says whether the member is ready, and which frameworks' SQL functions it has loaded.
+
+    `creates` are the databases that `dbaccessor serve` has yet to create. `ips` are the last known IP addresses of the
+    members' host names.
+    """
 
     listens: bool = False  # No other program has the member's port.
     is_ready: bool = False
     waits_for: str = ""
     functions: tuple[str, ...] = ()
+    creates: tuple[str, ...] = ()
+    ips: dict[str, tuple[str, ...]] = {}
 
     @classmethod
     def of(cls, status: Status) -> State:
-        waits = "; ".join(f"{wait.reason} ({wait.remedy})" if wait.remedy else wait.reason for wait in status.waits)
-        waits = without_node_ids(waits)
+        # A member that finds no leader or no cluster has the cause in its other waits, so those come first.
+        ordered = sorted(status.waits, key=lambda wait: wait.for_ in ("leader", "join"))
+        waits = "; ".join(f"{wait.reason} ({wait.remedy})" if wait.remedy else wait.reason for wait in ordered)
+        waits = in_member_words(waits)
         cluster = status.cluster
         if status.state == "serving" and cluster is not None and cluster.health in ("healthy", "degraded"):
             has_disk_fault = any(wait.for_ == "disk" for wait in status.waits)
             return cls(listens=True, is_ready=not has_disk_fault, waits_for=waits)
-        return cls(listens=True, waits_for=waits or (cluster and cluster.problem) or status.reason or status.state)
+        reason = (cluster and cluster.problem) or status.reason or status.state
+        return cls(listens=True, waits_for=waits or in_member_words(reason))
 
 
 class Log(msgspec.Struct, frozen=True, tag=True):

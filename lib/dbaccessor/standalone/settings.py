@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import functools
 import json
 import os
 import re
@@ -19,9 +20,10 @@ from dbaccessor.client.connectors import OutsideConnector
 from dbaccessor.client.directory_connector import DirectoryConnector
 from dbaccessor.client.following_connector import FollowingConnector
 from dbaccessor.modes import Rule
+from dbaccessor.network import lookup
 from dbaccessor.network.tls import cert_files
 from dbaccessor.network.tls.tls_contexts import Keyring
-from dbaccessor.standalone import member_names, paths
+from dbaccessor.standalone import member_client, member_names, paths
 from dbaccessor.state import member_list
 from dbaccessor.state.reading import NewerFile, StateReader
 from dbaccessor.support import decoding
@@ -118,7 +120,7 @@ class Settings:
         return min(len(dict(self.members).keys() - set(written.departed)), len(written.db_bind_addresses))
 
     def connector(self) -> OutsideConnector:
-        """Return a new connector to the cluster. Raises Refused."""
+        """Return a new connector to the cluster. Raises Refused, and NotReady if the member is in none yet."""
         cluster = spelling.clean(self.cluster or "") or None
         if self.directory is None and self.tls is not None and not self.members:
             return FollowingConnector(
@@ -126,12 +128,15 @@ class Settings:
             )
         if self.directory is None:
             return FollowingConnector(lambda: dict(self.members), self.port, cluster, self.keyring)
+        lookup.add_fallback(self.directory, functools.partial(member_client.known_ips, self.directory))
         if self.members:
             listed = dict(self.members) | ({self.listed_id: _from_here(self.listen_address)} if self.listen else {})
             return DirectoryConnector(self.directory, lambda: listed, self.port, cluster, self.keyring)
         reader = conf.ConfReader(self.directory / conf.FILE_NAME)
         reader.read()
         if (first := reader.conf) is None:
+            if not reader.problem and (state := member_client.ask(self.directory)) is not None:
+                raise errors.NotReady(f"the member in {self.directory} is in no cluster yet: {state.waits_for}")
             raise errors.Refused(reader.problem or _no_member(self.directory))
 
         store = StateReader(self.directory)

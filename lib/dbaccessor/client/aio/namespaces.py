@@ -306,7 +306,9 @@ class Databases:
     async def require(self, name: str, deadline: float) -> None:
         """Raise NoDatabase unless the database exists."""
         if name != CONTROLLER and await self._look_up(name, deadline) is None:
-            raise errors.NoDatabase(f"there is no database {name!r}: create it first")
+            raise errors.NoDatabase(
+                f"there is no database {name!r}: create it first, or wait if the cluster is still starting"
+            )
 
     async def _look_up(self, name: str, deadline: float) -> str | None:
         """Return the hash of the patches that have run in the database: "" if unknown, None if there is no database.

@@ -34,6 +34,7 @@ from dbaccessor.dqlite.workarounds import interrupts
 from dbaccessor.network.dial import DialError
 
 _ASK_SECONDS = 0.5
+_CREATION_PAUSE_SECONDS = 0.1
 _CLOSED = "this process has closed its connections to the cluster"
 
 _T = TypeVar("_T")
@@ -45,11 +46,18 @@ class Client:
     Thread-safe. It does not survive a fork: a child makes its own. Deadlines are times of `time.monotonic`.
 
     `trouble` returns why this machine's member is down, or "". That is added to the error if no leader is found.
+    `is_being_created` returns whether that member is about to create a database. It may block.
     """
 
-    def __init__(self, connector: OutsideConnector, trouble: Callable[[], str] = lambda: "") -> None:
+    def __init__(
+        self,
+        connector: OutsideConnector,
+        trouble: Callable[[], str] = lambda: "",
+        is_being_created: Callable[[str], bool] = lambda _: False,
+    ) -> None:
         self.connector = connector
         self._trouble = trouble
+        self._is_being_created = is_being_created
         self._pid = os.getpid()
         self._leader_check = AsyncLeaderCheck(connector)
         self.databases = Databases(connector, self._leader_check, defaultdict(Namespace))
@@ -77,7 +85,16 @@ class Client:
 
     async def require_database(self, database: str, deadline: float) -> None:
         """Raise NoDatabase unless the database exists. For an application, the leader checks the name instead."""
-        if not self.connector.is_application:
+        if self.connector.is_application:
+            return
+        try:
+            await self.databases.require(database, deadline)
+        except errors.Refused as error:
+            while await asyncio.to_thread(self._is_being_created, database):
+                if time.monotonic() + _CREATION_PAUSE_SECONDS >= deadline:
+                    problem = f"the member has not created the database {database!r} yet"
+                    raise errors.NotReady(f"{problem}: `dbaccessor ready` says why") from error
+                await asyncio.sleep(_CREATION_PAUSE_SECONDS)
             await self.databases.require(database, deadline)
 
     def submit(self, work: Callable[[], Awaitable[_T]]) -> Future[_T]:

@@ -19,8 +19,8 @@ from dbaccessor.support import natural_order
 from dbaccessor.support.majority import quorum
 
 _REMEDY = (
-    "stop the member whose data you do not want, move its state directory away, and start it again;"
-    " or correct the list of members"
+    "correct the list of members; if it is right, stop the member whose data you do not want, move its state directory"
+    " away, and start it again"
 )
 
 

@@ -44,7 +44,7 @@ from dbaccessor.member.policy.actions import (
     Wait,
 )
 from dbaccessor.member.policy.situation import Peer, Running, View
-from dbaccessor.modes import Rule
+from dbaccessor.modes import Mode, Rule
 from dbaccessor.state.identity import Identity
 
 
@@ -251,6 +251,10 @@ def _join(view: View, conf: ControllerConf, *, resuming: bool) -> Join | Wait:
         if distrusted := ", ".join(p.controller_id for p in view.peers if p.distrusted):
             reason = f"this controller reaches controller {distrusted}, but a certificate is refused"
             return Wait("join", reason, remedies.of(conf).trust)
+        strangers = ", ".join(p.controller_id for p in view.peers if p.name and not p.same_cluster)
+        if strangers and conf.mode is Mode.STANDALONE:
+            reason = f"the cluster of member {strangers} is not named {conf.cluster_uuid!r}"
+            return Wait("join", reason, "give all members the same `cluster`, or correct `members`")
         silent = ", ".join(p.controller_id for p in view.peers if not p.answers)
         if conf.cluster_uuid in view.disk.held and not resuming:
             remedy = (

@@ -106,7 +106,8 @@ STANDALONE: Final = Remedies(
     newer_conf="if no other member is left, use dbaccessor rebuild or dbaccessor recover",
     after_leaving="stop this member; with an empty state directory it may join again",
     after_removal="stop it for good; or run dbaccessor add-member on another member, and take it out of `departed`",
-    gone="switch the lost machines off, and continue without them: dbaccessor rebuild",
+    gone="repair the network; the last resort, which can lose writes, is only for machines that are gone for good:"
+    " dbaccessor rebuild",
     gone_with_quorum="use dbaccessor replace-member or remove-member for a machine that is gone for good",
     rebuild="choose the member to continue with, and run dbaccessor rebuild there",
     force="--force",

@@ -8,6 +8,7 @@ import socket
 from collections.abc import Iterable
 
 from dbaccessor import errors
+from dbaccessor.conf import ControllerConf
 from dbaccessor.network import lookup
 from dbaccessor.network.lookup import family
 from dbaccessor.support.text import host_port
@@ -67,6 +68,20 @@ def check_reachable(address: str, ips: Iterable[str], others: Iterable[str]) -> 
     if elsewhere and all(elsewhere):
         cause = f"{place.host} resolves to a loopback address here, but the other members are on other machines"
         raise UnusableName(cause, "correct /etc/hosts, or set `listen` to 0.0.0.0")
+
+
+def loopback_problem(
+    conf: ControllerConf, listening: tuple[str, int] | None, others: Iterable[str]
+) -> UnusableName | None:
+    """Return what `check_reachable` raises for a member that listens already, None if nothing."""
+    if listening is None or not host_port.HostPort(listening[0]).is_loopback:
+        return None
+    if conf.listen is None and conf.tls != "off" and (address := conf.listen_address):
+        try:
+            check_reachable(address, local_ips(address, local_only=False), others)
+        except UnusableName as error:
+            return error
+    return None
 
 
 async def try_out(address: str, *, local_only: bool) -> None:

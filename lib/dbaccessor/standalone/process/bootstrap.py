@@ -46,7 +46,9 @@ async def may_bootstrap(settings: Settings, state_dir: Path, on_wait: Callable[[
             return False
         if not (problems := [answer for answer in answers if isinstance(answer, str)]):
             return True
-        on_wait(f"this member has no data, and founds the cluster only when all others answer: {'; '.join(problems)}")
+        on_wait(
+            f"this member has no data, and bootstraps the cluster only when all others answer: {'; '.join(problems)}"
+        )
         await asyncio.sleep(_PAUSE_SECONDS)
 
 
@@ -84,7 +86,7 @@ async def hear_cluster(settings: Settings, on_wait: Callable[[str], None]) -> Ch
     proxy.start()
     try:
         await _listen(proxy, settings.listen_address, on_wait)
-        on_wait("this member has no data, and listens for an existing cluster before it founds one")
+        on_wait("this member has no data, and listens for an existing cluster before it bootstraps one")
         with contextlib.suppress(TimeoutError):
             return await asyncio.wait_for(heard.get(), _LISTEN_ROUNDS * (times.watch_seconds + times.ask_seconds))
         return None

@@ -17,9 +17,12 @@ import struct
 from collections.abc import Awaitable, Callable
 from typing import Final
 
+import msgspec
+
 from dbaccessor.dqlite import udf_loader
 from dbaccessor.standalone import messages
 from dbaccessor.standalone.messages import Afterwards, Ask, Ending, Goodbye, Hello, Log, Replace, State
+from dbaccessor.standalone.process.log_format import MemberFormatter
 from dbaccessor.state.socket_server import Caller
 
 # How long a member waits for the worker that replaces its last client.
@@ -146,8 +149,7 @@ class Clients:
             self.must_stop.set()
 
     def _present_state(self) -> State:
-        state = self._state()
-        return State(state.listens, state.is_ready, state.waits_for, tuple(sorted(self._functions)))
+        return msgspec.structs.replace(self._state(), functions=tuple(sorted(self._functions)))
 
 
 class LogSender(logging.Handler):
@@ -155,6 +157,7 @@ class LogSender(logging.Handler):
 
     def __init__(self, clients: Clients) -> None:
         super().__init__()
+        self.setFormatter(MemberFormatter())
         self._clients = clients
         self._loop = asyncio.get_running_loop()
 

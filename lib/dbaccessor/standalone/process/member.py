@@ -13,6 +13,7 @@ from collections.abc import Callable, Collection, Coroutine, Iterable
 from pathlib import Path
 from typing import NoReturn
 
+import msgspec
 from prometheus_client.metrics_core import Metric
 
 from dbaccessor import __version__, authority, errors, process
@@ -22,16 +23,18 @@ from dbaccessor.dqlite import native
 from dbaccessor.member import watchdog
 from dbaccessor.member.proxy import listener
 from dbaccessor.member.reporting.metrics import Metrics
+from dbaccessor.network import lookup
 from dbaccessor.standalone import messages, sockets
 from dbaccessor.standalone.messages import Ending, Hello, State
 from dbaccessor.standalone.process import bootstrap, member_conf, membership_service
 from dbaccessor.standalone.process.clients import Clients, LogSender
 from dbaccessor.standalone.process.replica_lifecycle import CopyingAccessor
 from dbaccessor.standalone.settings import Settings, unpack
+from dbaccessor.standalone.wait_warnings import WaitWarnings
 from dbaccessor.state import socket_server
 from dbaccessor.state.socket_server import Caller
 from dbaccessor.state.store import Store
-from dbaccessor.status import Status
+from dbaccessor.status import Status, in_member_words
 from dbaccessor.support import ticks
 from dbaccessor.support.text import host_port
 
@@ -40,6 +43,8 @@ log = logging.getLogger(__name__)
 _TICK_SECONDS = 0.1
 # Once a member is ready, its clients need its state only for the text of an error.
 _SETTLED_SECONDS = 2.0
+_WAITING_SECONDS = 1.0
+_IDLE_SECONDS = 4.0
 # A killed process may release its lock a moment before its port.
 _PORT_SECONDS = 2.0
 _PORT_REMEDY = "give an address of this machine, and a `port` that no other cluster or program uses there"
@@ -76,6 +81,8 @@ class Member:
         self.clients = Clients(first_hello, self.state, self._transfer_leadership)
         self.also_waits_for = ""
         """If set, the member is not ready even if its node serves."""
+        self.creates: tuple[str, ...] = ()
+        """The databases that `dbaccessor serve` has yet to create."""
         self._settings = settings
         self._state_dir = state_dir
         self._is_for_clients = first_hello is not None
@@ -88,6 +95,11 @@ class Member:
         self._port_socket = f"\0dbaccessor/{os.geteuid()}/{settings.listen_address}"[:100]
 
     def state(self) -> State:
+        state = self._readiness()
+        waits_for = in_member_words(state.waits_for)
+        return msgspec.structs.replace(state, waits_for=waits_for, creates=self.creates, ips=lookup.known_ips())
+
+    def _readiness(self) -> State:
         if self.clients.must_stop.is_set():
             return State(self._listens, waits_for="the member stops")
         try:
@@ -124,6 +136,7 @@ class Member:
             async with asyncio.TaskGroup() as group:
                 # The first client is known before another one is, and before the node can fail.
                 others = [group.create_task(companion()), group.create_task(self._answer(clients_socket))]
+                others.append(group.create_task(self._warn_of_waits()))
                 node = group.create_task(self._run_node(functions))
                 await self.clients.must_stop.wait()
                 self._exit_if_moved()
@@ -149,7 +162,7 @@ class Member:
         elif isinstance(error, errors.DbAccessorError):
             ending = Ending(type(error).__name__, str(error))
         else:
-            ending = Ending("Refused", f"the member cannot start: {error}")
+            ending = Ending("Refused", f"the member cannot start: {in_member_words(str(error))}")
         if not self._is_for_clients:
             log.error("%s", ending.text)
         return ending
@@ -166,6 +179,14 @@ class Member:
                 with contextlib.suppress(OSError):
                     servers.append(await asyncio.start_unix_server(self.clients.make_room, self._port_socket))
             await ticks.next_tick(_SETTLED_SECONDS if self.clients.is_settled else _TICK_SECONDS, self.clients.changed)
+
+    async def _warn_of_waits(self) -> None:
+        warnings = WaitWarnings("this member")
+        while not self.clients.must_stop.is_set():
+            reason = self._readiness().waits_for
+            if self.has_served or not self._is_for_clients:  # Until then, `connect` warns.
+                warnings.observe(reason, asyncio.get_running_loop().time())
+            await ticks.next_tick(_WAITING_SECONDS if reason else _IDLE_SECONDS)
 
     def _exit_if_moved(self) -> None:
         """Exit if the last program has gone, and the directory was deleted or moved.

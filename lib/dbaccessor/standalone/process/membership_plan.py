@@ -130,7 +130,7 @@ def _add(member: str, address: str, facts: Facts, instead_of: str = "") -> dict[
     if owner == member:
         return {}
     if not _ID.fullmatch(member):
-        raise errors.Refused(f"{member[:60]!r} is no id: use letters, digits, dots and hyphens")
+        raise errors.Refused(f"{member[:60]!r} is not a valid id: use letters, digits, dots and hyphens")
     if member not in facts.changes.members and len(facts.changes.members) >= MAX_IDS:
         raise errors.Refused(f"commands have named {MAX_IDS} ids: reuse a removed member's, or extend `members`")
     if owner not in (None, instead_of):

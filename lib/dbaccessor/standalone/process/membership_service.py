@@ -24,6 +24,7 @@ from dbaccessor.conf import BadConf, Changes, ControllerConf
 from dbaccessor.dqlite.protocol.wire import Role
 from dbaccessor.epoch import Epoch
 from dbaccessor.member.cluster_view import ClusterView
+from dbaccessor.member.proxy import listener
 from dbaccessor.member.worker import Worker
 from dbaccessor.network.dial import DialError, Distrusted
 from dbaccessor.standalone import command_socket
@@ -168,6 +169,9 @@ class _Service:
             return f"{outcome.reason}\n{_AFTER_REBUILD}"
         if request.address or request.command == "add-member":
             request = await self._check_newcomer(request)
+            listening = self._worker.advertisement.proxy.listening
+            if problem := listener.loopback_problem(self._conf, listening, [request.address]):
+                raise errors.Refused(f"{request.address} could not join, because {problem.cause}: {problem.remedy}")
         plan = await self._decide_in_turn(request)
         log.info("%s: %s", request.command, dict(plan.changes) or "nothing changes")
         return await self._await_effect(plan)
@@ -277,7 +281,7 @@ class _Service:
             if self._loop.time() >= deadline:
                 keep = f"keep member {plan.goes} running until dbaccessor status no longer lists it"
                 remedy = keep if plan.goes in nodes else f"see the log of member {', '.join(behind) or 'here'}"
-                raise errors.Indefinite(f"the change is recorded, and goes on, but has not ended yet: {remedy}")
+                raise errors.Indefinite(f"the change is recorded, but is still in progress: {remedy}")
             await asyncio.sleep(_PAUSE_SECONDS)
 
 

@@ -12,10 +12,13 @@ from dataclasses import dataclass, field
 from dbaccessor import errors
 from dbaccessor.client.local_reads.reader import LocalReader
 from dbaccessor.client.sync.client import Client
+from dbaccessor.standalone import member_client
 from dbaccessor.standalone.messages import Afterwards
 from dbaccessor.standalone.program import creation, shutdown_policy
 from dbaccessor.standalone.program.supervisor import Supervisor
 from dbaccessor.standalone.settings import Settings, check_database
+from dbaccessor.standalone.wait_warnings import WaitWarnings
+from dbaccessor.status import in_member_words
 
 _PAUSE_SECONDS = 0.05
 
@@ -28,7 +31,7 @@ class Cluster:
         self.settings = settings
         supervisor = Supervisor(settings, settings.directory) if settings.directory and settings.address else None
         self.supervisor = supervisor
-        self.client = Client(connector, lambda: supervisor.trouble if supervisor else "")
+        self.client = Client(connector, lambda: supervisor.trouble if supervisor else "", self._is_being_created)
         directory = settings.directory if settings.local_reads else None
         self.reader = None if directory is None else LocalReader(directory, self.client)
         self._created: set[str] = set()
@@ -40,6 +43,8 @@ class Cluster:
         """
         check_database(database)
         deadline = time.monotonic() + wait_seconds
+        warnings = WaitWarnings("dbaccessor.connect")
+        warnings.observe("the member starts", time.monotonic())
         while (supervisor := self.supervisor) is not None:
             is_prepared = supervisor.is_prepared()
             if database in self._created and not supervisor.lacks_functions():
@@ -53,12 +58,14 @@ class Cluster:
                     raise errors.NotReady("the member does not listen yet")
                 self._create(database, min(deadline, time.monotonic() + creation.ATTEMPT_SECONDS))
             except creation.PASSING as error:
+                reason = supervisor.waits_for() or in_member_words(str(error))
                 if time.monotonic() + _PAUSE_SECONDS >= deadline:
-                    reason = supervisor.waits_for() or error
                     raise errors.NotReady(f"the cluster does not serve after {wait_seconds:g} s: {reason}") from error
+                warnings.observe(reason, time.monotonic())
                 time.sleep(_PAUSE_SECONDS)
             else:
                 self._created.add(database)
+                warnings.observe("", time.monotonic())
 
     def delete(self, database: str) -> None:
         self._created.discard(database)
@@ -76,6 +83,10 @@ class Cluster:
             self.reader.close()
         if self.supervisor is not None:
             self.supervisor.leave(afterwards)
+
+    def _is_being_created(self, database: str) -> bool:
+        state = member_client.ask(self.settings.directory) if self.settings.directory else None
+        return state is not None and database in state.creates
 
     def _create(self, database: str, deadline: float) -> None:
         client = self.client

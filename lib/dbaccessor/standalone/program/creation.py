@@ -23,7 +23,7 @@ async def attempt(connector: OutsideConnector, databases: Databases, name: str, 
     try:
         listed = await databases.names(deadline_seconds=retry.left(deadline))
     except errors.Refused as error:
-        raise errors.NotReady(f"the cluster is still being founded: {error}") from error
+        raise errors.NotReady(f"the cluster is still starting: {error}") from error
     if name in listed:
         if name != CONTROLLER:
             await _finish(databases, name, deadline)

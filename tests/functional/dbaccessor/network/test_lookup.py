@@ -8,11 +8,13 @@ import time
 
 import pytest
 
-from dbaccessor import errors, timing
+import dbaccessor
+from dbaccessor import authority, errors, timing
 from dbaccessor.client.sync import dialing
 from dbaccessor.member.proxy import listener
 from dbaccessor.network import lookup
 from dbaccessor.network.dial import AddressBook, Caller, Dialer, DialError
+from dbaccessor.standalone import command_socket, member_client
 from system import private_dns, private_network
 
 
@@ -78,3 +80,37 @@ def in_clear_story(hosts, _):
 
 def test_a_name_is_used_only_where_it_is_safe_and_reachable(tmp_path):
     private_dns.run(in_clear_story, tmp_path)
+
+
+def outage_story(hosts, folder):
+    hosts.set({"db": "127.0.0.2"})
+    dbaccessor.connect(folder / "a", "db")
+    with hosts.silent_dns():
+        hosts.set({"db": []})
+        lookup._forget()  # As in a program that has just started.
+        assert dbaccessor.connect(folder / "a").execute("SELECT 1").scalar() == 1
+        dbaccessor.close_all()
+
+
+@pytest.mark.long
+def test_a_program_gets_addresses_from_its_member_while_dns_is_down(tmp_path):
+    private_dns.run(outage_story, tmp_path)
+
+
+def debian_story(hosts, folder):
+    hosts.set({"db1": "127.0.1.1", "db2": "10.99.0.2"})
+    authority.found(folder / "secret")
+    db = dbaccessor.connect(folder / "a", "db1", secret=folder / "secret")
+    with pytest.raises(errors.Refused, match=r"db2 could not join.*/etc/hosts"):
+        command_socket.ask(folder / "a", command_socket.Request("add-member", address="db2"))
+
+    command_socket.ask(folder / "a", command_socket.Request("add-member", address="later"))
+    hosts.set({"later": "10.99.0.3"})
+    until(lambda: "db1 resolves to a loopback address" in member_client.ask(folder / "a").waits_for)
+    assert db.execute("SELECT 1").scalar() == 1
+    dbaccessor.close_all()
+
+
+@pytest.mark.long
+def test_a_member_whose_name_is_loopback_says_that_no_other_can_join(tmp_path):
+    private_dns.run(debian_story, tmp_path)

@@ -30,7 +30,7 @@ def keys(members):
 
 def test_founding_needs_all_members_and_a_lost_disk_founds_nothing(members):
     members.start(0, 1, start_seconds=1)
-    members.wait_until_it_says(0, f"founds the cluster only when all others answer: {members.addresses[2]} port")
+    members.wait_until_it_says(0, f"bootstraps the cluster only when all others answer: {members.addresses[2]} port")
     members.wait_until_it_says(1, "no member of cluster embedded answers yet")
     members.start(2)
     assert members.said(2) == "ready"
@@ -165,7 +165,7 @@ def test_a_leader_without_its_voters_answers_no_read(members, monkeypatch):
     ("changes", "reason"),
     [
         ({"address": "127.0.0.99"}, "address 127.0.0.99 is not among the members"),
-        ({"address": "tcp://db1"}, "'tcp://db1' is no address"),
+        ({"address": "tcp://db1"}, "`address` has a URL"),
         ({"address": "0.0.0.0"}, "names no machine"),
         ({"directory": None}, "needs a directory"),
         ({"secret": "/nonexistent"}, "does not exist: make one with"),

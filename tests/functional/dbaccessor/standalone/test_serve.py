@@ -8,8 +8,9 @@ import urllib.request
 import pytest
 
 import dbaccessor
-from dbaccessor import conf, ownconf
+from dbaccessor import conf, dbapi, ownconf
 from dbaccessor.cli import entry_point
+from dbaccessor.standalone import wait_warnings
 from plugins import member_processes
 from system import preloaded
 
@@ -82,7 +83,7 @@ def test_ready_needs_a_quorum_and_sigterm_hands_leadership_over(serve, tmp_path,
         return not is_ready(tmp_path / str(n)) and text in capsys.readouterr().err
 
     members = [start(0)]
-    until(lambda: says(0, "founds the cluster only when all others answer"))
+    until(lambda: says(0, "bootstraps the cluster only when all others answer"))
     assert entry_point.main(["status", str(tmp_path / "0")]) == 5 and "all others answer" in capsys.readouterr().err
     members += [start(1), start(2)]
     until(lambda: all(is_ready(tmp_path / str(n)) for n in range(3)))
@@ -117,7 +118,7 @@ def test_serve_replaces_the_member_of_a_program_and_outlives_that_program(serve,
     [
         ([], {}, 1, "set DBACCESSOR_DIRECTORY"),
         (["DIR"], {}, 1, "set DBACCESSOR_ADDRESS"),
-        (["DIR"], {"DBACCESSOR_PORT": "many"}, 2, "--port: invalid int value: 'many'"),
+        (["DIR"], {"DBACCESSOR_PORT": "many"}, 2, "--port: 'many' is not a whole number"),
         (["DIR", "--address", NETWORK + "1"], {"DBACCESSOR_MEMBER": "a,b"}, 1, "rename it to DBACCESSOR_MEMBERS"),
         (["DIR", "--address", NETWORK + "1", "--database", "a b"], {}, 1, "no name for a database"),
         (["DIR", "--address", NETWORK + "1"], {"HA_CONTROLLER_LIBDQLITE": "/none"}, 1, "/none cannot be loaded"),
@@ -151,3 +152,37 @@ def test_serve_names_a_metrics_port_that_is_taken(serve, tmp_path):
         assert serve(tmp_path / "a", "--address", NETWORK + "1", "--metrics-listen", NETWORK + "1").wait(60) == 1
 
     assert "give --metrics-listen an address of this machine, and a free port" in (tmp_path / "said").read_text()
+
+
+@pytest.mark.long
+def test_serve_logs_why_it_cannot_join(serve, tmp_path):
+    serve(tmp_path / "a", "--address", NETWORK + "1", "--cluster", "shop")
+    serve(tmp_path / "b", "--address", NETWORK + "2", "--cluster", "Shop", "--members", f"{NETWORK}1,{NETWORK}2")
+
+    until(lambda: f"the cluster of member {NETWORK}1 is not named 'Shop'" in (tmp_path / "said").read_text())
+
+    assert "controller" not in (tmp_path / "said").read_text()
+
+
+@pytest.mark.long
+def test_connect_warns_while_it_waits_and_a_client_gets_the_cause(serve, tmp_path, monkeypatch, caplog):
+    monkeypatch.setattr(wait_warnings, "QUIET_SECONDS", 0)
+
+    def has_warned():
+        with pytest.raises(dbapi.Unavailable):
+            dbaccessor.connect(tmp_path / "a", NETWORK + "1", f"{NETWORK}1,{NETWORK}2", start_seconds=3)
+        return any("connect has waited" in text and f"{NETWORK}2 port 17666" in text for text in caplog.messages)
+
+    until(has_warned)
+
+    with pytest.raises(dbapi.Unavailable, match=r"is in no cluster yet.*all others answer"):
+        dbaccessor.connect(tmp_path / "a")
+
+
+def test_a_client_waits_for_the_database_that_serve_creates(serve, tmp_path):
+    serve(tmp_path / "a", "--address", NETWORK + "1", "--database", "a,b,c,d,e,f,g,main")
+    until((tmp_path / "a" / conf.FILE_NAME).exists)
+
+    assert dbaccessor.connect(tmp_path / "a", wait_seconds=60).execute("SELECT 1").scalar() == 1
+    with pytest.raises(dbapi.Error, match="there is no database 'typo'"):
+        dbaccessor.connect(tmp_path / "a", database="typo").execute("SELECT 1")

@@ -59,6 +59,19 @@ CHANGES = (
         "tests/unit/dbaccessor/standalone/process/test_bootstrap.py::test_member_without_data_hears_only_a_cluster_that_counts_it",
     ),
     Change(
+        "an empty list of members starts a cluster of one",
+        "dbaccessor.standalone.settings:check_complete",
+        "lambda *_: None",
+        "tests/unit/dbaccessor/standalone/test_settings.py"
+        "::test_an_empty_or_cut_list_founds_no_cluster_but_opens_an_existing_one",
+    ),
+    Change(
+        "an upgrade abandons a directory that has quotes in its name",
+        "dbaccessor.standalone.paths:has_member",
+        "lambda *_: False",
+        "tests/unit/dbaccessor/standalone/test_paths.py::test_directory_that_an_earlier_version_made_stays_in_use",
+    ),
+    Change(
         "root restores into files that the service cannot read",
         "dbaccessor.cli.restores:_check_user",
         "lambda *_: None",

@@ -29,6 +29,7 @@ def parse(monkeypatch, tmp_path):
     ("line", "expected"),
     [
         ("status", {"directory": "env"}),
+        ("restore ' new\r' a.tar", {"directory": "new"}),
         ("status missing", {"directory": "missing"}),
         ("--state-dir dir status", {"directory": "dir"}),
         ("status --state-dir dir", {"directory": "dir"}),
@@ -54,6 +55,9 @@ def test_directory_comes_from_the_words_an_option_or_the_variable(parse, line, e
     [
         ("status", "", "or set DBACCESSOR_DIRECTORY"),
         ("backup a.tar", "", "or set DBACCESSOR_DIRECTORY"),
+        ("sql 'SELECT 1'", "", "give the member's state directory first"),
+        ("sql .tables", "", "give the member's state directory first"),
+        ("restore a.tar --into ''", "env", "the state directory is empty"),
         ("backup dir", "env", "name the file too"),
         ("backup missing/", "env", "or add --keep N"),
         ("backup missing --keep 3", "env", "create or mount it"),

@@ -59,3 +59,12 @@ def test_member_founds_nothing_beside_an_empty_one_that_knows_of_added_members(t
             await other.stop()
 
     assert asyncio.run(story()) is founds
+
+
+def test_a_final_dot_in_only_one_list_does_not_stop_the_bootstrap(tmp_path, monkeypatch):
+    async def answer(_):
+        return Answer(accepted=True, controller_id="db-2.", address="db-2.")
+
+    monkeypatch.setattr(bootstrap.Conversation, "ask", answer)
+
+    assert asyncio.run(bootstrap.may_bootstrap(settings.parse(tmp_path, "db", "db.,db-2"), tmp_path, pytest.fail))

@@ -75,7 +75,7 @@ def test_command_changes_only_what_is_not_so_yet(request_, facts, changes):
         (add("3", NEW), {"departed": frozenset("3")}, "is in `departed`"),
         (add("3", NEW), {"conf": conf(tls="off")}, "with a `secret`"),
         (add("new", NEW), {"changes": Changes("c", {str(n): Change(1, "", True) for n in range(256)})}, "256 ids"),
-        (add("a,b", NEW), {}, "is no id"),
+        (add("a,b", NEW), {}, "is not a valid id"),
         (replace("2", "3", NEW), {}, "still runs"),
         (replace("2", "2", NEW), DOWN, "give the new machine another id"),
     ],

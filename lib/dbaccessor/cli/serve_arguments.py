@@ -1,0 +1,61 @@
+"""Turns the options and variables of `dbaccessor serve` into settings.
+
+A member that has lost its `members` on the way would bootstrap a separate cluster. So this module refuses the mistakes
+that cause that. Most checks apply only to a new directory: what has started a member once must start it again.
+"""
+
+from __future__ import annotations
+
+import argparse
+import difflib
+import os
+
+from dbaccessor import errors
+from dbaccessor.cli.grammar import DIRECTORY_VARIABLE, PREFIX, SERVE_OPTIONS
+from dbaccessor.standalone import paths, settings
+from dbaccessor.standalone.settings import Settings
+from dbaccessor.support.text import spelling
+
+
+def parse(options: argparse.Namespace) -> Settings:
+    """Return the member's settings. Raises Refused."""
+    is_new = not paths.has_member(paths.directory(options.directory))
+    _refuse_misspelt_variables(options, is_new=is_new)
+    given = {name: value for name in SERVE_OPTIONS if (value := getattr(options, name)) is not None}
+    if "address" not in given:
+        raise errors.Refused("give this member's address with --address, or set DBACCESSOR_ADDRESS")
+    *overridden, members = given.pop("members", [os.environ.get(PREFIX + "MEMBERS")])
+    if is_new:
+        _refuse_stray_word(options.directory)
+        if overridden:
+            raise errors.Refused("--members is given several times: give it once, with commas between the members")
+    parsed = settings.parse(options.directory, given.pop("address"), members, **given)
+    settings.check_complete(parsed, members)
+    return parsed
+
+
+def _refuse_stray_word(directory: str) -> None:
+    """Raise Refused if the directory may be the rest of an option's value, as in `--members db1 db2`."""
+    from_variable = os.environ.get(DIRECTORY_VARIABLE)
+    if from_variable and directory != from_variable and "/" not in directory and not os.path.lexists(directory):
+        raise errors.Refused(
+            f"the word {directory!r} would replace {DIRECTORY_VARIABLE}: put quotes around a value with spaces, or"
+            f" write ./{directory} if you mean that directory"
+        )
+
+
+def _refuse_misspelt_variables(options: argparse.Namespace, *, is_new: bool) -> None:
+    """Raise Refused for a variable whose name is close to that of a setting.
+
+    Other unknown names pass, because Kubernetes sets DBACCESSOR_… variables too.
+    """
+    only_for_serve = ("directory", "database", "log_level", "metrics_listen", "backup_interval_hours")
+    known = [name.upper() for name in (*SERVE_OPTIONS, *only_for_serve)]
+    for name in os.environ:
+        prefix, _, rest = spelling.trim(name).removeprefix("export ").upper().partition("_")
+        if not difflib.get_close_matches(prefix, [PREFIX], 1, 0.85):
+            continue
+        for meant in difflib.get_close_matches(rest, known, 1, 0.8):
+            is_missed = is_new and getattr(options, meant.lower()) is None
+            if PREFIX + meant not in os.environ and (name.startswith(PREFIX) or is_missed):
+                raise errors.Refused(f"{name!r} is not a setting: rename it to {PREFIX}{meant}, or unset it")

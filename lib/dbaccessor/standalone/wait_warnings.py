@@ -1,0 +1,41 @@
+"""Warns about a wait that lasts, without flooding the log. Both a member and a program in `connect` use this."""
+
+from __future__ import annotations
+
+import logging
+import re
+from typing import Final
+
+log = logging.getLogger(__name__)
+
+# An ordinary start or election ends sooner.
+QUIET_SECONDS: Final = 5.0
+_REPEAT_SECONDS: Final = 300.0
+
+
+class WaitWarnings:
+    """Logs each reason of a lasting wait once in five minutes, and the end of that wait. `subject` names what waits."""
+
+    def __init__(self, subject: str) -> None:
+        self._subject = subject
+        self._since: float | None = None
+        self._quiet_until = 0.0
+        self._warned_at: dict[str, float] = {}
+
+    def observe(self, reason: str, now: float) -> None:
+        """Record what the subject waits for at this moment, "" for nothing."""
+        if not reason:
+            if self._warned_at:
+                log.warning("%s no longer waits", self._subject)
+            self._since = None
+            self._warned_at = {}
+        elif self._since is None:
+            self._since = now
+            self._quiet_until = now + QUIET_SECONDS
+        elif now >= self._quiet_until:
+            self._warned_at = {told: at for told, at in self._warned_at.items() if now - at < _REPEAT_SECONDS}
+            without_durations = re.sub(r"[\d.]+ s\b", "", reason)
+            if without_durations not in self._warned_at:
+                log.warning("%s has waited for %.0f s: %s", self._subject, now - self._since, reason)
+                self._warned_at[without_durations] = now
+                self._quiet_until = now + QUIET_SECONDS

@@ -1,0 +1,45 @@
+"""A list of members that is lost on its way to `dbaccessor serve` starts no cluster of one."""
+
+import pytest
+
+from dbaccessor import errors
+from dbaccessor.cli import grammar, serve_arguments
+
+
+@pytest.fixture
+def parse(tmp_path, monkeypatch):
+    def parse(words, variables):
+        for name, value in {"DBACCESSOR_DIRECTORY": "data", "DBACCESSOR_ADDRESS": "db1", **variables}.items():
+            monkeypatch.setenv(name, value)
+        return serve_arguments.parse(grammar.make_parser().parse_args(["serve", *words]))
+
+    monkeypatch.chdir(tmp_path)
+    return parse
+
+
+@pytest.mark.parametrize(
+    ("words", "variables", "cause"),
+    [
+        ([], {"DBACCESSOR_MEMBERS": ""}, "empty or cut off"),
+        (["--members", "db1,"], {}, "empty or cut off"),
+        (["--members", "db1", "db2"], {}, "'db2' would replace DBACCESSOR_DIRECTORY"),
+        (["--members", "db2", "--members", "db1"], {}, "several times"),
+        ([], {"\ufeffDBACCESSOR_MEMBERS": "db1,db2"}, "rename it to DBACCESSOR_MEMBERS"),
+        ([], {"dbaccessor_members": "db1,db2"}, "rename it to DBACCESSOR_MEMBERS"),
+        ([], {"DBACESSOR_MEMBERS": "db1,db2"}, "rename it to DBACCESSOR_MEMBERS"),
+    ],
+)
+def test_mistake_is_refused_unless_the_member_has_run_before(parse, tmp_path, words, variables, cause):
+    with pytest.raises(errors.Refused, match=cause):
+        parse(words, variables)
+
+    for directory in ("data", "db2"):
+        (tmp_path / directory / "dqlite").mkdir(parents=True)
+    assert parse(words, variables).members == (("db1", "db1"),)
+
+
+def test_variables_may_have_quotes_and_carriage_returns(parse):
+    given = {"DIRECTORY": "data", "MEMBERS": "db1,db2", "PORT": "9", "SECRET": "", "LOG_LEVEL": "Info"}
+    clean = parse([], {f"DBACCESSOR_{name}": value for name, value in given.items()})
+
+    assert parse([], {f"DBACCESSOR_{name}": f'"{value}"\r' for name, value in given.items()}) == clean

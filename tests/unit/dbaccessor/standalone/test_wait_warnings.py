@@ -1,0 +1,26 @@
+"""Only a wait that lasts is a warning, and it does not flood the log."""
+
+from dbaccessor.standalone.wait_warnings import WaitWarnings
+
+
+def play(reasons):
+    warnings = WaitWarnings("it")
+    for second, reason in enumerate(reasons):
+        warnings.observe(reason, second)
+
+
+def test_short_waits_are_not_logged(caplog):
+    play(["election", "election", ""] * 10)
+
+    assert caplog.messages == []
+
+
+def test_each_reason_is_logged_once_in_five_minutes_and_then_the_end(caplog):
+    play(["a"] * 20 + [f"b for {n} s" for n in range(310)] + ["", ""])
+
+    assert caplog.messages == [
+        "it has waited for 5 s: a",
+        "it has waited for 20 s: b for 0 s",
+        "it has waited for 320 s: b for 300 s",
+        "it no longer waits",
+    ]
