@@ -3,6 +3,9 @@
 from __future__ import annotations
 
 import argparse
+import os
+import select
+import signal
 import sys
 from pathlib import Path
 
@@ -10,6 +13,8 @@ from dbaccessor import dbapi, errors
 from dbaccessor.backup.archive import BadArchive
 from dbaccessor.backup.recover.force_new_cluster import CannotRecover
 from dbaccessor.cli import backups, interrupts, member_status, members, recovery, restores, serving, sql
+from dbaccessor.standalone import paths
+from dbaccessor.status import in_member_words
 from dbaccessor.support.sanitize import plain
 from dbaccessor.support.text.reader import Unreadable
 
@@ -21,15 +26,32 @@ _NOT_RUNNING = 5
 def run(options: argparse.Namespace) -> int:
     try:
         with interrupts.reported():
-            return _execute(options)
+            status = _execute(options)
+            print(end="", flush=True)
+            return status
+    except BrokenPipeError as error:
+        if options.command not in ("status", "sql", "recover") or not _has_lost_reader():
+            return _fail(error, _FAILED)
+        # As in `status | head`. Without this, Python would complain when it flushes stdout at exit.
+        os.dup2(os.open(os.devnull, os.O_WRONLY), 1)
+        return 128 + signal.SIGPIPE
+    except CannotRecover as error:
+        return _fail(in_member_words(str(error)), _FAILED)
     except (errors.NotReady, dbapi.Unavailable) as error:
         return _fail(error, _NO_QUORUM)
     except members.NoMember as error:
         return _fail(error, _NOT_RUNNING)
-    except (errors.DbAccessorError, dbapi.Error, BadArchive, CannotRecover, OSError) as error:
+    except (errors.DbAccessorError, dbapi.Error, BadArchive, OSError) as error:
         return _fail(error, _FAILED)
     except (interrupts.Interrupted, Unreadable) as error:
         return _fail(error, _FAILED)
+
+
+def _has_lost_reader() -> bool:
+    """Return whether stdout is a pipe whose other end is closed."""
+    poll = select.poll()
+    poll.register(1, select.POLLERR)
+    return bool(poll.poll(0))
 
 
 def _fail(error: object, status: int) -> int:
@@ -48,8 +70,8 @@ def _execute(options: argparse.Namespace) -> int:
         case command if command in members.COMMANDS:
             members.execute(options)
         case "recover":
-            paths = list(dict.fromkeys([directory, *map(Path, options.more)]))
-            request = recovery.Request(paths, options.use, options.into, options.salvage, options.force)
+            compared = list(dict.fromkeys([directory, *map(paths.directory, options.more)]))
+            request = recovery.Request(compared, options.use, options.into, options.salvage, options.force)
             return 0 if restores.recover(request, apply=options.apply, as_json=options.format == "json") else _FAILED
         case "sql":
             shell = sql.Shell(directory, options.database, may_write=options.write, as_json=options.format == "json")

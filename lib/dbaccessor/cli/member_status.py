@@ -7,10 +7,11 @@ import datetime
 import sys
 import time
 from pathlib import Path
+from typing import Any
 
 import msgspec
 
-from dbaccessor.cli import status_view, table
+from dbaccessor.cli import directory_facts, status_view, table
 from dbaccessor.standalone import member_client
 from dbaccessor.state import status_socket
 from dbaccessor.status import Status
@@ -24,15 +25,18 @@ _WATCH_SECONDS = 1.0
 def show(directory: Path, *, as_json: bool, verbose: bool) -> int:
     """Print the member's status, and return the exit status."""
     try:
-        document = status_socket.ask(directory)
-        status = decoding.from_json(document, Status)
+        document = decoding.from_json(status_socket.ask(directory), dict[str, Any])
+        directory_facts.add_to(document, directory)
+        status = decoding.convert(document, Status)
     except (OSError, msgspec.DecodeError) as error:
         print(plain(f"dbaccessor: {why_no_answer(directory, error)}"), file=sys.stderr)
         return _NOT_RUNNING
     if as_json:
-        print(document.decode())
+        print(msgspec.json.encode(document).decode())
     else:
         table.print_lines(status_view.lines(status, datetime.datetime.now(datetime.UTC), verbose, status_view.MEMBER))
+        for folder in document["aside"]:
+            print(plain(f"old data, not in use: {folder['path']} ({folder['bytes'] / 2**20:.1f} MiB)"))
     return status_view.NO_QUORUM if status.cluster is None else status_view.exit_code(status)
 
 

@@ -154,7 +154,7 @@ def lines(result: Result, next_step: Callable[[], str], on_loss: str = "") -> It
         yield Line(f"  {on_loss}", style="yellow")
     yield Line()
     if done is not None:
-        yield Line(f"{next_step()}; each of the others puts its data aside and joins anew")
+        yield Line(f"{next_step()}; each of the others puts its data aside and rejoins")
         return
     refused = "--apply is refused as long as the last warning holds"
     yield Line(f"nothing was changed; {refused if plan.needs_force else 'do it with --apply'}")

@@ -21,6 +21,7 @@ from dbaccessor.sql import internal_tables
 from dbaccessor.standalone import member_names, settings
 from dbaccessor.standalone.program import supervisor
 from dbaccessor.state import reading
+from dbaccessor.status import with_noun
 from dbaccessor.support.text import spelling
 
 
@@ -87,7 +88,8 @@ def recover(request: recovery.Request, *, apply: bool, as_json: bool) -> bool:
     if as_json:
         print(json.dumps(recovery.document(result), indent=2))
     else:
-        table.print_lines(recovery.lines(result, lambda: "start this member first, and then the others"))
+        lines = recovery.lines(result, lambda: "start this member first, and then the others")
+        table.print_lines(table.Line(with_noun(line.plain, "member")) for line in lines)
     return not result.plan.refusal
 
 

@@ -5,26 +5,27 @@ from __future__ import annotations
 import contextlib
 import json
 import sys
+from collections.abc import Iterable, Sequence
 from pathlib import Path
 from typing import ClassVar
 
 from dbaccessor import dbapi, errors
 from dbaccessor.cli import interrupts, shell, table
 from dbaccessor.dbapi import pragmas
-from dbaccessor.sql import statements
+from dbaccessor.sql import internal_tables, statements
+from dbaccessor.standalone import member_client, paths
 from dbaccessor.support.sanitize import plain
+from dbaccessor.support.text import spelling
 
 _MAX_STATEMENT_CHARACTERS = 256 << 20
-_COMMANDS = {
-    ".tables": "SELECT name FROM sqlite_schema WHERE type IN ('table', 'view') ORDER BY name",
-    ".schema": "SELECT sql FROM sqlite_schema WHERE sql IS NOT NULL ORDER BY rowid",
-}
+_COMMANDS = (".tables", ".schema")
 _HACTL_COMMANDS = {".ddl": ".schema"}
+_OBJECTS = "SELECT type, name, sql FROM sqlite_schema WHERE sql IS NOT NULL AND tbl_name LIKE ? ORDER BY rowid"
 _HELP = """\
 End each statement with a semicolon. Without --write, statements can only read.
 Ctrl-C and Ctrl-D end the shell.
-.tables         the tables and views
-.schema         the SQL statements that created them
+.tables [NAME]  the tables and views; NAME may be a pattern of LIKE
+.schema [NAME]  the SQL statements that created them
 .quit"""
 
 
@@ -43,6 +44,13 @@ class Shell:
     )
 
     def __init__(self, directory: Path, database: str, *, may_write: bool, as_json: bool) -> None:
+        if not paths.has_member(directory):
+            with contextlib.suppress(FileNotFoundError):
+                next(directory.iterdir(), None)  # Raises PermissionError for the wrong user.
+            if member_client.ask(directory) is None:
+                raise errors.Refused(
+                    f"no member has run in {directory}: give a member's state directory before the SQL"
+                )
         self._connection = dbapi.connect(directory, database=database, autocommit=True, foreign_keys=True)
         self._connection.text_factory = _text_or_bytes
         self._database = database
@@ -72,28 +80,45 @@ class Shell:
         print(plain(sentence), file=sys.stderr)
 
     def execute(self, text: str) -> None:
-        word = text.rstrip("; ")
-        sql = _COMMANDS.get(_HACTL_COMMANDS.get(word, word), text)
-        if not pragmas.parse(sql) and (statement := statements.read(sql)).kind is not statements.Kind.READ:
+        if text.lstrip().startswith("."):
+            self._run_command(*shell.split_command(text))
+            return
+        if not pragmas.parse(text) and (statement := statements.read(text)).kind is not statements.Kind.READ:
             if not self._may_write:
                 raise errors.Refused(f"{statement.verb} may change something: to allow that, add --write")
             interrupts.defer()
-        self._show(self._connection.execute(sql))
+        cursor = self._connection.execute(text)
+        self._show([name for name, *_ in cursor.description or ()], cursor.fetchall(), cursor.rowcount)
         self._done += 1
         if self._may_write:
             undone = ", but the open transaction was rolled back" if self._connection.in_transaction else ""
             outcome = f"the statements up to number {self._done} were carried out{undone}"
             interrupts.describe(lambda: outcome)
 
-    def _show(self, cursor: dbapi.Cursor) -> None:
-        columns = [name for name, *_ in cursor.description or ()]
+    def _run_command(self, word: str, pattern: str) -> None:
+        if _HACTL_COMMANDS.get(word, word) not in _COMMANDS:
+            raise errors.Refused(f"there is no command {word}: use {', '.join(_COMMANDS)}, .help or .quit")
+        found = self._connection.execute(_OBJECTS, (spelling.trim(pattern) or "%",))
+        objects = [(kind, name, sql) for kind, name, sql in found if not _is_internal(str(name), str(sql))]
+        if pattern and not objects:
+            raise errors.Refused(f"there is no table or view {pattern}: .tables lists them")
+        if word == ".tables":
+            self._show(["name"], sorted([name] for kind, name, _ in objects if kind in ("table", "view")))
+        else:
+            self._show(["sql"], [[sql] for *_, sql in objects])
+
+    def _show(self, columns: list[str], rows: Iterable[Sequence[object]], rowcount: int = -1) -> None:
         if self._as_json:
-            rows = [[_for_json(value) for value in row] for row in cursor]
-            print(json.dumps({"columns": columns, "rows": rows, "rows-affected": max(0, cursor.rowcount)}))
+            values = [[_for_json(value) for value in row] for row in rows]
+            print(json.dumps({"columns": columns, "rows": values, "rows-affected": max(0, rowcount)}))
         elif columns:
-            table.show(columns, ([_as_text(value) for value in row] for row in cursor))
-        elif cursor.rowcount >= 0:
-            print(f"rows changed: {cursor.rowcount}")
+            table.show(columns, ([_as_text(value) for value in row] for row in rows))
+        elif rowcount >= 0:
+            print(f"rows changed: {rowcount}")
+
+
+def _is_internal(name: str, sql: str) -> bool:
+    return name.startswith("sqlite_") or internal_tables.is_own(sql) or internal_tables.is_internal_trigger(sql)
 
 
 def _text_or_bytes(data: bytes) -> str | bytes:

@@ -2,6 +2,8 @@
 
 import os
 import socket
+import subprocess
+import sys
 import time
 import urllib.request
 
@@ -186,3 +188,35 @@ def test_a_client_waits_for_the_database_that_serve_creates(serve, tmp_path):
     assert dbaccessor.connect(tmp_path / "a", wait_seconds=60).execute("SELECT 1").scalar() == 1
     with pytest.raises(dbapi.Error, match="there is no database 'typo'"):
         dbaccessor.connect(tmp_path / "a", database="typo").execute("SELECT 1")
+
+
+def test_sql_shows_the_users_tables_and_status_shows_old_data(serve, tmp_path, capsys):
+    def run(command, *words):
+        entry_point.main([command, str(tmp_path / "a"), *words])
+        return "".join(capsys.readouterr())
+
+    dbaccessor.connect(tmp_path / "a", NETWORK + "1").executescript("CREATE TABLE t (a); CREATE TABLE u (b)")
+    old = tmp_path / "a" / "aside" / "old"
+    old.mkdir(parents=True)
+    (old / "segment").write_bytes(bytes(1 << 20))
+
+    assert run("sql", ".tables") == "name\nt\nu\n"
+    assert run("sql", ".schema U") == "sql\nCREATE TABLE u (b)\n"
+    assert "there is no table or view v" in run("sql", ".schema v")
+    assert "there is no command .dump" in run("sql", ".dump")
+    assert f"old data, not in use: {old} (1.0 MiB)" in run("status")
+
+
+@pytest.mark.long
+def test_status_into_a_closed_pipe_prints_no_error(serve, tmp_path):
+    dbaccessor.connect(tmp_path / "a", NETWORK + "1")
+    reading, writing = os.pipe()
+    os.close(reading)
+
+    with os.fdopen(writing) as pipe:
+        command = [sys.executable, "-m", "dbaccessor", "status", tmp_path / "a"]
+        done = subprocess.run(
+            command, stdout=pipe, stderr=subprocess.PIPE, env=preloaded.environment(), timeout=60, check=False
+        )
+
+    assert done.stderr == b""
