@@ -42,8 +42,11 @@ def image(folder, wheel):
     return Image(folder / "image", wheel)
 
 
-def play(folder, start, probe, shop_environment):
-    """`start(network, number)` makes a pod and yields it. It goes on once `probe` has succeeded there."""
+def play(folder, start, probe, shop_environment, afterwards=None):
+    """`start(network, number)` makes a pod and yields it. It goes on once `probe` has succeeded there.
+
+    `afterwards(network, pods, replace)` gets the healthy cluster, and must keep its orders.
+    """
     network, pods, orders, numbers = Network(folder), {}, [], itertools.count()
 
     def ask(number, method, path):
@@ -76,8 +79,11 @@ def play(folder, start, probe, shop_environment):
             pods.pop(number).stop(signal.SIGKILL)
         replace(0, 1, 2)
 
-        assert sorted(json.loads(ask(1, "GET", "/orders"))) == sorted(orders)
         until("three voters", lambda: succeeds(pods[0].line(["dbaccessor", "status"], {})))
+        if afterwards:
+            afterwards(network, pods, replace)
+
+        assert sorted(json.loads(ask(1, "GET", "/orders"))) == sorted(orders)
     finally:
         for pod in pods.values():
             pod.stop(signal.SIGKILL)
@@ -150,6 +156,7 @@ def accepted_by_kubernetes(folder, program):
             stack.callback(process.kill)
         until("the API server", lambda: succeeds(alone.inside(*kubectl, "get", "namespace", "default")))
         apply = ["apply", "--validate=strict", "--warnings-as-errors", "-o", "json", "-f", EXAMPLE / "statefulset.yaml"]
+        apply += ["-f", EXAMPLE / "cronjob.yaml"]
         return {
             each["kind"]: each for each in json.loads(subprocess.check_output(alone.inside(*kubectl, *apply)))["items"]
         }
@@ -163,7 +170,22 @@ def variables(container, pod_name):
     return found
 
 
-def test_the_stateful_set(folder, image, program):
+def run_job(folder, network, image, cron_job, command=None):
+    """Run the CronJob's pod, in a network namespace of its own. Each volume is the folder with its claim's name."""
+    template = cron_job["spec"]["jobTemplate"]["spec"]["template"]["spec"]
+    (container,) = template["containers"]
+    sources = {each["name"]: folder / each["persistentVolumeClaim"]["claimName"] for each in template["volumes"]}
+    for source in sources.values():
+        source.mkdir(exist_ok=True)
+        owned(source, 0, template["securityContext"]["fsGroup"], 0o2775)
+    pod = Pod(network, image, "job", {each["mountPath"]: sources[each["name"]] for each in container["volumeMounts"]})
+    try:
+        subprocess.run(pod.line(command or container["command"], {}), check=True, timeout=200)
+    finally:
+        pod.stop()
+
+
+def test_the_stateful_set_with_its_probes_and_its_cron_job(folder, image, program):
     objects = accepted_by_kubernetes(folder, program)
     name, spec = objects["StatefulSet"]["metadata"]["name"], objects["StatefulSet"]["spec"]
     template = spec["template"]["spec"]
@@ -173,7 +195,8 @@ def test_the_stateful_set(folder, image, program):
     owned(folder / "secret/authority.json", 0, group, secret["secret"]["defaultMode"])
 
     def start(network, number):
-        (data := folder / (own := f"{name}-{number}")).mkdir(exist_ok=True)
+        own = f"{name}-{number}"
+        (data := folder / f"data-{own}").mkdir(exist_ok=True)
         sources = {"data": owned(data, 0, group, 0o2775), secret["name"]: owned(folder / "secret", 0, group, 0o755)}
         mounts = {each["mountPath"]: sources[each["name"]] for each in member["volumeMounts"]}
         pod = Pod(network, image, f"{own}.{spec['serviceName']}", mounts)
@@ -181,4 +204,30 @@ def test_the_stateful_set(folder, image, program):
         yield pod
         pod.start(shop.get("command"), variables(shop, own))
 
-    play(folder, start, member["startupProbe"]["exec"]["command"], variables(shop, f"{name}-0"))
+    def back_up_and_restore(network, pods, replace):
+        liveness = member["livenessProbe"]["httpGet"]
+
+        def get(path):
+            url = f"http://{pods[0].address}:{liveness['port']}{path}"
+            return subprocess.check_output(network.inside(sys.executable, "-c", ASK, url, "GET"), text=True, env={})
+
+        run_job(folder, network, image, objects["CronJob"])
+        (backup,) = (folder / objects["PersistentVolumeClaim"]["metadata"]["name"]).iterdir()
+        assert "ha_controller_backup_last_timestamp_seconds" in get("/metrics")
+        assert b"manifest.json" in subprocess.check_output(pods[0].line(["dbaccessor", "backup", "-"], {}))
+
+        for number in (1, 2):
+            pods.pop(number).stop(signal.SIGKILL)
+        until("an unready pod", lambda: not succeeds(pods[0].line(member["readinessProbe"]["exec"]["command"], {})))
+        assert get(liveness["path"]).strip() == "alive"
+
+        pods.pop(0).stop(signal.SIGKILL)
+        shutil.rmtree(folder / f"data-{name}-0")
+        page = (EXAMPLE.parents[1] / "how-to" / "run-as-a-service.md").read_text()
+        restore = re.search("`(dbaccessor restore .*?)`", page)[1].replace("FILE", backup.name)
+        run_job(folder, network, image, objects["CronJob"], restore.split())
+        replace(0)
+        run_job(folder, network, image, objects["CronJob"])  # This time, the volume is certainly the leader's.
+        replace(1, 2)
+
+    play(folder, start, member["startupProbe"]["exec"]["command"], variables(shop, f"{name}-0"), back_up_and_restore)

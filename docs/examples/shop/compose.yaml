@@ -9,7 +9,7 @@ name: shop
 x-shop: &shop
   build: .
   restart: unless-stopped
-  stop_grace_period: 45s  # The member hands its role over first.
+  stop_grace_period: 90s  # A leader waits for an open transaction, and then transfers leadership.
   secrets:
     - {source: authority, uid: "10001", mode: 0400}
   healthcheck:

@@ -12,7 +12,7 @@ spec:
   clusterIP: None
   publishNotReadyAddresses: true  # A member gets ready only after it has reached the others.
   selector: {app: shop}
-  ports: [{name: dqlite, port: 17666}]
+  ports: [{name: dqlite, port: 17666}, {name: metrics, port: 17667}]
 ---
 apiVersion: policy/v1
 kind: PodDisruptionBudget
@@ -36,7 +36,7 @@ spec:
     metadata:
       labels: {app: shop}
     spec:
-      terminationGracePeriodSeconds: 60  # The member hands its role over first.
+      terminationGracePeriodSeconds: 120  # The shop stops first. Then the member may need up to 90 s.
       securityContext:
         runAsNonRoot: true
         fsGroup: 10001
@@ -59,9 +59,18 @@ spec:
               value: shop-0=shop-0.shop-members,shop-1=shop-1.shop-members,shop-2=shop-2.shop-members
             - {name: DBACCESSOR_LISTEN, value: 0.0.0.0}
             - {name: DBACCESSOR_SECRET, value: /run/secrets/shop/authority.json}
-          # There is no liveness probe: a restart cannot bring a quorum back, and a failed member exits by itself.
-          startupProbe: {exec: {command: [dbaccessor, ready]}, periodSeconds: 5, timeoutSeconds: 10, failureThreshold: 720}
+            - {name: DBACCESSOR_METRICS_LISTEN, value: ":17667"}
+            - {name: DBACCESSOR_BACKUP_INTERVAL_HOURS, value: "24"}  # The schedule of cronjob.yaml.
+          ports: [{name: metrics, containerPort: 17667}]
+          # The shop starts after this probe. It never gives up, because a restart would only make a long start longer.
+          startupProbe:
+            exec: {command: [dbaccessor, ready]}
+            periodSeconds: 5
+            timeoutSeconds: 10
+            failureThreshold: 2147483647
           readinessProbe: {exec: {command: [dbaccessor, ready]}, timeoutSeconds: 10}
+          # This asks only whether the process answers, so a lost quorum restarts no member.
+          livenessProbe: {httpGet: {path: /livez, port: 17667}, timeoutSeconds: 10, failureThreshold: 12}
           volumeMounts:
             - {name: data, mountPath: /var/lib/shop}
             - {name: authority, mountPath: /run/secrets/shop, readOnly: true}
