@@ -12,7 +12,7 @@ import urllib.request
 from pathlib import Path
 
 ROOT = Path(__file__).parents[3]
-sys.path[:0] = [str(ROOT / "lib"), str(ROOT / "src"), str(ROOT / "tests" / "support")]
+sys.path[:0] = [str(ROOT), str(ROOT / "lib"), str(ROOT / "src"), str(ROOT / "tests" / "support")]
 
 import pytest  # noqa: E402
 import yaml  # noqa: E402
@@ -78,13 +78,12 @@ def full_disk(stack, disk):
     assert dbaccessor.connect(directory).execute("SELECT a FROM t").scalar() == 7
     assert entry_point.main(["backup", str(directory), str(disk.parent / "rescued.tar")]) == 0
 
-    with pytest.raises(dbapi.OperationalError, match="disk (of .* )?is full"):
+    with pytest.raises(dbapi.DatabaseError, match="disk (of .* )?is full"):
         for _ in range(64):
             db.execute("INSERT INTO t VALUES (randomblob(1000000))")
     for _ in range(2):
-        with pytest.raises(dbapi.OperationalError, match="disk (of .* )?is full") as failure:
+        with pytest.raises(dbapi.DatabaseError, match="disk (of .* )?is full"):
             db.execute("INSERT INTO t VALUES (randomblob(1000000))")
-        print(failure.value)
     assert get(address, "/livez") == b"alive\n"
     assert b"ha_controller_disk_free_bytes" in get(address, "/metrics")
 
@@ -110,7 +109,7 @@ def alerts(stack, disk):
     rules = yaml.safe_load(relations.RULES.read_text())
     for rule in rules["groups"][0]["rules"]:
         rule["for"] = "2s"
-        rule["expr"] = rule["expr"].replace("[1d]", "[3s]")
+        rule["expr"] = rule["expr"].replace("[1d]", "[3s]")  # This lets the story put the last backup into the past.
     config = yaml.safe_load("\n".join(typed_commands.commands("monitor", "Prometheus for the library", 1)))
     server = prometheus_server.running(disk.parent / "prometheus", "127.0.0.1", config["scrape_configs"], rules)
     prometheus = stack.enter_context(server)
@@ -128,7 +127,7 @@ def alerts(stack, disk):
     for address in ADDRESSES:
         backup_times.write(disk / address, backup_times.BackupTimes(last=long_ago))
     fires("BackupOverdue")
-    assert entry_point.main(["backup", str(disk / ADDRESSES[1]), str(disk / "backup.tar")]) == 0
+    assert entry_point.main(["backup", str(disk / ADDRESSES[0]), str(disk / "backup.tar")]) == 0
     fires()
     until(lambda: empty_panels() <= {"Failed requests"}, empty_panels)
 

@@ -146,3 +146,10 @@ def test_a_full_database_names_both_limits_before_the_remedy():
     text = str(errors.from_failure(errors.FULL, "database or disk is full", changes=True))
 
     assert text.index("at most 5 GiB") < text.index("application-database-mib") < text.index("delete rows")
+
+
+def test_a_failed_write_of_the_raft_log_names_the_disk_and_stays_indefinite():
+    error = errors.from_failure(errors.IOERR, "leader exec failed", changes=True)
+
+    assert isinstance(error, errors.Indefinite)
+    assert "its disk is full" in str(error)
