@@ -22,7 +22,7 @@ switchover:
 pre-refresh-check:
   description: |
     Check whether you can refresh all units now and the cluster keeps serving. If not, the action fails, and lists all
-    reasons. It changes nothing.
+    reasons. Otherwise it names the scheduled runs of jobs that a refresh would wait for. It changes nothing.
   additionalProperties: false
 resume-refresh:
   description: |
@@ -111,6 +111,7 @@ stop-service:
     Stop this unit's controllerd for maintenance. It stays stopped, even after a hook or a reboot, until you run
     `start-service`. To stop several units, name them all. If half of the voters or more are stopped, nothing can be
     written. The action warns of that in its result `careful`.
+    A job's scheduled run first gets up to ten minutes to finish.
   additionalProperties: false
 start-service:
   description: |

@@ -90,12 +90,14 @@ options:
     default: ""
     description: |
       The settings of jobs, as YAML: `{census: {url: "https://example.com", limit: 10}}`. A job gets each value as the
-      text that you typed. A change restarts the job. To read a file: `juju config APP job-settings=@FILE`.
+      text that you typed. A change applies from the next run, and restarts a job without a schedule. To read a file:
+      `juju config APP job-settings=@FILE`.
   job-secrets:
     type: secret
     description: |
       A Juju secret with the secrets of jobs. Its key `census-token` is the secret `token` of the job `census`. Run
-      `juju grant-secret` first, because a grant runs no hook. `juju update-secret` restarts the jobs that it affects.
+      `juju grant-secret` first, because a grant runs no hook. `juju update-secret` acts as a change of `job-settings`.
+      After `juju remove-secret`, jobs keep the old values until you reset this option.
   lxd-url:
     type: string
     default: ""

@@ -25,7 +25,7 @@ import paths
 import storage
 from controller.unit import confinement, hold
 from dbaccessor.support import files
-from jobs import services
+from jobs import runs, services
 from options import LOG_LEVEL_DEFAULT, Options
 from topology import Goal
 
@@ -190,6 +190,8 @@ def ensure_running(*, restart: bool) -> bool:
     running = systemd.service_running(SERVICE)
     if running and not restart:
         return False
+    if not running and runs.delay_a_stop():
+        return False  # A start would cancel the operator's command, and block this hook until the run has ended.
     logger.info("%s controllerd", "restarting" if running else "starting")
     systemd.service_restart(SERVICE) if running else systemd.service_start(SERVICE)
     settle()
@@ -211,7 +213,7 @@ def permit_start() -> bool:
 
 def stop() -> None:
     """Stop controllerd if it runs. Before it exits, it hands its roles as leader and voter over to other members."""
-    if paths.UNIT_FILE.exists() and systemd.service_running(SERVICE):
+    if paths.UNIT_FILE.exists() and (systemd.service_running(SERVICE) or runs.delay_a_stop()):
         systemd.service_stop(SERVICE)
 
 

@@ -9,6 +9,8 @@ controllerd runs in the foreground under a service manager, logs to stderr, and 
 | 2 | wrong usage |
 | 75 | another controllerd uses the state directory |
 
+At the first signal, scheduled runs may finish (`controller.controllerd.drain`). A second one interrupts them.
+
 To load other packages of workers, it stops in order and executes itself again, under the same process id. On a
 unit it exits instead, so that systemd can change its sandbox (`controller.unit.confinement`).
 """
@@ -39,6 +41,7 @@ from controller.controllerd.control import auditing, routes, worker_routes
 from controller.controllerd.control.database_routes import DatabaseRoutes
 from controller.controllerd.control.node_routes import NodeRoutes
 from controller.controllerd.control.routes import Sockets
+from controller.controllerd.drain import Drain
 from controller.controllerd.health import Health
 from controller.controllerd.notifier import Notifier
 from controller.domain import domain_schema
@@ -96,6 +99,8 @@ class Daemon:
         self._plugins, model_plugins = (Plugins(group, None, admission.isolation) for group in loader.GROUPS)
         self._health: Health = Health(lambda: self._engine, (self._plugins, model_plugins))
         self._node = own = Node(state_dir, start_permit, notifier.ask, self._workers)
+        self._drain = Drain(state_dir, self._jobs, lambda: own.worker.charm_hooks.notify())
+        self._told_to_stop = asyncio.Event()
         code = os.environ.get("HA_CONTROLLER_CODE", "")
         facts = {
             "code": code,
@@ -118,6 +123,7 @@ class Daemon:
         )
         control = {
             **node_routes.control(),
+            **self._drain.handlers(),
             **DatabaseRoutes(own.worker, loop, __version__, library.version).routes(),
             **routes.handlers(worker_routes.ROUTES, lambda name: self._engine.output(name), loop, node_routes.status),
         }
@@ -132,7 +138,9 @@ class Daemon:
             model_plugins,
             lambda worker: self._starts.update([("model", worker)]),
         )
-        operating = manifolds.operating_manifolds(own, code, self._health, folder, admission, self._restart)
+        operating = manifolds.operating_manifolds(
+            own, code, self._health, folder, admission, self._drain.request, self._restart
+        )
         self._engine: Engine = Engine(
             self._plugins.merge({**table, **operating, **manifolds.job_manifolds(own, launcher)}),
             is_fatal=lambda error: isinstance(error, Fatal),
@@ -147,16 +155,31 @@ class Daemon:
         """
         for number in (signal.SIGTERM, signal.SIGINT):
             self._loop.add_signal_handler(number, self._stop)
-        await self._engine.run()
+        tasks = [asyncio.create_task(self._drain.run()), asyncio.create_task(self._end_after_runs())]
+        try:
+            await self._engine.run()
+        finally:
+            for task in tasks:
+                task.cancel()
+            await asyncio.wait(tasks)
         return self._node.restarts
 
     def _stop(self) -> None:
         log.info("told to stop")
         self._node.restarts = False
-        self._end()
+        if self._told_to_stop.is_set():
+            self._end()
+        self._told_to_stop.set()
+
+    async def _end_after_runs(self) -> None:
+        await self._told_to_stop.wait()
+        try:
+            await self._drain.before_exit()
+        finally:
+            self._end()
 
     def _restart(self) -> None:
-        self._node.restarts = True
+        self._node.restarts = not self._told_to_stop.is_set()
         self._end()
 
     def _end(self) -> None:
@@ -186,10 +209,11 @@ class Daemon:
         providers = self._running(provider_tracker.NAME, provider_tracker.ProviderTracker)
         jobs = self._jobs()
         rollout = packages.workers if packages else Workers()
+        note = next((each.note for each in (rollout, jobs, providers) if each and each.note), None)
         return Workers(
             ready=self._health.ready,
             problem=self._health.problem or rollout.problem,
-            note=next((each.note for each in (rollout, jobs, providers) if each and each.note), None),
+            note=f"a stop is {reason}" if (reason := self._drain.reason) else note,
             job_problem=jobs.problem if jobs else None,
             provider_problem=providers.problem if providers else None,
         )

@@ -54,6 +54,7 @@ class Running:
     since: float = field(default_factory=time.time)
     starts: deque[float] = field(default_factory=deque)
     stopping: bool = False
+    kill_at: float = 0.0  # While it stops, by the monotonic clock.
     ended: asyncio.Event = field(default_factory=asyncio.Event)
     ready: asyncio.Event = field(default_factory=asyncio.Event)
     keeper: asyncio.Task[None] | None = None
@@ -341,8 +342,8 @@ class Supervisor:
 
     @contextlib.contextmanager
     def _notify_socket(self, running: Running) -> Iterator[dict[str, str]]:
-        """For Type=notify: READY=1 on this socket makes the service active."""
-        if running.spec.kind != "notify":
+        """On this socket, READY=1 makes the service active, and EXTEND_TIMEOUT_USEC gives it more time to stop."""
+        if not running.spec.may_notify:
             yield {}
             return
         address = f"/run/systemd/notify-{running.name}"
@@ -354,8 +355,12 @@ class Supervisor:
 
         def on_notification() -> None:
             with contextlib.suppress(BlockingIOError):
-                if b"READY=1" in listener.recv(4096).splitlines():
-                    self._is_up(running)
+                for line in listener.recv(4096).splitlines():
+                    name, _, value = line.partition(b"=")
+                    if line == b"READY=1":
+                        self._is_up(running)
+                    elif name == b"EXTEND_TIMEOUT_USEC" and value.isdigit():
+                        running.kill_at = max(running.kill_at, time.monotonic() + int(value) / 1e6)
 
         loop.add_reader(listener, on_notification)
         try:
@@ -398,9 +403,10 @@ class Supervisor:
             main_only = spec.kill_mode in ("mixed", "process")
             self.thaw(running)
             self._signal(running, number, main_only=main_only)
-        limit = None if spec.stop_seconds == float("inf") else spec.stop_seconds
-        done, _ = await asyncio.wait([keeper], timeout=limit)
-        if not done:
+        running.kill_at = time.monotonic() + spec.stop_seconds
+        while not keeper.done() and (left := running.kill_at - time.monotonic()) > 0:
+            await asyncio.wait([keeper], timeout=None if left == float("inf") else left)
+        if not keeper.done():
             running.result = "timeout"
             self._signal(running, signal.SIGKILL)
             await asyncio.wait([keeper], timeout=10)

@@ -74,6 +74,7 @@ class Service:
     socket: Socket | None = None  # Only in a socket's unit.
     has_dynamic_user: bool = False
     keeps_run_folders: bool = False
+    may_notify: bool = False
     identifier: str = ""  # For `journalctl -t`.
 
     def unmet_assertion(self) -> str:
@@ -174,6 +175,7 @@ def parse(name: str, text: str) -> Service:
         part_of=part_of,
         has_dynamic_user=_truth(last("Service", "DynamicUser")),
         keeps_run_folders=_truth(last("Service", "RuntimeDirectoryPreserve")),
+        may_notify=kind == "notify" or last("Service", "NotifyAccess", "none") != "none",
         identifier=last("Service", "SyslogIdentifier"),
     )
 

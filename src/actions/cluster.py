@@ -18,6 +18,7 @@ from backup import archives
 from controller.unit import control_client, hold
 from controller.unit.failure import Failure
 from dbaccessor import conf
+from jobs import runs
 from tls import certificates
 
 
@@ -48,11 +49,14 @@ class UnitActions(ops.Object):
             event.set_results({"result": control_client.switch_over(paths.STATE_DIR, target or None)})
 
     def pre_refresh_check(self, event: ops.ActionEvent) -> None:
-        units, _ = self._bags()
+        units, app = self._bags()
         if problems := preparation.against_refresh(self._status(), units):
             event.fail("; ".join(problems))
             return
         writes = "the units restart one by one" if len(units) > 2 else "writes stop for some seconds at each restart"
+        if (running := runs.in_cluster(app.units)) is not None:
+            event.set_results({"runs-in-progress": running})
+            writes += "; each unit first waits up to an hour for its runs in progress"
         event.set_results({"result": f"ready; {writes}", "next": f"juju refresh {self._charm.app.name}"})
 
     def resume_refresh(self, event: ops.ActionEvent) -> None:
@@ -62,6 +66,8 @@ class UnitActions(ops.Object):
         self._reconcile(event, resumes=True)
         if workload.due_seconds() is None:
             event.set_results({"result": "controllerd runs with the new code"})
+        elif (own := self._bags()[0].get(self._unit)) is not None and own.resumed:
+            event.set_results({"result": "the refresh is resumed; this unit's status says what its restart waits for"})
         else:
             event.fail("controllerd has not restarted yet: this unit's status says why")
 
@@ -113,6 +119,11 @@ class UnitActions(ops.Object):
     # The service
 
     def stop_service(self, event: ops.ActionEvent) -> None:
+        def show(reason: str) -> None:
+            event.log(reason)
+            self._charm.unit.status = ops.MaintenanceStatus(f"a stop is {reason}")
+
+        runs.wait_until_finished(show)
         cost = preparation.cost_of_stop(self._status())
         try:
             hold.hold(paths.STATE_DIR)

@@ -45,7 +45,7 @@ class View:
     """The input of `decide`. `unwell_seconds` is how long controllerd has not answered or has had no leader.
 
     `peers` are the other units, except leaving ones. `pause` is the option `pause-after-unit-refresh`. `resumes` is
-    true during the action `resume-refresh`.
+    true during the action `resume-refresh`, and after it while a scheduled run delays the restart.
     """
 
     controller_id: str

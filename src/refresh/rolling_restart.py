@@ -13,8 +13,10 @@ import db_cluster
 import hook_facts
 import paths
 import workload
+from controller.unit import planned_stop
 from hook_facts import Facts
 from hook_status import HookStatus
+from jobs import runs
 from refresh import restarts
 
 logger = logging.getLogger(__name__)
@@ -26,6 +28,8 @@ def is_its_turn(unit: ops.Unit, facts: Facts, report: HookStatus, *, resumes: bo
     """Return whether this hook may do the restart that is due. If the answer may soon change to yes, wait for that.
 
     `resumes` says that an operator has permitted this restart, so the refresh does not pause before it.
+
+    A scheduled run delays the restart. controllerd requests a hook when it has ended, which checks the quorum again.
     """
     leaving = (facts.goal.dying if facts.goal else frozenset[str]()) | {
         name for i, name in facts.app.units.items() if i in facts.app.departed
@@ -38,7 +42,7 @@ def is_its_turn(unit: ops.Unit, facts: Facts, report: HookStatus, *, resumes: bo
         None,
         peers={name: bag for name, bag in peers.items() if name not in leaving},
         pause=facts.options.pause,
-        resumes=resumes,
+        resumes=resumes or facts.own.resumed == workload.installed_code(),
     )
     begin = unwell_since = time.monotonic()
     shown = ""
@@ -58,6 +62,11 @@ def is_its_turn(unit: ops.Unit, facts: Facts, report: HookStatus, *, resumes: bo
                 if status is not None and status.code == view.code != "":
                     logger.info("controllerd has restarted by itself, and runs with the new code already")
                     workload.settle()
+                    return False
+                if status is not None and (run := runs.drain(planned_stop.REFRESH_SECONDS)) is not None:
+                    if not view.expired:
+                        workload.stop_count()  # The run must not use up the time for which the quorum is protected.
+                    report.add(ops.WaitingStatus(f"restart pending: {run}"))
                     return False
                 logger.info("restarting after a refresh: %s", reason)
                 return True

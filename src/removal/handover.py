@@ -19,6 +19,7 @@ import hook_facts
 import paths
 import unit_status
 from controller.unit import hold
+from jobs import runs
 from removal import last_copy
 
 logger = logging.getLogger(__name__)
@@ -46,16 +47,20 @@ def leave(charm: ops.CharmBase, relation: ops.Relation | None, revive: Callable[
         view = _view(charm.unit.name, app, refusal)
         disk = hook_facts.identity()
         is_free = not disk.cluster_uuid or disk.has_left
-        if is_free or last_copy.may_go(view) or last_copy.has_successor(view):
+        may_leave = is_free or last_copy.may_go(view) or last_copy.has_successor(view)
+        run = runs.drain() if may_leave else None
+        if may_leave and run is None:
             has_left, refusal = control_socket.leave(paths.STATE_DIR)
             logger.info("this unit %s", refusal)
             if has_left or is_free or last_copy.may_go(view := _view(charm.unit.name, app, refusal)):
                 return
-        status = unit_status.one_line(last_copy.holding(view))
+        status = unit_status.one_line(
+            ops.MaintenanceStatus(f"leaves the cluster after {run}") if run else last_copy.holding(view)
+        )
         if status != shown:
             logger.info("this unit %s", status.message)
             charm.unit.status = shown = status  # Juju shows this at once.
-        if time.monotonic() >= deadline:
+        if run is None and time.monotonic() >= deadline:  # controllerd ends the wait for a run.
             raise Unfinished(f"{charm.unit.name} {status.message}")
         time.sleep(POLL_SECONDS)
 

@@ -40,6 +40,10 @@ def census(run):
     run.db.execute("INSERT INTO runs VALUES (?)", (own["id"],))
     print(json.dumps({**own, "time": time.time(), **surroundings()}))
     for _ in range(round(run.settings["seconds"] * 10)):
+        if os.path.exists(f"/run/finish-{own['id']}"):
+            run.db.execute("INSERT INTO runs VALUES (?)", (f"finished {own['id']}",))
+            run.log.warning("finished %s", own["id"])
+            break
         time.sleep(0.1)
         print(json.dumps({**own, "time": time.time()}))
 """

@@ -1,4 +1,4 @@
-"""A scheduled job with a compiled dependency and a secret, through faults, upgrades, a restore and a new unit.
+"""A scheduled job with a compiled dependency and a secret, through faults, restarts, upgrades and a restore.
 
 The job's records are its lines in the units' journals, which a restore does not undo. All units share one clock.
 """
@@ -8,6 +8,7 @@ import itertools
 import json
 import re
 import time
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import job_package
@@ -19,6 +20,7 @@ pytestmark = pytest.mark.long
 
 FIRST = f"{APP}/0"
 TOKENS = ("first-t0ken-of-census", "second-t0ken-of-census")
+STOP_TIMEOUT_SECONDS = 40
 
 
 def journal(app: Deployment, unit: str, *which: str) -> str:
@@ -48,7 +50,7 @@ def listed(app: Deployment) -> dict[str, str]:
 def signal_controllerd(app: Deployment, run: dict, name: str) -> float:
     """Signal only the controllerd of this run, and return the time before."""
     now = time.time()
-    app.on(f"{APP}/{run['controller']}", "systemctl", "kill", "--kill-whom=main", f"--signal={name}", "ha-controller")
+    app.on(unit_of(run), "systemctl", "kill", "--kill-whom=main", f"--signal={name}", "ha-controller")
     return now
 
 
@@ -56,6 +58,43 @@ def install(app: Deployment, file: Path) -> float:
     now = time.time()
     app.action(FIRST, "install-workers", file=app.copy(file, FIRST, "/home/ubuntu"))
     return now
+
+
+def unit_of(run: dict) -> str:
+    return f"{APP}/{run['controller']}"
+
+
+def finish(app: Deployment, run: dict) -> None:
+    """Tell a run to end, and wait for its last write."""
+    app.on(unit_of(run), "touch", f"/run/finish-{run['id']}")
+    query = ("hactl", "sql", "--namespace", "job-census", "SELECT id FROM runs WHERE id LIKE 'finished%'")
+    until("the run's last write", lambda: run["id"] in app.try_on(FIRST, *query).stdout)
+
+
+def finish_during_restart(app: Deployment, run: dict) -> None:
+    """Restart the run's controllerd, and let the run outlast systemd's stop timeout."""
+    unit = unit_of(run)
+    with ThreadPoolExecutor() as pool:
+        timeout_at = time.time() + STOP_TIMEOUT_SECONDS + 5
+        restart = pool.submit(app.on, unit, "systemctl", "restart", "ha-controller")
+        until("the reason in the status", lambda: "a stop is waiting for job census" in app.message(unit))
+        until("a line after the stop timeout", lambda: runs(app)[-1]["time"] > timeout_at)
+        assert not restart.done()
+        finish(app, run)
+        restart.result()
+    assert ON_LOCALJUJU or f"finished {run['id']}" in journal(app, unit, "--priority=warning", "JOB=census")
+    app.settle(3)
+
+
+def finish_during_rolling_restart(app: Deployment, run: dict) -> None:
+    """Change a setting and an option that restarts all units. Neither interrupts the run. Later runs are short."""
+    unit = unit_of(run)
+    before = app.started_at()
+    assert app.action(FIRST, "pre-refresh-check")["runs-in-progress"] == f"job census on {unit}"
+    app.juju.config(APP, {"job-settings": "census: {seconds: 0.5}", "lease-seconds": 6})
+    until("the reason in the status", lambda: "restart pending: waiting for job census" in app.message(unit))
+    finish(app, run)
+    app.wait_for_restarts(before)
 
 
 def test_a_job_has_one_process_at_a_time_and_no_slot_twice(deployment: Deployment, tmp_path: Path):
@@ -77,8 +116,11 @@ def test_a_job_has_one_process_at_a_time_and_no_slot_twice(deployment: Deploymen
     signal_controllerd(app, frozen, "CONT")
     app.settle(3)
 
-    juju.config(APP, {"job-settings": "census: {seconds: 0.5}"})
-    juju.update_secret(secret, {"census-token": TOKENS[1]})
+    run = runs(app)[-1]
+    finish_during_restart(app, run)
+    finish_during_rolling_restart(app, next_run(app, run["start"]))
+
+    juju.update_secret(secret, {"census-token": f"{TOKENS[1]}\n"})
     next_run(app, 0, token=hashlib.sha256(TOKENS[1].encode()).hexdigest())
     next_run(app, install(app, job_package.census(app.charm, tmp_path, "2")), version="2")
     app.stop_writing()

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 
 from controller import leases, node
 from controller.apiserver import apiserver
@@ -108,7 +108,13 @@ def controller_manifolds(
 
 
 def operating_manifolds(
-    own: Node, code: str, workers: health.Health, folder: Folder, admission: Admission, restart: Callable[[], None]
+    own: Node,
+    code: str,
+    workers: health.Health,
+    folder: Folder,
+    admission: Admission,
+    drain: Callable[[], Awaitable[str | None]],
+    restart: Callable[[], None],
 ) -> Manifolds:
     """Return the manifolds behind `hactl status`, `history` and `install-workers`. `code` is the charm's digest."""
 
@@ -125,6 +131,7 @@ def operating_manifolds(
             state_dir=own.state_dir,
             controller_id=get(domain_schema.NAME, Databases).identity.controller_id,
             status=own.worker.status,
+            drain=drain,
             restart=restart,
         )
 

@@ -117,7 +117,7 @@ def zone_name(text: str) -> str:
         return names[wanted]
     example = next((name for key, name in names.items() if key.endswith(f"/{wanted}") and wanted.isidentifier()), None)
     reason = "" if example else "; an offset or an abbreviation does not say when the clocks change"
-    raise ValueError(f"{text!r} is no time zone: name a place, such as {example or 'Europe/Berlin'!r}{reason}")
+    raise ValueError(f"{text!r} is not a time zone: name a place, such as {example or 'Europe/Berlin'!r}{reason}")
 
 
 def problem(text: str, zone: str) -> str | None:
@@ -128,18 +128,18 @@ def problem(text: str, zone: str) -> str | None:
     if text == "@reboot":
         return "'@reboot' has no meaning in a cluster: leave `cron` out for a job that runs all the time"
     if text.startswith("@") and text.strip() not in NICKNAMES:
-        return f"{text!r} is no cron expression: write one of {', '.join(NICKNAMES)}, or '@every 5m'"
+        return f"{text!r} is not a cron expression: write one of {', '.join(NICKNAMES)}, or '@every 5m'"
     if len(words) in (6, 7) and all(re.fullmatch(r"[\d*?][\d*?,/#L-]*|[A-Za-z]{3}([,#-].*)?", w) for w in words[5:]):
         return _extra_fields(words)
     if len(words) != len(_FIELDS):
-        return f"{text!r} is no cron expression of five fields: {FORM}"
+        return f"{text!r} is not a cron expression of five fields: {FORM}"
     for field, word in zip(_FIELDS, words, strict=True):
         if re.search(r"\bH\b|~", word):
             return f"{word!r} in {text!r} asks for a random time, which is not supported: choose a number"
         if (step := max(map(int, re.findall(r"/(\d+)", word)), default=0)) > len(field.values):
             interval = f"days={step * 30}" if field.unit == "months" else f"{field.unit}={step}"
             return (
-                f"{word!r} in {text!r} does not mean every {step} {field.unit}, because cron counts anew after at most"
+                f"{word!r} in {text!r} does not mean every {step} {field.unit}, because cron starts again after at most"
                 f" {len(field.values)} {field.unit}: write every=timedelta({interval}) in place of `cron`"
             )
     return None

@@ -48,7 +48,7 @@ def check(definition: Definition, now: float) -> None:
         if next_slot(definition, now) == math.inf:
             raise ValueError(f"the cron expression {definition.cron!r} is never due")
     except CronSimError as error:
-        raise ValueError(f"{definition.cron!r} is no cron expression ({str(error).lower()}): {cron.FORM}") from error
+        raise ValueError(f"{definition.cron!r} is not a cron expression ({str(error).lower()}): {cron.FORM}") from error
 
 
 def next_slot(definition: Definition, after: float) -> float:

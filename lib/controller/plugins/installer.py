@@ -13,7 +13,7 @@ import asyncio
 import logging
 import secrets
 import time
-from collections.abc import Callable, Collection
+from collections.abc import Awaitable, Callable, Collection
 from pathlib import Path
 from typing import Final, Protocol
 
@@ -63,7 +63,8 @@ class Health(Protocol):
 class Installer(Poller):
     """The worker that brings this controller to the release in the database.
 
-    `status` returns the status document. `restart` makes controllerd stop in order, and start again.
+    `status` returns the status document. `restart` makes controllerd stop in order, and start again. `drain`
+    announces that, and returns why it must wait for a scheduled run.
     """
 
     without = "the installed workers are not up to date"
@@ -78,6 +79,7 @@ class Installer(Poller):
         state_dir: Path,
         controller_id: str,
         status: Callable[[], Status],
+        drain: Callable[[], Awaitable[str | None]],
         restart: Callable[[], None],
     ) -> None:
         self._store = store
@@ -87,6 +89,7 @@ class Installer(Poller):
         self._state_dir = state_dir
         self._id = controller_id
         self._status = status
+        self._drain = drain
         self._restart = restart
         self._rollout = Rollout()
         self._stepped_aside_for: str | None = None
@@ -175,6 +178,9 @@ class Installer(Poller):
         return "there is no leader" if cluster.leader is None else cluster.restart_problem()
 
     async def _take_turn(self, target: Release) -> None:
+        if (reason := await self._drain()) is not None:  # A turn is too short to wait for a run.
+            await self._report(reason)
+            return
         taken = await self._store.change(lambda r: replace(r, turn=r.turn or self._id) if r.target == target else r)
         if taken.turn != self._id or taken.target != target:
             return
@@ -193,7 +199,9 @@ class Installer(Poller):
             await self._report(str(error), has_failed=True)
             raise
         present = await self._store.read()  # On a slow machine, the turn may have expired meanwhile.
-        if (present.turn, present.target) == (self._id, target) and self._restart_problem() is None:
+        if (present.turn, present.target) == (self._id, target) and not (
+            self._restart_problem() or await self._drain()
+        ):
             log.info("restarting with %s", target)
             self._folder.begin_trial(target)
             await self._restart_now()

@@ -102,6 +102,9 @@ class FakeControllerd:
             200,
             {"controller-uuid": "u-1", "api-endpoints": ["10.0.0.4:17070"], "ca-cert": "PEM", "digest": "d1"},
         )
+        self.jobs: list[dict[str, str]] = []
+        self.drain_reasons: list[str] = []  # Each POST /drain gets the next one.
+        self.drain_state: dict[str, object] = {}
         self.rollout: dict[str, object] = {}
         self.requests: list[str] = []
         self.shown: list[dict[str, object]] = []  # What the hooks show of it in juju status.
@@ -152,6 +155,11 @@ class FakeControllerd:
             ("POST", "/shown"): self._keep_shown,
             ("POST", "/unit-leaves"): self._handler("POST /unit-leaves", lambda: (204, {})),
             ("POST", "/leave"): self._handler("POST /leave", lambda: self.leave),
+            ("POST", "/jobs"): self._handler("POST /jobs", lambda: (200, {"jobs": self.jobs})),
+            ("GET", "/drain"): lambda _: (200, "application/json", json.dumps(self.drain_state).encode()),
+            ("POST", "/drain"): self._handler(
+                "POST /drain", lambda: (200, {"reason": self.drain_reasons.pop(0) if self.drain_reasons else None})
+            ),
             ("POST", "/rebuild"): self._rebuild,
             ("POST", "/switchover"): self._handler("POST /switchover", lambda: (200, self.switched_over)),
             ("POST", "/registration"): self._handler("POST /registration", lambda: self.registration),

@@ -106,7 +106,7 @@ def test_failed_trial_changes_nothing(single):
     assert "0001-patch.sql has another text" in refusal(program().replace("tick (at)", "tick (at, more)", 1))
     assert "No module named 'absent'; in pyproject.toml" in refusal(program(top="import absent"))
     assert "signal 6" in refusal(program(rename, top="os.abort()"))
-    assert "no cron expression" in refusal(program(rename, arguments="cron='nightly'"))
+    assert "not a cron expression" in refusal(program(rename, arguments="cron='nightly'"))
     assert "needs absent" in refusal(program(), **{"clock-2.dist-info/METADATA": metadata})
     assert "has a module controller" in refusal(program(), **{"controller/__init__.py": ""})
     assert "SQLite reserves the name journal" in refusal("@job\ndef journal(): pass")

@@ -21,4 +21,16 @@ CHANGES = (
         "lambda at: original(at) and json.loads((at / 'workers/state.json').read_text())['current']",
         "tests/unit/charm/jobs/test_sandboxes.py::test_exactly_the_processes_that_load_manifolds_are_unconfined",
     ),
+    Change(
+        "a removed unit leaves the cluster during a scheduled run",
+        "jobs.runs:drain",
+        "lambda *_: None",
+        "tests/unit/charm/jobs/test_runs.py::test_removed_unit_leaves_the_cluster_after_the_run",
+    ),
+    Change(
+        "the wait for a scheduled run uses up the time for which a refresh protects the quorum",
+        "workload:stop_count",
+        "lambda: None",
+        "tests/unit/charm/refresh/test_refresh_hooks.py::test_quorum_is_checked_again_after_a_scheduled_run",
+    ),
 )

@@ -32,6 +32,12 @@ CHANGES = (
         f"{_LAUNCHER}::test_job_has_no_privileges_and_nothing_of_controllerds_environment",
     ),
     Change(
+        "a job's output shows a secret that arrives in two chunks",
+        "controller.jobs.job_log:_start_of_unfinished",
+        "lambda form, text: len(text)",
+        "tests/unit/controller/jobs/test_job_log.py::test_secret_is_masked_across_every_border_of_chunks",
+    ),
+    Change(
         "a job's error shows its secret",
         "controller.jobs.job_log:Redactor.redact",
         "lambda self, text: text",

@@ -141,3 +141,14 @@ def test_the_step_before_the_start_stores_the_byte_code_of_controllerd(tmp_path:
     assert [output(), output()] == ["imported\n", ""]
     os.utime(next(tmp_path.glob("controller/__pycache__/daemon.*")), (1, 1))
     assert output() == "imported\n"
+
+
+def test_the_user_of_a_run_has_a_short_enough_name_on_the_charms_base(machine: Machine):
+    """Later versions of systemd add a socket cookie and a pidfd id to the instance. A new base must allow for them."""
+    longest_instance = {"ubuntu@24.04": f"{2**32 - 1}-{2**22}-0"}
+    (base,) = set(re.findall(r"ubuntu@[\d.]+", (Path(__file__).parents[4] / "charmcraft.yaml").read_text()))
+    workload.install(machine.charm_dir, UNIT, Options())
+
+    (user,) = re.findall(r"\nUser=(.*)", paths.UNIT_FILE.with_name(services.SERVICE).read_text())
+
+    assert len(user.replace("%i", longest_instance[base])) <= 31

@@ -276,3 +276,30 @@ def test_a_refresh_restarts_nothing_when_the_code_is_the_same(machine: Machine):
     machine.run(machine.context.on.upgrade_charm(), given)
 
     assert machine.systemd.calls == []
+
+
+def test_resumed_refresh_restarts_in_the_hook_after_a_scheduled_run(machine: Machine):
+    machine.controllerd.drain_reasons = ["waiting for job export"]
+    with machine.controllerd:
+        _, out = refreshed(machine, 1)
+        paused = first_serves(out, **{"pause-after-unit-refresh": "all"})
+
+        waiting = machine.run(machine.context.on.action("resume-refresh"), paused)
+        assert waiting.unit_status == ops.WaitingStatus("restart pending: waiting for job export")
+        assert RESTART not in machine.systemd.calls
+
+        machine.run(machine.context.on.update_status(), waiting)
+        assert machine.systemd.calls[-1] == RESTART
+
+
+def test_quorum_is_checked_again_after_a_scheduled_run(machine: Machine):
+    machine.controllerd.drain_reasons = ["waiting for job export"]
+    with machine.controllerd:
+        _, waiting = refreshed(machine, 0)
+        assert workload.due_seconds() == 0
+        machine.controllerd.status["cluster"]["members"][2]["answers"] = False
+
+        after = machine.run(machine.context.on.update_status(), waiting)
+
+    assert after.unit_status == ops.WaitingStatus("restart pending: the quorum would be lost")
+    assert RESTART not in machine.systemd.calls

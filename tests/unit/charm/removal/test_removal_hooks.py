@@ -85,7 +85,7 @@ def test_stop_leaves_the_cluster_and_then_stops_the_service(machine: Machine):
     with machine.controllerd:
         out = machine.run(machine.context.on.stop(), state(None))
 
-    assert machine.controllerd.requests == ["GET /status", "POST /leave"]
+    assert machine.controllerd.requests == ["GET /status", "POST /drain", "POST /leave"]
     assert machine.systemd.calls == ["stop ha-controller.service"]
     leaving, stopped = ops.MaintenanceStatus("leaving the cluster"), ops.MaintenanceStatus("controllerd stopped")
     assert (machine.context.unit_status_history[-1], out.unit_status) == (leaving, stopped)

@@ -42,7 +42,7 @@ def test_the_page_lists_every_manifold_of_the_controller_with_its_inputs():
     )
 
     table = manifolds.controller_manifolds(any_, any_, any_, any_, any_, lambda _: None)
-    operating = manifolds.operating_manifolds(any_, "", any_, any_, any_, lambda: None)
+    operating = manifolds.operating_manifolds(any_, "", any_, any_, any_, any_, lambda: None)
 
     assert documented_inputs("manifold") == actual_inputs({**table, **operating, **manifolds.job_manifolds(any_, any_)})
 

@@ -38,9 +38,9 @@ def test_each_slot_is_due_once_when_the_clocks_change(day, cron, count):
 @pytest.mark.parametrize(
     ("arguments", "reason"),
     [
-        ({"cron": "every night"}, "no cron expression"),
-        ({"cron": "0 0 30 2 *"}, "no cron expression|never due"),
-        ({"cron": "@daily", "timezone": "New York"}, "no time zone.*'America/New_York'"),
+        ({"cron": "every night"}, "not a cron expression"),
+        ({"cron": "0 0 30 2 *"}, "not a cron expression|never due"),
+        ({"cron": "@daily", "timezone": "New York"}, "not a time zone.*'America/New_York'"),
         ({"cron": "@daily", "timezone": "GMT+2"}, "'Europe/Berlin'; an offset or an abbreviation"),
         ({"cron": "@daily", "timezone": "est"}, "no daylight saving time"),
         ({"cron": "TZ=Asia/Tokyo @daily", "timezone": "Europe/Berlin"}, "remove one"),

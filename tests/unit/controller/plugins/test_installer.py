@@ -40,6 +40,7 @@ class Controller:
         self.health = SimpleNamespace(ready=True, leases=SimpleNamespace(holds_any=True))
         self.health.import_problem = self.health.plugin_problem = lambda _: None
         self.members = []
+        self.awaited_run = None
         self.start()
 
     def start(self):
@@ -49,6 +50,7 @@ class Controller:
         self.folder = Folder(self.state_dir)
         self.folder.load()
         parts = {"store": self.store, "folder": self.folder, "health": self.health, "state_dir": self.state_dir}
+        parts["drain"] = lambda: asyncio.sleep(0, self.awaited_run)
         parts["admission"] = Admission(self.folder, lambda *_: None)
         status = {"state": "serving", "cluster": {"leader": "1", "members": self.members}}
         self.installer = Installer(**parts, controller_id="0", status=lambda: typed(status), restart=restart)
@@ -177,5 +179,19 @@ def test_a_full_disk_is_reported_and_not_tried_again_at_once(play, monkeypatch):
 
         assert not await own.poll()
         assert "No space left" in own.installer.workers.problem
+
+    play(story)
+
+
+def test_a_scheduled_run_finishes_before_the_controller_takes_its_turn(play):
+    async def story(own):
+        own.awaited_run = "waiting for job export"
+        assert not await own.poll()
+        rollout = await own.store.read()
+        assert rollout.turn is None
+        assert rollout.controllers["0"].note == own.awaited_run
+
+        own.awaited_run = None
+        assert await own.poll()
 
     play(story)

@@ -1,0 +1,151 @@
+"""The drain: before a planned stop, this controller starts no scheduled run, and lets those in progress finish.
+
+All workers keep running meanwhile, so leases are renewed, and the node keeps its vote. A drain ends by itself when it
+is no longer requested, so a stop that is called off cannot leave the jobs idle.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import time
+from collections.abc import Callable
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Final, Protocol
+
+from controller.controllerd import stop_timeout
+from controller.controllerd.control import routes
+from controller.unit import hold
+from controller.unit.planned_stop import STOP_SECONDS, DrainRequest, DrainState
+from controller.unit.unix_http import Response
+from dbaccessor.support import decoding
+
+log = logging.getLogger("controllerd")
+
+_POLL_SECONDS: Final = 0.2
+_ANSWER_SECONDS: Final = 5.0
+# A drain outlasts its last request by this time, in which the charm's next hook can restart controllerd.
+_LINGER_SECONDS: Final = 30.0
+# A part of the stop timeout of a unit file that does not let controllerd extend it.
+_HURRIED_SECONDS: Final = 10.0
+
+
+class Jobs(Protocol):
+    """What a drain needs of the job-manager."""
+
+    async def finish_runs(self, seconds: float) -> bool: ...
+
+    def allow_runs(self) -> None: ...
+
+    def runs_in_progress(self) -> list[str]: ...
+
+
+@dataclass
+class _Wait:
+    """The times of one drain, by the event loop's clock. `began_at` is `began` in seconds since 1970."""
+
+    began: float
+    began_at: float
+    limit_seconds: float = 0.0
+    last_wanted: float = 0.0
+
+
+class Drain:
+    """Holds scheduled runs back while a stop is planned. Create it inside the event loop, and keep `run` running.
+
+    `jobs` returns the job-manager if it runs. `ask_for_hook` makes Juju run the charm.
+    """
+
+    def __init__(self, state_dir: Path, jobs: Callable[[], Jobs | None], ask_for_hook: Callable[[], None]) -> None:
+        self._state_dir = state_dir
+        self._jobs = jobs
+        self._ask_for_hook = ask_for_hook
+        self._loop = asyncio.get_running_loop()
+        self._wait: _Wait | None = None
+        self._begun = asyncio.Queue[_Wait]()
+        self._is_stopping = False
+
+    @property
+    def reason(self) -> str | None:
+        """Why a planned stop waits now."""
+        wait = self._wait
+        if wait is None or self._loop.time() >= wait.began + wait.limit_seconds or not (runs := self._runs()):
+            return None
+        more = f" and {len(runs) - 1} more" if len(runs) > 1 else ""
+        deadline = time.strftime("%H:%M", time.gmtime(wait.began_at + wait.limit_seconds))
+        return f"waiting for {min(runs)}{more} to finish, until {deadline} UTC at the latest"
+
+    async def request(self, limit_seconds: float = STOP_SECONDS) -> str | None:
+        """Begin or prolong the drain, and return `reason`. The limit counts from the first request."""
+        now = self._loop.time()
+        if self._wait is None:
+            self._wait = _Wait(now, time.time())
+            self._begun.put_nowait(self._wait)
+        self._wait.limit_seconds = limit_seconds
+        self._wait.last_wanted = now
+        await self._hold_runs_back()
+        return self.reason
+
+    async def before_exit(self) -> None:
+        """Return when controllerd, which was told to stop, may stop its workers.
+
+        A hold ends the wait: `stop-service` has waited already, and a restore is about to replace the run's data.
+        """
+        self._is_stopping = True
+        limit_seconds = _HURRIED_SECONDS if stop_timeout.is_fixed() else STOP_SECONDS
+        while self._runs() and not hold.is_held(self._state_dir) and (reason := await self.request(limit_seconds)):
+            stop_timeout.extend(reason)
+            await asyncio.sleep(_POLL_SECONDS)
+        if runs := self._runs():
+            log.warning("the stop interrupts %s", ", ".join(runs))
+
+    async def run(self) -> None:
+        """End each drain when it is no longer wanted. Runs until cancelled."""
+        while True:
+            await self._attend(await self._begun.get())
+            self._wait = None
+            if (jobs := self._jobs()) is not None:
+                log.info("the planned stop has not come, so scheduled runs start here again")
+                jobs.allow_runs()
+
+    def handlers(self) -> routes.Handlers:
+        """Return the requests of control.socket. They need no quorum."""
+
+        async def state(request: DrainRequest | None) -> DrainState:
+            reason = self.reason if request is None else await self.request(request.seconds)
+            return DrainState(reason, self._is_stopping)
+
+        def answer(request: DrainRequest | None) -> Response:
+            return routes.as_json(routes.wait(state(request), self._loop, _ANSWER_SECONDS))
+
+        return {
+            ("GET", "/drain"): routes.with_errors(lambda _: answer(None)),
+            ("POST", "/drain"): routes.with_errors(
+                lambda body: answer(decoding.from_json(body or b"{}", DrainRequest))
+            ),
+        }
+
+    async def _attend(self, wait: _Wait) -> None:
+        """Return when the drain is no longer wanted."""
+        previous = None
+        while self._loop.time() < wait.last_wanted + _LINGER_SECONDS:
+            await self._hold_runs_back()  # The job-manager may have restarted.
+            reason = self.reason
+            if reason not in (None, previous):
+                log.info("a stop is %s", reason)
+            # During a refresh, no hook waits for the run. The charm needs another one when the wait is over.
+            if (self._state_dir / hold.RESTART_DUE).exists():
+                if self._runs():
+                    wait.last_wanted = self._loop.time()
+                if reason is None and previous is not None:
+                    self._ask_for_hook()
+            previous = reason
+            await asyncio.sleep(_POLL_SECONDS)
+
+    async def _hold_runs_back(self) -> None:
+        if (jobs := self._jobs()) is not None:
+            await jobs.finish_runs(0)
+
+    def _runs(self) -> list[str]:
+        return [] if (jobs := self._jobs()) is None else jobs.runs_in_progress()

@@ -1,0 +1,103 @@
+"""When a planned stop waits for scheduled runs, on a clock that jumps."""
+
+import asyncio
+import math
+
+import pytest
+
+from controller.controllerd import stop_timeout
+from controller.controllerd.drain import Drain
+from controller.unit import hold
+from controller.unit.planned_stop import REFRESH_SECONDS, STOP_SECONDS
+from fakes import jumping_loop
+
+
+class Controller:
+    """A drain, and a job-manager with one run that takes `run_seconds`."""
+
+    def __init__(self, state_dir, run_seconds):
+        self._began = asyncio.get_running_loop().time()
+        self._run_seconds = run_seconds
+        self.starts_runs = True
+        self.hooks = []
+        self.drain = Drain(state_dir, lambda: self, lambda: self.hooks.append(round(self.seconds)))
+
+    @property
+    def seconds(self):
+        return asyncio.get_running_loop().time() - self._began
+
+    async def finish_runs(self, _seconds):
+        self.starts_runs = False
+
+    def allow_runs(self):
+        self.starts_runs = True
+
+    def runs_in_progress(self):
+        return ["job export"] if self.seconds < self._run_seconds else []
+
+
+@pytest.fixture
+def play(tmp_path, monkeypatch):
+    monkeypatch.delenv("NOTIFY_SOCKET", raising=False)
+
+    async def run(story, run_seconds):
+        controller = Controller(tmp_path, run_seconds)
+        task = asyncio.create_task(controller.drain.run())
+        try:
+            return await story(controller)
+        finally:
+            task.cancel()
+
+    return lambda story, run_seconds=math.inf: jumping_loop.run(run(story, run_seconds))
+
+
+async def seconds_until_exit(controller):
+    await controller.drain.before_exit()
+    return round(controller.seconds)
+
+
+@pytest.mark.parametrize(("run_seconds", "waited"), [(0, 0), (100, 100), (math.inf, STOP_SECONDS)])
+def test_stop_waits_for_the_run_until_the_deadline(play, run_seconds, waited):
+    assert play(seconds_until_exit, run_seconds) == waited
+
+
+def test_stop_under_a_hold_does_not_wait(play, tmp_path):
+    hold.hold(tmp_path)
+
+    assert play(seconds_until_exit) == 0
+
+
+@pytest.mark.parametrize(("line", "waited"), [("NotifyAccess=main", 100), ("TimeoutStopSec=40", 10)])
+def test_stop_ends_before_a_timeout_that_cannot_be_extended(play, tmp_path, monkeypatch, line, waited):
+    (tmp_path / "unit").write_text(f"[Service]\n{line}\n")
+    monkeypatch.setattr(stop_timeout, "_UNIT_FILE", tmp_path / "unit")
+    monkeypatch.setenv("HA_CONTROLLER_CONFINED", "yes")
+    monkeypatch.setenv("NOTIFY_SOCKET", str(tmp_path / "notify"))
+
+    assert play(seconds_until_exit, 100) == waited
+
+
+def test_runs_start_again_if_the_stop_does_not_come(play):
+    async def story(controller):
+        assert "waiting for job export to finish, until " in await controller.drain.request()
+        assert not controller.starts_runs
+        await asyncio.sleep(31)
+        assert controller.starts_runs
+        assert controller.drain.reason is None
+
+    play(story)
+
+
+@pytest.mark.parametrize(("run_seconds", "waited"), [(900, 900), (math.inf, REFRESH_SECONDS)])
+def test_refresh_gets_a_hook_after_the_wait_and_does_not_wait_twice(play, tmp_path, run_seconds, waited):
+    (tmp_path / hold.RESTART_DUE).touch()
+
+    async def story(controller):
+        await controller.drain.request(REFRESH_SECONDS)
+        await asyncio.sleep(waited + 5)
+        assert controller.hooks == [waited]
+        assert not controller.starts_runs
+        assert await controller.drain.request(REFRESH_SECONDS) is None
+        assert await seconds_until_exit(controller) == waited + 5
+
+    play(story, run_seconds)
