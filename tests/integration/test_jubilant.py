@@ -1,12 +1,30 @@
 """jubilant, as its authors made it, drives the charm. The tests share two units; the last one removes one of them."""
 
+import os
 from collections.abc import Iterator
 from pathlib import Path
 
 import jubilant
+import machines
 import pytest
 
+from system.typed_commands import block
+
 APP = "controller"
+HELLO = """
+import ops
+
+class Hello(ops.CharmBase):
+    def __init__(self, framework):
+        super().__init__(framework)
+        framework.observe(self.on.greet_action, self.greet)
+        self.unit.status = ops.ActiveStatus()
+
+    def greet(self, event):
+        event.set_results({"said": self.config["greeting"]})
+
+ops.main(Hello)
+"""
 
 
 def wait_for(juju: jubilant.Juju, units: int) -> None:
@@ -58,3 +76,17 @@ def test_a_unit_is_removed_and_the_other_one_continues(juju: jubilant.Juju):
     wait_for(juju, 1)
 
     assert juju.run(f"{APP}/0", "get-cluster").results["members"] == "1"
+
+
+@pytest.mark.long
+@pytest.mark.skipif(not machines.ON_LOCALJUJU, reason="only localjuju deploys a source tree")
+@pytest.mark.skipif("CHARM_PATH" in os.environ, reason="the units may be containers, which need a packed charm")
+def test_the_example_of_localjujus_page_passes(tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
+    (tmp_path / "metadata.yaml").write_text("name: hello\n")
+    (tmp_path / "config.yaml").write_text("options: {greeting: {type: string}}\n")
+    (tmp_path / "actions.yaml").write_text("greet: {}\n")
+    (tmp_path / "src").mkdir()
+    (tmp_path / "src" / "charm.py").write_text(HELLO)
+    monkeypatch.chdir(tmp_path)
+
+    exec(block("contribute/localjuju", "Test your own charm", 1) + "test_unit_greets()", {})

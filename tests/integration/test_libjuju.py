@@ -1,6 +1,8 @@
 """python-libjuju, as its authors made it, at three real controllers: through the files of our store, and a loss."""
 
 import asyncio
+import subprocess
+import sys
 import time
 from collections.abc import Iterator
 
@@ -12,6 +14,7 @@ from clusters.loopback import Cluster
 from controller.api import registration
 from controller.api.client.client import Client
 from controller.api.client.store import Store
+from system.typed_commands import block
 
 PORT = 17070
 
@@ -72,6 +75,14 @@ async def test_libjuju_connects_with_the_store_files_and_lists_models(cluster: C
         assert juju.connection().endpoint == store.find("prod").entry.api_endpoints[0]
     finally:
         await juju.disconnect()
+
+
+@pytest.mark.long
+def test_the_manuals_command_lists_the_models(store: Store) -> None:
+    command = block("use-the-api", "From Python", 1)
+    command = command.replace("~/.local/share/ha-controller python", f"{store.directory} {sys.executable}")
+
+    assert subprocess.check_output(["bash", "-c", command], text=True, timeout=60) == "['controller']\n"
 
 
 async def test_libjuju_uses_the_stored_name_and_reports_a_wrong_password(cluster: Cluster, store: Store) -> None:

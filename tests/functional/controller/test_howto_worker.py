@@ -13,6 +13,7 @@ import pytest
 from clusters import hactl
 from clusters.loopback import Cluster
 from controller.plugins import wheels
+from system.typed_commands import block
 
 PAGE = Path(__file__).parents[3] / "docs" / "how-to" / "write-a-manifold.md"
 RELEASED = Path(__file__).parents[2] / "golden" / "released-docs" / "20f16146" / "write-a-worker.md"
@@ -77,6 +78,19 @@ def test_census_worker_runs_on_one_controller_and_fails_over(cluster: Cluster, p
         }
         states = manager["models"][model["uuid"]]["manifolds"]["census"]["state"]
         assert states == ("started" if str(n) == told[-1][0] else "stopped")
+
+
+@pytest.mark.long
+def test_census_worker_for_the_whole_cluster(cluster: Cluster, package: Path):
+    program = package / "census.py"
+    program.write_text(program.read_text() + block("write-a-manifold", "One worker for the whole cluster"))
+    (entry_points,) = package.glob("*.dist-info/entry_points.txt")
+    entry_points.write_text(entry_points.read_text().replace(".model_manifolds", ".manifolds"))
+    cluster.paths.append(package)
+
+    cluster.form(1)
+
+    cluster.wait(lambda: census(cluster, 0, "controller"), "it counts", 30)
 
 
 def test_the_program_of_0_3_0_still_runs(cluster: Cluster, tmp_path: Path):

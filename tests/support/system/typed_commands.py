@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import re
+import shlex
 import subprocess
 import sys
 from pathlib import Path
@@ -14,17 +15,28 @@ ROOT = Path(__file__).parents[3]
 _BLOCK = re.compile(r"^```\w*\n(.*?)^```$", re.DOTALL | re.MULTILINE)
 
 
-def commands(page: str, heading: str, number: int = 0) -> list[str]:
-    """Return the lines of the block with this number below a heading of docs/how-to/<page>.md."""
-    _, found, section = (ROOT / "docs" / "how-to" / f"{page}.md").read_text().partition(f"\n## {heading}\n")
-    assert found, f"{page}.md has no heading {heading!r}"
-    return _BLOCK.findall(section.partition("\n## ")[0])[number].splitlines()
+def block(page: str, heading: str = "", number: int = 0) -> str:
+    """Return the code block with this number below a heading, or above the first one.
+
+    `page` is the name of a how-to, or a path in docs/ such as "reference/files".
+    """
+    section = (ROOT / "docs" / f"{page if '/' in page else f'how-to/{page}'}.md").read_text()
+    if heading:
+        _, found, section = section.partition(f"\n## {heading}\n")
+        assert found, f"{page}.md has no heading {heading!r}"
+    return _BLOCK.findall(section.partition("\n## ")[0])[number]
+
+
+def commands(page: str, heading: str = "", number: int = 0) -> list[str]:
+    """Return the commands of a `block`. A line that ends with a backslash is joined with the next."""
+    return block(page, heading, number).replace("\\\n", "").splitlines()
 
 
 class Terminal:
     """A shell in an empty folder. Commands may take files from there, and leave some."""
 
     def __init__(self, client: Client, folder: Path) -> None:
+        self._client = client
         self._folder = folder / "terminal"
         self._folder.mkdir()
         program = folder / "bin" / "juju"
@@ -42,14 +54,28 @@ class Terminal:
         """Make a key, and add it to the model. Juju 4.0 needs one for `juju ssh` and `juju scp`."""
         self.type("ssh-keygen -q -t ed25519 -N '' -C mine -f ../key", 'juju add-ssh-key "$(cat ../key.pub)"')
 
-    def type(self, *lines: str) -> str:
-        """Type each line after the one before has succeeded. Return what all of them print."""
+    def type_on(self, unit: str, *lines: str) -> str:
+        """Type the lines as root on a unit's machine."""
+        return self.type(*(shlex.join(self._client.on_unit(unit, ["bash", "-c", line])) for line in lines))
+
+    def type_in_network(self, line: str, answers: str = "") -> str:
+        """Type a line on a machine that reaches the units. It has this Python and its hactl, and its own logins."""
+        variables = (
+            f"PATH={Path(sys.executable).parent}:{os.environ['PATH']}",
+            f"HA_CONTROLLER_DATA={self._folder}/logins",
+        )
+        words = self._client.inside(["env", "-C", str(self._folder), *variables, "bash", "-c", line])
+        return self.type(shlex.join(words), answers=answers)
+
+    def type(self, *lines: str, answers: str = "") -> str:
+        """Type each line after the one before has succeeded, with `answers` on stdin. Return what all of them print."""
         printed = ""
         for line in lines:
             done = subprocess.run(
                 ["bash", "-c", line],
                 cwd=self._folder,
                 env=self._environment,
+                input=answers,
                 capture_output=True,
                 text=True,
                 timeout=120,

@@ -1,0 +1,231 @@
+"""The examples of the charm's pages run as typed. test_charm_repairs.py has those for a restore and a recovery.
+
+A failed action does not fail `juju run`, so each test also checks the effect.
+"""
+
+from __future__ import annotations
+
+import json
+import re
+import shlex
+import shutil
+import sys
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+from localjuju.client import Client
+
+from clusters import charm_run
+from clusters.pulse_run import until
+from system.typed_commands import ROOT, Terminal, block, commands
+
+pytestmark = [pytest.mark.long, pytest.mark.timeout(900)]
+
+UNIT = "controller/0"
+CHARMS = ROOT / "tests" / "support" / "charms"
+# Packing needs charmcraft. localjuju also deploys the source tree.
+PACK = f"mkdir build && ln -s {ROOT} build/ha-controller_amd64.charm"
+
+
+def wait_for_voters(client: Client, count: int) -> None:
+    client.wait(lambda status: charm_run.has_voters(status, count), 300, f"{count} voters")
+    client.wait_settled(180)
+
+
+def python(program: str) -> str:
+    """Return the command that runs a program."""
+    return shlex.join([sys.executable, "-c", program])
+
+
+@pytest.fixture(scope="module")
+def model(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Client]:
+    """A run with one unit. The tests leave their applications and settings in it."""
+    client = Client(tmp_path_factory.mktemp("howtos") / "run")
+    charm_run.bootstrap(client, update_status_interval=600)
+    try:
+        client.call("deploy", path=str(ROOT), name=charm_run.APP)
+        wait_for_voters(client, 1)
+        yield client
+    finally:
+        client.destroy()
+
+
+@pytest.fixture
+def terminal(model: Client, tmp_path: Path) -> Terminal:
+    return Terminal(model, tmp_path)
+
+
+def test_deploy_maintain_and_replace_units(client: Client, tmp_path: Path):
+    terminal = Terminal(client, tmp_path)
+    _pack, *deploy, get_cluster = commands("deploy")
+    terminal.type(PACK, *deploy)
+    wait_for_voters(client, 3)
+    assert re.search(r"may-lose: .?1", terminal.type(get_cluster))
+    (rebuild,) = commands("recover", "Rebuild the cluster")
+    assert "the cluster has a quorum" in terminal.type(f"{rebuild} 2>&1")
+
+    *stop, start = commands("deploy", "Work on a unit's machine")
+    terminal.type(*stop)
+    assert "stopped on purpose" in client.units(charm_run.APP)[UNIT]["workload-status"]["message"]
+    terminal.type(start)
+    wait_for_voters(client, 3)
+    assert re.search(r"controller/1 .*leader", terminal.type(*commands("deploy", "Run a command on a unit")))
+
+    terminal.type(*commands("deploy", "Add, remove and replace units"), answers="y\n")
+    wait_for_voters(client, 3)
+    assert set(client.units(charm_run.APP)) == {"controller/2", "controller/3", "controller/4"}
+
+
+def test_replace_two_lost_units(client: Client, tmp_path: Path):
+    terminal = Terminal(client, tmp_path)
+    client.call("deploy", path=str(ROOT), name=charm_run.APP, units=3)
+    wait_for_voters(client, 3)
+
+    remove, status, add_units = commands("recover")
+    terminal.type(remove, answers="y\n")
+    wait_for_voters(client, 1)
+    terminal.type(add_units)
+    wait_for_voters(client, 3)
+    assert "dropped 1, 2" in terminal.type(status)
+
+    terminal.type(*commands("recover", "Remove lost units"))
+    until(lambda: "dropped" not in terminal.type(status), 60, "the note is gone")
+
+
+def test_move_the_data_to_a_storage(client: Client, tmp_path: Path):
+    terminal = Terminal(client, tmp_path)
+    client.call("deploy", path=str(ROOT), name=charm_run.APP)
+    wait_for_voters(client, 1)
+    terminal.type_on(UNIT, "hactl add-model kept")
+
+    terminal.type(PACK, *commands("deploy", "Storage"), answers="y\n")
+
+    wait_for_voters(client, 1)
+    assert "kept" in terminal.type_on("controller/1", "hactl models")
+    assert "/juju/storage/" in terminal.type_on("controller/1", "readlink /var/lib/ha-controller")
+
+
+def test_troubleshoot_and_use_the_control_socket(terminal: Terminal):
+    uuid = json.loads(terminal.type_on(UNIT, "hactl add-model staging --format json"))["uuid"]
+    status, machines = commands("reference/control-socket")
+    (untie,) = commands("troubleshoot", "Machines of a model")
+
+    assert "cluster healthy" in terminal.type(*commands("troubleshoot"))
+    assert json.loads(terminal.type_on(UNIT, status))["state"] == "serving"
+    assert json.loads(terminal.type_on(UNIT, machines))["machines"] == []
+    assert "0 rows" in terminal.type_on(UNIT, f"{untie.replace('UUID', uuid)} --yes")
+
+
+def test_register_call_the_api_and_manage_users(terminal: Terminal):
+    registration, _pipx, register, status = commands("users")
+    string = terminal.type_on(UNIT, registration).strip()
+
+    terminal.type_in_network(register, answers=f"{string}\ncorrect horse battery\n")
+
+    assert "cluster healthy" in terminal.type_in_network(status)
+    assert "'controller'" in terminal.type_in_network(python(block("use-the-api", "From Python")))
+    assert re.search(r"ann +login", terminal.type_on(UNIT, *commands("users", "Manage users")))
+    assert "ann" not in terminal.type_on(UNIT, "hactl users")
+
+
+def test_choose_the_networks(model: Client, terminal: Terminal):
+    def spaces() -> dict[str, object]:
+        return json.loads(terminal.type_on(UNIT, "hactl spaces --format json"))
+
+    terminal.type_on(UNIT, *commands("networks", "The management space"))
+    assert spaces()["management-space"] == "mgmt"
+
+    terminal.type("juju add-space database 10.77.0.0/24", "juju add-space mgmt 10.88.0.0/24")
+    model.call("add-address", unit=UNIT, cidr="10.88.0.10/24")
+    terminal.type(*commands("networks"))
+    until(lambda: re.findall(r"10\.[\d.]+", str(spaces()["agents"])) == ["10.88.0.10"], 90, "agents use the space")
+
+
+def test_curl_trusts_the_certificate_of_a_related_authority(model: Client, terminal: Terminal):
+    def issued() -> list[dict[str, str]]:
+        relations = model.call("show-unit", unit=UNIT)[UNIT]["relation-info"]
+        (bag,) = (relation["application-data"] for relation in relations if relation["endpoint"] == "certificates")
+        return json.loads(bag.get("certificates", "[]"))
+
+    integrate, curl = commands("certificates")
+    curl = curl.replace("10.0.0.4", "10.77.0.10")
+    terminal.type(f"juju deploy {CHARMS / 'signer'} self-signed-certificates", integrate)
+    until(issued, 120, "a certificate")
+    terminal.type("cat > company.pem", answers=issued()[0]["ca"])
+
+    until(lambda: terminal.type_in_network(f"{curl}\ntrue").strip() == "ok", 90, "curl accepts the certificate")
+
+
+def test_charm_gets_a_database_copies_rows_and_replaces_its_credential(model: Client, terminal: Terminal, tmp_path):
+    page = "use-from-a-charm"
+    charm = tmp_path / "shop"
+    shutil.copytree(ROOT / "lib" / "charms", charm / "lib" / "charms")
+    (charm / "src").mkdir()
+    (charm / "src" / "charm.py").write_text(block(page, "In your charm") + "ops.main(Shop)\n")
+    (charm / "metadata.yaml").write_text("name: shop\nrequires:\n  controller: {interface: controller, limit: 1}\n")
+    terminal.type(f"juju deploy {charm}", *commands(page))
+    model.wait_settled(180)
+    until(lambda: model.exec("shop/0", ["ls", "/var/lib/shop/database/members"]).returncode == 0, 90, "the files")
+
+    # The old database and the new one are the same here, so the table is emptied after the backup.
+    sql = "hactl sql --namespace app-shop"
+    terminal.type_on(UNIT, f"{sql} --write --yes 'CREATE TABLE orders AS SELECT 4711 AS id'")
+    terminal.type_on(UNIT, *(line.replace("OLD", "app-shop") for line in commands(page, "Through an offer", 1)))
+    terminal.type_on(UNIT, f"{sql} --write --yes 'DELETE FROM orders'")
+    terminal.add_ssh_key()
+    terminal.type(f"juju scp {UNIT}:/root/old.db .", "juju scp old.db shop/0:/root/")
+    copy = python(block(page, "Through an offer", 2).replace("NEW", "app-shop"))
+    terminal.type_on("shop/0", copy)
+    assert "4711" in terminal.type_on(UNIT, f"{sql} 'SELECT * FROM orders'")
+    assert re.search(r"\b0\.\d+", terminal.type_on(UNIT, *commands(page, "What happens when", 1)))
+
+    show, remove = commands(page, "What happens when")
+    secret = terminal.type(show).split()[-1]
+    terminal.type(remove.replace("SECRET", secret))
+    model.call("update-status", unit=UNIT)
+    until(lambda: secret not in terminal.type(show), 60, "a new credential")
+
+
+def test_back_up_and_restore_into_a_new_deployment(model: Client, terminal: Terminal, client: Client, tmp_path: Path):
+    client.call("deploy", path=str(ROOT), name=charm_run.APP)
+    terminal.type_on(UNIT, "hactl add-model saved")
+    name = re.findall(r"[\w.-]+\.tar", terminal.type(*commands("backup")))[0]
+    model.wait_settled(120)
+    assert "03:30" in terminal.type_on(UNIT, "cat /etc/systemd/system/ha-controller-backup.timer")
+    wait_for_voters(client, 1)
+    original, copy = (charm_run.state_dir(run, UNIT).with_name("ha-controller-backups") for run in (model, client))
+    shutil.copytree(original, copy, dirs_exist_ok=True)
+    (tmp_path / "new").mkdir()
+    new = Terminal(client, tmp_path / "new")
+
+    new.type(*(line.replace("NAME", name) for line in commands("backup", "Restore", 1)))
+
+    wait_for_voters(client, 1)
+    assert "saved" in new.type_on(UNIT, "hactl models")
+
+
+def test_controller_gets_the_settings_for_lxd(client: Client, tmp_path: Path):
+    """Nothing listens at the address. tests/lxd starts containers on a real LXD."""
+    terminal = Terminal(client, tmp_path)
+    client.call("deploy", path=str(ROOT), name=charm_run.APP)
+    wait_for_voters(client, 1)
+    (openssl,) = (line for line in commands("lxd", "Prepare LXD") if line.startswith("openssl"))
+    terminal.type(openssl, "cp client.crt server.crt")
+
+    terminal.type(" && ".join(commands("lxd", "Add a machine")).replace("10.0.0.1", "127.0.0.1"))
+
+    until(lambda: "cannot reach LXD" in terminal.type_on(UNIT, "hactl machines"), 90, "the controller calls LXD")
+
+
+def test_drive_localjuju_from_python(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys):
+    home = tmp_path / "run"
+    program = block("contribute/localjuju", "Drive a run from Python").replace("/tmp/run", str(home))
+    monkeypatch.chdir(ROOT)
+
+    try:
+        exec(program, {})
+    finally:
+        Client(home).destroy()
+
+    assert "controller/0" in capsys.readouterr().out
