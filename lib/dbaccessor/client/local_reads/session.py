@@ -59,7 +59,7 @@ class LocalSession(Session):
                 return f"reads are not local: {state.reason}"
             if time.monotonic() >= deadline:
                 reason = state.reason or f"it is behind, or lacks the database {self._database}"
-                raise errors.NotReady(f"this query needs the local copy, which is not ready: {reason}")
+                raise errors.NotReady(f"this query needs the replica, which is not ready: {reason}")
             time.sleep(_PAUSE_SECONDS)
         return result
 
