@@ -34,6 +34,8 @@ class Batch:
         self, statement: Statement, run: Callable[[Statement, tuple[Value, ...]], Result], *, foreign_keys: bool
     ) -> None:
         self.rows_affected = 0
+        self.has_ended_together = False
+        """Whether the last row was sent together with others."""
         self._is_safe = None if foreign_keys else True  # Whether a batch fails whenever one of its rows would.
         self._statement = statement
         self._run = run
@@ -55,7 +57,9 @@ class Batch:
         rows = self._rows
         self._rows = []
         self._bytes = 0
-        if len(rows) < _MIN_ROWS or not self._insert_together(rows):
+        if rows:
+            self.has_ended_together = len(rows) >= _MIN_ROWS and self._insert_together(rows)
+        if not self.has_ended_together:
             for values in rows:
                 self.rows_affected += self._run(self._statement, values).rows_affected
 

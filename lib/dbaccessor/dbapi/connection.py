@@ -15,7 +15,7 @@ from types import EllipsisType
 from typing import Any, Final, TypeVar, cast
 
 from dbaccessor import errors
-from dbaccessor.dbapi import batching, conversion, dumps, exceptions, pragmas, rewriting
+from dbaccessor.dbapi import batching, conversion, dumps, exceptions, pragmas, rewriting, substitutes, time_zones
 from dbaccessor.dbapi.block import Block
 from dbaccessor.dbapi.cursor import Cursor
 from dbaccessor.dbapi.extensions import Extensions
@@ -36,7 +36,8 @@ _LEVELS: Final = ("", "DEFERRED", "IMMEDIATE", "EXCLUSIVE")
 _VERB: Final = re.compile(r"\s*[A-Za-z]")
 # A SELECT without the words at which `Connection._read` may edit it.
 _PLAIN_QUERY: Final = re.compile(
-    r"\s*SELECT\b(?!.*(last_insert_rowid|changes|like|unistr|sqlite_|table_list))", re.IGNORECASE | re.DOTALL
+    r"\s*SELECT\b(?!.*(last_insert_rowid|changes|like|unistr|sqlite_|table_list|regexp|\bdate_(part|trunc)))",
+    re.IGNORECASE | re.DOTALL,
 )
 _SCHEMA_WITH_LIKE: Final = "SELECT name, sql FROM sqlite_schema WHERE instr(lower(sql), 'like')"
 _STORED_LIKE: Final = "PRAGMA case_sensitive_like cannot apply to the LIKE in {}, which all connections share: use GLOB"
@@ -112,6 +113,7 @@ class Connection(Extensions):
         self._session = session
         self._local = session if isinstance(session, LocalQueries) else None
         self._transactions = Transactions(session, like_sqlite3=self.like_sqlite3)
+        self._time_zone = time_zones.LeaderTimeZone(self._transactions.query)
         self._detect_types = detect_types
         self._thread = threading.get_ident() if check_same_thread else None
         self._lock = threading.RLock()
@@ -317,6 +319,8 @@ class Connection(Extensions):
             statement = statement.with_types
         if name := self._python_callee(statement):
             result = self._run_with_python(name, statement, values, is_alone=not self.in_transaction)
+        elif statement.calls_date_function and self._time_zone.would_falsify(statement, values):
+            result = self._run_in_own_time_zone(statement, values, is_alone=not self.in_transaction)
         else:
             result = self._transactions.run(statement, values)
         transaction = self._session.transaction
@@ -406,7 +410,8 @@ class Connection(Extensions):
         edits: list[rewriting.Edit] = []
         if statement.verb == "VACUUM":
             raise errors.Refused(statements.NO_VACUUM)
-        self._check_statement(statement)
+        if self._regexp_is_false_for_null:
+            edits += substitutes.regexp_without_null(sql)
         is_case_sensitive = self._transactions.settings.values["case_sensitive_like"]
         if statement.verb not in ("CREATE", "ALTER"):
             transaction = self._session.transaction
@@ -415,9 +420,13 @@ class Connection(Extensions):
             edits += rewriting.case_sensitive_like(sql) if is_case_sensitive else ()
             edits += dumps.without_unistr(sql)
             edits += self._own_edits(sql)
+            edits += substitutes.peewee_dates(sql, self._peewee_dates) if self._peewee_dates else ()
         elif is_case_sensitive and rewriting.has_like(sql):
             raise exceptions.NotSupportedError(_STORED_LIKE.format("this definition"))
-        return statements.read(rewriting.apply(sql, edits)) if edits else statement, edits
+        if edits:
+            statement = statements.read(rewriting.apply(sql, edits))
+        self._check_statement(statement)
+        return statement, edits
 
     def _begin_for(self, statement: Statement, *, in_script: bool = False) -> None:
         """Begin a transaction if the connection's mode asks for one before this statement."""
@@ -461,11 +470,16 @@ class Connection(Extensions):
             for parameters in many:
                 values = self._bind(statement, parameters)
                 self._begin_for(statement)
+                if statement.calls_date_function and self._time_zone.would_falsify(statement, values):
+                    raise exceptions.NotSupportedError(time_zones.MISMATCH)
                 batch.add(values)
                 if not batching.can_read_ahead(many):
                     batch.flush()
         finally:
             batch.flush()
+        counters = self._transactions.counters
+        if batch.has_ended_together:  # changes() counts only the last row.
+            counters.changes = min(1, counters.changes)
         return batch.rows_affected
 
     def _apply(self, pragma: pragmas.Pragma) -> Rows:
@@ -481,6 +495,8 @@ class Connection(Extensions):
             # sqlite3 has committed the DDL, and obeys. Ignoring the pragma would let rows lose their parents.
             session.foreign_keys = not session.foreign_keys
             self.commit()
+        elif pragma.name == "defer_foreign_keys" and self.in_transaction and session.transaction.sent_pragmas:
+            self._transactions.send_pragmas()  # It changes what COMMIT checks, so it cannot wait for a statement.
         elif pragma.name == "busy_timeout" and pragma.value is not None:
             session.lock_seconds = int(settings.values["busy_timeout"]) / 1000
         elif settings.values["case_sensitive_like"] and not was_case_sensitive:

@@ -94,3 +94,9 @@ def native_cursor(columns: tuple[str, ...]) -> sqlite3.Cursor:
         cursor = local.execute(f"SELECT {', '.join(f'0 AS {quoted(name)}' for name in columns)}")
         cursor.close()
         return cursor
+
+
+def disable_c_part(connection: sqlite3.Connection) -> None:
+    """Leave the C type below a subclass closed. Without its __init__, `sqlite3.Cursor(connection)` would crash."""
+    sqlite3.Connection.__init__(connection, ":memory:", check_same_thread=False)
+    sqlite3.Connection.close(connection)

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import contextlib
 import functools
 import logging
 import operator
@@ -10,10 +9,11 @@ import sqlite3
 from collections.abc import Callable
 from typing import Any, Final, NoReturn
 
-from dbaccessor.dbapi import exceptions, rewriting
+from dbaccessor.dbapi import exceptions, rewriting, substitutes, time_zones
 from dbaccessor.dbapi.transactions import LocalQueries
 from dbaccessor.dqlite.protocol.results import Result
 from dbaccessor.sql import parameters, statements, wide_rows
+from dbaccessor.sql.rows import Rows
 from dbaccessor.sql.statements import Kind, Statement
 from dbaccessor.sql.values import Value
 from dbaccessor.support import interruptions
@@ -34,8 +34,6 @@ _LIMITS: Final = {
     sqlite3.SQLITE_LIMIT_TRIGGER_DEPTH: 1000,
     sqlite3.SQLITE_LIMIT_WORKER_THREADS: 0,
 }
-# A pattern, a text, and whether `re.search` finds one in the other.
-_SEARCHES: Final = ((r"\d", "a1b", True), ("B", "abc", False), ("^b", "a\nb", False), ("a.b", "a\nb", False))
 _REMOTE: Final = "the leader runs every statement, in another process"
 _EXPORT: Final = "the database is not in this process; use `dbaccessor export`"
 
@@ -78,6 +76,8 @@ class Extensions:
         self._callables: set[str] = set()
         self._local: LocalQueries | None = None
         self._defined: dict[tuple[str, str, tuple[int, ...]], Callable[[sqlite3.Connection], object]] = {}
+        self._peewee_dates: set[str] = set()
+        self._regexp_is_false_for_null = False
         self._tracer: Callable[[str], object] | None = None
 
     def getlimit(self, category: int, /) -> int:
@@ -103,9 +103,16 @@ class Extensions:
     def create_function(self, name: str, narg: int, func: Any, *, deterministic: bool = False) -> None:
         """Only a local read can call the function. Programs define functions by habit, so only a call raises.
 
-        The member's own `regexp` stands in for one that behaves like `re.search`.
+        The member's own `regexp` stands in for one that behaves like `re.search`, and SQL for peewee's date functions.
         """
-        func = None if (name.lower(), narg) == ("regexp", 2) and _is_search(func) else func
+        if (name.upper(), narg) == (substitutes.REGEXP, 2):
+            for_null = substitutes.results_for_null(func) if substitutes.is_search(func) else []
+            self._regexp_is_false_for_null = for_null == [False, False]
+            if self._regexp_is_false_for_null or for_null == [None, None]:
+                func = None
+        self._peewee_dates.discard(name.upper())
+        if substitutes.is_of_peewee(name, func):
+            self._peewee_dates.add(name.upper())
         self._define("create_function", name, func, narg, deterministic=deterministic)
 
     def create_aggregate(self, name: str, n_arg: int, aggregate_class: object) -> None:
@@ -115,6 +122,10 @@ class Extensions:
         self._define("create_window_function", name, aggregate_class, num_params)
 
     def create_collation(self, name: str, callback: object, /) -> None:
+        """Only a local read can use the collation. So it cannot replace a built-in one that a column has."""
+        if callback is not None and str.upper(name) in ("BINARY", "NOCASE", "RTRIM"):
+            self._refuse_if(name.upper() == "BINARY", "replacing the collation BINARY")
+            self._refuse_if_in_schema(name)
         self._define("create_collation", name, callback)
 
     def set_authorizer(self, authorizer_callback: object) -> None:
@@ -128,6 +139,17 @@ class Extensions:
 
     def _check_open(self) -> None:
         raise NotImplementedError
+
+    def _query(self, sql: str, *values: str) -> Rows:
+        raise NotImplementedError
+
+    def _refuse_if_in_schema(self, name: str) -> None:
+        """Refuse to replace a built-in that a statement may use without naming it, as through a column or a trigger."""
+        for user, sql in self._query("SELECT name, sql FROM sqlite_schema WHERE instr(upper(sql), ?)", name.upper()):
+            if rewriting.called(sql, {name.upper()}):
+                raise exceptions.NotSupportedError(
+                    f"{user} would keep using SQLite's own {name}, because {_REMOTE}: give yours another name"
+                )
 
     def _check_length(self, sql: str) -> None:
         if not isinstance(sql, str):
@@ -154,6 +176,13 @@ class Extensions:
             raise exceptions.NotSupportedError(f"{name} is defined in Python, and needs a local read, but {outcome}")
         return outcome
 
+    def _run_in_own_time_zone(self, statement: Statement, values: tuple[Value, ...], *, is_alone: bool) -> Result:
+        if self._local is not None and is_alone and statement.kind is Kind.READ:
+            outcome = self._local.run_here(statement, values, (_define_nothing,))
+            if isinstance(outcome, Result):
+                return outcome
+        raise exceptions.NotSupportedError(time_zones.MISMATCH)
+
     def _trace(self, sql: str) -> None:
         if self._tracer is not None:
             try:
@@ -170,13 +199,17 @@ class Extensions:
         else:
             self._callables.add(name.upper())
             self._defined[key] = operator.methodcaller(method, name, *count, implementation, **options)
-            if self._local is None:
+            if self._local is None and name.upper() not in self._peewee_dates:
                 _warn_once(name)
 
     def _refuse_if(self, is_wanted: bool, what: str) -> None:
         self._check_open()
         if is_wanted:
             raise exceptions.NotSupportedError(f"{what} is not possible: {_REMOTE}")
+
+
+def _define_nothing(connection: object) -> None:
+    """With any definition, a local read raises its errors itself, instead of leaving the query to the leader."""
 
 
 @functools.lru_cache(256)
@@ -187,9 +220,3 @@ def _warn_once(name: str) -> None:
         name,
         _REMOTE,
     )
-
-
-def _is_search(function: Callable[[str, str], object]) -> bool:
-    with contextlib.suppress(Exception):
-        return all(function(pattern, text) == found for pattern, text, found in _SEARCHES)
-    return False

@@ -17,7 +17,7 @@ NO_ROWS: Final = Rows((), ())
 # The connection itself gives these their effect.
 _SWITCHES: Final = ("case_sensitive_like", "foreign_keys", "query_only", "writable_schema")
 # These act on the leader's connection that runs a transaction. Each transaction begins with those that are on.
-_FOR_TRANSACTIONS: Final = ("defer_foreign_keys", "recursive_triggers", "secure_delete")
+_FOR_TRANSACTIONS: Final = ("defer_foreign_keys", "legacy_alter_table", "recursive_triggers", "secure_delete")
 # No value of these changes a result. As SQLite does when it cannot change a setting, they report the one that holds.
 _TUNING: Final[dict[str, int | str]] = {
     **dict.fromkeys(("analysis_limit", "auto_vacuum", "cache_spill", "cell_size_check", "checkpoint_fullfsync"), 0),
@@ -35,7 +35,6 @@ _TUNING: Final[dict[str, int | str]] = {
 # Another value of these would change results, or let rows break their constraints.
 _FIXED: Final[dict[str, int | str]] = {
     **dict.fromkeys(("count_changes", "empty_result_callbacks", "full_column_names", "ignore_check_constraints"), 0),
-    "legacy_alter_table": 0,
     "locking_mode": "normal",
     "reverse_unordered_selects": 0,
     "short_column_names": 1,

@@ -76,7 +76,7 @@ def case_sensitive_like(sql: str) -> Iterator[Edit]:
     found = tokens.split(sql) if _LIKE.search(sql) else []
     padded = [*found, *[Token("end", "", -1, len(sql), len(sql))] * 3]
     for at in (at for at, token in enumerate(found) if token.is_word("LIKE")):
-        after = _skip_pattern(padded, at + 1)
+        after = skip_pattern(padded, at + 1, _PLAIN_LIKE)
         start = end = padded[after - 1].end
         steps = [*_QUOTING, *_WILDCARDS]
         if padded[after].is_word("ESCAPE"):
@@ -137,20 +137,20 @@ def literal(value: Value) -> str:
             return repr(value + 0)
 
 
-def _skip_pattern(padded: Sequence[Token], at: int) -> int:
+def skip_pattern(padded: Sequence[Token], at: int, remedy: str) -> int:
     """Return the position behind operands that are joined by ||. Raises NotSupportedError for any other pattern."""
     while True:
         first = padded[at]
         if not _is(first, "("):
             if first.kind in ("other", "end") or first.is_word("CASE", "NOT"):
-                raise NotSupportedError(_PLAIN_LIKE)
+                raise NotSupportedError(remedy)
             at += 1
             while _is(padded[at], "."):
                 at += 2
         if _is(opening := padded[at], "("):
             closing = next(n for n in range(at, len(padded)) if padded[n].depth < max(opening.depth, 0))
             if opening is first and any(_is(t, ",") and t.depth == first.depth for t in padded[at:closing]):
-                raise NotSupportedError(_PLAIN_LIKE)  # The function like(pattern, text).
+                raise NotSupportedError(remedy)  # The function like(pattern, text).
             at = closing + 1
         if not (_is(padded[at], "|") and _is(padded[at + 1], "|")):
             return at

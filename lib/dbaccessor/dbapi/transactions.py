@@ -171,14 +171,19 @@ class Transactions:
     def query(self, sql: str, *values: Value) -> Rows:
         return self.run(statements.read(sql), values).returned
 
+    def send_pragmas(self) -> None:
+        """Give the open transaction the settings that it lacks."""
+        sent = self._session.transaction.sent_pragmas
+        for name, value in self.settings.unsent(sent).items():
+            pragma = statements.read(f"PRAGMA {name} = {('OFF', 'ON', 'FAST')[int(value)]}")
+            self.wait_for(self._session.run, pragma, ())
+            sent[name] = value
+
     def _send(self, statement: Statement, values: tuple[Value, ...]) -> Result:
         transaction = self._session.transaction
         # The settings concern only writes, so a snapshot does not need them.
         if transaction.is_open and (transaction.wants_lock or not transaction.is_deferred):
-            for name, value in self.settings.unsent(transaction.sent_pragmas).items():
-                pragma = statements.read(f"PRAGMA {name} = {('OFF', 'ON', 'FAST')[int(value)]}")
-                self.wait_for(self._session.run, pragma, ())
-                transaction.sent_pragmas[name] = value
+            self.send_pragmas()
         result = self.wait_for(self._session.run, statement, values)
         if self._temporary_names.note(statement, transaction):
             hidden = self.wait_for(self._session.run, statements.read(temporary_names.HIDDEN_QUERY), ())

@@ -15,6 +15,7 @@ from sqlalchemy.dialects.sqlite.base import SQLiteCompiler, SQLiteDialect, SQLit
 from sqlalchemy.engine import URL, Connection
 
 from dbaccessor import dbapi
+from dbaccessor.dbapi import conversion
 from dbaccessor.dqlite import udf_loader
 from dbaccessor.frameworks.async_connection import ThreadedConnection
 from dbaccessor.sql import column_types, internal_tables
@@ -40,8 +41,12 @@ _ARGUMENTS: Final[dict[str, Callable[[str], object]]] = {
 class _Connection(dbapi.Connection, sqlite3.Connection):  # type: ignore[misc]
     """A connection that passes for one of sqlite3, because many listeners switch foreign keys on only for those.
 
-    The part that is written in C is never initialized, and so cannot open any file.
+    The part that is written in C is closed from the start, and so cannot open any file.
     """
+
+    def __init__(self, *arguments: Any, **options: Any) -> None:
+        conversion.disable_c_part(self)
+        super().__init__(*arguments, **options)
 
 
 def _as_integer(number: str) -> str:

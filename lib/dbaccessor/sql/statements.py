@@ -33,6 +33,7 @@ MAX_SUBQUERY_LEVELS: Final = 4000
 # FTS5 evaluates a chain of NOT by recursion. SQLite 3.40 has no limit for it, and overflows the node's stack.
 MAX_NEGATIONS: Final = 50_000
 _NEGATION: Final = re.compile(r"\bNOT\b")
+DATE_FUNCTIONS: Final = frozenset({"DATE", "TIME", "DATETIME", "JULIANDAY", "UNIXEPOCH", "STRFTIME"})
 NO_VACUUM: Final = "VACUUM is not possible: it would replicate the whole database at once. Free pages are used again"
 # Programs repeat their statements, and each layer reads one again. The cache of longer ones is bounded by size.
 MAX_SHORT_CHARACTERS: Final = 2000
@@ -69,6 +70,7 @@ class Statement:
     may_yield_nul: bool = field(kw_only=True)
     """True for a query that must run as `nul_text.guarded`."""
     called_counters: frozenset[str] = field(kw_only=True)
+    calls_date_function: bool = field(kw_only=True)
     wants_types: bool = field(default=False, kw_only=True)
     wants_rowid: bool = field(default=False, kw_only=True)
 
@@ -144,9 +146,11 @@ _PRAGMAS_ALONE = frozenset(
 )
 # Pragmas that list what SQLite supports.
 _LISTS = frozenset({"COLLATION_LIST", "FUNCTION_LIST", "MODULE_LIST", "PRAGMA_LIST"})
-# The first two set a number in the database's header, which SQLite itself never reads. The third lasts as long as the
-# connection, which is therefore closed after the transaction. SQLite limits the depth of triggers.
-_PRAGMAS_THAT_WRITE = frozenset({"APPLICATION_ID", "USER_VERSION", "RECURSIVE_TRIGGERS"})
+# These last as long as the connection, which is therefore closed after the transaction. SQLite limits the depth of
+# triggers, and undoes an ALTER TABLE after which it cannot read the schema.
+_LASTING_PRAGMAS: Final = ("LEGACY_ALTER_TABLE", "RECURSIVE_TRIGGERS")
+# The first two set a number in the database's header, which SQLite itself never reads.
+_PRAGMAS_THAT_WRITE = frozenset({"APPLICATION_ID", "USER_VERSION", *_LASTING_PRAGMAS})
 # The tables of all other pragmas, in any build of SQLite up to 3.53. A query of such a table runs the pragma.
 _PRAGMA_TABLE: Final = re.compile(
     """pragma_(activate_extensions|analysis_limit|auto_vacuum|automatic_index|busy_timeout|cache_size|cache_spill
@@ -263,6 +267,7 @@ def _read(sql: str) -> Statement:
         uses_schema=_uses_schema(verb, tokens),
         may_yield_nul=may_yield_nul,
         called_counters=counters.called_by(tokens),
+        calls_date_function=any(a.text in DATE_FUNCTIONS and b.text == "(" for a, b in itertools.pairwise(tokens)),
     )
 
 
@@ -297,7 +302,7 @@ def _verb(words: Sequence[Token]) -> str:
 
 def _is_temporary(verb: str, tokens: Sequence[Token]) -> bool:
     if verb != "CREATE":
-        return verb == "PRAGMA" and any(token.is_word("RECURSIVE_TRIGGERS") for token in tokens)
+        return verb == "PRAGMA" and any(token.is_word(*_LASTING_PRAGMAS) for token in tokens)
     names = [token.text.upper() for token in tokens]
     return bool({"TEMP", "TEMPORARY"} & {*names[1:2]}) or ("TEMP", ".") in itertools.pairwise(names)
 

@@ -12,7 +12,7 @@ from collections.abc import Callable, Iterable, Iterator
 from typing import Any, Final
 
 from dbaccessor import errors
-from dbaccessor.dbapi import exceptions, pragmas, rewriting
+from dbaccessor.dbapi import conversion, exceptions, pragmas, rewriting
 from dbaccessor.dbapi.counters import LastRowid
 from dbaccessor.dbapi.sqlite3_rules import Sqlite3Rules
 from dbaccessor.dbapi.stand_in import binding, catalog, failures, subclasses
@@ -27,10 +27,18 @@ log = logging.getLogger(__name__)
 
 # sqlite3 counts rows only for a statement that begins with one of these words, and so not after WITH.
 _COUNTED: Final = re.compile(r"(?>\s+|--[^\n]*|/\*.*?\*/)*+(INSERT|UPDATE|DELETE|REPLACE)", re.IGNORECASE | re.DOTALL)
-_SPECIAL_WORD: Final = re.compile("vacuum|data_version|table_list", re.IGNORECASE)
+_LEADING_SEMICOLONS: Final = re.compile(r"(\s*+;)+")
+_SPECIAL_WORD: Final = re.compile("vacuum|data_version|table_list|(page|freelist)_count", re.IGNORECASE)
 _PRAGMAS_AS_QUERIES: Final = {
     # Each write transaction adds a mark.
     "PRAGMA DATA_VERSION": f"SELECT coalesce(max(mark_number), 0) AS data_version FROM {internal_tables.MARKS}",
+    # A database never shrinks. A cache that evicts until it is small enough, as diskcache does, would stay empty.
+    "PRAGMA PAGE_COUNT": (
+        "SELECT page_count - freelist_count - (SELECT coalesce(sum(pageno), 0)"
+        f" FROM ({internal_tables.NAMES}) CROSS JOIN dbstat('main', 1) USING (name))"
+        " AS page_count FROM pragma_page_count, pragma_freelist_count"
+    ),
+    "PRAGMA FREELIST_COUNT": "SELECT 0 AS freelist_count",
     "PRAGMA TABLE_LIST": f"SELECT * FROM pragma_table_list WHERE name NOT IN ({internal_tables.NAMES})",
 }
 
@@ -38,7 +46,7 @@ _PRAGMAS_AS_QUERIES: Final = {
 class Connection(Sqlite3Rules, sqlite3.Connection):  # type: ignore[misc]
     """A connection to a replicated database that behaves like one of sqlite3.
 
-    The part that is written in C is never initialized. So its methods raise an error, and cannot open any file.
+    The part that is written in C is closed from the start. So its methods raise an error, and cannot open any file.
     """
 
     Warning = sqlite3.Warning  # type: ignore[assignment]
@@ -58,6 +66,7 @@ class Connection(Sqlite3Rules, sqlite3.Connection):  # type: ignore[misc]
     def __init__(self, session: Session, **options: Any) -> None:
         if options.get("isolation_level", ...) is ...:
             options["isolation_level"] = ""
+        conversion.disable_c_part(self)
         self._empty_database = EmptyDatabase()
         super().__init__(session, **options)
         self.named_rows = False
@@ -66,6 +75,11 @@ class Connection(Sqlite3Rules, sqlite3.Connection):  # type: ignore[misc]
     def cursor(self, factory: Callable[[Any], Any] = Cursor) -> Any:  # type: ignore[override]
         return super().cursor(subclasses.rebased(factory, sqlite3.Cursor, Cursor))
 
+    def create_function(self, name: str, narg: int, func: Any, *, deterministic: bool = False) -> None:
+        if func is not None and (str.lower(name),) in _built_in_functions():
+            self._refuse_if_in_schema(name)
+        super().create_function(name, narg, func, deterministic=deterministic)
+
     def iterdump(self, **options: Any) -> Iterator[str]:  # type: ignore[override]
         """Return the database as SQL text. sqlite3 does that in Python, with ordinary queries."""
         self._check_open()
@@ -73,6 +87,9 @@ class Connection(Sqlite3Rules, sqlite3.Connection):  # type: ignore[misc]
         return lines
 
     def _run(self, sql: str, parameters: Parameters, *, in_script: bool = False) -> tuple[Result, bool]:
+        self._check_length(sql)
+        if semicolons := _LEADING_SEMICOLONS.match(sql):
+            sql = sql[semicolons.end() :]
         result, counts_rows = super()._run(sql, parameters, in_script=in_script)
         if result.returned.columns and catalog.MENTION.search(sql):
             result = catalog.with_declared_types(result)
@@ -131,6 +148,11 @@ class Connection(Sqlite3Rules, sqlite3.Connection):  # type: ignore[misc]
                 "SQLite objects created in a thread can only be used in that same thread. The object was created in"
                 f" thread id {self._thread} and this is thread id {threading.get_ident()}."
             )
+
+
+@functools.cache
+def _built_in_functions() -> frozenset[tuple[str]]:
+    return frozenset(EmptyDatabase().execute("SELECT name FROM pragma_function_list WHERE type = 's'"))
 
 
 @functools.cache

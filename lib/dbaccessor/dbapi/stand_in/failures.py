@@ -38,7 +38,7 @@ _RENAMED: Final[dict[type, type[exceptions.DatabaseError]]] = {
 def translate(error: errors.DbAccessorError) -> exceptions.DatabaseError:
     """Return the error with only SQLite's own text. Raise it from `error`, which keeps our details and remedies."""
     detailed = exceptions.translate(error)
-    text = str(error)
+    text = str(detailed)
     if error.code & 0xFF in _TEXTS and not isinstance(error, errors.Indefinite):
         text = _TEXTS[error.code & 0xFF]
     elif isinstance(error, errors.Refused):

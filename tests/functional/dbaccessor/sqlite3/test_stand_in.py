@@ -110,7 +110,8 @@ def test_ids_and_counts_are_those_of_sqlite3(same, isolation_level):
         *("SELECT 1", upsert, "INSERT INTO t (id) VALUES (7)", upsert, "SELECT last_insert_rowid()"),
         *("INSERT INTO keyed VALUES (1)", "INSERT INTO t (id) VALUES (0)", "WITH c AS (SELECT 1) DELETE FROM keyed"),
         ("executemany", "INSERT INTO t (name) VALUES (?)", list("bcdefg")),
-        "SELECT last_insert_rowid()",
+        "SELECT last_insert_rowid(), changes()",
+        " ;; SELECT 1",
         isolation_level=isolation_level,
     )
 
@@ -118,6 +119,13 @@ def test_ids_and_counts_are_those_of_sqlite3(same, isolation_level):
 def test_tuning_pragmas_report_what_was_set(same):
     same(
         "PRAGMA cache_size = -64000", "PRAGMA cache_size", "PRAGMA synchronous = NORMAL", "PRAGMA synchronous", "VACUUM"
+    )
+
+
+def test_page_count_falls_when_rows_are_deleted(same):
+    same(
+        *("PRAGMA page_count", "INSERT INTO schema_note VALUES (zeroblob(99999))", "PRAGMA page_count"),
+        *("DELETE FROM schema_note", "COMMIT", "VACUUM", "PRAGMA page_count", "PRAGMA freelist_count"),
     )
 
 
@@ -178,6 +186,8 @@ def test_the_methods_in_c_refuse_to_store_anything(connect):
 
     with pytest.raises(sqlite3.ProgrammingError), contextlib.closing(sqlite3.connect(":memory:")) as local:
         local.backup(db)
+    with pytest.raises(sqlite3.ProgrammingError):
+        sqlite3.Cursor(db).execute("CREATE TABLE t (a)")
     with pytest.raises(sqlite3.OperationalError):
         sqlite3.Cursor.execute(db.cursor(), "CREATE TABLE t (a)")
 

@@ -33,4 +33,16 @@ CHANGES = (
         "lambda many: True",
         "tests/functional/dbaccessor/dbapi/like_sqlite3/test_writes.py::test_executemany_takes_no_row_from_an_iterator_behind_one_that_fails",
     ),
+    Change(
+        "a library writes into a redirected file, past the cluster",
+        "dbaccessor.sqlite3.redirection:_watch_for_bypasses",
+        "lambda: None",
+        "tests/functional/dbaccessor/sqlite3/test_redirection.py::test_a_call_that_bypasses_the_redirection_is_refused",
+    ),
+    Change(
+        "a program starts with an empty database, although its file has data",
+        "dbaccessor.sqlite3.files:_has_data",
+        "lambda path: False",
+        "tests/functional/dbaccessor/sqlite3/test_redirection.py::test_a_file_with_data_needs_an_import_while_the_cluster_has_none",
+    ),
 )

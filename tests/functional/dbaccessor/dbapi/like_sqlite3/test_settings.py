@@ -159,3 +159,37 @@ def test_an_open_comment_may_end_a_statement(db):
     db.execute(f"{INSERT}; /*", ("a",))
 
     assert db.execute("SELECT name FROM t; /*").fetchall() == [("a",)]
+
+
+def test_legacy_alter_table_applies_only_to_its_own_connection(connect):
+    legacy = connect(isolation_level=None)
+    legacy.executescript("CREATE TABLE a (n); CREATE TABLE b (n); CREATE TABLE c (x REFERENCES a, y REFERENCES b)")
+
+    legacy.executescript("PRAGMA legacy_alter_table = ON; ALTER TABLE a RENAME TO a2")
+    connect().executescript("ALTER TABLE b RENAME TO b2")
+
+    assert {row["table"] for row in legacy.execute("PRAGMA foreign_key_list(c)")} == {"a", "b2"}
+
+
+def test_legacy_alter_table_cannot_leave_an_unreadable_schema(connect):
+    legacy = connect()
+    legacy.executescript("CREATE TABLE a (n CHECK (a.n > 0)); PRAGMA legacy_alter_table = ON")
+
+    with pytest.raises(dbapi.OperationalError, match="after rename"):
+        legacy.execute("ALTER TABLE a RENAME TO b")
+    legacy.commit()
+
+    assert connect().execute("SELECT * FROM a").fetchall() == []
+
+
+def test_a_parent_table_can_be_rebuilt_with_defer_foreign_keys(same):
+    def story(db):
+        db.executescript("""
+            PRAGMA foreign_keys = ON; CREATE TABLE a (id PRIMARY KEY); CREATE TABLE b (id REFERENCES a);
+            INSERT INTO a VALUES (1); INSERT INTO b VALUES (1);
+            BEGIN; PRAGMA defer_foreign_keys = ON; CREATE TABLE new (id PRIMARY KEY); INSERT INTO new VALUES (1);
+            DROP TABLE a; ALTER TABLE new RENAME TO a; PRAGMA defer_foreign_keys = OFF; COMMIT
+        """)
+        yield from db.execute("SELECT * FROM a")
+
+    same(story)

@@ -106,7 +106,7 @@ def test_begin_after_ddl_works_as_in_sqlite3(same):
 @pytest.mark.parametrize("end", ["close", "__del__"])
 @pytest.mark.parametrize(
     ("options", "calls", "warns"),
-    [({}, [], True), ({}, ["rollback"], False), ({}, ["commit"], False), ({"isolation_level": ""}, [], False)],
+    [({}, [], True), ({}, ["rollback"], True), ({}, ["commit"], False), ({"isolation_level": ""}, [], False)],
 )
 def test_ddl_that_sqlite3_would_have_kept_is_not_lost_in_silence(connect, caplog, end, options, calls, warns):
     (db := connect(**options)).execute(TABLE)

@@ -1,0 +1,67 @@
+"""Notices that the modifiers 'localtime' and 'utc' would mean another time zone on the leader than in the program."""
+
+from __future__ import annotations
+
+import functools
+import itertools
+import math
+import time
+from collections.abc import Callable, Sequence
+from typing import Final
+
+from dbaccessor.dbapi import rewriting
+from dbaccessor.sql import tokens
+from dbaccessor.sql.rows import Rows
+from dbaccessor.sql.statements import DATE_FUNCTIONS, Statement
+from dbaccessor.sql.values import Value
+
+MISMATCH: Final = (
+    "'localtime' and 'utc' would use the leader's time zone, which is not this program's: give all members and programs"
+    " the same TZ, or convert the time in Python"
+)
+_MODIFIERS: Final = ("localtime", "utc")
+_VALID_SECONDS: Final = 10
+_QUARTER_SECONDS: Final = 91 * 86400
+# Only the leader answers a query that calls sqlite_version().
+_OFFSETS: Final = (
+    "SELECT strftime('%s', column1, 'unixepoch', 'localtime') - column1 FROM (VALUES (?), (?), (?), (?))"
+    " WHERE sqlite_version() NOTNULL"
+)
+
+
+class LeaderTimeZone:
+    """The leader's offsets from UTC through the coming year, as one connection has last read them."""
+
+    def __init__(self, query: Callable[..., Rows]) -> None:
+        self._query = query
+        self._offsets: dict[int, int] = {}
+        self._read_at = -math.inf
+
+    def would_falsify(self, statement: Statement, values: Sequence[Value]) -> bool:
+        """Return whether the leader would compute another time. Raises the errors of a query."""
+        if not _uses_time_zone(statement, values):
+            return False
+        if time.monotonic() - self._read_at > _VALID_SECONDS:
+            moments = [int(time.time()) + quarter * _QUARTER_SECONDS for quarter in range(4)]
+            self._offsets = {at: row[0] for at, row in zip(moments, self._query(_OFFSETS, *moments), strict=True)}
+            self._read_at = time.monotonic()
+        return any(time.localtime(moment).tm_gmtoff != offset for moment, offset in self._offsets.items())
+
+
+def _uses_time_zone(statement: Statement, values: Sequence[Value]) -> bool:
+    """Return whether one of the modifiers is an argument of a date function. As plain data, 'UTC' is common too."""
+    if any(isinstance(value, str) and value[:10].lower() in _MODIFIERS for value in values):
+        shortened = [value[:10] if isinstance(value, str) else None for value in values]
+        return _has_modifier(rewriting.expanded(statement.sql, statement, shortened))
+    return _has_modifier(statement.sql)
+
+
+@functools.lru_cache(32)
+def _has_modifier(sql: str) -> bool:
+    depth = math.inf  # Of the outermost call of a date function around the token.
+    for before, token in itertools.pairwise(tokens.split(sql)):
+        if token.depth < depth:
+            depth = token.depth if token.depth > before.depth and before.is_word(*DATE_FUNCTIONS) else math.inf
+        elif token.kind == "quoted" and before.text == "," and token.text.lower() in _MODIFIERS:
+            return True
+    return False

@@ -1,0 +1,105 @@
+"""A program's own functions, collations and time zone give sqlite3's results, or an error."""
+
+import datetime
+import re
+import time
+
+import pytest
+
+from dbaccessor import dbapi
+
+
+def test_a_regexp_that_is_false_for_null_keeps_its_results(same):
+    def story(db):
+        db.create_function("regexp", 2, lambda pattern, text: text is not None and bool(re.search(pattern, text)))
+        db.execute("CREATE TABLE t (a)")
+        db.execute("INSERT INTO t VALUES ('x'), ('y'), (NULL)")
+        cursor = db.execute("SELECT a REGEXP 'x', NOT a REGEXP ? || '$' = 1, regexp('x', a) + 1 FROM t", ["x"])
+        yield cursor.fetchall()
+        yield cursor.description
+        yield db.execute("DELETE FROM t WHERE a NOT REGEXP 'x' AND 1").rowcount
+
+    same(story)
+
+
+def test_a_regexp_that_reads_null_as_text_is_not_replaced(db):
+    db.create_function("regexp", 2, lambda pattern, text: bool(re.search(pattern, text or "")))
+
+    with pytest.raises(dbapi.NotSupportedError, match="regexp is defined in Python"):
+        db.execute("SELECT NULL REGEXP '^$'")
+
+
+def test_the_date_functions_of_peewee_work_in_a_transaction(same):
+    def date_part(unit, text):
+        return text and getattr(datetime.datetime.fromisoformat(text), unit)
+
+    def date_trunc(unit, text):
+        return text and f"{text[:7]}-01 00:00:00"
+
+    def story(db):
+        for function in (date_part, date_trunc):
+            function.__module__ = "peewee"
+            db.create_function(function.__name__, 2, function)
+        db.execute("CREATE TABLE t (a)")
+        db.execute("INSERT INTO t VALUES ('2020-12-31 23:59:59.999999-02:00'), ('2021-03-04'), (NULL)")
+        for unit in ("year", "month", "day", "hour", "minute", "second"):
+            cursor = db.execute("SELECT date_part(?, a), date_part(?1, date_trunc('month', a)) FROM t", (unit,))
+            yield cursor.fetchall()
+            yield cursor.description
+
+    same(story)
+
+
+def test_a_collation_that_a_column_has_cannot_be_replaced(connect):
+    db = connect()
+    db.execute("CREATE TABLE person (name COLLATE NOCASE)")
+
+    with pytest.raises(dbapi.NotSupportedError, match="person would keep using SQLite's own nocase"):
+        db.create_collation("nocase", lambda a, b: 0)
+    with pytest.raises(dbapi.NotSupportedError, match="BINARY"):
+        db.create_collation("binary", lambda a, b: 0)
+
+
+def test_the_stand_in_cannot_replace_a_function_that_the_schema_calls(connect):
+    db = connect(like_sqlite3=True)
+    db.execute("CREATE TABLE person (name, folded AS (lower(name)))")
+
+    with pytest.raises(dbapi.NotSupportedError, match="person would keep using SQLite's own lower"):
+        db.create_function("lower", 1, str.casefold)
+
+
+@pytest.fixture
+def _other_time_zone(empty):
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setenv("TZ", "ODD-3:17")
+        time.tzset()
+        yield
+    time.tzset()
+
+
+def test_localtime_works_in_the_time_zone_of_the_leader(same):
+    same(lambda db: db.execute("SELECT datetime(0, 'unixepoch', 'localtime')"))
+
+
+@pytest.mark.usefixtures("_other_time_zone")
+def test_localtime_is_refused_in_another_time_zone(connect):
+    db = connect()
+    db.execute("CREATE TABLE t (at, zone)")
+
+    for call in (
+        lambda: db.execute("SELECT date(max('2020-01-01', 1), 'LocalTime')"),
+        lambda: db.execute("CREATE TABLE u (at DEFAULT (datetime('now', 'localtime')))"),
+        lambda: db.executemany("INSERT INTO t (at) VALUES (datetime('2020-01-01', ?))", [("utc",)]),
+    ):
+        with pytest.raises(dbapi.NotSupportedError, match="the same TZ"):
+            call()
+    assert db.execute("INSERT INTO t VALUES (date('now'), ?)", ("UTC",)).rowcount == 1
+
+
+def test_changes_counts_the_last_row_of_executemany(same):
+    def story(db):
+        db.execute("CREATE TABLE t (a)")
+        db.executemany("INSERT INTO t VALUES (?)", [(n,) for n in range(9)])
+        yield from db.execute("SELECT changes(), total_changes()")
+
+    same(story)
