@@ -8,10 +8,13 @@ from pathlib import Path
 
 import pytest
 
+from samples import debian_archive
+
 HERE = Path(__file__).parent
 DOWNLOADS = HERE.parents[1] / "build" / "conformance"
 # Debian 12's package for Python 3.11 lacks the tests of sqlite3.
-RELEASE, PACKAGE, FOLDER = "trixie", "libpython3.13-testsuite", "usr/lib/python3.13/test"
+PACKAGE = "libpython3.13-testsuite"
+FOLDER = "usr/lib/python3.13/test"
 
 pytestmark = pytest.mark.skipif(sys.version_info[:2] != (3, 13), reason="these are the tests of Python 3.13")
 
@@ -22,17 +25,7 @@ def cpython_tests(tmp_path):
     for root in (Path("/"), DOWNLOADS / PACKAGE):
         if (root / FOLDER / "test_sqlite3").is_dir():
             return root / FOLDER
-    targets = ["apt-get", "indextargets", "--format", "$(REPO_URI)", "Identifier: Packages", "Label: Debian"]
-    archives = subprocess.run(targets, check=True, capture_output=True, text=True).stdout.split()
-    assert archives, f"apt knows no archive of Debian: unpack {PACKAGE} into {root}"
-    key = "/usr/share/keyrings/debian-archive-keyring.gpg"
-    (tmp_path / "sources.list").write_text(f"deb [signed-by={key}] {archives[0]} {RELEASE} main\n")
-    places = {"Etc::SourceList": "sources.list", "Etc::SourceParts": "parts", "State::Lists": "lists", "Cache": ""}
-    for folder in ("parts", "lists"):
-        (tmp_path / folder).mkdir()
-    apt = ["apt-get", "-qq", "-oAcquire::Languages=none", *(f"-oDir::{k}={tmp_path / v}" for k, v in places.items())]
-    for words in (["update"], ["download", PACKAGE]):
-        subprocess.run([*apt, *words], cwd=tmp_path, check=True)
+    debian_archive.download(PACKAGE, tmp_path)
     DOWNLOADS.mkdir(parents=True, exist_ok=True)
     subprocess.run(["dpkg-deb", "--extract", *tmp_path.glob("*.deb"), root], check=True)
     return root / FOLDER
