@@ -49,7 +49,8 @@ class Jobs:
         name = hyphenated(name)
         jobs = await self._find(name, model)
         models = {job.model: self._manager.jobs()[job] or "" for job in jobs}
-        unheld = (self._manager.mirror.record(job) for job in jobs if not self._manager.holder(job))
+        # `run-job --wait` needs the recorded outcome: this controller may not have seen a new lease yet.
+        unheld = (self._manager.mirror.record(job) for job in jobs if not request and not self._manager.holder(job))
         lost = {record.running.id for record in unheld if record.running is not None}
 
         async def read(tx: Transaction) -> tuple[dict[JobId, Record], list[RunStatus]]:

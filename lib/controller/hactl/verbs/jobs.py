@@ -84,7 +84,8 @@ def move_job(
 ) -> None:
     """Move a job to another controller.
 
-    A scheduled run in progress finishes first. The job stays there until it fails, or that controller stops.
+    A scheduled run in progress finishes first. If that takes over 30 seconds, the command returns before the move.
+    The job stays there until it fails, or that controller stops.
     """
     before = {job.model: job.holder for job in ask(context.obj, "/jobs", name=name, model=model)}
     found = ask(context.obj, "/jobs/move", id=secrets.token_hex(8), name=name, model=model, to=to)
@@ -220,11 +221,14 @@ def ask(state_dir: Path, target: str, **document: object) -> list[JobStatus]:
 
 def _await_end(state_dir: Path, found: list[JobStatus], state: str, name: str, model: str) -> list[JobStatus]:
     interrupts.describe(lambda: "the command was stored, and the controllers go on with it: see `hactl jobs`")
-    end = time.monotonic() + _SETTLE_SECONDS
+    began = time.monotonic()
+    end = began + _SETTLE_SECONDS
     while any(job.state == state for job in found):
-        if time.monotonic() >= end:
-            if all(_moves_after_run(job) for job in found if job.state == state):
+        if all(_moves_after_run(job) for job in found if job.state == state):
+            if time.monotonic() >= began + _SETTLE_SECONDS:
                 break
+            end = time.monotonic() + _SETTLE_SECONDS  # The move itself begins only after the run.
+        elif time.monotonic() >= end:
             raise Failure(f"the command was stored, but job {name} is still {state}: see `hactl jobs`")
         time.sleep(_POLL_SECONDS)
         found = ask(state_dir, "/jobs", name=name, model=model)
