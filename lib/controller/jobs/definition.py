@@ -67,7 +67,9 @@ class Definition:
     def _check_settings(self) -> None:
         for key in self.keys:
             if not _KEY.fullmatch(key):
-                raise ValueError(f"{key!r} is no name for a setting: use a-z and 0-9, with - or _ between words")
+                raise ValueError(
+                    f"{key!r} is not a valid name for a setting: use a-z and 0-9, with - or _ between words"
+                )
             if [hyphenated(other) for other in self.keys].count(hyphenated(key)) > 1:
                 raise ValueError(f"the setting {key} is declared twice")
         for key, default in self.settings.items():

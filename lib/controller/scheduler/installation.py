@@ -204,7 +204,9 @@ def _check_wheels(used: Mapping[Wheel, bytes]) -> None:
 
 def _job_name(entry_point: str) -> str:
     if not _JOB_NAME.fullmatch(name := hyphenated(entry_point)):
-        raise errors.Refused(f"{entry_point!r} is no name for a job: use up to 40 of a-z and 0-9, and - between words")
+        raise errors.Refused(
+            f"{entry_point!r} is not a valid name for a job: use up to 40 of a-z and 0-9, and - between words"
+        )
     if not statements.is_database_name(JobId(name).database):
         raise errors.Refused(f"SQLite reserves the name {name} for its files: rename the entry point")
     return name

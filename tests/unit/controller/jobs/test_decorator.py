@@ -15,7 +15,7 @@ from controller.jobs import job
         ({"timeout": 5}, "needs `every` or `cron`"),
         ({"every": 5, "timezone": "Europe/Berlin"}, "only to `cron`"),
         ({"settings": ["url"]}, "maps each name"),
-        ({"settings": {"URL": None}}, "no name for a setting"),
+        ({"settings": {"URL": None}}, "not a valid name for a setting"),
         ({"settings": {"a_b": 1}, "secrets": ["a-b"]}, "declared twice"),
         ({"settings": {"hosts": []}}, "default of hosts"),
         ({"settings": {"share": float("nan")}}, "default of share"),
