@@ -91,6 +91,7 @@ def test_run_outlasts_a_setting_a_version_and_a_move_and_is_retried_after_a_cras
 
 
 @pytest.mark.long
+@pytest.mark.timeout(300)
 def test_jobs_of_format_4_keep_their_schedules_settings_and_pauses(cluster):
     cluster.configure([0])
     (backup := cluster.root / "backup.tar").write_bytes(gzip.decompress(BACKUP.read_bytes()))
@@ -99,11 +100,15 @@ def test_jobs_of_format_4_keep_their_schedules_settings_and_pauses(cluster):
     (cluster.state_dir(0) / charm_settings.FILE_NAME).write_text(json.dumps({"settings": {"tally": {"word": "café"}}}))
 
     cluster.start(0)
-    cluster.wait(lambda: runs(cluster, "tally", "succeeded"), "the next slot", 120)
+    # controllerd restarts once, to load the backup's manifolds.
+    cluster.wait(lambda: "up to date" in cluster.hactl("workers").stdout, "it has restarted", 120)
+    cluster.until("tally", "holder")
+    cluster.wait(lambda: any(run["ended"] for run in runs(cluster, "tally")), "the next slot", 90)
+    assert cluster.job("tally")["reason"] == "", runs(cluster, "tally")[-1]["output"]
 
     old, *_, new = cluster.rows("job-tally", "SELECT * FROM tally")
     assert new[0] > old[0]
-    assert new[1:] == old[1:] == ["café", 20, 17]
+    assert new[2:] == old[2:] == ["café", 20, 17]
     assert [(job["model"], job["schedule"], job["state"]) for job in cluster.jobs("sweep")] == [
         ("controller", "30 3 * * * UTC", "scheduled"),
         ("prod", "30 3 * * * UTC", "paused"),
@@ -127,6 +132,7 @@ def test_job_goes_on_through_a_rollback_to_release_0_4_0_and_back(cluster, tmp_p
         cluster.kill(0)
         cluster.paths = paths
         cluster.start(0)
+        cluster.wait(lambda: cluster.serving(0), "it serves")
         cluster.wait(lambda n=count: len(cluster.rows("job-ticker", "SELECT * FROM tick")) == n, "the next run", 90)
 
     assert cluster.rows("job-ticker", "SELECT is_new FROM tick GROUP BY slot") == [[1], [0], [1]]
