@@ -145,6 +145,14 @@ def test_a_job_has_one_process_at_a_time_and_no_slot_twice(deployment: Deploymen
     assert slots == sorted(set(slots))
     assert {run["version"] for run in found if run["start"] >= restored["start"]} == {"2"}
     assert all(run["uid"] and not run["readable"] for run in found if "uid" in run)
+
+    slot = json.loads(app.action(f"{APP}/1", "list-job-runs", name="census", outcome="succeeded")["json"])[0]["slot"]
+    repeated = app.action(FIRST, "run-job", name="census", slot=slot, force=True, wait=True)
+    recorded = app.action(f"{APP}/2", "list-job-runs", name="census")
+    assert repeated["runs"].startswith(f"{slot}: succeeded; attempt: 2; unit: {APP}/")
+    assert recorded["runs"].startswith(repeated["runs"])
+    assert "with ***" in recorded["output"]
+    shown.append(recorded["json"])
     for unit in app.units():
         shown += [journal(app, unit, "-t", "ha-controller-job"), journal(app, unit, "-u", "ha-controller")]
     shown += [app.hactl(FIRST, "history"), juju.cli("debug-log", "--replay", "--no-tail")]
