@@ -6,7 +6,6 @@ unknown keys, and most keys may be missing.
 
 from __future__ import annotations
 
-import re
 from collections.abc import Mapping, Sequence
 from typing import Literal
 
@@ -14,15 +13,15 @@ import msgspec
 
 from dbaccessor.epoch import Epoch
 from dbaccessor.support.majority import quorum
+from dbaccessor.support.wording import in_member_words as in_member_words
+from dbaccessor.support.wording import with_noun as with_noun
+from dbaccessor.support.wording import without_node_ids as without_node_ids
 
 SCHEMA = 1
 NOT_HA = "not HA: may lose 0"  # How `Cluster.advice` begins if the cluster is healthy but not highly available.
 PROVIDER_ADVICE = "see `hactl machines`"
 
 _VOTERS = 3
-_NODE_NAME = re.compile(r"\bcontroller-(?:(\d+)-\d+|(\S+?)-\d{12,})\b")
-# The word "controller" in a sentence, but not in the name of a file, a node, a host, a unit or a database.
-_NOUN = r"(?<![^\s(])(?<!database )(?<!cluster )controller(?! database| port \d)(?=(s|'s)?[,;:)]?(\s|$))"
 
 Health = Literal["healthy", "degraded", "no-quorum", "down"]
 # Why a controller stops in order. "stop" is any other SIGTERM, which may be followed by a start or not.
@@ -172,18 +171,3 @@ class Status(msgspec.Struct, frozen=True, rename="kebab", kw_only=True):
     local_reads: LocalReads | None = None  # Only from a member of `connect` or `serve`.
     address_notes: Sequence[str] = []
     api_addresses: Sequence[str] = []  # Where other machines can connect to this controller.
-
-
-def without_node_ids(text: str, noun: str = "controller") -> str:
-    """Return the text with names as operators know them: `controller 2` instead of the raft name `controller-2-17`."""
-    return _NODE_NAME.sub(rf"{noun} \1\2", text)
-
-
-def with_noun(text: str, noun: str) -> str:
-    """Return one of our sentences with this word wherever it calls a member a controller."""
-    return re.sub(_NOUN, noun, text)
-
-
-def in_member_words(text: str) -> str:
-    """Return one of our sentences for a user of `connect` or `serve`: without "controller" and raft names."""
-    return with_noun(without_node_ids(text), "member")

@@ -5,7 +5,7 @@ from __future__ import annotations
 import sqlite3
 
 from dbaccessor import errors
-from dbaccessor.status import in_member_words
+from dbaccessor.support.wording import in_member_words
 
 _TOO_BIG = 18
 _MISMATCH = 20
