@@ -33,7 +33,7 @@ def _schema_problem(directory: Path) -> str | None:
     """Return why this SQLite cannot read a database of the replica. A newer one may have written the schema."""
     for path in sorted((directory / shared_state.FOLDER).glob("*/*.sqlite")):
         try:
-            CopyConnection(library.chosen(), path, ()).close()
+            CopyConnection(library.chosen(), path.absolute(), ()).close()
         except sqlite3.Error as error:
             if str(error).startswith("malformed database schema"):
                 return f"SQLite {library.build()[0]} cannot read the schema of {path.stem}: {error}"
