@@ -11,7 +11,6 @@ import signal
 import socket
 import sqlite3
 import sys
-import tempfile
 from collections import defaultdict
 from collections.abc import AsyncGenerator, Iterator
 from pathlib import Path
@@ -20,7 +19,7 @@ from typing import cast
 import msgspec
 
 from dbaccessor import __version__, errors
-from dbaccessor.backup import archive, checking, pipes, progress, retention, sqlite_files, streaming
+from dbaccessor.backup import archive, checking, pipes, progress, retention, sqlite_files, streaming, work_folder
 from dbaccessor.backup.archive import Manifest
 from dbaccessor.backup.progress import Progress
 from dbaccessor.backup.recover import force_new_cluster
@@ -52,7 +51,7 @@ def back_up_into(directory: Path, folder: Path, keep: int) -> None:
     if folder.resolve().is_relative_to(directory.resolve()):
         raise errors.Refused(f"{folder} would be lost with the member's data: name a folder outside of {directory}")
     began = datetime.datetime.now(datetime.UTC)
-    with _sigterm_as_interrupt(), _work_folder(folder) as work:
+    with _sigterm_as_interrupt(), work_folder.inside(folder) as work:
         manifest = _make(directory, work / "backup.tar")
         file = folder / retention.file_name(began, manifest)
         interrupts.defer()
@@ -64,8 +63,10 @@ def back_up_into(directory: Path, folder: Path, keep: int) -> None:
         try:
             old.unlink(missing_ok=True)
         except OSError as error:
-            raise errors.Refused(f"the new backup is good, but {old} cannot be deleted: {error.strerror}") from error
-        print(f"deleted {old}")
+            # A timer would retry a failed command, and each retry would push another day's backup out of the folder.
+            print(f"dbaccessor: the new backup is good, but {old} cannot be deleted: {error.strerror}", file=sys.stderr)
+        else:
+            print(f"deleted {old}")
 
 
 def check(file: Path) -> None:
@@ -81,7 +82,7 @@ def export(source: Path, file: Path, database: str) -> None:
     if file.exists() and not pipes.is_stream(file):
         # A program may have it open, or it may have a write-ahead log that would damage the new content.
         raise errors.Refused(f"{file} exists: name a new file")
-    with _writing(file) as path, _work_folder(path.parent) as work:
+    with _writing(file) as path, work_folder.inside(path.parent) as work:
         if source.is_dir():
             _make(source, work / "backup.tar", database)
             source = work / "backup.tar"
@@ -124,16 +125,6 @@ def _sigterm_as_interrupt() -> Iterator[None]:
             before = signal.signal(signal.SIGTERM, signal.default_int_handler)
             stack.callback(signal.signal, signal.SIGTERM, before)
         yield
-
-
-@contextlib.contextmanager
-def _work_folder(within: Path) -> Iterator[Path]:
-    try:
-        folder = tempfile.TemporaryDirectory(prefix=".partial-", dir=within)
-    except OSError as error:
-        raise errors.Refused(f"this user cannot create files in {within}: {error.strerror}") from error
-    with folder as name:
-        yield Path(name)
 
 
 def _report(file: Path, fact: str) -> None:

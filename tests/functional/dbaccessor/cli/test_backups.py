@@ -60,6 +60,21 @@ def test_keep_deletes_only_after_the_new_backup_is_durable(directory, tmp_path, 
     assert backup_times.read(directory).last > before
 
 
+def test_an_old_backup_that_cannot_be_deleted_does_not_make_the_timer_retry(directory, tmp_path, monkeypatch, capsys):
+    def unlink(path, original=Path.unlink, **options):
+        if path == protected:
+            raise PermissionError(1, "Operation not permitted")
+        original(path, **options)
+
+    assert run("backup", directory, tmp_path, "--keep", 1) == 0
+    (protected,) = tmp_path.iterdir()
+    monkeypatch.setattr(Path, "unlink", unlink)
+
+    assert run("backup", directory, tmp_path, "--keep", 1) == 0
+
+    assert f"{protected} cannot be deleted" in capsys.readouterr().err
+
+
 @pytest.mark.parametrize("fault", ["damage", "SIGTERM"])
 def test_a_failed_backup_changes_neither_the_folder_nor_the_metric(directory, tmp_path, monkeypatch, fault):
     def check(*_):

@@ -7,6 +7,12 @@ _SERVING = _MISTAKES + "test_a_restored_member_that_finds_the_others_serving_nev
 
 CHANGES = (
     Change(
+        "a backup deletes the work folder of a running one",
+        "dbaccessor.backup.work_folder:_is_abandoned",
+        "lambda *_: True",
+        "tests/unit/dbaccessor/backup/test_work_folder.py::test_only_the_folder_of_a_killed_command_is_deleted",
+    ),
+    Change(
         "--keep deletes another cluster's backups",
         "dbaccessor.backup.retention:_is_of_cluster",
         "lambda *_: True",
