@@ -22,6 +22,7 @@ from dbaccessor.dqlite.protocol.base_connection import BaseConnection
 from dbaccessor.dqlite.protocol.wire import Member
 from dbaccessor.network.raft_terms import TermReport
 from dbaccessor.state.identity import dqlite_id_of
+from dbaccessor.status import without_node_ids
 from dbaccessor.support import natural_order
 
 
@@ -85,7 +86,7 @@ class AsyncLeaderCheck(LeaderCheck[Round]):
         if connection.dialled_as != self._check_identity():
             raise errors.NotReady("the cluster's epoch changed while this was read")
         if not voters:
-            raise errors.NotReady(f"{leader} lists no voters")
+            raise errors.NotReady(without_node_ids(f"{leader} lists no voters", "member"))
         needed = voters_needed(voters, leader)  # 0 if the leader is the only voter: only its own vote could depose it.
         problems: list[str] = []
         asked: dict[asyncio.Task[str], str] = {}
@@ -104,7 +105,7 @@ class AsyncLeaderCheck(LeaderCheck[Round]):
                     problems.append(f"{name} names {named}")
             if not done or len(asked) < needed:
                 problem = "; ".join(natural_order.sort(problems)) if done else "too few voters answered in time"
-                raise errors.NotReady(f"{leader} is not confirmed as the leader: {problem}")
+                raise errors.NotReady(without_node_ids(f"{leader} is not confirmed as the leader: {problem}", "member"))
         if connection.dialled_as != self._connector.identity:
             raise errors.NotReady("the cluster's epoch changed while this was read")
         self._remember(leader, voters)
