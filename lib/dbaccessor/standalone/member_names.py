@@ -10,6 +10,8 @@ from dbaccessor import errors
 from dbaccessor.support.text import host_port, spelling
 
 _NOT_IN_AN_ID: Final = re.compile(rf"[\s=;{spelling.QUOTES}]|^[\[({{](?!.*[\])}}])")
+# As in "node 1=db1". The id has no dot or colon, so none of its words is an IP address or a full host name.
+_WITH_WORDS_AS_ID: Final = re.compile(r"\s*(\w[\w -]*?)\s*=\s*([\w.:\[\]-]+)\s*")
 
 
 def parse(text: str, port: int) -> dict[str, str]:
@@ -17,6 +19,10 @@ def parse(text: str, port: int) -> dict[str, str]:
     _refuse_variable("members", spelling.clean(text))
     if any(len(re.findall(r"\s#\s", line)) > 1 for line in text.splitlines()):
         raise errors.Refused("`members` has several comments in one line, which may hide members: remove them")
+    # An id may have spaces where they cannot be separators: the list has commas, and each entry has one id.
+    matches = [_WITH_WORDS_AS_ID.fullmatch(part) for part in spelling.clean(text).split(",") if part.strip()]
+    if len(matches) > 1 and all(matches):
+        return by_id(((match[1], match[2]) for match in matches if match), port)
     pairs = []
     for group in spelling.groups(text):
         if len({"=" in word for word in group}) > 1:

@@ -130,6 +130,8 @@ class Settings:
             return FollowingConnector(lambda: dict(self.members), self.port, cluster, self.keyring)
         lookup.add_fallback(self.directory, functools.partial(member_client.known_ips, self.directory))
         if self.members:
+            if cluster and (written := conf.written_conf(self.directory)) and not spelling.clean(written.cluster_uuid):
+                cluster = None  # A version up to 0.4.0 has taken an empty variable's quotes or line end as the name.
             listed = dict(self.members) | ({self.listed_id: _from_here(self.listen_address)} if self.listen else {})
             return DirectoryConnector(self.directory, lambda: listed, self.port, cluster, self.keyring)
         reader = conf.ConfReader(self.directory / conf.FILE_NAME)
@@ -193,7 +195,7 @@ def parse(directory: Location | None, address: str | None, members: Members, **o
     )
     if problem := _problem(settings):
         raise errors.Refused(problem)
-    if settings.secret is not None:  # Without one, an empty list is the usual way to run alone during development.
+    if settings.secret is not None:
         check_complete(settings, members)
     return settings
 
@@ -204,6 +206,8 @@ def check_complete(settings: Settings, members: Members) -> None:
         return
     if isinstance(members, str) or (isinstance(members, list | tuple) and members):
         text = spelling.trim(_joined("members", members))
+        if not text and settings.secret is None:
+            return  # This is the usual way to run alone during development.
         if not spelling.words(text) or text.endswith((",", ";")) or spelling.has_comment(text):
             raise errors.Refused(
                 f"`members` is {text[:80]!r}, which is empty or cut off, so this member would start a cluster of its"
@@ -301,7 +305,7 @@ def _addresses(members: Members, port: int, directory: Path | None) -> dict[str,
     # Versions up to 0.4.0 split only at commas, and took any text as an id. Their clusters keep those ids.
     entries = (entry.rpartition("=") for entry in text.split(",") if entry.strip())
     literal = [(member.strip(), address) for member, _, address in entries]
-    odd_ids = {member for member, _ in literal if not member_names.is_plain_id(member)}
+    odd_ids = {member for member, _ in literal if "#" in member or not member_names.is_plain_id(member)}
     if odd_ids and odd_ids & _stored_ids(directory):
         return member_names.by_id(literal, port)
     try:

@@ -45,7 +45,7 @@ def groups(text: str) -> list[list[str]]:
     """Split a list at its commas, semicolons and line breaks, and each part into words. `KEY = VALUE` is one word."""
     text = _without_brackets(clean(text))
     text = re.sub(rf"{_BULLET}|\\\r?\n", ",", text)
-    text = re.sub(r"[ \t]*=[ \t]*", "=", text)
+    text = re.sub(r"\s*=\s*", "=", text)
     parts = (trim(part).split() for part in re.split(r"[,;\r\n]", text))
     return [[trim(word) for word in part] for part in parts if part]
 

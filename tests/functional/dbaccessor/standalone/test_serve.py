@@ -50,6 +50,10 @@ def is_ready(directory):
     return entry_point.main(["ready", str(directory)]) == 0
 
 
+def has_warned_of(folder, cause):
+    return any("has waited for" in line and cause in line for line in (folder / "said").read_text().splitlines())
+
+
 def test_a_member_from_variables_tells_systemd_serves_clients_and_stops_quietly(serve, tmp_path):
     with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as systemd:
         systemd.bind(str(tmp_path / "notify"))
@@ -133,20 +137,19 @@ def test_serve_says_why_it_cannot_start(serve, tmp_path, words, variables, statu
     assert reason in (said := (tmp_path / "said").read_text()) and "Traceback" not in said
 
 
-def test_a_new_member_joins_a_cluster_that_has_quotes_in_its_name(serve, tmp_path):
+@pytest.mark.parametrize("name", ['"shop"', pytest.param("\r", marks=pytest.mark.long)])
+def test_a_new_member_joins_a_cluster_that_has_quotes_in_its_name(serve, tmp_path, name):
     first = NETWORK + "1"
     second = NETWORK + "2"
-    ownconf.write(
-        tmp_path / "a", first, {first: first}, cluster='"shop"', found=True, tls="off", changes=conf.Changes()
-    )
-    serve(tmp_path / "a", "--address", first, "--cluster", '"shop"')
+    ownconf.write(tmp_path / "a", first, {first: first}, cluster=name, found=True, tls="off", changes=conf.Changes())
+    serve(tmp_path / "a", "--address", first, DBACCESSOR_CLUSTER=name)
     until(lambda: is_ready(tmp_path / "a"))
 
     assert entry_point.main(["add-member", str(tmp_path / "a"), f'"{second}"']) == 0
-    serve(tmp_path / "b", "--address", second, "--cluster", '"shop"', "--members", f"{first} {second}\r")
+    serve(tmp_path / "b", "--address", second, "--members", f"{first} {second}\r", DBACCESSOR_CLUSTER=name)
 
     until(lambda: is_ready(tmp_path / "b"))
-    assert dbaccessor.connect(members=second, cluster='"shop"').execute("SELECT 1").scalar() == 1
+    assert dbaccessor.connect(members=second, cluster=name).execute("SELECT 1").scalar() == 1
 
 
 def test_serve_names_a_metrics_port_that_is_taken(serve, tmp_path):
@@ -164,6 +167,57 @@ def test_serve_logs_why_it_cannot_join(serve, tmp_path):
     until(lambda: f"the cluster of member {NETWORK}1 is not named 'Shop'" in (tmp_path / "said").read_text())
 
     assert "controller" not in (tmp_path / "said").read_text()
+
+
+@pytest.mark.long
+def test_serve_warns_of_a_second_cluster_in_its_list(serve, tmp_path):
+    serve(tmp_path / "a", "--address", NETWORK + "1")
+    second = serve(tmp_path / "b", "--address", NETWORK + "2")
+    until(lambda: is_ready(tmp_path / "a") and is_ready(tmp_path / "b"))
+    second.terminate()
+    second.wait(60)
+
+    serve(tmp_path / "b", "--address", NETWORK + "2", "--members", f"{NETWORK}1,{NETWORK}2")
+
+    until(lambda: has_warned_of(tmp_path, f"member {NETWORK}1 has the data of another cluster"))
+    assert not is_ready(tmp_path / "b")
+
+
+@pytest.mark.long
+def test_serve_warns_of_a_split(serve, tmp_path):
+    def start(n):
+        return serve(tmp_path / n, "--address", NETWORK + n, "--members", f"{NETWORK}1,{NETWORK}2")
+
+    backup = str(tmp_path / "backup.tar")
+    members = [start("1"), start("2")]
+    until(lambda: is_ready(tmp_path / "1") and is_ready(tmp_path / "2"))
+    assert entry_point.main(["backup", str(tmp_path / "1"), backup]) == 0
+    for member in members:
+        member.kill()
+        member.wait(60)
+    for n in "12":
+        assert entry_point.main(["restore", str(tmp_path / n), backup, "--put-aside"]) == 0
+        member = start(n)
+        until(lambda n=n: is_ready(tmp_path / n))
+        assert entry_point.main(["sql", str(tmp_path / n), "--write", f"CREATE TABLE t AS SELECT {n}"]) == 0
+        member.kill()
+        member.wait(60)
+
+    start("1")
+    start("2")
+
+    until(lambda: has_warned_of(tmp_path, "rival epoch"))
+
+
+@pytest.mark.long
+def test_serve_warns_of_another_members_data(serve, tmp_path):
+    (tmp_path / "empty.sqlite").touch()
+    assert entry_point.main(["import", str(tmp_path / "b"), str(tmp_path / "empty.sqlite"), "--member", "a"]) == 0
+
+    serve(tmp_path / "b", "--address", NETWORK + "2", "--members", f"a={NETWORK}1,b={NETWORK}2")
+
+    until(lambda: has_warned_of(tmp_path, "data of member a; this is member b"))
+    assert not is_ready(tmp_path / "b")
 
 
 @pytest.mark.long

@@ -20,7 +20,7 @@ def parse(tmp_path, monkeypatch):
 @pytest.mark.parametrize(
     ("words", "variables", "cause"),
     [
-        ([], {"DBACCESSOR_MEMBERS": ""}, "empty or cut off"),
+        ([], {"DBACCESSOR_MEMBERS": "", "DBACCESSOR_SECRET": __file__}, "empty or cut off"),
         (["--members", "db1,"], {}, "empty or cut off"),
         (["--members", "db1", "db2"], {}, "'db2' would replace DBACCESSOR_DIRECTORY"),
         (["--members", "db2", "--members", "db1"], {}, "several times"),
@@ -43,3 +43,7 @@ def test_variables_may_have_quotes_and_carriage_returns(parse):
     clean = parse([], {f"DBACCESSOR_{name}": value for name, value in given.items()})
 
     assert parse([], {f"DBACCESSOR_{name}": f'"{value}"\r' for name, value in given.items()}) == clean
+
+
+def test_without_a_secret_an_empty_list_means_one_member(parse):
+    assert parse([], {"DBACCESSOR_MEMBERS": ""}).members == (("db1", "db1"),)

@@ -39,6 +39,7 @@ def test_parse_reads_a_list_as_people_type_it(form, entries):
     ("text", "cause"),
     [
         ("db1 c=db3", "put commas between members"),
+        ("a=10.0.0.1,10.0.0.2 c=10.0.0.3", "put commas between members"),
         ("a=db1|b=db2", "ADDRESS or ID=ADDRESS"),
         ('"a=db1,b=db2', "ADDRESS or ID=ADDRESS"),
         ("[a=db1,b=db2", "ADDRESS or ID=ADDRESS"),
@@ -60,3 +61,8 @@ def test_parse_names_the_cause(text, cause):
 )
 def test_find_takes_an_id_before_an_address(word, member):
     assert member_names.find(word, {"a": "db1", "b": "db2", "db2": "db3"}, 17666) == member
+
+
+@pytest.mark.parametrize("text", ["a\r=db1\r,db2", "a=\n  db1,db2"])
+def test_a_line_end_beside_the_equals_sign_adds_no_member(text):
+    assert member_names.parse(text, 17666) == {"a": "db1", "db2": "db2"}

@@ -284,3 +284,15 @@ def test_departed_takes_an_address_in_any_spelling(tmp_path):
     joined(tmp_path, "db1", "db2", "db3")
 
     assert "db3" in written(tmp_path, "db1", "db1,db2", departed="DB3.:17666").departed
+
+
+def test_a_member_that_has_lost_its_disk_keeps_ids_with_spaces(tmp_path):
+    found = written(tmp_path, "db1", "node 1=db1, node 2=db2")
+
+    assert found.db_bind_addresses == {"node 1": "db1", "node 2": "db2"}
+
+
+def test_a_stored_id_that_looks_like_a_comment_stays(tmp_path):
+    before = written(tmp_path, "db1", {"a": "db1", "#b": "db2"})
+
+    assert written(tmp_path, "db1", "a=db1, #b=db2") == before
