@@ -36,6 +36,7 @@ for name in juju-exec juju-run; do ln -s /var/lib/juju/tools/client "$1/usr/loca
 grep -q ^ubuntu: "$1/etc/passwd" || chroot "$1" useradd --create-home --shell /bin/bash ubuntu
 : > "$1/etc/machine-id"
 rm "$1/etc/hostname"
+echo "127.0.0.1 localhost" > "$1/etc/hosts"
 rm -rf "$1"/var/cache/apt/* "$1"/var/lib/apt/lists/*
 """
 
