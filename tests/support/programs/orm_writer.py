@@ -1,4 +1,4 @@
-"""Takes orders through an ORM on two threads, until its input ends: django|sqlalchemy DIRECTORY LOG
+"""Takes orders through an ORM until its input ends: django|sqlalchemy DIRECTORY LOG THREADS
 
 Each transaction reads the id of its new row, and uses it in a savepoint. LOG gets a line of JSON for each outcome.
 """
@@ -80,11 +80,11 @@ def keep_selling(sell, log, stop):
         log.write(json.dumps(outcome).encode() + b"\n")
 
 
-def main(framework, directory, log_file):
+def main(framework, directory, log_file, thread_count):
     sell = {"django": with_django, "sqlalchemy": with_sqlalchemy}[framework](directory)
     stop = threading.Event()
     with Path(log_file).open("ab", buffering=0) as log:
-        threads = [threading.Thread(target=keep_selling, args=(sell, log, stop)) for _ in range(2)]
+        threads = [threading.Thread(target=keep_selling, args=(sell, log, stop)) for _ in range(int(thread_count))]
         for thread in threads:
             thread.start()
         sys.stdin.read()

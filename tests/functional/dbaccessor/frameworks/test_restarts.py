@@ -14,14 +14,14 @@ from clusters.served_members import LIBRARY, Served
 from programs import orm_writer
 
 FRAMEWORKS = ("django", "sqlalchemy", "sqlalchemy")
-THREADS = 2 * len(FRAMEWORKS)
 
 
 class Shop:
     """Three members, and the log of their writers."""
 
-    def __init__(self, served):
+    def __init__(self, served, writers):
         self.served = served
+        self.writers = writers
         self.log = served.root / "outcomes"
         self.log.touch()
 
@@ -31,8 +31,8 @@ class Shop:
     def wait_for_every_writer(self):
         seen = len(self.outcomes())
         deadline = time.monotonic() + 90
-        while len({each["thread"] for each in self.outcomes()[seen:] if "id" in each}) < THREADS:
-            assert time.monotonic() < deadline, self.outcomes()[-THREADS:]
+        while len({each["thread"] for each in self.outcomes()[seen:] if "id" in each}) < self.writers:
+            assert time.monotonic() < deadline, self.outcomes()[-self.writers :]
             time.sleep(0.2)
 
     def errors_of_restart(self, end, *, of_leader=True):
@@ -47,16 +47,16 @@ class Shop:
 
 
 @contextlib.contextmanager
-def open_shop(root, library=LIBRARY):
+def open_shop(root, library=LIBRARY, threads=2):
     """Run the writers. Afterwards, check that the table has exactly the acknowledged rows."""
     with Served(root) as served, contextlib.ExitStack() as stack:
         stack.callback(dbaccessor.close_all)
         db = dbaccessor.connect(**served.outside, autocommit=True)
         db.execute(orm_writer.SCHEMA)
-        shop = Shop(served)
+        shop = Shop(served, threads * len(FRAMEWORKS))
         with contextlib.ExitStack() as writers:
             for n, framework in enumerate(FRAMEWORKS):
-                line = [sys.executable, orm_writer.__file__, framework, root / str(n), shop.log]
+                line = [sys.executable, orm_writer.__file__, framework, root / str(n), shop.log, str(threads)]
                 environment = {**os.environ, "PYTHONPATH": str(library)}
                 writers.enter_context(subprocess.Popen(line, stdin=subprocess.PIPE, env=environment))
             shop.wait_for_every_writer()
@@ -111,5 +111,6 @@ def test_planned_stop_of_a_follower_fails_no_request(tmp_path):
 @pytest.mark.long
 @pytest.mark.parametrize("released", ["0.4.0"], indirect=True)
 def test_planned_stop_fails_no_request_of_a_released_client(tmp_path, released):
-    with open_shop(tmp_path, released) as shop:
+    # In 0.4.0, a thread that writes without a pause starves the others of its process, also without any stop.
+    with open_shop(tmp_path, released, threads=1) as shop:
         check_planned_stops(shop, 5)

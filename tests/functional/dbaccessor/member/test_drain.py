@@ -5,6 +5,7 @@ import contextlib
 
 import pytest
 
+import dbaccessor
 from dbaccessor.accessor import DbAccessor
 from dbaccessor.dqlite.protocol.wire_connection import SLOW_STATEMENT_SECONDS
 from dbaccessor.member.proxy import drain
@@ -135,3 +136,23 @@ def test_transfer_waits_for_a_slow_query(cluster, reader):
         await until(lambda: not leader._running.view.leading)
 
     on_three(cluster, play)
+
+
+@pytest.mark.long
+def test_stop_waits_for_a_snapshot_and_lets_it_write(cluster):
+    async def play(leader, follower, _):
+        directory = cluster.state_dir(int(follower.describe().controller_id))
+        db = await asyncio.to_thread(dbaccessor.connect, directory, database="shop", like_sqlite3=True)
+        for sql in ("BEGIN", "SELECT random(), count(*) FROM sale"):
+            await asyncio.to_thread(db.execute, sql)
+        stop = asyncio.create_task(leader._running.commands.stop())
+        await until(lambda: drains(leader))
+        for sql in ("SELECT * FROM sale", INSERT, "COMMIT"):
+            await asyncio.to_thread(db.execute, sql)
+        await stop
+        assert await follower.database("shop").scalar("SELECT count(*) FROM sale") == 1
+
+    try:
+        on_three(cluster, play)
+    finally:
+        dbaccessor.close_all()
