@@ -41,7 +41,8 @@ def test_every_example_passes_mypy_strict(tmp_path: Path):
     for number, parameter in enumerate(examples(TODAY)):
         if "def test_" in parameter.values[0]:
             continue  # Tests need no annotations.
-        files.append(tmp_path / f"example_{number}.py")
+        is_imported = parameter.values[0].startswith('"""bank.py')
+        files.append(tmp_path / ("bank.py" if is_imported else f"example_{number}.py"))
         files[-1].write_text(parameter.values[0])
     mypy = [sys.executable, "-m", "mypy", "--strict", "--config-file=", "--follow-imports=silent"]
     mypy.append("--disable-error-code=import-untyped")  # Django has no types.
