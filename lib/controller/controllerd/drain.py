@@ -93,10 +93,10 @@ class Drain:
         A hold ends the wait: `stop-service` has waited already, and a restore is about to replace the run's data.
         """
         self._is_stopping = True
+        await self._hold_runs_back()  # A slot that started while the workers stop would be lost.
         limit_seconds = _HURRIED_SECONDS if stop_timeout.is_fixed() else STOP_SECONDS
         while self._runs() and not hold.is_held(self._state_dir) and (reason := await self.request(limit_seconds)):
-            stop_timeout.extend(reason)
-            await asyncio.sleep(_POLL_SECONDS)
+            await stop_timeout.extend(reason, _POLL_SECONDS)
         if runs := self._runs():
             log.warning("the stop interrupts %s", ", ".join(runs))
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import contextlib
 import os
 import re
@@ -14,14 +15,23 @@ from controller.unit import confinement
 _UNIT_FILE = Path("/etc/systemd/system/ha-controller.service")
 # As TimeoutStopSec in that file, so that the stop after a drain has its usual time.
 _STOP_MICROSECONDS: Final = 40_000_000
+# `systemctl daemon-reload` forgets each extension, and then kills a process whose original timeout has passed. Only a
+# message that arrives during the reload prevents that, so this must be much shorter than a reload.
+_REPEAT_SECONDS: Final = 0.01
 
 
-def extend(reason: str) -> None:
-    """Let the timeout begin anew, and show the reason in `systemctl status`. See sd_notify(3)."""
-    if address := os.environ.get("NOTIFY_SOCKET"):
-        message = f"EXTEND_TIMEOUT_USEC={_STOP_MICROSECONDS}\nSTATUS={reason}\n".encode()
+async def extend(reason: str, seconds: float) -> None:
+    """Keep restarting the timeout for `seconds`, and show the reason in `systemctl status`. See sd_notify(3)."""
+    if not (address := os.environ.get("NOTIFY_SOCKET")):
+        await asyncio.sleep(seconds)
+        return
+    message = f"EXTEND_TIMEOUT_USEC={_STOP_MICROSECONDS}\nSTATUS={reason}\n".encode()
+    loop = asyncio.get_running_loop()
+    end = loop.time() + seconds
+    while loop.time() < end:
         with contextlib.suppress(OSError), socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as systemd:
             systemd.sendto(message, socket.MSG_DONTWAIT, re.sub("^@", "\0", address))
+        await asyncio.sleep(_REPEAT_SECONDS)
 
 
 def is_fixed() -> bool:

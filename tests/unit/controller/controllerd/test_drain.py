@@ -2,6 +2,7 @@
 
 import asyncio
 import math
+import socket
 
 import pytest
 
@@ -67,14 +68,38 @@ def test_stop_under_a_hold_does_not_wait(play, tmp_path):
     assert play(seconds_until_exit) == 0
 
 
-@pytest.mark.parametrize(("line", "waited"), [("NotifyAccess=main", 100), ("TimeoutStopSec=40", 10)])
+@pytest.mark.parametrize(("line", "waited"), [("NotifyAccess=main", 20), ("TimeoutStopSec=40", 10)])
 def test_stop_ends_before_a_timeout_that_cannot_be_extended(play, tmp_path, monkeypatch, line, waited):
     (tmp_path / "unit").write_text(f"[Service]\n{line}\n")
     monkeypatch.setattr(stop_timeout, "_UNIT_FILE", tmp_path / "unit")
     monkeypatch.setenv("HA_CONTROLLER_CONFINED", "yes")
     monkeypatch.setenv("NOTIFY_SOCKET", str(tmp_path / "notify"))
 
-    assert play(seconds_until_exit, 100) == waited
+    assert play(seconds_until_exit, 20) == waited
+
+
+def test_timeout_is_extended_during_even_a_short_reload_of_systemd(play, tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setenv("NOTIFY_SOCKET", "notify")
+
+    async def story(controller):
+        stop = asyncio.create_task(controller.drain.before_exit())
+        for _ in range(20):
+            await asyncio.sleep(0.02)
+            assert systemd.recv(1000, socket.MSG_DONTWAIT).startswith(b"EXTEND_TIMEOUT_USEC=")
+        await stop
+
+    with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as systemd:
+        systemd.bind("notify")
+        play(story, 1)
+
+
+def test_no_run_starts_while_an_idle_controller_stops(play):
+    async def story(controller):
+        await controller.drain.before_exit()
+        assert not controller.starts_runs
+
+    play(story, 0)
 
 
 def test_runs_start_again_if_the_stop_does_not_come(play):
