@@ -278,7 +278,7 @@ run-job:
     force:
       type: boolean
       default: false
-      description: Run the slot even if it has already succeeded.
+      description: Run the slot even if it may have succeeded.
     wait:
       type: boolean
       default: false

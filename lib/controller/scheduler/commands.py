@@ -45,6 +45,7 @@ async def request_run(
     Returns the id of the request that the run will have: an equal request that still waits serves for both.
     """
     attempts = {} if request.slot is None else await runs.attempts(tx, job, request.slot)
+    is_known = request.slot is not None and await runs.knows_outcome(tx, job, request.slot)
     request = replace(request, attempt=max(attempts, default=0) + 1)
 
     def ask(record: Record) -> Record:
@@ -53,6 +54,8 @@ async def request_run(
         if request.slot is not None:
             _check_slot(job, definition, request.slot, now, is_recorded=bool(attempts))
             _check_repeat(job, record, request.slot, has_succeeded="succeeded" in attempts.values(), force=force)
+            if not (is_known or force):
+                _check_unrecorded(job, record, request.slot)
         if not definition.is_scheduled and record.is_paused:
             raise errors.Refused(f"job {job.name} is paused, and has no schedule, so a run would not end: resume it")
         if not definition.is_scheduled and record.running is not None:
@@ -86,3 +89,14 @@ def _check_repeat(job: JobId, record: Record, slot: float, *, has_succeeded: boo
     if not force and (has_succeeded or (last is not None and (last.run.slot, last.outcome) == (slot, "succeeded"))):
         where = ", or name the model in which it has failed" if job.model else ""
         raise errors.Refused(f"{named} has already succeeded: add --force to run it again{where}")
+
+
+def _check_unrecorded(job: JobId, record: Record, slot: float) -> None:
+    """Refuse a slot that may have succeeded without a row: old rows are deleted, and 0.4.0 writes none."""
+    may_have_started = slot <= record.cursor or slot in record.early_slots
+    is_last_run = record.last is not None and record.last.run.slot == slot
+    if may_have_started and record.last_success is not None and not is_last_run:
+        raise errors.Refused(
+            f"the slot {stamp(slot)} of job {job.name} may have succeeded already, because its outcome is not recorded:"
+            " add --force to run it anyway"
+        )

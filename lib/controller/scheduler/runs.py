@@ -58,6 +58,8 @@ async def change_record(
         await _add_end(tx, job, after.last, before.last, output)
     if definition is not None and definition.is_scheduled and definition.per_model == bool(job.model):
         await _add_skipped(tx, job, definition, before, after)
+        if after.cursor < before.cursor:
+            await _withdraw_skipped(tx, job, definition, after.cursor)
     if started is not None:
         # A controller of 0.4.0 that takes a job over ends the lost run only in the record.
         await tx.execute(
@@ -96,6 +98,20 @@ async def attempts(tx: Transaction, job: JobId, slot: float) -> dict[int, str]:
     return {row[0]: row[1] for row in await tx.query(sql, (*job, slot))}
 
 
+async def knows_outcome(tx: Transaction, job: JobId, slot: float) -> bool:
+    """Return whether a row says what became of this slot, and no later success of the slot can have been deleted."""
+    newest = await tx.query(
+        f"SELECT number, reason FROM controller_job_run WHERE {_OF_JOB}"
+        " AND ? BETWEEN slot AND coalesce(last_slot, slot) ORDER BY number DESC LIMIT 1",
+        (*job, slot),
+    )
+    if (row := newest.first()) is None or row[1] in (RESTORED, RAN_EARLY):
+        return False
+    sql = f"SELECT number FROM controller_job_run WHERE {_OF_KIND} AND number > ?"
+    later_successes = list(await tx.query(sql, (*job, "succeeded", 0, row[0])))
+    return len(later_successes) < _max_rows(job)
+
+
 async def started_after(tx: Transaction, job: JobId, time: float) -> list[float]:
     """Return the slots later than `time` for which a run has started."""
     sql = f"SELECT slot FROM controller_job_run WHERE {_OF_JOB} AND slot > ? AND outcome != 'skipped'"
@@ -108,7 +124,9 @@ async def forget(tx: Transaction, job: JobId) -> None:
 
 async def _add_end(tx: Transaction, job: JobId, ended: Ended, previous: Ended | None, output: str) -> None:
     run = ended.run
-    is_routine = previous is not None and previous.outcome == ended.outcome and not run.request
+    # A success that makes up for a failed or skipped slot is never routine. `knows_outcome` relies on that.
+    is_notable = bool(run.request) or (run.attempt > 1 and ended.outcome == "succeeded")
+    is_routine = previous is not None and previous.outcome == ended.outcome and not is_notable
     printable = "\n".join(plain(line.expandtabs(), None) for line in output.splitlines())
     tail = printable[-MAX_OUTPUT_CHARACTERS:]
     await tx.execute(
@@ -140,10 +158,22 @@ async def _add_skipped(tx: Transaction, job: JobId, definition: Definition, befo
         await _add(tx, job, "skipped", True, slot=after.cursor, last_slot=after.cursor, reason=RAN_EARLY)
 
 
+async def _withdraw_skipped(tx: Transaction, job: JobId, definition: Definition, cursor: float) -> None:
+    """Take back the skips after a cursor that was set back, because those slots will run after all."""
+    ahead = f"{_OF_JOB} AND outcome = 'skipped' AND last_slot > ?"
+    last = schedule.due_slot(definition, 0, cursor) or 0
+    await tx.execute(f"DELETE FROM controller_job_run WHERE {ahead} AND slot > ?", (*job, cursor, cursor))
+    await tx.execute(f"UPDATE controller_job_run SET last_slot = max(slot, ?) WHERE {ahead}", (last, *job, cursor))
+
+
 async def _add(tx: Transaction, job: JobId, outcome: str, is_routine: bool, **columns: Any) -> None:
     """Insert a final row, and delete the oldest of its kind."""
     await _insert(tx, job, outcome=outcome, is_routine=int(is_routine), **columns)
-    await tx.execute(_PRUNE, (*job, outcome, int(is_routine), MAX_ROWS_OF_MODEL if job.model else MAX_ROWS))
+    await tx.execute(_PRUNE, (*job, outcome, int(is_routine), _max_rows(job)))
+
+
+def _max_rows(job: JobId) -> int:
+    return MAX_ROWS_OF_MODEL if job.model else MAX_ROWS
 
 
 async def _insert(tx: Transaction, job: JobId, **columns: Any) -> None:

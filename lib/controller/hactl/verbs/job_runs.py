@@ -60,7 +60,7 @@ def run_job(
     slot: Annotated[
         str | None, typer.Option(help="Run for this past slot, as `hactl job-runs` shows it.", metavar="TIME")
     ] = None,
-    force: Annotated[bool, typer.Option("--force", help="Run the slot even if it has already succeeded.")] = False,
+    force: Annotated[bool, typer.Option("--force", help="Run the slot even if it may have succeeded.")] = False,
     wait: Annotated[bool, typer.Option("--wait", help="Wait for the run, and exit with 1 unless it succeeds.")] = False,
     timeout: Annotated[float, typer.Option(help="With --wait: wait so many seconds at most.", min=1.0)] = 7200.0,
     format: FormatOption = Format.TEXT,

@@ -68,6 +68,12 @@ CHANGES = (
         f"{_RUNS}::test_slot_that_has_succeeded_is_repeated_only_with_force",
     ),
     Change(
+        "run-job repeats a slot whose success is forgotten",
+        "controller.scheduler.commands:_check_unrecorded",
+        "lambda job, record, slot: None",
+        f"{_RUNS}::test_slot_whose_row_is_deleted_is_repeated_only_with_force",
+    ),
+    Change(
         "the trial of a job keeps its patches",
         "controller.scheduler.patches:apply",
         "lambda database, definition, seconds, rehearse=False: original(database, definition, seconds)",

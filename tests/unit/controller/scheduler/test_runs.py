@@ -132,6 +132,29 @@ def test_slot_that_has_succeeded_is_repeated_only_with_force():
     assert job.rows("slot / 3600, attempt") == [(1, 1), (2, 1), (1, 2), (3, 1)]
 
 
+def test_slot_whose_row_is_deleted_is_repeated_only_with_force():
+    job = ScheduledJob(HOURLY, 1)
+    job.now = 4 * HOUR
+    for outcome in ["failed"] + ["succeeded"] * (runs.MAX_ROWS + 2):
+        job.run(outcome)
+
+    with pytest.raises(errors.Refused, match="may have succeeded already"):
+        job.request(6 * HOUR)
+    for hour, force in ((2, False), (4, False), (6, True)):  # Skipped, failed, and forgotten.
+        job.request(hour * HOUR, force=force)
+        assert job.run().slot == hour * HOUR
+
+
+def test_failure_that_outlives_the_row_of_its_successful_retry_permits_no_repeat():
+    job = ScheduledJob(RETRIED, 1)
+    for outcome in ["failed"] + ["failed", "succeeded"] * (runs.MAX_ROWS + 1):
+        job.run(outcome)
+
+    assert job.rows("outcome", f"slot = {HOUR}") == [("failed",)]
+    with pytest.raises(errors.Refused, match="may have succeeded already"):
+        job.request(HOUR)
+
+
 @pytest.mark.parametrize(
     ("hours", "reason"),
     [(3, "in the future"), (0.5, "not a slot .* 1970-01-01T01:00:00Z"), (2, "running now"), (1, "already requested")],
@@ -201,4 +224,4 @@ def test_clock_that_was_ahead_is_reported_and_its_slot_does_not_run_again():
     job.resume()
 
     assert [run.slot / HOUR for _ in range(201) if (run := job.run())] == [*range(1, 200), 201]
-    assert skipped(job)[-1] == (200, 200, runs.RAN_EARLY)
+    assert skipped(job) == [(200, 200, runs.RAN_EARLY)]

@@ -16,6 +16,7 @@ from msgspec.structs import replace
 
 from controller.jobs.definition import Definition
 from controller.scheduler import health, runs
+from controller.unit.planned_stop import REFRESH_SECONDS
 from dbaccessor import errors
 from fakes.scheduled_job import ScheduledJob
 
@@ -51,7 +52,9 @@ class Year:
         self.job.database.sqlite.executescript(
             "CREATE TABLE seen AS SELECT * FROM controller_job_run;"
             "CREATE TRIGGER copy AFTER INSERT ON controller_job_run WHEN new.outcome != 'running'"
-            " BEGIN INSERT INTO seen SELECT * FROM controller_job_run WHERE number = new.number; END"
+            " BEGIN INSERT INTO seen SELECT * FROM controller_job_run WHERE number = new.number; END;"
+            "CREATE TRIGGER correct AFTER UPDATE OF last_slot ON controller_job_run BEGIN UPDATE seen"
+            " SET last_slot = new.last_slot WHERE number = new.number AND last_slot = old.last_slot; END"
         )
         self.installed_at = BEGIN
         self.ends_at = 0
@@ -62,7 +65,7 @@ class Year:
 
     def play(self):
         events = [self.failover, self.outage, self.refresh, self.reschedule, self.reinstall, self.step_clock]
-        events += [self.pause, self.repeat_by_hand, self.rebuild]
+        events += [self.pause, self.repeat_by_hand, self.rebuild, self.lose_new_fields]
         while self.time < END:
             for event in self.dice.sample(events, len(events)):
                 self.job.repeats = False
@@ -122,10 +125,20 @@ class Year:
         self.failover()
 
     def refresh(self):
-        """The run finishes, and the job moves. A controller of 0.4.0 on the way forgets a retry and a request."""
-        self.finish()
+        """Each controller restarts in turn. The holder lets its run finish until the deadline, and the job moves."""
+        for controller, successor in ("01", "12", "20"):
+            if controller == self.holder:
+                if self.job.record.running is not None and self.ends_at > self.time + REFRESH_SECONDS:
+                    self.wait(REFRESH_SECONDS)
+                    self.job.end("interrupted")
+                self.finish()
+                self.holder = successor
+                self.job.adopt()
+            self.work(self.dice.uniform(10, HOUR))
+
+    def lose_new_fields(self):
+        """A controller of 0.4.0 writes the record, and so forgets a retry and a request."""
         self.job.change(lambda record: replace(record, retry=None, request=None, gaps=()))
-        self.failover()
 
     def rebuild(self):
         self.job.epoch += "+"
@@ -148,9 +161,11 @@ class Year:
         self.job.resume()
 
     def repeat_by_hand(self):
-        if self.failed_slot is not None:
-            with contextlib.suppress(errors.Refused):  # A retry has succeeded, or is running.
-                self.job.request(self.failed_slot)
+        """The operator asks for any earlier slot, and for the last failed one, but never with --force."""
+        earlier = self.dice.choice(self.started).slot if self.started else None
+        for slot in filter(None, (earlier, self.failed_slot)):
+            with contextlib.suppress(errors.Refused):
+                self.job.request(slot)
 
     def step_clock(self):
         """The clock is wrong for some hours. The operator acts only on what the status says."""
@@ -164,6 +179,8 @@ class Year:
             if not offset and "pause and resume" in (job.problem() or ""):
                 job.pause()
                 job.resume()
+                # A skip under the wrong clock is no reason for a slot that is still to come.
+                job.database.sqlite.execute("DELETE FROM seen WHERE outcome = 'skipped' AND slot > ?", (job.now,))
             self.work(3 * HOUR)
 
 
