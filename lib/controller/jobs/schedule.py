@@ -13,6 +13,10 @@ from controller.jobs import cron
 from controller.jobs.definition import Definition
 
 
+class Ambiguous(ValueError):
+    """The schedule works, but it may not mean what its author meant."""
+
+
 def normalized(definition: Definition) -> Definition:
     """Return the definition with its schedule in the spelling that every release can read. Raises ValueError."""
     if definition.cron is None:
@@ -35,20 +39,22 @@ def normalized(definition: Definition) -> Definition:
 
 
 def check(definition: Definition, now: float) -> None:
-    """Raise ValueError if a new schedule is wrong, ambiguous, or never due.
+    """Raise ValueError if a new schedule is wrong or never due, and Ambiguous if it has several readings.
 
     The other functions accept an ambiguous schedule, because an earlier release may have installed it.
     """
     definition = normalized(definition)
     if definition.cron is None:
         return
-    if (problem := cron.problem(definition.cron, definition.timezone)) is not None:
-        raise ValueError(problem)
+    problem = cron.problem(definition.cron, definition.timezone)
     try:
         if next_slot(definition, now) == math.inf:
-            raise ValueError(f"the cron expression {definition.cron!r} is never due")
+            raise ValueError(problem or f"the cron expression {definition.cron!r} is never due")
     except CronSimError as error:
-        raise ValueError(f"{definition.cron!r} is not a cron expression ({str(error).lower()}): {cron.FORM}") from error
+        wrong = f"{definition.cron!r} is not a cron expression ({str(error).lower()}): {cron.FORM}"
+        raise ValueError(problem or wrong) from error
+    if problem is not None:
+        raise Ambiguous(problem)
 
 
 def next_slot(definition: Definition, after: float) -> float:

@@ -5,11 +5,11 @@ from __future__ import annotations
 import asyncio
 import datetime
 import inspect
+import logging
 import tempfile
 import time
 from collections.abc import Awaitable, Mapping
 from pathlib import Path
-from typing import Literal
 
 from controller.jobs import schedule, sqlite_channel
 from controller.jobs.connection import JobConnection, JobSession
@@ -17,6 +17,8 @@ from controller.jobs.decorator import Job
 from controller.jobs.definition import hyphenated
 from controller.jobs.run import Outcome, Run
 from controller.jobs.sqlite_channel import SqliteChannel
+
+log = logging.getLogger(__name__)
 
 
 class Harness:
@@ -30,7 +32,11 @@ class Harness:
         if not isinstance(job, Job):
             raise TypeError(f"{job!r} is no job: put @job above it")
         definition = job.definition
-        schedule.check(definition, time.time())
+        try:
+            schedule.check(definition, time.time())
+        except schedule.Ambiguous as error:
+            # The job may be installed already. A Python warning would fail its tests under `-W error`.
+            log.warning("a first install will refuse this schedule: %s", error)
         self._job = job
         self._settings = definition.resolve({definition.key_for(k): str(v) for k, v in (settings or {}).items()})
         self._previous: Outcome | None = None
@@ -54,21 +60,25 @@ class Harness:
     def run(
         self,
         *,
-        slot: datetime.datetime | Literal["next"] | None = "next",
+        slot: datetime.datetime | None = None,
         previous: Outcome | None = None,
         model: str = "controller",
         attempt: int = 1,
+        has_slot: bool = True,
     ) -> None:
         """Call the function once, and raise what it raises.
 
-        By default, the slot is the next of the schedule. With None, the run is like one after a plain `run-job`.
+        By default, the slot is the next of the schedule. With `has_slot=False`, there is none, as after a plain
+        `run-job`.
         """
         definition = self._job.definition
+        if slot is None and has_slot and definition.is_scheduled:
+            slot = datetime.datetime.fromtimestamp(schedule.next_slot(definition, time.time()), datetime.UTC)
         run = Run(
             hyphenated(getattr(self._job, "__name__", "job")),
             dict(self._settings),
             self._open_session,
-            slot=self._slot(slot),
+            slot=slot,
             attempt=attempt,
             previous=previous or self._previous,
             controller="0",
@@ -83,16 +93,6 @@ class Harness:
             while self._channels:
                 self._channels.pop().close()
         self._previous = "succeeded"
-
-    def _slot(self, given: datetime.datetime | Literal["next"] | None) -> datetime.datetime | None:
-        """Return the slot as a controller would pass it: always in UTC."""
-        if isinstance(given, datetime.datetime):
-            return given.astimezone(datetime.UTC) if given.tzinfo else given.replace(tzinfo=datetime.UTC)
-        if given not in (None, "next"):
-            raise TypeError(f"`slot` must be a datetime or None, not {given!r}")
-        if given is None or not self._job.definition.is_scheduled:
-            return None
-        return datetime.datetime.fromtimestamp(schedule.next_slot(self._job.definition, time.time()), datetime.UTC)
 
     def _open_session(self) -> JobSession:
         self._channels.append(SqliteChannel(self._file))

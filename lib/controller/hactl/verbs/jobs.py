@@ -144,7 +144,8 @@ def try_job(
     """
     from controller.jobs.testing import Harness
 
-    given = None if slot is None or slot.lower() == "none" else parse_slot(slot)
+    has_slot = slot is None or slot.lower() != "none"
+    given = parse_slot(slot).astimezone(datetime.UTC) if slot is not None and has_slot else None
     interrupts.describe(lambda: "the job was stopped")
     logging.basicConfig(level=logging.INFO, format="%(levelname)s %(message)s")
     del sys.argv[1:]  # As on a controller. A job may parse them.
@@ -155,7 +156,7 @@ def try_job(
         raise Failure(str(error)) from error
     with harness:
         try:
-            harness.run(slot="next" if slot is None else given)
+            harness.run(slot=given, has_slot=has_slot)
         except SystemExit as error:
             if error.code not in (None, 0):
                 raise Failure(f"the job has called sys.exit({error.code!r})") from error

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from controller.unit import charm_settings
-from samples import releases
+from samples import job_files, releases
 
 BACKUP = Path(__file__).parents[3] / "golden" / "released-data" / "format-4" / "backup.tar.gz"
 SLOT = "2020-01-01T00:00:00Z"
@@ -138,3 +138,35 @@ def test_job_goes_on_through_a_rollback_to_release_0_4_0_and_back(cluster, tmp_p
     assert cluster.rows("job-ticker", "SELECT is_new FROM tick GROUP BY slot") == [[1], [0], [1]]
     outcomes = [run["outcome"] for run in runs(cluster, "ticker") if run["attempt"]]
     assert outcomes == ["interrupted", "interrupted", "running"]
+
+
+@pytest.mark.long
+def test_ambiguous_schedule_of_release_0_4_0_survives_a_refresh_and_a_new_version(cluster, tmp_path):
+    program = """
+        @job(cron="*/{step} * * * * *", settings=dict(word="unset"))
+        def ticker(run):
+            print("version {version}", run.settings["word"])
+
+        @job(cron="*/90 * * * *", timezone="EST")
+        def idle():
+            pass
+    """
+    releases.unpack("bd6b14e0", tmp_path, "lib")
+    new_paths = cluster.paths
+    cluster.paths = [tmp_path / "lib"]
+    cluster.ready(1).install("ticker", "1", program.format(step=3, version=1))
+    cluster.ask("job-config", "ticker", "word=kept")
+    cluster.ask("pause-job", "idle")
+    cluster.until("ticker", "last-success")
+    cluster.terminate(0)
+    cluster.paths = new_paths
+    cluster.start(0)
+    cluster.wait(lambda: cluster.serving(0), "it serves")
+    cluster.wait(lambda: "version 1 kept" in str(runs(cluster, "ticker")), "a run after the refresh", 60)
+
+    cluster.install("ticker", "2", program.format(step=3, version=2))
+    changed = job_files.wheel(cluster.root, "ticker", "3", program.format(step=5, version=3))
+
+    assert "has 6 fields" in cluster.hactl("install-workers", changed).stderr
+    cluster.wait(lambda: "version 2 kept" in str(runs(cluster, "ticker")), "a run of the new version", 60)
+    assert cluster.job("idle")["state"] == "paused"

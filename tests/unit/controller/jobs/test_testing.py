@@ -42,14 +42,34 @@ def test_run_has_settings_a_slot_and_the_previous_outcome():
     assert seen[0].settings == {"page_size": 5}
 
 
-def test_slot_is_in_utc_or_none_as_on_a_controller():
+def test_slot_is_the_next_one_or_the_given_one_or_absent():
     seen = []
+    given = datetime.datetime.fromisoformat("2026-05-04T05:00")
 
     with Harness(job(every=60)(seen.append)) as harness:
         harness.run(slot=None)
-        harness.run(slot=datetime.datetime.fromisoformat("2026-05-04T05:00+02:00"), attempt=2)
+        harness.run(slot=given, attempt=2)
+        harness.run(has_slot=False)
 
-    assert [(str(run.slot), run.attempt) for run in seen] == [("None", 1), ("2026-05-04 03:00:00+00:00", 2)]
+    assert seen[0].slot.second == 0
+    assert [(run.slot, run.attempt) for run in seen[1:]] == [(given, 2), (None, 1)]
+
+
+@pytest.mark.parametrize(("cron", "zone"), [("30 2 * * * *", "UTC"), ("*/90 * * * *", "UTC"), ("0 3 * * *", "EST")])
+def test_ambiguous_schedule_runs_with_a_warning(cron, zone, caplog):
+    seen = []
+
+    with Harness(job(cron=cron, timezone=zone)(seen.append)) as harness:
+        harness.run()
+
+    assert len(seen) == 1
+    assert "a first install will refuse this schedule" in caplog.text
+
+
+@pytest.mark.parametrize("cron", ["H 3 * * *", "@reboot", "30 2 * * * 2030"])
+def test_schedule_that_cannot_work_is_refused(cron):
+    with pytest.raises(ValueError, match="random time|no meaning|6 fields"):
+        Harness(job(cron=cron)(lambda: None))
 
 
 def test_patches_run_once_on_a_file_and_all_or_none(tmp_path):
