@@ -79,6 +79,7 @@ def finish_during_restart(app: Deployment, run: dict) -> None:
         restart = pool.submit(app.on, unit, "systemctl", "restart", "ha-controller")
         until("the reason in the status", lambda: "a stop is waiting for job census" in app.message(unit))
         until("a line after the stop timeout", lambda: runs(app)[-1]["time"] > timeout_at)
+        app.on(unit, "systemctl", "daemon-reload")  # It resets the stop timeout.
         assert not restart.done()
         finish(app, run)
         restart.result()
@@ -157,3 +158,24 @@ def test_a_job_has_one_process_at_a_time_and_no_slot_twice(deployment: Deploymen
         shown += [journal(app, unit, "-t", "ha-controller-job"), journal(app, unit, "-u", "ha-controller")]
     shown += [app.hactl(FIRST, "history"), juju.cli("debug-log", "--replay", "--no-tail")]
     assert not [line for text in shown for line in text.splitlines() if "t0ken" in line]
+
+
+def test_a_run_finishes_before_its_unit_is_removed(deployment: Deployment, tmp_path: Path):
+    app = deployment
+    app.deploy(2, config={"job-settings": "census: {seconds: 600}"})
+    app.stop_writing()
+    installed = install(app, job_package.census(app.charm, tmp_path, "1"))
+    app.hactl(FIRST, "job-config", "census", f"token={TOKENS[0]}")
+    run = next_run(app, installed)
+    leaving = unit_of(run)
+    (staying,) = set(app.units()) - {leaving}
+
+    app.juju.remove_unit(leaving)
+    until("the reason in the status", lambda: "leaves the cluster after waiting for job census" in app.message(leaving))
+    app.on(leaving, "touch", f"/run/finish-{run['id']}")
+    app.settle(1)
+
+    next_run(app, run["start"])
+    recorded = json.loads(app.action(staying, "list-job-runs", name="census")["json"])
+    app.action(staying, "pause-job", name="census")  # The end of the model would wait for the second run.
+    assert [row["outcome"] for row in recorded if row["attempt"]] == ["running", "succeeded"]
