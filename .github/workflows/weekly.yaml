@@ -70,3 +70,29 @@ jobs:
         if: matrix.environment == 'lxd'
         run: apt-get install -y --no-install-recommends lxd lxd-client mmdebstrap squashfs-tools
       - run: scripts/test -e "$ENVIRONMENT"
+
+  # These tests need an LXD that is prepared as in docs/how-to/lxd.md.
+  machines:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 60
+    permissions:
+      contents: read
+    steps:
+      - uses: actions/checkout@de0fac2e4500dabe0009e67214ff5f5447ce83dd # v6.0.2
+        with:
+          persist-credentials: false
+      - uses: canonical/setup-lxd@8c6a87bfb56aa48f3fb9b830baa18562d8bfd4ee # v1
+      - name: Prepare LXD
+        working-directory: ${{ runner.temp }}
+        run: |
+          lxc config set core.https_address 127.0.0.1:8443
+          lxc project create machines -c features.images=false -c features.profiles=false
+          openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:secp384r1 -nodes -days 1 \
+            -subj /CN=ha-controller -keyout client.key -out client.crt
+          lxc config trust add client.crt --restricted --projects machines
+          lxc image copy ubuntu:24.04 local: --alias noble
+          sudo cp /var/snap/lxd/common/lxd/server.crt .
+      - run: scripts/setup
+      - run: >-
+          sudo env HA_CONTROLLER_LXD_URL=https://127.0.0.1:8443 HA_CONTROLLER_LXD_PROJECT=machines
+          HA_CONTROLLER_LXD_IMAGE=noble HA_CONTROLLER_LXD_CREDENTIAL="$RUNNER_TEMP" .venv/bin/tox -e machines
