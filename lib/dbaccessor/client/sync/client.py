@@ -187,6 +187,8 @@ class Client:
         loop_thread.result(closing)
         self._loop_thread.stop()
         self._heartbeat.join()
+        for connection, idle_limit_seconds in self._writing.copy().items():
+            connection.beat(idle_limit_seconds, is_last=True)
         self._close_idle(lambda _: True)
         self._voters.close()
 

@@ -77,10 +77,11 @@ class SyncConnection(BaseConnection):
         with self._beating:
             self._stream.close()
 
-    def beat(self, idle_limit_seconds: float) -> None:
+    def beat(self, idle_limit_seconds: float, *, is_last: bool = False) -> None:
         """Show the leader that this process runs, unless a request is pending. Never waits for an answer.
 
-        If the connection has not been used for longer than the limit, close it instead.
+        If the connection has not been used for longer than the limit, close it instead. After the last heartbeat, the
+        leader no longer takes silence for the sign of a busy program.
         """
         with self._beating:
             if self.is_reserved or not self.usable:
@@ -91,7 +92,7 @@ class SyncConnection(BaseConnection):
             self.is_reserved = True  # Under gevent, a signal handler can raise here too.
             try:
                 self._read_what_has_arrived()
-                self._stream.send_at_once(_heartbeat(idle_limit_seconds))
+                self._stream.send_at_once(_heartbeat(0 if is_last else idle_limit_seconds))
                 self._unread_beats += 1
                 self.announced_limit_seconds = idle_limit_seconds
             except Disconnected:

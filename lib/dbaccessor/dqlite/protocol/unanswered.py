@@ -56,6 +56,8 @@ class PendingResponses:
     def activity(self) -> Activity:
         if self._transaction is Activity.IDLE and self._count and self._beginning is None:
             return Activity.READING if self._clock() - self._asked_at >= _SLOW_SECONDS else Activity.IDLE
+        if not self.busy_limit_seconds and self.idle_seconds >= _SLOW_SECONDS:
+            return Activity.IDLE  # The program has closed its client, and may itself be waiting for the member's stop.
         return self._transaction
 
     @property

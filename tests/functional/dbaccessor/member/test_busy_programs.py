@@ -88,6 +88,17 @@ def test_busy_remote_client_loses_its_transaction(served):
         assert LOST in outcome(program)
 
 
+def test_program_that_has_closed_its_client_is_not_busy(served):
+    db = dbaccessor.connect(directory(served))
+    db.execute(busy_writer.INSERT)
+
+    dbaccessor.close_all()
+    write(served, timeout=5)
+
+    with pytest.raises(dbapi.Unavailable, match=LOST):
+        db.commit()
+
+
 def test_program_that_stays_busy_loses_its_transaction_after_idle_seconds(served):
     with busy(directory=directory(served), idle_seconds=2) as program:
         write(served, timeout=7)

@@ -150,6 +150,19 @@ def test_transaction_goes_on_after_a_deferred_constraint_refuses_its_commit():
     assert talk.owed.activity is Activity.WRITING
 
 
+def test_silent_transaction_of_a_closed_client_delays_no_stop():
+    talk = Talk()
+    for request in (BEGIN, marked("", wire.BUSY_LIMIT)):
+        talk.ask(request)
+        talk.answer(fake_node.result())
+    assert talk.owed.activity is Activity.WRITING
+
+    talk.clock.now += 1
+
+    assert talk.owed.activity is Activity.IDLE
+    assert talk.owed.holds_lock
+
+
 def test_only_a_slow_query_counts_as_activity():
     talk = Talk()
     talk.ask(ASK)
