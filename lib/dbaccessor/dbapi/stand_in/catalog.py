@@ -22,6 +22,7 @@ _NAME_COLUMNS: Final = {
     "SQLITE_STAT1": "tbl",
     "PRAGMA_TABLE_LIST": "name",
 }
+_WITH_TYPES: Final = ("SQLITE_MASTER", "SQLITE_SCHEMA", "PRAGMA_TABLE_INFO", "PRAGMA_TABLE_XINFO")
 _CLAUSES: Final = (
     *("SELECT", "FROM", "WHERE", "GROUP", "HAVING", "WINDOW", "ORDER", "LIMIT", "SET", "VALUES", "RETURNING"),
     *("UNION", "INTERSECT", "EXCEPT"),
@@ -52,6 +53,16 @@ def hide_internal_tables(sql: str) -> Iterator[Edit]:
             yield Edit(start, found[last].end, f"(SELECT * {visible})" + ("" if alias else f" AS {name.text}"))
 
 
+def shows_types(sql: str) -> bool:
+    """Return whether the statement reads column types from the schema. A program's table may have a similar name."""
+    found = tokens.split(sql) if MENTION.search(sql) else []
+    if found and found[0].is_word("PRAGMA"):
+        return True
+    return any(
+        token.text.upper() in _WITH_TYPES and _is_source(found, _start(found, at)) for at, token in enumerate(found)
+    )
+
+
 def with_declared_types(result: Result) -> Result:
     """Undo `column_types.rewrite` in the result of a query about the schema."""
     rows = tuple(tuple(map(_as_declared, row)) for row in result.returned.rows)
@@ -67,6 +78,11 @@ def _as_declared(value: object) -> object:
         return column_types.undo(value, tokens.split(value))
     except errors.Refused:  # The query has cut the definition, or joined several.
         return value
+
+
+def _start(found: Sequence[Token], at: int) -> int:
+    """Return where the name at this position begins, with its schema."""
+    return at - 2 if at >= 2 and found[at - 1].text == "." else at
 
 
 def _is_source(found: Sequence[Token], at: int) -> bool:

@@ -91,7 +91,7 @@ class Connection(Sqlite3Rules, sqlite3.Connection):  # type: ignore[misc]
         if semicolons := _LEADING_SEMICOLONS.match(sql):
             sql = sql[semicolons.end() :]
         result, counts_rows = super()._run(sql, parameters, in_script=in_script)
-        if result.returned.columns and catalog.MENTION.search(sql):
+        if result.returned.columns and catalog.shows_types(sql):
             result = catalog.with_declared_types(result)
         return result, counts_rows and _COUNTED.match(sql) is not None
 
@@ -118,6 +118,7 @@ class Connection(Sqlite3Rules, sqlite3.Connection):  # type: ignore[misc]
                 return self._skip_vacuum()
             if query := _PRAGMAS_AS_QUERIES.get(words):
                 self._trace(sql)
+                self._session.transaction.wants_lock = False
                 return Result(None, 0, self._transactions.query(query))
         return super()._answer_here(sql)
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import functools
 import sqlite3
 from typing import Any
@@ -36,11 +37,18 @@ class Cursor(cursor.Cursor, sqlite3.Cursor):  # type: ignore[misc]
 
     _connection: Any = None
     _last_rowid: LastRowid | None = None
+    # A subclass may call `sqlite3.Cursor.fetchall(self)`. That must fail, instead of finding no rows.
+    _closed_database: EmptyDatabase | None = None
 
     def __init__(self, connection: Any) -> None:
         if not getattr(connection, "like_sqlite3", False):
             raise TypeError(f"this cursor needs a connection of dbaccessor.sqlite3, not {type(connection).__name__}")
-        connection._empty_database.cursor(self._initialize_c_part)  # Only `cursor` forgets the cursors that are gone.
+        if type(self) is Cursor:
+            connection._empty_database.cursor(self._initialize_c_part)  # Only `cursor` forgets cursors that are gone.
+        else:
+            self._closed_database = EmptyDatabase()
+            self._initialize_c_part(self._closed_database)
+            self._closed_database.close()
         super().__init__(connection)
 
     @property
@@ -53,7 +61,7 @@ class Cursor(cursor.Cursor, sqlite3.Cursor):  # type: ignore[misc]
             super().execute(sql, parameters)
             self._last_rowid = self._connection._transactions.counters.last_rowid
             if self._columns:
-                sqlite3.Cursor.execute(self, _query_with(self._columns))
+                self._name_columns_in_c_part()
         return self
 
     def executescript(self, script: str) -> Cursor:
@@ -73,6 +81,14 @@ class Cursor(cursor.Cursor, sqlite3.Cursor):  # type: ignore[misc]
     def _initialize_c_part(self, database: sqlite3.Connection) -> Cursor:
         sqlite3.Cursor.__init__(self, database)
         return self
+
+    def _name_columns_in_c_part(self) -> None:
+        if self._closed_database is None:
+            sqlite3.Cursor.execute(self, _query_with(self._columns))
+            return
+        with contextlib.closing(self._closed_database) as database:
+            EmptyDatabase.__init__(database)
+            sqlite3.Cursor.execute(self, _query_with(self._columns))
 
     def _check_open(self) -> None:
         self._check_initialized()

@@ -74,6 +74,15 @@ def test_an_outdated_snapshot_can_read_but_not_write(reader, other):
     assert count(reader) == 2
 
 
+def test_a_pragma_after_a_refused_write_reads_the_snapshot(reader, other):
+    version = reader.execute("PRAGMA data_version").fetchone()
+    other.execute(ADD)
+
+    assert_outdated(reader)
+
+    assert reader.execute("PRAGMA data_version").fetchone() == version
+
+
 def test_a_commit_without_a_mark_outdates_a_snapshot(reader, other):
     route = other._session._route
     with contextlib.closing(route.borrow(route.wait_deadline(), writes=True)) as connection:

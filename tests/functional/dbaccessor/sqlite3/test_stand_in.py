@@ -59,6 +59,30 @@ def test_a_new_database_looks_empty(connect):
     assert list(db.iterdump()) == ["BEGIN TRANSACTION;", "COMMIT;"]
 
 
+def test_data_that_resembles_the_schema_is_not_changed(same):
+    same(
+        "CREATE TABLE table_info (type)",
+        "INSERT INTO table_info VALUES ('datetime(0)'), ('CREATE TABLE x (a DATE(0))') RETURNING type",
+        "SELECT type FROM table_info WHERE type <> 'sqlite_master'",
+        "SELECT sql FROM main.sqlite_master",
+    )
+
+
+def test_a_cursor_that_calls_the_standard_class_fails_instead_of_finding_nothing(connect):
+    class Own(sqlite3.Cursor):
+        pass
+
+    cursor = connect().cursor(Own)
+    with pytest.raises(sqlite3.ProgrammingError, match="closed database"):
+        sqlite3.Cursor.execute(cursor, "BEGIN")
+
+    for name in ("a", "b"):
+        cursor.execute(f"SELECT 1 AS {name}")
+        with pytest.raises(sqlite3.ProgrammingError, match="closed database"):
+            sqlite3.Cursor.fetchall(cursor)
+        assert sqlite3.Row(cursor, cursor.fetchone())[name] == 1
+
+
 def test_the_schema_reads_as_it_was_declared(same):
     same(
         "SELECT type, name, sql FROM sqlite_master",
