@@ -16,7 +16,10 @@ from dbaccessor.sql.tokens import Token
 
 REGEXP: Final = "REGEXP"
 # A pattern, a text, and whether `re.search` finds one in the other.
-_SEARCHES: Final = ((r"\d", "a1b", True), ("B", "abc", False), ("^b", "a\nb", False), ("a.b", "a\nb", False))
+_SEARCHES: Final = (
+    *((r"\d", "a1b", True), ("B", "abc", False), ("^b", "a\nb", False), ("a.b", "a\nb", False)),
+    *(("b", "ABC", False), ("^$", "", True), ("", "a", True), ("^a", " a", False), (r"\w", "é", True)),
+)
 _PLAIN_REGEXP: Final = "the leader cannot call your regexp here: write x REGEXP (pattern), and not in a definition"
 
 _UNITS: Final = ("year", "month", "day", "hour", "minute", "second")

@@ -15,11 +15,7 @@ from django.db.backends.sqlite3 import _functions
 from dbaccessor import errors
 from dbaccessor.dqlite.udf_bindings import FUNCTIONS
 from dbaccessor.dqlite.workarounds import size_limits
-from dbaccessor.frameworks.matching import search
-
-
-def _regexp(pattern: str | None, value: object) -> bool | None:
-    return None if pattern is None or value is None else search.is_found(pattern, str(value))
+from dbaccessor.frameworks import regexp
 
 
 def _with_length_limit(fn: Callable[..., object], repeated: int) -> Callable[..., object]:
@@ -38,7 +34,7 @@ def _with_length_limit(fn: Callable[..., object], repeated: int) -> Callable[...
 def _create_function(name: str, count: int, fn: Callable[..., object], *, deterministic: bool = False) -> None:
     """Define one of Django's functions, with a bound if one call of it could stop the member."""
     if name == "regexp":
-        fn = _regexp
+        fn = regexp.regexp
     elif name in ("REPEAT", "LPAD", "RPAD"):
         fn = _with_length_limit(fn, 0 if name == "REPEAT" else 2)
     FUNCTIONS.create_function(name, count, fn, deterministic=deterministic)

@@ -1,4 +1,4 @@
-"""Defines SQLAlchemy's SQL function `regexp` for the node in this process."""
+"""Defines the SQL function `regexp` for the node in this process. Like Django's, it reads a number as text."""
 
 from __future__ import annotations
 
@@ -6,8 +6,8 @@ from dbaccessor.dqlite.udf_bindings import FUNCTIONS
 from dbaccessor.frameworks.matching import search
 
 
-def _regexp(pattern: str, text: str | None) -> bool | None:
-    return None if text is None else search.is_found(pattern, text)
+def regexp(pattern: str | None, value: object) -> bool | None:
+    return None if pattern is None or value is None else search.is_found(pattern, str(value))
 
 
-FUNCTIONS.create_function("regexp", 2, _regexp, deterministic=True)
+FUNCTIONS.create_function("regexp", 2, regexp, deterministic=True)

@@ -202,7 +202,8 @@ class Member:
     async def _run_node(self, functions: tuple[str, ...]) -> None:
         native.load()
         os.chdir("/")  # The program's directory may be a mount, or a release that is about to be deleted.
-        await self.clients.load(functions)
+        # Any program may define a `regexp` for which SQLAlchemy's stands in (`dbaccessor.dbapi.substitutes`).
+        await self.clients.load((*functions, "sqlalchemy"))
         await self._check_port()
         self._sign()
         self._listens = True

@@ -125,6 +125,17 @@ print(db.execute("SELECT 7").scalar())
     assert "dbaccessor.member.worker bootstrap" in (tmp_path / "log").read_text()
 
 
+def test_a_program_without_a_framework_can_define_regexp(start):
+    code = """
+import re
+db = connect()
+db.create_function("regexp", 2, lambda pattern, value: value is not None and bool(re.search(pattern, str(value))))
+print(*db.execute("SELECT 'ab' REGEXP 'b', 12 REGEXP '3'").fetchone())
+"""
+
+    assert finish(start(code)) == "1 0"
+
+
 def test_close_all_stops_the_member_unless_another_program_uses_it(start, directory):
     dbaccessor.connect(directory, ADDRESS)
     member = member_processes.only(directory)

@@ -29,6 +29,23 @@ def test_a_regexp_that_reads_null_as_text_is_not_replaced(db):
         db.execute("SELECT NULL REGEXP '^$'")
 
 
+@pytest.mark.parametrize(
+    "regexp",
+    [
+        lambda pattern, text: bool(text and re.search(pattern, text)),
+        lambda pattern, text: bool(pattern and re.search(pattern, text)),
+        lambda pattern, text: bool(re.search(pattern, text.lower())),
+        lambda pattern, text: bool(re.search(pattern, text.strip())),
+        lambda pattern, text: bool(re.search(pattern, text, re.ASCII)),
+    ],
+)
+def test_a_regexp_that_only_resembles_search_is_not_replaced(db, regexp):
+    db.create_function("regexp", 2, regexp)
+
+    with pytest.raises(dbapi.NotSupportedError, match="regexp is defined in Python"):
+        db.execute("SELECT 'A' REGEXP 'a'")
+
+
 def test_the_date_functions_of_peewee_work_in_a_transaction(same):
     def date_part(unit, text):
         return text and getattr(datetime.datetime.fromisoformat(text), unit)
