@@ -113,7 +113,7 @@ class Connection(Extensions):
         self._session = session
         self._local = session if isinstance(session, LocalQueries) else None
         self._transactions = Transactions(session, like_sqlite3=self.like_sqlite3)
-        self._time_zone = time_zones.LeaderTimeZone(self._transactions.query)
+        self._time_zone = time_zones.LeaderTimeZone(self._transactions.query_aside)
         self._detect_types = detect_types
         self._thread = threading.get_ident() if check_same_thread else None
         self._lock = threading.RLock()
@@ -378,10 +378,10 @@ class Connection(Extensions):
     @exclusive
     def _query(self, sql: str, *values: str) -> Rows:
         """Run a query of our own, which the program's trace and factories do not see."""
-        return self._transactions.query(sql, *values)
+        return self._transactions.query_aside(sql, *values)
 
     def _read_counters(self) -> dict[str, int | None]:
-        return self._transactions.counters.read(self._transactions.query)
+        return self._transactions.counters.read(self._transactions.query_aside)
 
     def _own_edits(self, sql: str) -> Iterable[rewriting.Edit]:
         """Return the edits that a subclass adds to those of `_read`."""

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import functools
 from collections.abc import Callable, Iterable
 from typing import TypeVar
 
@@ -55,7 +56,7 @@ class Sqlite3Rules(Connection):
         self._transactions.control("BEGIN", sql)
 
     def _abandon(self) -> None:
-        self._must_begin = self._autocommit is False
+        self._must_begin |= self._autocommit is False and self.in_transaction
         super()._abandon()
         if not self.is_inherited:
             with self._lock:
@@ -76,24 +77,29 @@ class Sqlite3Rules(Connection):
         if self._autocommit == LEGACY_TRANSACTION_CONTROL:
             super()._commit_before_script()
 
+    @exclusive
     def _run(self, sql: str, parameters: Parameters, *, in_script: bool = False) -> tuple[Result, bool]:
-        run = super()._run
-        if not self._must_begin and (in_script or not self._begins_transaction(sql)):
-            return run(sql, parameters, in_script=in_script)
-        return self._after_begin(sql, lambda: run(sql, parameters, in_script=in_script))
+        run = functools.partial(super()._run, sql, parameters, in_script=in_script)
+        try:
+            self._begin_next()
+            return run() if in_script else self._after_begin(sql, run)
+        finally:
+            self._session.transaction.wants_lock = False
 
+    @exclusive
     def _run_many(self, sql: str, many: Iterable[Parameters]) -> int:
-        run_many = super()._run_many
-        return self._after_begin(sql, lambda: run_many(sql, many))
+        try:
+            self._begin_next()
+            return self._after_begin(sql, functools.partial(super()._run_many, sql, many))
+        finally:
+            self._session.transaction.wants_lock = False
 
     def _begins_transaction(self, sql: object) -> bool:
         is_implicit = self._autocommit == LEGACY_TRANSACTION_CONTROL and self._level is not None
         return is_implicit and isinstance(sql, str) and CHANGES_ROWS.match(sql) is not None
 
-    @exclusive
     def _after_begin(self, sql: str, run: Callable[[], _T]) -> _T:
         """Call `run` in the transaction that sqlite3 would begin. It begins none for SQL that does not compile."""
-        self._begin_next()
         if self.in_transaction or not self._begins_transaction(sql):
             return run()
         self._check_length(sql)
@@ -101,7 +107,6 @@ class Sqlite3Rules(Connection):
             return run()
         statement, _ = prepared
         self._begin(f"BEGIN {self.isolation_level}")
-        self._session.transaction.wants_lock = True
         try:
             return run()
         except exceptions.OperationalError as error:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import dataclasses
 from collections.abc import Callable
 from typing import Final, Protocol, TypeVar, runtime_checkable
 
@@ -18,6 +19,7 @@ from dbaccessor.sql.statements import Kind, Statement
 from dbaccessor.sql.values import Value
 
 _READONLY: Final = 8
+_QUERY_ONLY: Final = "attempt to write a readonly database: PRAGMA query_only is on"
 _INTERRUPTED_COMMIT: Final = errors.Indefinite("an exception has interrupted it, so its outcome is unknown")
 _CHANGED_BY_DROP: Final = (
     "SELECT DISTINCT s.name FROM sqlite_schema AS s, pragma_foreign_key_list(s.name) AS f WHERE s.type = 'table'"
@@ -141,16 +143,23 @@ class Transactions:
             self.roll_back()
         elif verb != "BEGIN":
             self.commit()
-        elif self._session.transaction.is_open or not _asks_for_lock(sql):
+        elif not _asks_for_lock(sql):
             self.begin()
-        else:
+        elif self._like_sqlite3 and self.settings.values["query_only"]:
+            raise errors.Refused(_QUERY_ONLY, code=_READONLY)
+        elif not self._session.transaction.is_open:
             self._begin_with(statements.read("SELECT 1"), ())
+        else:
+            if self._like_sqlite3:  # SQLite takes the lock before it refuses the second BEGIN.
+                self._session.transaction.wants_lock = True
+                self.query("SELECT 1")
+            self.begin()
 
     def run(self, statement: Statement, values: tuple[Value, ...]) -> Result:
         """Run a statement in the open transaction, or else by itself."""
         transaction = self._session.transaction
         if statement.kind is Kind.WRITE and self.settings.values["query_only"]:
-            raise errors.Refused("attempt to write a readonly database: PRAGMA query_only is on", code=_READONLY)
+            raise errors.Refused(_QUERY_ONLY, code=_READONLY)
         if statement.verb == "CREATE" and statement.temporary and not transaction.is_open:
             raise NotSupportedError(f"{temporary_names.LIFETIME}, and none is open: send BEGIN first")
         self._temporary_names.check(statement, transaction)
@@ -170,6 +179,10 @@ class Transactions:
 
     def query(self, sql: str, *values: Value) -> Rows:
         return self.run(statements.read(sql), values).returned
+
+    def query_aside(self, sql: str, *values: Value) -> Rows:
+        """Run a query that names none of the program's tables. It takes no snapshot, which could fail a later write."""
+        return self.run(dataclasses.replace(statements.read(sql), uses_schema=False), values).returned
 
     def send_pragmas(self) -> None:
         """Give the open transaction the settings that it lacks."""
@@ -214,12 +227,14 @@ class Transactions:
         remaining = savepoints_after(transaction.savepoints if transaction.is_open else [], statement)
         if not transaction.is_open:
             return self._begin_with(statement, ())
-        if not remaining:
+        if not remaining and self._like_sqlite3:  # If the commit is refused, the savepoint must still exist.
             self.commit()
             return Result(None, 0)
         try:
             result = self._send(statement, ())
             transaction.savepoints = remaining
+            if not remaining:
+                self.commit()
         except errors.DbAccessorError:
             raise
         except BaseException:

@@ -9,6 +9,7 @@ from collections.abc import Sequence
 from typing import Any, Final
 
 from dbaccessor.dbapi.exceptions import NotSupportedError, ProgrammingError
+from dbaccessor.sql import tokens
 from dbaccessor.sql.statements import Statement
 from dbaccessor.sql.values import Value
 from dbaccessor.support import interruptions
@@ -20,7 +21,9 @@ def bind(statement: Statement, given: Any) -> tuple[Value, ...]:
     """Return the values to send, in the order of the statement's parameters."""
     names = statement.parameters
     if isinstance(given, dict):
-        arguments = [_look_up(given, name, number) for number, name in enumerate(names, 1)]
+        arguments = [
+            _look_up(given, name or _numbered(statement, number), number) for number, name in enumerate(names, 1)
+        ]
     else:
         _check_sequence(names, given)
         arguments = [given[position] for position in range(len(names))]
@@ -44,10 +47,14 @@ def _check_sequence(names: Sequence[str | None], given: Any) -> None:
         )
 
 
+def _numbered(statement: Statement, number: int) -> str | None:
+    """Return the name of a parameter that is written like ?1. sqlite3 looks that up under the key "1"."""
+    name = f"?{number}"
+    return name if any((token.kind, token.text) == ("mark", name) for token in tokens.split(statement.sql)) else None
+
+
 def _look_up(given: dict[str, object], name: str | None, number: int) -> object:
     if name is None:
-        if str(number) in given:  # For sqlite3, ?1 has the name 1.
-            return given[str(number)]
         raise ProgrammingError(f"Binding {number} has no name, but you supplied a dictionary (which has only names).")
     try:
         return given[name[1:]]

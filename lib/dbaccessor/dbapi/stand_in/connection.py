@@ -130,7 +130,7 @@ class Connection(Sqlite3Rules, sqlite3.Connection):  # type: ignore[misc]
 
     def _read(self, sql: str) -> tuple[Statement, list[rewriting.Edit]]:
         statement, edits = super()._read(sql)
-        if statement.kind is Kind.CONTROL and (problem := failures.syntax_problem(sql)):
+        if statement.kind in (Kind.CONTROL, Kind.SAVEPOINT) and (problem := failures.syntax_problem(sql)):
             raise errors.Refused(problem, code=errors.ERROR)
         return statement.with_rowid if statement.verb == "INSERT" and not statement.inserts else statement, edits
 

@@ -4,14 +4,17 @@ from __future__ import annotations
 
 import contextlib
 import functools
+import re
 import sqlite3
 from typing import Any
 
 from dbaccessor.dbapi import cursor
 from dbaccessor.dbapi.counters import LastRowid
 from dbaccessor.dbapi.exceptions import ProgrammingError
+from dbaccessor.sql import tokens
 from dbaccessor.sql.parameters import Parameters
-from dbaccessor.sql.tokens import quoted
+
+_EMPTY = re.compile(r"(?:[\s;]|--[^\n]*|/\*.*?\*/)*+", re.DOTALL)
 
 
 class EmptyDatabase(sqlite3.Connection):
@@ -59,7 +62,8 @@ class Cursor(cursor.Cursor, sqlite3.Cursor):  # type: ignore[misc]
         self._check_open()
         with self._connection._lock:
             super().execute(sql, parameters)
-            self._last_rowid = self._connection._transactions.counters.last_rowid
+            if not _EMPTY.fullmatch(sql):
+                self._last_rowid = self._connection._transactions.counters.last_rowid
             if self._columns:
                 self._name_columns_in_c_part()
         return self
@@ -101,4 +105,4 @@ class Cursor(cursor.Cursor, sqlite3.Cursor):  # type: ignore[misc]
 
 @functools.lru_cache(256)
 def _query_with(columns: tuple[str, ...]) -> str:
-    return f"SELECT {', '.join(f'0 AS {quoted(name)}' for name in columns)} WHERE 0"
+    return f"SELECT {', '.join(f'0 AS {tokens.quoted(name)}' for name in columns)} WHERE 0"

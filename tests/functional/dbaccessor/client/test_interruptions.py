@@ -326,7 +326,6 @@ STORIES = [
     Replay,
     Commit,
     NestedBlock,
-    ReadThenWrite,
     Block,
     FailingBlock,
     ConnectionAsBlock,
@@ -402,6 +401,13 @@ def test_an_exception_at_the_last_points_of_a_file(interrupt, story, file):
 )
 def test_an_exception_at_each_point(interrupt, story, kind):
     interrupt(story, list, [kind])
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("file", ["sync/snapshot.py", "sync/session.py", "dbapi/sqlite3_rules.py"])
+def test_an_exception_at_each_point_of_a_deferred_transaction(interrupt, file):
+    """The other files have their turn in shorter stories."""
+    interrupt(ReadThenWrite, lambda points: [point for point in points if point.file.endswith(file)])
 
 
 @pytest.mark.long

@@ -31,6 +31,6 @@ CHANGES = (
         "overlapping snapshots keep the checkpoint away",
         "dbaccessor.client.sync.snapshot:_ADMIT",
         'Query("SELECT 0")',
-        f"{_TESTS}::test_overlapping_readers_cost_no_leader[0.3-120]",
+        f"{_TESTS}::test_overlapping_readers_cost_no_leader",
     ),
 )
