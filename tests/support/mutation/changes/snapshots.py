@@ -28,9 +28,9 @@ CHANGES = (
         f"{_TESTS}::test_a_replay_checks_what_the_snapshot_had_read",
     ),
     Change(
-        "overlapping snapshots keep the checkpoint away",
+        "a snapshot begins without asking the leader for room",
         "dbaccessor.client.sync.snapshot:_ADMIT",
         'Query("SELECT 0")',
-        f"{_TESTS}::test_overlapping_readers_cost_no_leader",
+        f"{_TESTS}::test_many_readers_leave_connections_for_writers",
     ),
 )
