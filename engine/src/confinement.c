@@ -16,8 +16,8 @@
 /* The pragmas that dbaccessor.sql.statements accepts, and those that the client, the hooks or SQLite's modules send. */
 static const char *const PRAGMAS_WITH_ANY_VALUE[] = {
 	"application_id", "cache_spill", "defer_foreign_keys", "foreign_key_check", "foreign_key_list", "foreign_keys",
-	"index_info", "index_list", "index_xinfo", "integrity_check", "quick_check", "recursive_triggers",
-	"secure_delete", "table_info", "table_list", "table_xinfo", "user_version", NULL,
+	"index_info", "index_list", "index_xinfo", "integrity_check", "legacy_alter_table", "quick_check",
+	"recursive_triggers", "secure_delete", "table_info", "table_list", "table_xinfo", "user_version", NULL,
 };
 static const char *const PRAGMAS_WITHOUT_VALUE[] = {
 	"collation_list", "compile_options", "data_version", "database_list", "encoding", "freelist_count",
