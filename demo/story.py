@@ -200,7 +200,7 @@ class Story:
         self._holds("it unblocks by itself once bound", f"{new} is active")
 
     def _five_units(self) -> None:
-        self._teller.chapter("Five units: Dqlite gives the roles")
+        self._teller.chapter("Five units: three voters, two stand-bys")
         self._stage.juju("add-unit", APP)
         self._waits.until_active(5)
         self._waits.until_roles("3 voters and 2 stand-bys", {"voter": 3, "stand-by": 2})
