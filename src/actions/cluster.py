@@ -56,7 +56,10 @@ class UnitActions(ops.Object):
         writes = "the units restart one by one" if len(units) > 2 else "writes stop for some seconds at each restart"
         if (running := runs.in_cluster(app.units)) is not None:
             event.set_results({"runs-in-progress": running})
-            writes += "; each unit first waits up to an hour for its runs in progress"
+            if len(units) == 2:  # A lease cannot be renewed while one of two voters is away.
+                writes += "; one unit's restart may interrupt a run on the other, so refresh when the runs have ended"
+            else:
+                writes += "; each unit first waits up to an hour for its runs in progress"
         event.set_results({"result": f"ready; {writes}", "next": f"juju refresh {self._charm.app.name}"})
 
     def resume_refresh(self, event: ops.ActionEvent) -> None:

@@ -51,11 +51,15 @@ def test_service_that_is_stopping_is_not_started_but_a_stop_waits_for_it(running
     assert running.systemd.calls == [STOP]
 
 
-def test_pre_refresh_check_names_the_scheduled_runs_in_progress(running: Machine):
+@pytest.mark.parametrize(("peers", "promise"), [(0, "first waits"), (1, "may interrupt a run"), (2, "first waits")])
+def test_pre_refresh_check_names_the_scheduled_runs_in_progress(running: Machine, peers: int, promise: str):
     export = {"name": "export", "model": "prod", "schedule": "@daily UTC", "state": "running", "holder": "0"}
     running.controllerd.jobs = [export, export | {"state": "scheduled"}, export | {"schedule": "always"}]
-    given = state(relation(FOUNDED, UnitBag(code="c", serves_with="c")))
+    bag = UnitBag(code="c", serves_with="c")
+    running.units(*range(peers + 1))
+    given = state(relation(FOUNDED, bag, **{f"unit{n + 1}": bag for n in range(peers)}))
 
     running.run(running.context.on.action("pre-refresh-check"), given)
 
     assert running.context.action_results["runs-in-progress"] == f"job export of model prod on {APP}/0"
+    assert promise in running.context.action_results["result"]
