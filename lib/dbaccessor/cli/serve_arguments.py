@@ -9,6 +9,7 @@ from __future__ import annotations
 import argparse
 import difflib
 import os
+import re
 
 from dbaccessor import errors
 from dbaccessor.cli.grammar import DIRECTORY_VARIABLE, PREFIX, SERVE_OPTIONS
@@ -27,6 +28,7 @@ def parse(options: argparse.Namespace) -> Settings:
     *overridden, members = given.pop("members", [os.environ.get(PREFIX + "MEMBERS")])
     if is_new:
         _refuse_stray_word(options.directory)
+        _refuse_joined_variables()
         if overridden:
             raise errors.Refused("--members is given several times: give it once, with commas between the members")
     parsed = settings.parse(options.directory, given.pop("address"), members, **given)
@@ -42,6 +44,13 @@ def _refuse_stray_word(directory: str) -> None:
             f"the word {directory!r} would replace {DIRECTORY_VARIABLE}: put quotes around a value with spaces, or"
             f" write ./{directory} if you mean that directory"
         )
+
+
+def _refuse_joined_variables() -> None:
+    """Raise Refused if one variable's value has the next variable, as after `Environment="A=1 B=2"` in a unit file."""
+    for name, value in os.environ.items():
+        if name.startswith(PREFIX) and (hidden := re.search(rf"\b({PREFIX}\w+)=", value)):
+            raise errors.Refused(f"the value of {name} contains {hidden[1]}: set each variable on a line of its own")
 
 
 def _refuse_misspelt_variables(options: argparse.Namespace, *, is_new: bool) -> None:

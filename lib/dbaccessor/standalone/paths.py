@@ -72,4 +72,6 @@ def _problem(name: str) -> str | None:
         return "has an invisible character"
     if name != name.strip(spelling.QUOTES + "=") or name.count("[") != name.count("]"):
         return "has a stray quote, bracket or equals sign"
+    if name.endswith((",", ";", "\\")) or re.search(r"\s--\w", name):
+        return "has a part of the command line"
     return None

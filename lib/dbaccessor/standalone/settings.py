@@ -132,7 +132,7 @@ class Settings:
         if self.members:
             if cluster and (written := conf.written_conf(self.directory)) and not spelling.clean(written.cluster_uuid):
                 cluster = None  # A version up to 0.4.0 has taken an empty variable's quotes or line end as the name.
-            listed = dict(self.members) | ({self.listed_id: _from_here(self.listen_address)} if self.listen else {})
+            listed = dict(self.members) | ({self.listed_id: from_here(self.listen_address)} if self.listen else {})
             return DirectoryConnector(self.directory, lambda: listed, self.port, cluster, self.keyring)
         reader = conf.ConfReader(self.directory / conf.FILE_NAME)
         reader.read()
@@ -148,7 +148,7 @@ class Settings:
             now = reader.conf or first
             with contextlib.suppress(OSError, NewerFile):
                 now = member_list.corrected(now, store.members())
-            own = {now.controller_id: _from_here(now.listen_address)} if now.listen and now.listen_address else {}
+            own = {now.controller_id: from_here(now.listen_address)} if now.listen and now.listen_address else {}
             return now.db_bind_addresses | own
 
         keyring = None if first.tls == "off" else Keyring(self.directory / cert_files.DIRECTORY)
@@ -208,7 +208,7 @@ def check_complete(settings: Settings, members: Members) -> None:
         text = spelling.trim(_joined("members", members))
         if not text and settings.secret is None:
             return  # This is the usual way to run alone during development.
-        if not spelling.words(text) or text.endswith((",", ";")) or spelling.has_comment(text):
+        if not spelling.words(text) or text != text.strip(",;") or spelling.has_comment(text):
             raise errors.Refused(
                 f"`members` is {text[:80]!r}, which is empty or cut off, so this member would start a cluster of its"
                 f" own: list all members, with commas and without spaces; to run alone, list only {settings.address}"
@@ -262,7 +262,7 @@ def _no_member(directory: Path) -> str:
     return f"no member has run in {directory}: start a cluster of one with {call}, or add `members` for several"
 
 
-def _from_here(listen_address: str) -> str:
+def from_here(listen_address: str) -> str:
     """Return where a program on the member's machine reaches it. Its public address may not work from behind NAT."""
     place = host_port.parse(listen_address)
     return str(place._replace(host="127.0.0.1")) if place.is_wildcard else listen_address

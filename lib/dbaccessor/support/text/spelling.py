@@ -13,7 +13,7 @@ _INVISIBLE: Final = dict.fromkeys(map(ord, "\N{ZERO WIDTH NO-BREAK SPACE}\N{ZERO
 QUOTES: Final = "\"'\u201c\u201d\u2018\u2019"
 # The patterns are compiled at their first use, because `dbaccessor ready` loads this module.
 _COMMENT: Final = r"(?:^|(?<=\s))#(?!\d)[^\r\n]*"  # "rack #2" has no comment.
-_VARIABLE: Final = r"\$[{(]?[A-Za-z_]\w*[})]?|\{\{.*?\}\}|%[A-Z_]{3,}%|^%[A-Za-z]\b"
+_VARIABLE: Final = r"\$[{(]?[A-Za-z_]\w*[})]?|\{\{.*?\}\}|%[A-Z_]{3,}%|%[A-Za-z]\b|`.+?`"
 _BULLET: Final = r"(?:^|(?<=\s))-\s"
 
 

@@ -25,6 +25,7 @@ def parse(tmp_path, monkeypatch):
         (["--members", "db1", "db2"], {}, "'db2' would replace DBACCESSOR_DIRECTORY"),
         (["--members", "db2", "--members", "db1"], {}, "several times"),
         ([], {"\ufeffDBACCESSOR_MEMBERS": "db1,db2"}, "rename it to DBACCESSOR_MEMBERS"),
+        ([], {"DBACCESSOR_CLUSTER": "shop DBACCESSOR_MEMBERS=db1,db2"}, "contains DBACCESSOR_MEMBERS"),
         ([], {"dbaccessor_members": "db1,db2"}, "rename it to DBACCESSOR_MEMBERS"),
         ([], {"DBACESSOR_MEMBERS": "db1,db2"}, "rename it to DBACCESSOR_MEMBERS"),
     ],

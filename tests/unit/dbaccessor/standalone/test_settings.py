@@ -250,7 +250,7 @@ def test_every_option_is_cleaned(tmp_path, form):
     assert typed.failure_domain == "rack #2"
 
 
-@pytest.mark.parametrize("members", ["", '""', "[]", [""], "db1,", "db1 # first db2"])
+@pytest.mark.parametrize("members", ["", '""', "[]", [""], "db1,", ",,db1", "db1 # first db2"])
 def test_an_empty_or_cut_list_founds_no_cluster_but_opens_an_existing_one(tmp_path, members):
     with pytest.raises(errors.Refused, match="empty or cut off"):
         written(tmp_path, "db1", members, secret=__file__)
