@@ -80,8 +80,10 @@ def expected_backups(directory: Path, interval: datetime.timedelta | None) -> Ba
     if times.last is not None:
         return BackupTimes(times.last, times.last + interval)
     calendar = f"every {interval}"
-    if times.calendar != calendar:
-        times = msgspec.structs.replace(times, due=datetime.datetime.now(datetime.UTC) + interval, calendar=calendar)
+    latest = datetime.datetime.now(datetime.UTC) + interval
+    # A later time comes from a clock that was ahead. It would silence the alert for the whole cluster.
+    if times.calendar != calendar or times.due is None or times.due > latest:
+        times = msgspec.structs.replace(times, due=latest, calendar=calendar)
         with contextlib.suppress(OSError):  # A member with a full disk needs its metrics most.
             backup_times.write(directory, times)
     return times

@@ -41,6 +41,16 @@ def test_only_a_backup_postpones_the_next_one(tmp_path):
     assert monitoring.expected_backups(tmp_path, None).due is None
 
 
+def test_a_clock_that_was_ahead_does_not_postpone_the_first_backup(tmp_path):
+    first = monitoring.expected_backups(tmp_path, DAY)
+    backup_times.write(tmp_path, backup_times.BackupTimes(None, first.due + 365 * DAY, first.calendar))
+
+    corrected = monitoring.expected_backups(tmp_path, DAY)
+
+    assert corrected.due < first.due + DAY
+    assert monitoring.expected_backups(tmp_path, DAY) == corrected
+
+
 @pytest.mark.needs("root")
 def test_the_service_can_read_the_time_of_a_backup_by_root(tmp_path):
     (tmp_path / "controller.conf").touch()
