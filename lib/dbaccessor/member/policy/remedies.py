@@ -103,13 +103,14 @@ STANDALONE: Final = Remedies(
     status="dbaccessor status",
     conf="start the member with its own address and directory",
     address="list its address in `members`",
-    newer_conf="if no other member is left, use dbaccessor rebuild or dbaccessor recover",
+    newer_conf="start the other members; if none is left, use dbaccessor rebuild or dbaccessor recover",
     after_leaving="stop this member; with an empty state directory it may join again",
     after_removal="stop it for good; or run dbaccessor add-member on another member, and take it out of `departed`",
     gone="repair the network; the last resort, which can lose writes, is only for machines that are gone for good:"
     " dbaccessor rebuild",
     gone_with_quorum="use dbaccessor replace-member or remove-member for a machine that is gone for good",
-    rebuild="choose the member to continue with, and run dbaccessor rebuild there",
+    rebuild="see dbaccessor status on the other members, and repair what it names; the last resort, which can lose"
+    " writes, is dbaccessor rebuild on the member to continue with",
     force="--force",
     recover="dbaccessor recover",
     grow="add members until there are three: dbaccessor add-member",

@@ -14,9 +14,10 @@ import pytest
 import dbaccessor
 from dbaccessor import conf
 from dbaccessor.member.policy import remedies
+from dbaccessor.member.policy.decide import decide
 from dbaccessor.standalone import settings
 from dbaccessor.standalone.process import member_conf
-from samples.situations import NAMED
+from samples.situations import NAMED, SURVIVOR, member
 
 LIBRARY = Path(dbaccessor.__file__).parent
 OF_OTHERS = re.compile(r"hactl|DbAccessor\.|ownconf\.|found=|force=|juju (run|status)|\baction [a-z]")
@@ -96,3 +97,12 @@ def test_a_silent_member_is_not_called_a_controller():
 
     assert problem == "member 1 does not answer"
     assert remedy.startswith("revive member 1, or")
+
+
+def test_member_whose_peers_answer_without_a_node_is_not_told_to_rebuild_first():
+    served = msgspec.structs.replace(NAMED, application="", changes=conf.Changes())
+    peers = member("1", running=False), member("2", running=False)
+
+    wait = decide(dataclasses.replace(SURVIVOR, conf=served, peers=peers))
+
+    assert wait.remedy.startswith("see dbaccessor status on the other members")
