@@ -8,7 +8,6 @@ import dataclasses
 import datetime
 import errno
 import signal
-import socket
 import sqlite3
 import sys
 from collections import defaultdict
@@ -29,11 +28,10 @@ from dbaccessor.client.aio.namespaces import Databases
 from dbaccessor.client.connectors import OutsideConnector
 from dbaccessor.client.directory_connector import DirectoryConnector
 from dbaccessor.client.instruments import Namespace
-from dbaccessor.dqlite import local_node, native
+from dbaccessor.dqlite import native
 from dbaccessor.epoch import Epoch
 from dbaccessor.standalone import settings
 from dbaccessor.state import backup_times
-from dbaccessor.state.reading import NewerFile, StateReader
 from dbaccessor.support import files
 from dbaccessor.support.sanitize import plain
 
@@ -159,22 +157,14 @@ def _connector(directory: Path) -> OutsideConnector:
     """Return a connector that also works in another container, which shares only the member's volume."""
     connector = settings.parse(directory, None, ()).connector()
     known = force_new_cluster.configuration_of(directory)
-    if known is None or not known.listen or _is_node_here(directory):
+    if known is None or not known.listen or not known.listen_address:
         return connector
-    # The usual connector would look for this member on the loopback address.
+    # Beside the member, its address may not work because of NAT or DNS. In another container, only its address works.
+    near = settings.from_here(known.listen_address)
+    addresses = {near: near, **known.db_bind_addresses}
     return DirectoryConnector(
-        directory, lambda: known.db_bind_addresses, known.dqlite_port, known.cluster_uuid, connector.dialer.keyring
+        directory, lambda: addresses, known.dqlite_port, known.cluster_uuid, connector.dialer.keyring
     )
-
-
-def _is_node_here(directory: Path) -> bool:
-    """Return whether the directory's node runs in this network namespace, to which its abstract socket belongs."""
-    with contextlib.suppress(OSError, NewerFile), socket.socket(socket.AF_UNIX) as stream:
-        if (identity := StateReader(directory).identity()) is not None:
-            stream.setblocking(False)
-            stream.connect("\0" + local_node.bind_address(identity.dqlite_id)[1:])
-            return True
-    return False
 
 
 async def _download(directory: Path, file: Path, only: str | None, shown: Progress) -> Manifest:

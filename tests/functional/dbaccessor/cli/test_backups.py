@@ -13,6 +13,7 @@ import dbaccessor
 from clusters.embedded_members import Members
 from dbaccessor.backup import archive, checking, target_member
 from dbaccessor.cli import entry_point
+from dbaccessor.standalone import settings
 from dbaccessor.state import backup_times
 from dbaccessor.support import files
 from system import typed_commands
@@ -91,6 +92,18 @@ def test_a_failed_backup_changes_neither_the_folder_nor_the_metric(directory, tm
 
     assert list(tmp_path.iterdir()) == [old]
     assert backup_times.read(directory) == before
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("place", ["behind NAT", "in another container"])
+def test_a_backup_finds_its_member_where_it_listens_or_at_its_address(tmp_path, monkeypatch, place):
+    with Members(tmp_path, count=1, block=82) as members:
+        (address,) = members.addresses
+        members.form(listen=f"{address}:17665" if place == "behind NAT" else f"{address}:17666")
+        if place == "in another container":
+            monkeypatch.setattr(settings, "from_here", lambda _: f"{address}:17665")
+
+        assert run("backup", tmp_path / "0", tmp_path / "b.tar") == 0
 
 
 def test_stdout_has_only_the_backup_and_a_closed_pipe_is_no_backup(directory, tmp_path, capfdbinary):
