@@ -34,7 +34,7 @@ _HURRIED_SECONDS: Final = 10.0
 class Jobs(Protocol):
     """What a drain needs of the job-manager."""
 
-    async def finish_runs(self, seconds: float) -> bool: ...
+    def hold_runs_back(self) -> None: ...
 
     def allow_runs(self) -> None: ...
 
@@ -84,7 +84,7 @@ class Drain:
             self._begun.put_nowait(self._wait)
         self._wait.limit_seconds = limit_seconds
         self._wait.last_wanted = now
-        await self._hold_runs_back()
+        self._hold_runs_back()
         return self.reason
 
     async def before_exit(self) -> None:
@@ -93,7 +93,7 @@ class Drain:
         A hold ends the wait: `stop-service` has waited already, and a restore is about to replace the run's data.
         """
         self._is_stopping = True
-        await self._hold_runs_back()  # A slot that started while the workers stop would be lost.
+        self._hold_runs_back()  # A slot that started while the workers stop would be lost.
         limit_seconds = _HURRIED_SECONDS if stop_timeout.is_fixed() else STOP_SECONDS
         while self._runs() and not hold.is_held(self._state_dir) and (reason := await self.request(limit_seconds)):
             await stop_timeout.extend(reason, _POLL_SECONDS)
@@ -130,7 +130,7 @@ class Drain:
         """Return when the drain is no longer wanted."""
         previous = None
         while self._loop.time() < wait.last_wanted + _LINGER_SECONDS:
-            await self._hold_runs_back()  # The job-manager may have restarted.
+            self._hold_runs_back()  # The job-manager may have restarted.
             reason = self.reason
             if reason not in (None, previous):
                 log.info("a stop is %s", reason)
@@ -143,9 +143,9 @@ class Drain:
             previous = reason
             await asyncio.sleep(_POLL_SECONDS)
 
-    async def _hold_runs_back(self) -> None:
+    def _hold_runs_back(self) -> None:
         if (jobs := self._jobs()) is not None:
-            await jobs.finish_runs(0)
+            jobs.hold_runs_back()
 
     def _runs(self) -> list[str]:
         return [] if (jobs := self._jobs()) is None else jobs.runs_in_progress()

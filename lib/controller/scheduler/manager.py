@@ -51,7 +51,6 @@ _IDLE_POLL_SECONDS: Final = 1.0
 _UNPACK_AGAIN_SECONDS: Final = 5.0
 # How long the others leave a job to the target of a move. The old holder may need four seconds to stop it.
 _MOVE_SECONDS = 8.0
-_FINISH_POLL_SECONDS: Final = 0.1
 _MAX_STATUS_CHARACTERS: Final = 300
 _UNPACKING: Final = "its package is being unpacked"
 _PROXY: Final = tuple(form for name in ("http", "https", "no") for form in (f"{name}_proxy", f"{name}_proxy".upper()))
@@ -137,8 +136,8 @@ class JobManager:
         if confirmed:
             self._wake.set()
 
-    async def finish_runs(self, seconds: float) -> bool:
-        """Start no further scheduled run here, and return whether those in progress have ended within `seconds`.
+    def hold_runs_back(self) -> None:
+        """Start no further scheduled run here.
 
         Each scheduled job goes to another controller as soon as it is idle. This stops no process.
         """
@@ -147,16 +146,9 @@ class JobManager:
         self._is_finishing = True
         for running in self._running.values():
             running.assignment.is_leaving |= running.assignment.setup.definition.is_scheduled
-        loop = asyncio.get_running_loop()
-        deadline = loop.time() + seconds
-        while self.runs_in_progress():
-            if loop.time() >= deadline:
-                return False
-            await asyncio.sleep(_FINISH_POLL_SECONDS)
-        return True
 
     def allow_runs(self) -> None:
-        """Undo `finish_runs`."""
+        """Undo `hold_runs_back`."""
         self._is_finishing = False
         self._wake.set()
 

@@ -27,7 +27,7 @@ class Controller:
     def seconds(self):
         return asyncio.get_running_loop().time() - self._began
 
-    async def finish_runs(self, _seconds):
+    def hold_runs_back(self):
         self.starts_runs = False
 
     def allow_runs(self):
