@@ -35,6 +35,8 @@ class Sqlite3Rules(Connection):
     @exclusive
     def _finish(self, verb: str) -> None:
         if self._autocommit is False:
+            if verb == "COMMIT":
+                self._transactions.check_last_commit()
             if not self._must_begin:
                 self._require_transaction(verb)
             self._must_begin = True
@@ -48,7 +50,9 @@ class Sqlite3Rules(Connection):
 
     def _begin_next(self) -> None:
         if self._must_begin and not self.in_transaction:
+            failed = self._session.transaction.commit_error
             self._begin("BEGIN")
+            self._session.transaction.commit_error = failed  # A query must not make the next commit report success.
         self._must_begin = False
 
     def _begin(self, sql: str) -> None:

@@ -99,7 +99,12 @@ class Transactions:
                 raise
             transaction.commit_error = None
             self.note_ended()
-        elif (failed := transaction.commit_error) is not None:
+        else:
+            self.check_last_commit()
+
+    def check_last_commit(self) -> None:
+        """Raise the error of a failed commit again, unless the program has moved on from it."""
+        if (failed := self._session.transaction.commit_error) is not None:
             message = f"the last commit has failed and has ended its transaction, so call rollback(): {failed}"
             raise type(failed)(message, code=failed.code)
 

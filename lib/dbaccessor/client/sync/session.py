@@ -153,7 +153,8 @@ class Session:
             finish(connection.ask(_STILL_LOCKS, wire.Result, self._limits.wait_seconds))
             return finish(connection.is_in_transaction(deadline_seconds=self._limits.wait_seconds))
         except errors.DbAccessorError:
-            return False
+            connection.close()
+            return True  # The program expects that, so its next statement must replay the transaction, or fail.
 
     def _end_snapshot(self) -> None:
         if self._snapshot is not None:

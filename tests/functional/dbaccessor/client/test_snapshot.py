@@ -12,7 +12,9 @@ import dbaccessor
 from clusters.embedded_members import Members
 from dbaccessor import dbapi
 from dbaccessor.client.core import journal
+from dbaccessor.client.sync import session
 from dbaccessor.client.sync.connection import finish
+from dbaccessor.dqlite.protocol import wire
 from dbaccessor.dqlite.workarounds import reader_gate
 from injection.lost_requests import MARK
 from injection.lost_requests import lose as lose
@@ -151,6 +153,35 @@ def test_a_replay_checks_what_the_snapshot_had_read(reader, other, lose):
         reader.commit()
 
     assert count(other) == 1
+
+
+def test_a_transaction_that_is_lost_after_a_refused_commit_is_replayed(connect, other, lose):
+    db = connect(foreign_keys=True)
+    db.execute("CREATE TABLE node (id INTEGER PRIMARY KEY, parent REFERENCES node DEFERRABLE INITIALLY DEFERRED)")
+    db.executescript("BEGIN; INSERT INTO node VALUES (1, 2)")
+    lost = lose(wire.encode(session._STILL_LOCKS), arrives=False)
+
+    with pytest.raises(sqlite3.IntegrityError):
+        db.commit()
+    db.execute("INSERT INTO node VALUES (2, NULL)")
+    db.commit()
+
+    assert lost
+    assert other.execute("SELECT id FROM node").fetchall() == [(1,), (2,)]
+
+
+def test_a_query_does_not_hide_a_failed_commit_without_autocommit(connect, other, lose):
+    db = connect(autocommit=False)
+    db.execute(f"{ADD} RETURNING random()")
+    lose(MARK, arrives=False)
+
+    for _ in range(2):
+        with pytest.raises(dbapi.Unavailable, match="nothing was stored"):
+            db.commit()
+        assert count(db) == 0
+
+    db.rollback()
+    db.commit()
 
 
 def test_a_block_reads_under_the_write_lock(connect, other):
