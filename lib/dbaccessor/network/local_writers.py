@@ -42,9 +42,9 @@ class LocalWriter:
         # In this order, either the drain sees the transaction, or the transaction sees the drain.
         self.activity = Activity.READING if read_only else Activity.WRITING
         self.is_held = member in draining_nodes
-        while self.is_held and member in draining_nodes and asyncio.get_running_loop().time() < deadline:
+        clock = asyncio.get_running_loop().time
+        while self.is_held and member in draining_nodes and clock() < deadline:  # noqa: ASYNC110
             await asyncio.sleep(_POLL_SECONDS)
-            self.beat()
         self.is_held = False
 
     def resume(self) -> None:

@@ -147,12 +147,12 @@ class Database:
         try:
             with local_writers.writing() as route.writer:
                 await retry.Retries(route.deadline, self._is_closed).run(begin)
-                await route.writer.open(self._connector.own_name, route.deadline, read_only=read_only)
                 counters = self._counters.begin()
                 transaction = Transaction(
                     work, route, read_only=read_only, foreign_keys=work.foreign_keys, counters=counters
                 )
                 try:
+                    await route.writer.open(self._connector.own_name, route.deadline, read_only=read_only)
                     yield transaction
                     await transaction.commit()
                     if not read_only:

@@ -10,6 +10,7 @@ from dbaccessor.accessor import DbAccessor
 from dbaccessor.dqlite.protocol.wire_connection import SLOW_STATEMENT_SECONDS
 from dbaccessor.member.proxy import drain
 from dbaccessor.modes import Mode
+from dbaccessor.network import local_writers
 from dbaccessor.schema import Patch
 from plugins import library_version
 
@@ -81,6 +82,23 @@ def test_switchover_and_stop_wait_for_the_open_transaction(cluster):
         await check_transaction_survives(second, second._running.commands.stop, third, first)
 
     on_three(cluster, play)
+
+
+def test_transaction_that_is_cancelled_while_it_waits_frees_the_write_lock(cluster):
+    async def run():
+        cluster.mode = Mode.IN_PROCESS
+        cluster.configure([0])
+        async with DbAccessor(cluster.state_dir(0)) as member:
+            await member.create_database("shop", [TABLE])
+            shop = member.database("shop")
+            async with member._running.commands.drain.drained():
+                waiting = asyncio.create_task(shop.run(lambda tx: tx.execute(INSERT)))
+                await until(lambda: any(writer.is_held for writer in local_writers.writers))
+                waiting.cancel()
+                await asyncio.wait({waiting})
+            assert (await shop.execute(INSERT, deadline_seconds=5)).last_insert_id == 1
+
+    asyncio.run(run())
 
 
 @pytest.mark.long
