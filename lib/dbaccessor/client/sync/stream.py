@@ -6,6 +6,7 @@ A socket with a timeout raises TimeoutError, and so do many signal handlers. Thi
 from __future__ import annotations
 
 import errno
+import os
 import select
 import socket
 import ssl
@@ -28,13 +29,21 @@ class Stream:
         connected.setblocking(False)
         self._socket = connected
         self._descriptor = connected.fileno()
+        self._pid = os.getpid()
         # `poll` does not see the bytes that TLS has decrypted already.
         self._count_decrypted = getattr(connected, "pending", int)
         # The program may have restored the default action of SIGPIPE. TLS takes no flags.
         self._send_flags = 0 if hasattr(connected, "pending") else socket.MSG_NOSIGNAL
 
     def close(self) -> None:
-        self._socket.close()
+        """End the connection, even if a forked child has inherited the socket. In a child, close only its copy."""
+        try:
+            if self._pid == os.getpid():
+                self._socket.shutdown(socket.SHUT_WR)
+        except OSError as error:  # The connection has ended already.
+            interruptions.pass_on(error)
+        finally:
+            self._socket.close()
 
     def send(self, data: bytes | memoryview, seconds: float) -> int:
         """Return how many bytes were sent, 0 if there was no room in time. TLS then needs the same bytes again."""

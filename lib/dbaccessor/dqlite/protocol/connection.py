@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import os
+import socket
 from collections.abc import Callable
 from typing import cast
 
@@ -47,6 +49,8 @@ class Connection(BaseConnection):
         self.on_slow: Callable[[], None] = lambda: None
         self._deadline_seconds = deadline_seconds
         self._writer = writer
+        self._socket = writer.get_extra_info("socket")
+        self._pid = os.getpid()
         self._inbox = Inbox(reader, cast(asyncio.Transport, writer.transport))
         self._loop = asyncio.get_running_loop()
         self._reservation = asyncio.Semaphore(1)  # Not a Lock: this `locked()` also stays true while tasks are queued.
@@ -84,6 +88,9 @@ class Connection(BaseConnection):
         if self.querying or self.queries_behind:
             draining.leave(self._writer)
         else:
+            if self._socket is not None and self._pid == os.getpid():
+                with contextlib.suppress(OSError):  # A forked child's copy of the socket must not keep the write lock.
+                    self._socket.shutdown(socket.SHUT_WR)
             # Abort, because the transport's close() waits until all bytes are sent: for ever, if the node is frozen.
             transports.abort(self._writer.transport)
         interrupts.abandon(self._token, self._loop)  # If the node is in another process, its proxy does this.

@@ -1,6 +1,8 @@
 """A program holds the GIL within its transaction, while another one waits for the write lock."""
 
+import asyncio
 import contextlib
+import gc
 import json
 import signal
 import subprocess
@@ -50,6 +52,11 @@ def busy(*words, **arguments):
             program.kill()
 
 
+def child_that_inherits(descriptor):
+    """It keeps the socket open, as a worker of `multiprocessing` does."""
+    return subprocess.Popen(["cat"], stdin=subprocess.PIPE, pass_fds=[descriptor])
+
+
 def outcome(program):
     return program.communicate("\n", timeout=60)[0].strip()
 
@@ -97,6 +104,29 @@ def test_program_that_has_closed_its_client_is_not_busy(served):
 
     with pytest.raises(dbapi.Unavailable, match=LOST):
         db.commit()
+
+
+def test_forked_child_does_not_keep_the_lock_of_a_dropped_connection(served):
+    db = dbaccessor.connect(directory(served))
+    db.execute(busy_writer.INSERT)
+
+    with child_that_inherits(db._session.transaction.work.connection._stream._descriptor):
+        del db
+        gc.collect()
+        write(served, timeout=3)
+
+
+def test_forked_child_does_not_keep_the_lock_of_a_cancelled_transaction(served):
+    async def run():
+        async with await dbaccessor.connect_async(directory(served)) as database:
+            with contextlib.ExitStack() as stack:
+                with contextlib.suppress(asyncio.CancelledError):
+                    async with database.transaction() as tx:
+                        stack.enter_context(child_that_inherits(tx._work.connection.descriptor()))
+                        raise asyncio.CancelledError
+                await asyncio.to_thread(write, served, timeout=3)
+
+    asyncio.run(run())
 
 
 def test_program_that_stays_busy_loses_its_transaction_after_idle_seconds(served):
