@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import functools
 import inspect
+import os
 import sqlite3
 import sys
 import threading
@@ -85,7 +86,8 @@ def redirect(
 
 
 def _new_target(name: files.FileName, arguments: dict[str, Any], others: list[files.Target]) -> files.Target:
-    path = files.parse(name).path
+    # sqlite3 does not expand "~", but libraries such as diskcache do. `Path` would also change a URI.
+    path = files.parse(os.path.expanduser(name)).path  # noqa: PTH111
     database = arguments["database"]
     if path is None or path.is_dir():
         raise exceptions.ProgrammingError(f"{name!r} is not a file: give the path that the library opens with sqlite3")

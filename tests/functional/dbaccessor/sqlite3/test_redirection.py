@@ -40,6 +40,13 @@ def test_each_spelling_of_the_file_is_redirected(empty, tmp_path):
     assert not file.exists()
 
 
+def test_a_tilde_means_the_home_directory(empty, tmp_path, monkeypatch):
+    monkeypatch.setenv("HOME", str(tmp_path))
+
+    with redirect("~/app.db", **empty):
+        assert is_replicated(sqlite3.connect(tmp_path / "app.db"))
+
+
 def test_other_files_stay_with_sqlite3(empty, monkeypatch):
     Path("folder").mkdir()
 
