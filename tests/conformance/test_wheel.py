@@ -27,7 +27,8 @@ KILLS = [("program", "member"), ("member", "program"), ("member",), ("program",)
 def venv(tmp_path):
     wheel = subprocess.check_output([ROOT / "scripts" / "wheel"], text=True).splitlines()[-1]
     subprocess.run([sys.executable, "-m", "venv", tmp_path / "venv"], check=True)
-    packages = [wheel, "fastapi", "uvicorn", "sqlalchemy[asyncio]", "alembic"]
+    # uvicorn runs on uvloop if that is installed, as it is with uvicorn[standard].
+    packages = [wheel, "fastapi", "uvicorn", "uvloop", "sqlalchemy[asyncio]", "alembic"]
     subprocess.run([tmp_path / "venv/bin/pip", "install", "-q", *packages], check=True)
     return tmp_path / "venv" / "bin"
 

@@ -18,6 +18,19 @@ def abort(transport: asyncio.WriteTransport) -> None:
         transport.abort()
 
 
+def stop_sending(descriptor: int) -> None:
+    """Shut down the sending half of a connection, also in processes that have inherited it. It may be closed already.
+
+    This takes a descriptor, because the sockets of uvloop's transports refuse `shutdown`.
+    """
+    with contextlib.suppress(OSError, ValueError):
+        borrowed = socket.socket(fileno=descriptor)
+        try:
+            borrowed.shutdown(socket.SHUT_WR)
+        finally:
+            borrowed.detach()
+
+
 def end_if_silent(stream: socket.socket, seconds: int) -> None:
     """Let the kernel end this TCP connection if the other machine is silent for this long."""
     stream.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)

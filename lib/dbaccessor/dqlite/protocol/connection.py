@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import os
-import socket
 from collections.abc import Callable
 from typing import cast
 
@@ -89,8 +88,7 @@ class Connection(BaseConnection):
             draining.leave(self._writer)
         else:
             if self._socket is not None and self._pid == os.getpid():
-                with contextlib.suppress(OSError):  # A forked child's copy of the socket must not keep the write lock.
-                    self._socket.shutdown(socket.SHUT_WR)
+                transports.stop_sending(self._socket.fileno())  # A forked child's copy must not keep the write lock.
             # Abort, because the transport's close() waits until all bytes are sent: for ever, if the node is frozen.
             transports.abort(self._writer.transport)
         interrupts.abandon(self._token, self._loop)  # If the node is in another process, its proxy does this.

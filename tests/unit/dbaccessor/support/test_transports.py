@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import socket
 from pathlib import Path
 
 from dbaccessor.network.tls.tls_contexts import Keyring
@@ -29,3 +30,16 @@ def test_a_tls_connection_that_was_closed_twice_can_be_aborted(tmp_path: Path):
             assert writer.is_closing()
 
     asyncio.run(story())
+
+
+def test_stop_sending_ends_the_stream_although_a_copy_is_open_and_keeps_the_descriptor():
+    ours, theirs = socket.socketpair()
+    with ours, theirs, ours.dup():
+        theirs.settimeout(5)
+
+        transports.stop_sending(ours.fileno())
+
+        assert theirs.recv(1) == b""
+        theirs.send(b"x")
+        assert ours.recv(1) == b"x"
+    transports.stop_sending(ours.fileno())
