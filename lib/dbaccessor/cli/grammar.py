@@ -61,7 +61,7 @@ def make_parser() -> argparse.ArgumentParser:
     status = add(
         "status",
         "Show the cluster's health and its members. The exit status is 0 if the cluster is healthy, 3 if it is"
-        " degraded, 4 if it has no quorum, and 5 if this member is not running.",
+        " degraded, 4 if it has no quorum, and 5 if this member is not running or is still starting.",
     )
     shell = add("sql", "Run SQL. Without a statement, read statements from the terminal or stdin.")
     shell.add_argument("statement", nargs="?", metavar="SQL", help="one or more statements")
@@ -228,7 +228,8 @@ def place_positionals(options: argparse.Namespace, rest: list[str]) -> str | Non
         return "the state directory is empty: give its path"
     if "named_directory" not in options:
         options.directory = options.state_dir or options.directory
-        return f"unrecognized arguments: {' '.join(rest)}" if rest else None
+        hint = "; separate the members with commas" if getattr(options, "members", None) else ""
+        return f"unrecognized arguments: {' '.join(rest)}{hint}" if rest else None
     if unknown := [word for word in rest if word.startswith("-")]:
         return f"unrecognized arguments: {' '.join(unknown)}"
     required = [name for name in _REQUIRED if name in options]
@@ -245,6 +246,8 @@ def place_positionals(options: argparse.Namespace, rest: list[str]) -> str | Non
     if leads and named and "more" not in options:
         return f"two directories are given, {named} and {words[0]}"
     if not (directory := words.pop(0) if leads else default):
+        if required and _is_directory(words[0]) and not getattr(options, "keep", None):
+            return f"{options.command} needs another argument after the directory {words[0]}: see --help"
         return f"give the member's state directory first, or set {DIRECTORY_VARIABLE}"
     if words[len(names) :] and "more" not in options:
         return f"unrecognized arguments: {' '.join(words[len(names) :])}"

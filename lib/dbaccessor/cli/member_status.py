@@ -59,5 +59,6 @@ def why_no_answer(directory: Path, error: Exception) -> str:
     if not directory.exists():
         return f"no member answers in {directory}, which does not exist: give the member's state directory"
     state = member_client.ask(directory)  # A member has no status document before it knows its cluster.
-    reason = state.waits_for if state and state.waits_for else "it does not run; start the service"
-    return f"no member answers in {directory}: {reason}"
+    if state is not None and state.waits_for:
+        return f"the member in {directory} runs, but has no status yet: {state.waits_for}"
+    return f"no member answers in {directory}: it does not run; start the service"

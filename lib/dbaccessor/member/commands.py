@@ -234,7 +234,7 @@ class Commands:
         fit = {i: m for i, m in members.items() if m.role is Role.VOTER and m.dqlite_id in healthy}
         if successor is None or successor not in fit.values():
             choices = ", ".join(units.get(i, i) for i in natural_order.sort(fit))
-            return Outcome(False, f"{target} is no sound voter of this cluster; choose one of {choices}")
+            return Outcome(False, f"{target} is not a healthy voter of this cluster; choose one of {choices}")
         async with self.drain.drained() if view.leading else drain.drained_leader(self.connector.dialer, view.leader):
             deadline = asyncio.get_running_loop().time() + _TIMEOUT_SECONDS
             with closing(await self.connector.to_member(view.leader, deadline=deadline)) as connection:

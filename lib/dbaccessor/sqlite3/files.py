@@ -40,11 +40,13 @@ class Target:
         if not self.is_checked and _has_data(self.path) and not _lists_anything(connect()):
             database = self.arguments["database"]
             directory = self.arguments.get("directory") or "DIRECTORY"
+            dump = shlex.join(["sqlite3", str(self.path), ".dump"])
+            load = shlex.join(["dbaccessor", "sql", str(directory), "--database", database, "--write"])
             command = shlex.join(["dbaccessor", "import", str(directory), str(self.path), "--database", database])
             raise exceptions.OperationalError(
-                f"{self.path} has data, but the cluster's database {database} is empty. To replace all of the cluster's"
-                f" data with the file, stop every member, and run `{command} --put-aside`. To keep its other databases,"
-                " pipe sqlite3's .dump into `dbaccessor sql --write`. To start empty, move the file away"
+                f"{self.path} has data, but the cluster's database {database} is empty. To load the file while a"
+                f" member runs, run `{dump} | {load}`. To replace all of the cluster's data with the file, stop every"
+                f" member, and run `{command} --put-aside`. To start empty, move the file away"
             )
         self.is_checked = True
 

@@ -180,7 +180,7 @@ def parse(directory: Location | None, address: str | None, members: Members, **o
         state_dir,
         own,
         tuple(sorted(addresses.items())),
-        secret=_private_path("secret", options.get("secret"), _MAKE_SECRET),
+        secret=_private_path("secret", options.get("secret"), f"correct it; only for a new cluster, {_MAKE_SECRET}"),
         tls=_private_path("tls", options.get("tls"), _MAKE_CLIENT, must_exist=False),
         port=port,
         cluster=cluster or (DEFAULT_CLUSTER if own else None),

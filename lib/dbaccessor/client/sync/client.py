@@ -37,6 +37,10 @@ _ASK_SECONDS = 0.5
 _CREATION_PAUSE_SECONDS = 0.1
 _CLOSED = "this process has closed its connections to the cluster"
 
+_HOW_TO_CREATE = (
+    "check its name. A client creates none: add it to --database of one `dbaccessor serve` and restart that,"
+    " or connect to it with a member's `address`"
+)
 _T = TypeVar("_T")
 
 
@@ -95,7 +99,10 @@ class Client:
                     problem = f"the member has not created the database {database!r} yet"
                     raise errors.NotReady(f"{problem}: `dbaccessor ready` says why") from error
                 await asyncio.sleep(_CREATION_PAUSE_SECONDS)
-            await self.databases.require(database, deadline)
+            try:
+                await self.databases.require(database, deadline)
+            except errors.NoDatabase:
+                raise errors.NoDatabase(f"there is no database {database!r}: {_HOW_TO_CREATE}") from None
 
     def submit(self, work: Callable[[], Awaitable[_T]]) -> Future[_T]:
         """Run `work` on the client's event loop. It must have a deadline."""

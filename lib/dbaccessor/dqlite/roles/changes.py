@@ -112,7 +112,7 @@ def _fill_voters(cluster: Sequence[MemberHealth]) -> Assign | Wait | None:
     if ready := _with_health(standbys, Health.HEALTHY):
         domains = Counter(voter.domain for voter in staying)
         chosen = min(ready, key=lambda s: domains[s.domain])
-        return Assign(chosen.member, Role.VOTER, f"only {len(staying)} of {quorum.VOTERS} voters are sound")
+        return Assign(chosen.member, Role.VOTER, f"only {len(staying)} of {quorum.VOTERS} voters are healthy")
     unsure = _with_health(standbys, Health.UNSURE)
     return _catching_up(unsure) if unsure else None
 

@@ -21,7 +21,7 @@ from dbaccessor.member import node_rows
 from dbaccessor.member.leader.change_gate import ChangeGate
 from dbaccessor.member.leader.local_leader import Leading, LocalLeader
 from dbaccessor.member.roster import Roster
-from dbaccessor.modes import Rule
+from dbaccessor.modes import Mode, Rule
 from dbaccessor.network.handshake import MembershipRequest, Outcome
 from dbaccessor.state.identity import controller_of
 
@@ -99,6 +99,8 @@ class Membership:
         is_unit = conf.has_rule(Rule.CERTIFICATE_PERMITS_JOIN) and conf.tls == "required" and request.address
         if request.operation == "join" and controller_id not in conf.db_bind_addresses and not is_unit:
             missing = f"has no address of controller {controller_id} yet"
+            if conf.mode is Mode.STANDALONE:
+                missing += "; run dbaccessor add-member or replace-member on a member of the cluster"
             return Outcome(False, f"the leader's configuration (generation {conf.generation}) {missing}")
         return leading
 

@@ -48,6 +48,11 @@ _IDLE_SECONDS = 4.0
 # A killed process may release its lock a moment before its port.
 _PORT_SECONDS = 2.0
 _PORT_REMEDY = "give an address of this machine, and a `port` that no other cluster or program uses there"
+# A secret suggests several machines. But a variable that a shell has dropped looks like one that was never set.
+_ALONE = (
+    "this member bootstraps a new cluster alone, because `members` lists no other member. If it should join others,"
+    " stop it, move %s away, and start it with all members in `members`"
+)
 _RENEWAL_SECONDS = 24 * 3600.0
 _STOP_SECONDS = 40.0
 
@@ -210,6 +215,8 @@ class Member:
         found = await bootstrap.may_bootstrap(self._settings, self._state_dir, self._record_wait)
         heard = await bootstrap.hear_cluster(self._settings, self._record_wait) if found else None
         member_conf.write(self._settings, self._state_dir, found=found and heard is None, news=heard)
+        if found and heard is None and len(self._settings.members) == 1 and self._settings.secret is not None:
+            log.warning(_ALONE, self._state_dir)
         self._wait = ""
         process.prepare()
         watchdog.enable()

@@ -31,7 +31,7 @@ def lasting_obstacle(is_wanted: bool, members: Sequence[Member], local_id: int |
     if not is_wanted:
         return OFF
     if platform.machine() != "x86_64":
-        return f"they are not proven on the processor {platform.machine()}"
+        return f"they are not tested on the processor {platform.machine()}"
     if 0 < (voters := sum(member.role is Role.VOTER for member in members)) < MIN_VOTERS:
         return f"they need {MIN_VOTERS} voters, and the cluster has {voters}"
     if any(member.dqlite_id == local_id and member.role is Role.SPARE for member in members):

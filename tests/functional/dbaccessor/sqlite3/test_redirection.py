@@ -81,7 +81,8 @@ def test_a_file_with_data_needs_an_import_while_the_cluster_has_none(empty):
     run("app.db", "CREATE TABLE t (a)")
 
     with redirect("app.db", **empty):
-        with pytest.raises(sqlite3.OperationalError, match=r"dbaccessor import DIRECTORY \S+/app.db --database main"):
+        remedies = r"\.dump \| dbaccessor sql DIRECTORY --database main .* import DIRECTORY \S+/app.db --database main"
+        with pytest.raises(sqlite3.OperationalError, match=remedies):
             sqlite3.connect("app.db")
         with contextlib.closing(dbapi.connect(**empty)) as db:
             db.executescript("CREATE TABLE t (a)")

@@ -168,7 +168,7 @@ def test_a_leader_without_its_voters_answers_no_read(members, monkeypatch):
         ({"address": "tcp://db1"}, "`address` has a URL"),
         ({"address": "0.0.0.0"}, "names no machine"),
         ({"directory": None}, "needs a directory"),
-        ({"secret": "/nonexistent"}, "does not exist: make one with"),
+        ({"secret": "/nonexistent"}, "does not exist: correct it; only for a new cluster, make one with"),
         ({"secret": __file__}, "is damaged"),
         ({"secret": None, "address": "10.0.0.1", "members": "10.0.0.1, 10.0.0.2"}, "need TLS and a secret"),
         ({"address": None}, "for a client, only directory or only members"),

@@ -10,7 +10,7 @@ import urllib.request
 import pytest
 
 import dbaccessor
-from dbaccessor import conf, dbapi, ownconf
+from dbaccessor import authority, conf, dbapi, ownconf
 from dbaccessor.cli import entry_point
 from dbaccessor.standalone import wait_warnings
 from plugins import member_processes
@@ -210,6 +210,19 @@ def test_serve_warns_of_a_split(serve, tmp_path):
 
 
 @pytest.mark.long
+def test_serve_with_a_secret_warns_once_that_it_bootstraps_alone(serve, tmp_path):
+    authority.found(tmp_path / "secret")
+
+    for _ in range(2):
+        member = serve(tmp_path / "a", "--address", NETWORK + "1", "--secret", tmp_path / "secret" / "authority.json")
+        until(lambda: is_ready(tmp_path / "a"))
+        member.terminate()
+        member.wait()
+
+    assert (tmp_path / "said").read_text().count("bootstraps a new cluster alone") == 1
+
+
+@pytest.mark.long
 def test_serve_warns_of_another_members_data(serve, tmp_path):
     (tmp_path / "empty.sqlite").touch()
     assert entry_point.main(["import", str(tmp_path / "b"), str(tmp_path / "empty.sqlite"), "--member", "a"]) == 0
@@ -221,7 +234,7 @@ def test_serve_warns_of_another_members_data(serve, tmp_path):
 
 
 @pytest.mark.long
-def test_connect_warns_while_it_waits_and_a_client_gets_the_cause(serve, tmp_path, monkeypatch, caplog):
+def test_connect_warns_while_it_waits_and_a_client_gets_the_cause(serve, tmp_path, monkeypatch, caplog, capsys):
     monkeypatch.setattr(wait_warnings, "QUIET_SECONDS", 0)
 
     def has_warned():
@@ -233,6 +246,8 @@ def test_connect_warns_while_it_waits_and_a_client_gets_the_cause(serve, tmp_pat
 
     with pytest.raises(dbapi.Unavailable, match=r"is in no cluster yet.*all others answer"):
         dbaccessor.connect(tmp_path / "a")
+    assert entry_point.main(["status", str(tmp_path / "a")]) == 5
+    assert "runs, but has no status yet" in capsys.readouterr().err
 
 
 def test_a_client_waits_for_the_database_that_serve_creates(serve, tmp_path):
@@ -240,7 +255,7 @@ def test_a_client_waits_for_the_database_that_serve_creates(serve, tmp_path):
     until((tmp_path / "a" / conf.FILE_NAME).exists)
 
     assert dbaccessor.connect(tmp_path / "a", wait_seconds=60).execute("SELECT 1").scalar() == 1
-    with pytest.raises(dbapi.Error, match="there is no database 'typo'"):
+    with pytest.raises(dbapi.Error, match="there is no database 'typo'.* add it to --database"):
         dbaccessor.connect(tmp_path / "a", database="typo").execute("SELECT 1")
 
 

@@ -11,6 +11,7 @@ import msgspec
 import pytest
 
 from dbaccessor import errors
+from dbaccessor.conf import Changes
 from dbaccessor.dqlite import quorum as cluster
 from dbaccessor.dqlite.protocol.connection import Member, Role
 from dbaccessor.member.leader.membership import Membership, removal_problem
@@ -118,6 +119,13 @@ def test_departed_or_unlisted_joiner_and_non_leader_are_refused():
     leader.leads = False
     assert "does not lead" in play(leader, lambda made: made.handle(request("leave", 1))).reason
     assert leader.requests == []
+
+
+def test_unlisted_standalone_joiner_is_told_the_command_that_lets_it_in():
+    leader = Leader([named(0)])
+    leader.conf = msgspec.structs.replace(CONF, db_bind_addresses={"0": "10.0.0.10"}, application="", changes=Changes())
+
+    assert "dbaccessor add-member" in play(leader, lambda made: made.handle(request("join", 2))).reason
 
 
 @pytest.mark.parametrize(
