@@ -274,7 +274,9 @@ run-job:
     slot:
       type: string
       default: ""
-      description: A past slot, as `list-job-runs` shows it, such as 2026-05-04T03:30:00Z. By default, the run has none.
+      description: |
+        A past slot, as `list-job-runs` shows it, such as 2026-05-04T03:30:00Z. It needs the Z for UTC, or an offset.
+        By default, the run has no slot.
     force:
       type: boolean
       default: false

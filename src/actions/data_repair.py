@@ -34,8 +34,9 @@ def restore(unit: str, file: str, *, new_cluster: bool, apply: bool, log: Callab
     plan = hactl_process.run([*words, "--dry-run"], [file], log)
     saved = plan["archive"]
     workers = ", ".join(plan.get("workers", ()))
+    careful = f"every unit will run the backup's packages, and any manifolds in them as root: {workers}"
     return {
-        **({"careful": f"every unit will run the backup's workers as root: {workers}"} if workers else {}),
+        **({"careful": careful} if workers else {}),
         "would-do": f"replace the data of all units with {len(saved['databases'])} databases from {file}",
         "lost": f"everything that was written after {saved['made']}",
         "next": _again(unit, "restore-backup", {"new-cluster": new_cluster, "file": file}),

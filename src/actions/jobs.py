@@ -11,7 +11,7 @@ import hactl_process
 from actions import parameters, results
 from controller.unit.failure import Failure
 
-_DETAILS = ("reason", "holder", "last-success", "last-failure", "last-error", "next-run")
+_DETAILS = ("reason", "holder", "running-since", "last-success", "last-failure", "last-error", "next-run")
 _RUN_DETAILS = ("model", "attempt", "unit", "started", "ended", "reason")
 
 

@@ -28,7 +28,7 @@ def against_refresh(status: Status | str, units: Mapping[str, UnitBag]) -> list[
         elif not bag.code:
             problems.append(f"{unit} is stopped on purpose, or has not started yet: juju run {unit} start-service")
         elif bag.serves_with != bag.code:
-            problems.append(f"{unit} has not restarted since the last refresh: see its status")
+            problems.append(f"{unit} has not restarted since the last refresh or change of an option: see its status")
     return problems
 
 

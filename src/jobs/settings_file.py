@@ -50,7 +50,9 @@ def _secrets(model: ops.Model) -> dict[str, str]:
         content = model.get_secret(id=uri).get_content(refresh=True)
     except ops.ModelError:  # Juju's versions disagree on the error for a secret that is missing, or not granted.
         raise settings.Invalid(
-            f"option {SECRETS} names a secret that is gone or not granted: juju grant-secret {uri} {model.app.name};"
-            f" jobs keep their old secrets until then, or until: juju config {model.app.name} --reset {SECRETS}"
+            # The remedy comes first, because `juju status` cuts a long message.
+            f"{SECRETS}: run juju grant-secret {uri} {model.app.name}; the unit notices at its next hook (the secret is"
+            " gone or not granted); jobs keep their old secrets until then, or until:"
+            f" juju config {model.app.name} --reset {SECRETS}"
         ) from None
     return {key: settings.secret_text(key, value) for key, value in content.items()}

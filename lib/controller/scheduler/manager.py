@@ -209,7 +209,8 @@ class JobManager:
         if not record.needs_holder:
             return ("stopping" if holder else "paused"), ""
         if not holder and isinstance(setup := self._setups[job.name], str):
-            return "waiting", setup
+            # Unpacking ends by itself, so `move-job` must keep waiting.
+            return ("moving" if record.move is not None and setup == _UNPACKING else "waiting"), setup
         if record.move is not None and holder != record.move.to:
             if holder and record.running is not None and definition.is_scheduled:
                 return "moving", f"to controller {record.move.to}, when the run in progress has ended"

@@ -27,7 +27,7 @@ PAUSED: Final = "the job was paused"
 RESTORED: Final = "the cluster was restored or rebuilt, so it is unknown whether a run has started"
 RESCHEDULED: Final = "the schedule was changed or removed before the run could start"
 BUSY: Final = "an earlier run was still in progress, or was being retried"
-LATE: Final = "no controller could start the job in time, or the clock was set forward"
+LATE: Final = "no controller could start the job in time, a setting was missing, or the clock was set forward"
 RAN_EARLY: Final = "the slot has already run, under a clock that was ahead"
 
 _OF_JOB: Final = "name = ? AND model = ?"
@@ -149,13 +149,20 @@ async def _add_skipped(tx: Transaction, job: JobId, definition: Definition, befo
         elif before.epoch != after.epoch:
             reason = RESTORED if before.epoch else LATE
         elif has_started or ran_early:
-            was_busy = before.last is not None and before.last.time >= first and before.last.error != records.LOST
-            reason = BUSY if was_busy else LATE
+            reason = BUSY if _has_blocked(before.last, first, after.cursor) else LATE
         else:
             reason = RESCHEDULED
         await _add(tx, job, "skipped", reason == BUSY, slot=first, last_slot=last, reason=reason)
     if ran_early:
         await _add(tx, job, "skipped", True, slot=after.cursor, last_slot=after.cursor, reason=RAN_EARLY)
+
+
+def _has_blocked(ended: Ended | None, first_skipped: float, next_slot: float) -> bool:
+    """Return whether this run, or the wait before its retry, has kept slots from starting."""
+    if ended is None or ended.time < first_skipped or ended.error == records.LOST:
+        return False
+    is_retry = ended.run.attempt > 1 and not ended.run.request
+    return is_retry or ended.run.time < next_slot
 
 
 async def _withdraw_skipped(tx: Transaction, job: JobId, definition: Definition, cursor: float) -> None:

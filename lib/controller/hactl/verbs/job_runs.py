@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import enum
+import math
 import secrets
 import time
 from collections.abc import Iterator
@@ -21,6 +22,8 @@ from controller.unit.failure import NO_QUORUM, UNREACHABLE, Failure
 from dbaccessor.cli import interrupts
 
 _POLL_SECONDS = 0.5
+# A new holder needs a moment for its lease, which is not worth a warning.
+_QUIET_SECONDS = 3.0
 
 
 class Outcome(enum.StrEnum):
@@ -97,9 +100,13 @@ def run_job(
 
 
 def _await_run(state_dir: Path, job: JobStatus, deadline: float) -> RunStatus:
+    explain_at = min(deadline, time.monotonic() + _QUIET_SECONDS)
     while True:
         try:
             found = _runs(state_dir, name=job.name, model=job.model, request=job.request)
+            if found and found[0].outcome == "requested" and time.monotonic() >= explain_at:
+                explain_at = math.inf
+                _explain_wait(state_dir, job)
         except Failure as error:
             if error.code not in (NO_QUORUM, UNREACHABLE):
                 raise
@@ -115,6 +122,14 @@ def _await_run(state_dir: Path, job: JobStatus, deadline: float) -> RunStatus:
             remedy = f"it is not cancelled, so see `hactl job-runs {job.name}` later"
             raise Failure(f"the timeout has passed, and the run of job {job.name} {state}: {remedy}")
         time.sleep(_POLL_SECONDS)
+
+
+def _explain_wait(state_dir: Path, job: JobStatus) -> None:
+    for status in jobs.ask(state_dir, "/jobs", name=job.name, model=job.model):
+        if status.state == "waiting":
+            output.warn(f"the run of job {job.name} waits: {status.reason}")
+        elif status.running_since:
+            output.warn(f"job {job.name} has a run in progress since {status.running_since}")
 
 
 def _runs(state_dir: Path, **document: Any) -> list[RunStatus]:

@@ -166,12 +166,14 @@ def try_job(
 
 
 def parse_slot(text: str) -> datetime.datetime:
-    """Return the time that the operator has typed. Without an offset it is in UTC, like all times that hactl prints."""
+    """Return the time that the operator has typed. It needs an offset, because a job's time zone may not be UTC."""
     try:
         slot = datetime.datetime.fromisoformat(text.strip())
     except ValueError:
         raise Failure(f"the slot {text!r} is not a time: write it like 2026-05-04T03:30:00Z", USAGE) from None
-    return slot if slot.tzinfo else slot.replace(tzinfo=datetime.UTC)
+    if slot.tzinfo is None:
+        raise Failure(f"the slot {text!r} has no time zone: write {slot.isoformat()}Z for UTC, or add an offset", USAGE)
+    return slot
 
 
 def _load(target: str) -> Job:
@@ -248,5 +250,9 @@ def _lines(found: list[JobStatus]) -> Iterator[str]:
     head = ("JOB", "MODEL", "SCHEDULE", "STATE", "HOLDER", "LAST SUCCESS", "LAST FAILURE", "NEXT RUN")
     rows = ((j.name, j.model, j.schedule, j.state, j.holder, j.last_success, j.last_failure, j.next_run) for j in found)
     yield from columns(head, ([cell or "-" for cell in row] for row in rows))
-    reasons = [f"{job.name}{job.model and f' of model {job.model}'}: {job.reason}" for job in found if job.reason]
+    reasons = []
+    for job in found:
+        facts = [job.reason, job.running_since and f"running since {job.running_since}"]
+        if any(facts):
+            reasons.append(f"{job.name}{job.model and f' of model {job.model}'}: {'; '.join(filter(None, facts))}")
     yield from ["", *reasons] if reasons else []

@@ -44,8 +44,23 @@ def test_failed_slot_is_repeated_by_hand_while_the_job_is_paused(single):
     assert shown.count("sending 2020 with ***") == 2
     assert "not-a-real-token" not in str(single.rows("controller", "SELECT * FROM controller_job_run"))
     assert "has already succeeded" in single.hactl("run-job", "export", "--slot", SLOT).stderr
+    assert "has no time zone" in single.hactl("run-job", "export", "--slot", "2020-01-01 00:00").stderr
     assert "is not a time" in single.hactl("run-job", "export", "--slot", "yesterday").stderr
     single.wait(lambda: single.job("export")["state"] == "paused", "it stays paused")
+
+
+@pytest.mark.long
+def test_wait_for_a_run_names_the_missing_setting(single):
+    program = """
+        @job(cron="@yearly", secrets=["token"])
+        def upload(run):
+            pass
+    """
+    single.install("upload", "1", program)
+
+    waited = single.hactl("run-job", "upload", "--wait", "--timeout", 1)
+
+    assert "the run of job upload waits: token is not set" in waited.stderr
 
 
 @pytest.mark.long
@@ -68,6 +83,8 @@ def test_run_outlasts_a_setting_a_version_and_a_move_and_is_retried_after_a_cras
     impatient = cluster.hactl("run-job", "slow", "--wait", "--timeout", 1)
     cluster.request(0, "POST", "/jobs/move", 25, {"id": "move", "name": "slow", "to": str(second)})
     assert "has not started yet" in impatient.stderr
+    assert "has a run in progress since" in impatient.stderr
+    assert "running since" in cluster.hactl("jobs").stdout
     assert "when the run in progress has ended" in cluster.job("slow", first)["reason"]
     (cluster.root / "go-2").touch()
     (cluster.root / "go-1").touch()

@@ -116,7 +116,7 @@ def test_pre_refresh_check_lists_every_obstacle(machine: Machine):
 
     assert refused.value.message.split("; ") == [
         "controller 2 does not answer: revive it, or remove its unit",
-        f"{APP}/1 has not restarted since the last refresh: see its status",
+        f"{APP}/1 has not restarted since the last refresh or change of an option: see its status",
         f"{APP}/2 is stopped on purpose, or has not started yet: juju run {APP}/2 start-service",
     ]
     assert machine.context.action_results == {

@@ -127,7 +127,7 @@ def test_a_removed_unit_leaves_no_secret(machine: Machine):
 # Actions. tests/integration/test_jobs.py runs them with the real hactl.
 
 CENSUS = {
-    **dict.fromkeys(("model", "reason", "last-failure", "last-error", "next-run"), ""),
+    **dict.fromkeys(("model", "reason", "running-since", "last-failure", "last-error", "next-run"), ""),
     "name": "census",
     "schedule": "every 5 s",
     "state": "running",

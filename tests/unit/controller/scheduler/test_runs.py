@@ -65,6 +65,16 @@ def test_each_series_of_skipped_slots_is_one_row_with_its_reason():
     ]
 
 
+def test_requested_run_is_not_blamed_for_slots_that_passed_before_it_started():
+    job = ScheduledJob(HOURLY, 1)
+    job.request()
+    job.now = 2 * HOUR + 5
+    job.run(seconds=1)
+    job.run()
+
+    assert skipped(job) == [(1, 1, runs.LATE)]
+
+
 def test_routine_rows_do_not_push_out_the_first_failure_or_an_outage():
     job = ScheduledJob(HOURLY, 1)
     job.now = 5 * HOUR
