@@ -23,6 +23,7 @@ from dbaccessor.client.sync.connection import SyncConnection
 from dbaccessor.client.sync.route import SessionRoute
 from dbaccessor.client.sync.writer import ROLLBACK_SECONDS
 from dbaccessor.dqlite.protocol.calls import Call, Query
+from dbaccessor.dqlite.protocol.wire import Value
 from dbaccessor.dqlite.workarounds import reader_gate
 from dbaccessor.dqlite.workarounds.reader_gate import Verdict
 from dbaccessor.sql import marks, statements
@@ -36,9 +37,9 @@ _PAUSED: Final = "the leader lets no transaction begin to read until it has empt
 _CROWDED: Final = "too many transactions are reading on the leader: end them sooner, or use smaller pools"
 
 
-def _own_query(sql: str) -> Call:
+def _own_query(sql: str, values: tuple[Value, ...] = ()) -> Call:
     """Return a query that a program may not send."""
-    return Call(dataclasses.replace(statements.read("SELECT 1"), sql=sql), ())
+    return Call(dataclasses.replace(statements.read("SELECT 1"), sql=sql), values)
 
 
 LAST_COMMIT: Final = Query(marks.LAST_COMMIT)
@@ -112,6 +113,7 @@ class Snapshot:
             if is_new:
                 await self._restore(connection)
             outcome = await (self._run_confirmed if is_new else self._query)(connection, call)
+            takes_snapshot = self.has_read or await self._has_compiled(connection, call, outcome)
             goes_on = not isinstance(outcome, errors.Refused) or await self._goes_on(connection)
         except errors.LATER as error:
             if connection.is_late:
@@ -120,7 +122,7 @@ class Snapshot:
             raise
         if not goes_on:
             return outcome
-        if not self.has_read and isinstance(outcome, errors.Refused) and outcome.code == errors.ERROR:
+        if not takes_snapshot:
             self._connection = connection
             await self.end()  # As in SQLite, a query that does not compile takes no snapshot.
             return outcome
@@ -187,6 +189,13 @@ class Snapshot:
                 self._route.release(connection)
         self.close()
         return before is not None and before == after
+
+    async def _has_compiled(self, connection: SyncConnection, call: Call, outcome: Outcome) -> bool:
+        """Return whether the query has begun to run. SQLite has one code for wrong SQL and for a failed function."""
+        if not isinstance(outcome, errors.Refused) or outcome.code != errors.ERROR or not connection.usable:
+            return True
+        explained = await self._ask(connection, _own_query(f"EXPLAIN {call.sql}", call.params))
+        return not isinstance(explained, errors.Refused)
 
     async def _goes_on(self, connection: SyncConnection) -> bool:
         seconds = self._route.limits.wait_seconds

@@ -76,6 +76,18 @@ def test_an_outdated_snapshot_can_read_but_not_write(reader, other):
     assert count(reader) == 2
 
 
+def test_a_query_that_fails_takes_a_snapshot_only_if_it_compiles(connect, other):
+    has_run, is_wrong = connect(), connect()
+    for db, sql in (has_run, "SELECT json(? || n) FROM counter"), (is_wrong, "SELECT ?, nothing_ FROM counter"):
+        db.execute("BEGIN")
+        with pytest.raises(sqlite3.OperationalError, match=r"malformed JSON|no such column"):
+            db.execute(sql, ["{"])
+    other.execute(ADD)
+
+    assert_outdated(has_run)
+    assert count(is_wrong) == 1
+
+
 def test_a_pragma_after_a_refused_write_reads_the_snapshot(reader, other):
     version = reader.execute("PRAGMA data_version").fetchone()
     other.execute(ADD)
