@@ -38,8 +38,8 @@ _CREATION_PAUSE_SECONDS = 0.1
 _CLOSED = "this process has closed its connections to the cluster"
 
 _HOW_TO_CREATE = (
-    "check its name. A client creates none: add it to --database of one `dbaccessor serve` and restart that,"
-    " or connect to it with a member's `address`"
+    "check the name. Only a member creates a database, so add it to --database of one `dbaccessor serve` and restart"
+    " that member, or pass a member's `address` to connect"
 )
 _T = TypeVar("_T")
 

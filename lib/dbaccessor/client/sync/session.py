@@ -154,7 +154,8 @@ class Session:
             return finish(connection.is_in_transaction(deadline_seconds=self._limits.wait_seconds))
         except errors.DbAccessorError:
             connection.close()
-            return True  # The program expects that, so its next statement must replay the transaction, or fail.
+            # The program expects an open transaction, so its next statement must replay the transaction, or fail.
+            return True
 
     def _end_snapshot(self) -> None:
         if self._snapshot is not None:

@@ -214,8 +214,9 @@ class Member:
         self._listens = True
         found = await bootstrap.may_bootstrap(self._settings, self._state_dir, self._record_wait)
         heard = await bootstrap.hear_cluster(self._settings, self._record_wait) if found else None
-        member_conf.write(self._settings, self._state_dir, found=found and heard is None, news=heard)
-        if found and heard is None and len(self._settings.members) == 1 and self._settings.secret is not None:
+        bootstraps = found and heard is None
+        member_conf.write(self._settings, self._state_dir, found=bootstraps, news=heard)
+        if bootstraps and len(self._settings.members) == 1 and self._settings.secret is not None:
             log.warning(_ALONE, self._state_dir)
         self._wait = ""
         process.prepare()
