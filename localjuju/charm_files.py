@@ -17,8 +17,9 @@ import yaml
 
 from localjuju import storages
 
-# charmcraft copies these and nothing else from a source tree (its charm plugins; templates live under src/).
-_COPIED = ("src", "lib", "hooks", "LICENSE", "README.md", "icon.svg", "version")
+# charmcraft copies these from a source tree (its charm plugins; templates live under src/).
+# A tree may also bring `usr`, which charmcraft would fill from `stage-packages`.
+_COPIED = ("src", "lib", "usr", "hooks", "LICENSE", "README.md", "icon.svg", "version")
 _DISPATCH = """#!/bin/sh
 dispatch_path="$(dirname "$(realpath "$0")")"
 export PYTHONPATH="${dispatch_path}/lib:${dispatch_path}/src"
