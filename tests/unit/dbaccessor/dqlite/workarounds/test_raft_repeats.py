@@ -18,7 +18,7 @@ LOG = raft_messages.append_entries(3, 40_000, 40_000)
 
 
 def passed(data: bytes, *cuts: int) -> bytes:
-    repeats = Repeats(PAUSE, PATIENCE)
+    repeats = Repeats(PAUSE, PATIENCE, lambda: 0.0)
     ends = [0, *sorted(cuts), len(data)]
     return b"".join(protocol.join(repeats.without(memoryview(data)[a:b])) for a, b in itertools.pairwise(ends))
 
