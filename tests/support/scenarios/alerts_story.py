@@ -23,8 +23,13 @@ from system.prometheus_server import Prometheus  # noqa: E402
 NAMES = {"model": "prod", "model_uuid": "8d0e0000-0000-4000-8000-000000000000", "application": "controller"}
 TOPOLOGY = {**NAMES, "unit": "controller/0", "charm_name": "ha-controller"}
 HEALTHY_SECONDS = 20
-# These have no series before the first fault, or the first machine.
-FAULTS = ("juju_db_errors_total", "ha_controller_lease_losses_total", "ha_controller_agents")
+# These have no series before the first fault, machine or backup.
+ABSENT_AT_FIRST = (
+    "juju_db_errors_total",
+    "ha_controller_lease_losses_total",
+    "ha_controller_agents",
+    "ha_controller_backup_last_timestamp_seconds",
+)
 
 
 def quick_rules() -> dict[str, Any]:
@@ -59,7 +64,7 @@ def check_dashboard(prometheus: Prometheus) -> None:
         for target in panel["targets"]:
             expression = target["expr"].replace("$__rate_interval", "10s")
             found = prometheus.query(expression)
-            assert found or any(name in expression for name in FAULTS), expression
+            assert found or any(name in expression for name in ABSENT_AT_FIRST), expression
 
 
 def tell(cluster: Cluster, prometheus: Prometheus) -> None:
