@@ -57,6 +57,7 @@ class Interrupter:
         """Return the call's result, or its exception."""
         before = sys.gettrace(), sys.getprofile()
         gc.disable()  # Python discards an exception that arrives in a finalizer.
+        logging.disable()  # While it makes a record, `logging` discards an exception from `os.path` too.
         try:
             sys.setprofile(self._profile)
             sys.settrace(self._trace)
@@ -66,6 +67,7 @@ class Interrupter:
         finally:
             sys.settrace(before[0])
             sys.setprofile(before[1])
+            logging.disable(logging.NOTSET)
             gc.enable()
 
     def _trace(self, frame, event, _argument):
