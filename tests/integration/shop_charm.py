@@ -47,7 +47,7 @@ def _install(tree: Path, version: str) -> None:
 
     pip("wheel", "--no-deps", ROOT / "lib")
     target = ("--target", f"venv/lib/python{version}/site-packages", "--python-version", version)
-    pip("install", *target, "--only-binary=:all:", "--no-compile", "--no-warn-conflicts", "-r", "requirements.txt")
+    pip("install", *target, "--only-binary=:all:", "--no-compile", "--no-deps", "-r", "requirements.txt")
     assert not list(tree.rglob("libdqlite.so*"))
 
 

@@ -1,12 +1,19 @@
-"""The charm that the real charmcraft packs: it runs, and is the one that the other tests assemble."""
+"""The real charmcraft packs the charm, which is the one that the other tests assemble, and the manual's example."""
 
 import os
+import re
 import subprocess
+import sys
 import zipfile
 from pathlib import Path
 
 import pytest
 import yaml
+from localjuju.client import Client
+
+from clusters import charm_run
+from clusters.pulse_run import until
+from system.typed_commands import Terminal, commands
 
 ROOT = Path(__file__).parents[2]
 ENGINE = "lib/dbaccessor/dqlite/libdqlite.so.0"
@@ -63,3 +70,43 @@ def test_it_runs_a_hook_and_a_member_on_its_own_libdqlite(packed, tmp_path):
 
     assert "No such file or directory: 'juju-log'" in hook.stderr
     assert said == f"7 True\n{charm / ENGINE}\n"
+
+
+def pack_with(lines, target):
+    """Type lines that leave a charm file in the current folder, and move that file to `target`."""
+    script = [f"PATH=$PATH:{Path(sys.executable).parent}", *lines, f"mv *.charm {target}"]
+    subprocess.run([ROOT / "scripts" / "charmcraft", "--", "bash", "-ec", "\n".join(script)], check=True)
+
+
+@pytest.fixture
+def terminal(tmp_path):
+    """A shell for a model with one controller."""
+    juju = Client(tmp_path / "run")
+    charm_run.bootstrap(juju)
+    try:
+        juju.call("deploy", path=str(ROOT), name=charm_run.APP)
+        yield Terminal(juju, tmp_path)
+    finally:
+        juju.destroy()
+
+
+def test_the_manuals_commands_pack_the_shop_and_it_takes_an_order(terminal, tmp_path):
+    *pack, deploy, integrate, status, order, list_orders = commands("use-from-a-charm", "Try the example")
+    pack_with(pack, tmp_path / "terminal" / "shop_amd64.charm")
+
+    terminal.type(deploy, integrate)
+
+    until(lambda: "database app-shop" in terminal.type(status), 300, "an active shop")
+    until(lambda: terminal.type(f"{list_orders}; true").strip() == "[]", 60, "an answer from the shop")
+    assert terminal.type(order, list_orders).strip() == '["1"]'
+
+
+def test_the_manuals_client_charm_is_packed_and_logs_in(terminal, tmp_path):
+    section = "use-the-api", "From another application"
+    freeze = [line.replace("/tmp/counter", f"{tmp_path}/venv") for line in commands(*section, 1)]
+    copy = ["cd tests/support/charms/modelcount", "mkdir lib", "cp -r ../../../../lib/{controller,dbaccessor} lib"]
+    pack_with([*copy, *freeze, "charmcraft pack"], tmp_path / "counter.charm")
+
+    terminal.type(f"juju deploy {tmp_path}/counter.charm counter", *commands(*section))
+
+    until(lambda: re.search(r"models: .?1", terminal.type("juju run counter/0 count-models; true")), 300, "a login")

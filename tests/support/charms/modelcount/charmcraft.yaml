@@ -6,7 +6,11 @@ description: An application that logs in to the API of HA Controller.
 base: ubuntu@24.04
 platforms: {amd64: }
 parts:
-  charm: {plugin: python, source: ., python-requirements: [requirements.txt]}
+  charm:
+    plugin: python
+    source: .
+    python-requirements: [requirements.txt]
+    build-environment: [PIP_NO_BINARY: ""]  # Use wheels instead of compiling.
 requires:
   controller: {interface: controller}
 actions:
