@@ -15,6 +15,7 @@ import pytest
 from clusters.loopback import Cluster
 from clusters.rows import read, retry_transaction, write
 from dbaccessor.client.aio.database import Database
+from dbaccessor.modes import Mode
 
 
 def identity(cluster: Cluster, n: int) -> dict:
@@ -204,8 +205,24 @@ def test_departed_leader_that_still_runs_is_deposed_and_removed(cluster, count):
 
 
 @pytest.mark.long
-def test_leader_with_outdated_conf_hands_over_so_new_member_joins(cluster):
+def test_leader_with_outdated_conf_admits_a_unit_by_its_certificate(cluster):
     """The agent of the leader's unit is down, so that no newer configuration is written there."""
+    cluster.form(3)
+    outdated = cluster.leader(0)
+    write(cluster, 0, 1, 2, value=1)
+
+    cluster.configure(range(4), told=[n for n in range(4) if n != outdated])
+    cluster.start(3)
+
+    cluster.wait(lambda: cluster.serving(3), "it is let in", 40)
+    assert "join of controller-3" in (cluster.root / f"{outdated}.log").read_text()
+    assert not any("too old to let a new node join" in (cluster.root / f"{n}.log").read_text() for n in range(3))
+    assert (cluster.epoch(3), read(cluster, 0, 1, 2, 3)) == (1, [1])
+
+
+@pytest.mark.long
+def test_leader_with_outdated_conf_hands_over_so_new_member_joins(cluster):
+    cluster.mode = Mode.IN_PROCESS  # A certificate alone does not admit a member here.
     cluster.constants["dbaccessor.member.leader.duties._OUTDATED_SECONDS"] = 1.0
     cluster.form(3)
     outdated = cluster.leader(0)
