@@ -45,6 +45,7 @@ class _Table:
     name: str
     columns: list[str] = field(default_factory=list)
     is_strict: bool = False
+    expires: bool = False
     is_parent: bool = False
 
 
@@ -90,6 +91,7 @@ class Script:
         name, kind = self._name(), self._pick(*(_STRICT_TYPES if table.is_strict else _TYPES))
         rules = self._maybe(" NOT NULL", 0.1) + self._maybe(f" COLLATE {self._pick('NOCASE', 'RTRIM')}")
         if table.columns and self._maybe("generated", 0.25):
+            kind = "ANY" if table.is_strict else kind  # Only newer versions of SQLite check a generated column's type.
             return f"{name} {kind} AS ({self._of(table, _EXPRESSIONS)}){self._maybe(' STORED', 0.3)}{rules}"
         table.columns.append(name)
         rules += self._maybe(f" DEFAULT {self._pick(*_DEFAULTS)}", 0.4)
@@ -100,6 +102,7 @@ class Script:
         parts = [self._column(table) for _ in range(self._random.choice((1, 2, 3, 5, 12)))]
         options = ["STRICT"] * table.is_strict
         if self._maybe("expires", 0.3):
+            table.expires = True
             parts.append(f"{_CLOCK} TEXT DEFAULT CURRENT_TIMESTAMP CHECK ({_CLOCK} >= CURRENT_TIMESTAMP)")
         if (parents := [t.name for t in self._tables if t.is_parent]) and self._maybe("refers", 0.4):
             action = self._pick("ON DELETE CASCADE", "ON DELETE SET NULL", "DEFERRABLE INITIALLY DEFERRED")
@@ -147,7 +150,8 @@ class Script:
     def _alter(self) -> Iterator[str]:
         table = self._random.choice(self._tables)
         match self._pick("add", "add", "add", "add", "rename", "rename column", "drop"):
-            case "add":
+            # ADD may check all rows again. The result would depend on the clock, and under STRICT on SQLite's version.
+            case "add" if not table.expires:
                 # It may be refused, so later statements do not rely on the column.
                 yield f"ALTER TABLE {table.name} ADD {self._column(_Table('', [*table.columns], table.is_strict))}"
             case "rename":
