@@ -3,6 +3,7 @@
 Those marked `long` repeat on real hosts what tests/unit/localjuju holds without them.
 """
 
+import contextlib
 import os
 import signal
 
@@ -22,11 +23,12 @@ def _host_pid(run, number, inner):
     """A pid inside a unit, as this machine numbers it."""
     spaces = pulse_run.namespaces_of(run.client).holders()
     for pid in spaces:
-        with open(f"/proc/{pid}/status") as status:
-            line = next(words.split()[1:] for words in status if words.startswith("NSpid:"))
-        with open(f"/proc/{pid}/cmdline", "rb") as cmdline:
-            if len(line) == 3 and line[-1] == str(inner) and b"charm.py" in cmdline.read():
-                return pid
+        with contextlib.suppress(FileNotFoundError, ProcessLookupError):  # Another process may have ended since.
+            with open(f"/proc/{pid}/status") as status:
+                line = next(words.split()[1:] for words in status if words.startswith("NSpid:"))
+            with open(f"/proc/{pid}/cmdline", "rb") as cmdline:
+                if len(line) == 3 and line[-1] == str(inner) and b"charm.py" in cmdline.read():
+                    return pid
     raise AssertionError(f"no process {inner} on unit {number}")
 
 
