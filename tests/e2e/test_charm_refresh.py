@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import platform
+import stat
 import subprocess
+import zipfile
 from collections.abc import Iterator
 from contextlib import contextmanager
 from itertools import combinations
@@ -20,6 +22,7 @@ from fault_run import verdict
 from fault_run.clients import DEFAULT, Clients
 from fault_run.on_localjuju import JujuStage
 from samples import releases
+from system.typed_commands import Terminal, commands
 
 ROOT = Path(__file__).parents[2]
 APP = "controller"
@@ -113,6 +116,18 @@ def version(folder: Path, last_line: str) -> Path:
     return folder
 
 
+def packed(folder: Path) -> Path:
+    """Make a charm file from the folder of a `version`. Its `venv` stays a link."""
+    file = folder.with_suffix(".charm")
+    with zipfile.ZipFile(file, "w") as archive:
+        for path in filter(Path.is_file, folder.rglob("*")):
+            archive.write(path, path.relative_to(folder))
+        link = zipfile.ZipInfo("venv")
+        link.external_attr = (stat.S_IFLNK | 0o777) << 16
+        archive.writestr(link, str((folder / "venv").readlink()))
+    return file
+
+
 def run(client: Client, unit: str, action: str) -> dict[str, str]:
     done = client.call("run", unit=unit, action=action)[unit]
     assert done["status"] == "completed", done
@@ -200,6 +215,36 @@ def test_broken_refresh_stops_one_unit_and_next_refresh_repairs_it(client: Clien
 
         client.call("refresh", app=APP, path=str(version(tmp_path / "good", "# It starts.\n")))
         client.wait(lambda status: all_serve(client, status, old), 120, "all to serve with the code that starts")
+
+
+@pytest.mark.long
+@pytest.mark.timeout(900)
+def test_the_manuals_commands_refresh_go_back_and_pause(client: Client, tmp_path: Path):
+    def serves_other_than(code: str) -> str:
+        client.wait(lambda status: all_serve(client, status, code), 240, "all to serve with other code")
+        client.wait_settled(180)
+        return bag(client, UNITS[0])["code"]
+
+    terminal = Terminal(client, tmp_path)
+    # Packing needs charmcraft.
+    pack_old, pack_new = (
+        f"cp {packed(version(tmp_path / name, f'# {name}'))} build/ha-controller_amd64.charm" for name in ("old", "new")
+    )
+    terminal.type("mkdir build", pack_old, "juju deploy ./build/ha-controller_amd64.charm controller -n 3")
+    old = serves_other_than("")
+
+    terminal.type(*(pack_new if line == "scripts/pack" else line for line in commands("refresh")))
+    new = serves_other_than(old)
+
+    terminal.type(*commands("refresh", "Go back"))
+    assert serves_other_than(new) == old
+
+    *refresh, resume = commands("refresh", "Pause after the first unit")
+    terminal.type(*refresh)
+    client.wait(lambda status: "paused" in message(status, UNITS[1]), 180, "the second unit to pause")
+    assert [bag(client, unit).get("serves-with") == new for unit in UNITS] == [True, False, False]
+    terminal.type(resume)
+    assert serves_other_than(old) == new
 
 
 FIRST_RELEASE = "3db0a3c"

@@ -12,6 +12,7 @@ import yaml
 from localjuju.client import Client
 
 from clusters import charm_run, pulse_run
+from system.typed_commands import Terminal, commands
 
 CHARM = Path(__file__).parents[1] / "support" / "charms" / "modelcount"
 UNIT = "counter/0"
@@ -49,7 +50,7 @@ def test_a_related_application_logs_in_until_the_relation_is_removed(client: Cli
     shutil.copytree(charm_run.ROOT / "lib", tmp_path / "charm" / "lib")
     client.call("deploy", path=str(charm_run.ROOT), name=charm_run.APP, units=3)
     client.call("deploy", path=str(tmp_path / "charm"), name="counter")
-    client.call("integrate", first="counter", second=charm_run.APP)
+    Terminal(client, tmp_path).type(*commands("use-the-api", "From another application"))
     client.wait(lambda status: charm_run.has_voters(status, 3), 120, "three voters")
     pulse_run.until(lambda: endpoints(client) == set(units(client)), 60, "the addresses of all units")
     first = count(client, "completed")["results"]

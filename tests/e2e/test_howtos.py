@@ -9,6 +9,7 @@ import json
 import re
 import shlex
 import shutil
+import subprocess
 import sys
 from collections.abc import Iterator
 from pathlib import Path
@@ -18,6 +19,7 @@ from localjuju.client import Client
 
 from clusters import charm_run
 from clusters.pulse_run import until
+from system import prometheus_server
 from system.typed_commands import ROOT, Terminal, block, commands
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(900)]
@@ -203,6 +205,72 @@ def test_back_up_and_restore_into_a_new_deployment(model: Client, terminal: Term
 
     wait_for_voters(client, 1)
     assert "saved" in new.type_on(UNIT, "hactl models")
+
+
+def test_watch_the_cluster_and_relate_an_agent(model: Client, terminal: Terminal, tmp_path: Path):
+    watch, history, integrate = commands("monitor", "Watch the charm's cluster")
+    agent = tmp_path / "agent"
+    (agent / "src").mkdir(parents=True)
+    (agent / "src" / "charm.py").write_text("")
+    (agent / "metadata.yaml").write_text("name: agent\nrequires:\n  cos-agent: {interface: cos_agent}\n")
+    terminal.type_on(UNIT, "hactl add-user watched")
+
+    assert terminal.type_on(UNIT, f"timeout --signal INT 10 {watch}\ntrue").count("cluster healthy") > 1
+    assert "watched" in terminal.type_on(UNIT, history)
+    terminal.type(f"juju deploy {agent} opentelemetry-collector", integrate)
+    until(lambda: "HAControllerNoLeader" in terminal.type("juju show-unit opentelemetry-collector/0"), 90, "the rules")
+
+
+def test_prometheus_scrapes_the_api(client: Client, tmp_path: Path):
+    terminal = Terminal(client, tmp_path)
+    client.call("deploy", path=str(ROOT), name=charm_run.APP)
+    wait_for_voters(client, 1)
+    registration = terminal.type_on(UNIT, "hactl registration").strip()
+    terminal.type_in_network("hactl register --name prod", answers=f"{registration}\ncorrect horse battery\n")
+    folder = tmp_path / "prometheus"
+    folder.mkdir()
+    shutil.copy(charm_run.state_dir(client, UNIT) / "tls" / "ca.pem", folder)
+    shutil.copy(ROOT / "src" / "prometheus_alert_rules" / "ha-controller.rules", folder)
+    (folder / "password").write_text("correct horse battery\n")
+    config = block("monitor", "Prometheus without a relation").replace("/etc/prometheus", str(folder))
+    (folder / "prometheus.yml").write_text(f"{config.replace('10.0.0.4', '10.77.0.10')}global: {{scrape_interval: 1s}}")
+    server = [prometheus_server.program("prometheus"), "--web.listen-address=127.0.0.1:9090"]
+    server += [f"--config.file={folder}/prometheus.yml", f"--storage.tsdb.path={folder}/data"]
+    query = f"{prometheus_server.program('promtool')} query instant http://127.0.0.1:9090 ha_controller_db_has_leader"
+
+    with subprocess.Popen(client.inside(server)) as prometheus:
+        try:
+            until(lambda: "=> 1" in terminal.type_in_network(f"{query}; true"), 60, "a sample from the controller")
+        finally:
+            prometheus.terminate()
+
+
+def test_install_configure_and_repeat_a_job(client: Client, tmp_path: Path):
+    page = "run-a-job"
+    terminal = Terminal(client, tmp_path)
+    client.call("deploy", path=str(ROOT), name=charm_run.APP)
+    declared = '@job(settings={"url": None, "limit": 10}, secrets=["token"], '
+    shows_settings = '    print(run.settings["url"], run.settings["limit"], len(run.settings["token"]))\n'
+    terminal.type("cat > census.py", answers=block(page, "Write it").replace("@job(", declared) + shows_settings)
+    terminal.type("cat > pyproject.toml", answers=block(page, "Install it"))
+    terminal.type("echo 1234567 > token.txt")
+    terminal.add_ssh_key()
+    wait_for_voters(client, 1)
+
+    build, *install = commands(page, "Install it", 1)
+    # pip reads 0 as "no isolation".
+    terminal.type(f"PIP_NO_INDEX=1 PIP_NO_BUILD_ISOLATION=0 PIP_NO_CACHE_DIR=1 {sys.executable} -m {build}")
+    assert "census" in terminal.type(*install)
+    terminal.type(" && ".join(commands(page, "Give it settings and secrets")))
+    client.wait_settled(120)
+
+    list_failed_runs, run_slot = commands(page, "Repeat a run", 1)
+    assert "failed:" not in terminal.type(f"{list_failed_runs} 2>&1")
+    # The page's slot has no failed run here.
+    assert "https://example.com 20 7" in terminal.type(f"{run_slot} force=true")
+    assert "1746329400" in terminal.type_on(
+        UNIT, "hactl sql --namespace job-census 'SELECT unixepoch(slot) FROM census'"
+    )
 
 
 def test_controller_gets_the_settings_for_lxd(client: Client, tmp_path: Path):

@@ -9,6 +9,7 @@ import shutil
 import signal
 import subprocess
 import sys
+import textwrap
 import time
 import urllib.request
 from collections.abc import Iterator, Sequence
@@ -18,7 +19,7 @@ import pytest
 
 from dbaccessor import ownconf
 from dbaccessor.dqlite import native
-from system import preloaded
+from system import preloaded, typed_commands
 
 ROOT = Path(__file__).parents[3]
 PAGE = (ROOT / "docs" / "how-to" / "embed-dbaccessor.md").read_text()
@@ -68,26 +69,32 @@ class Inventory:
         clear: bool = True,
     ) -> None:
         told = [*(f"{n}={self.address(n)}" for n in members), *(f"{n}=" for n in gone)]
+        more = ["--in-clear", *options] if clear else options
         for n in numbers:
-            more = ["--in-clear", *options] if clear else options
-            module, *words = [
-                *self.runner,
-                str(self.folder / "inventory.py"),
-                *more,
-                str(self.state_dir(n)),
-                str(n),
-                *told,
-            ]
-            with self.errors(n).open("w") as errors:
-                process = preloaded.converse(module, words, ENVIRONMENT, errors.fileno())
-            self._all.append(process)
-            self.running[n] = process
+            self._spawn(n, "inventory.py", *more, str(self.state_dir(n)), str(n), *told)
+
+    def start_as_typed(self) -> None:
+        """Start three members with the page's commands."""
+        for n, command in enumerate(typed_commands.commands("embed-dbaccessor", "A complete service", 1)):
+            self._spawn(n, *self.relocate(command).split()[1:])
+
+    def relocate(self, text: str) -> str:
+        """Replace the page's folder and addresses with those of this test."""
+        text = text.replace("/tmp/inventory", str(self.folder))
+        return re.sub(r"127\.0\.0\.(\d)", lambda found: self.address(int(found[1]) - 1), text)
+
+    def _spawn(self, n: int, program: str, *arguments: str) -> None:
+        module, *words = [*self.runner, str(self.folder / program), *arguments]
+        with self.errors(n).open("w") as errors:
+            process = preloaded.converse(module, words, ENVIRONMENT, errors.fileno())
+        self._all.append(process)
+        self.running[n] = process
 
     def certify(self) -> list[str]:
         """Run the page's commands that make certificates. Return them."""
         commands = re.findall(r"^ *(python -m dbaccessor.authority (?:found|sign) .*)", PAGE, re.MULTILINE)
         for command in commands:
-            here = command.replace("/tmp/inventory", str(self.folder)).replace("~/inventory-ca", f"{self.folder}/ca")
+            here = self.relocate(command).replace("~/inventory-ca", f"{self.folder}/ca")
             done = preloaded.Run("dbaccessor.authority", here.split()[3:], ENVIRONMENT).end(SECONDS)
             assert done.returncode == 0, done.stderr
         return commands
@@ -116,6 +123,12 @@ class Inventory:
             assert said, line or self.errors(n).read_text()
             found.append(int(said[1]))
         return found
+
+    def members(self) -> list[str]:
+        """The members that `dbaccessor status` shows on member 0."""
+        words = ["status", str(self.state_dir(0)), "--format", "json"]
+        cluster = json.loads(preloaded.Run("dbaccessor", words, ENVIRONMENT).end(SECONDS).stdout)["cluster"] or {}
+        return sorted(member["controller-id"] for member in cluster.get("members", ()))
 
     def assert_all_see(self, items: Sequence[int]) -> None:
         for n, process in self.running.items():
@@ -158,8 +171,7 @@ def inventory(tmp_path: Path) -> Iterator[Inventory]:
 @pytest.mark.slow
 def test_inventory_founds_once_grows_and_survives_restarts_and_losses(inventory: Inventory):
     three, four = range(3), range(4)
-    inventory.start([0], three, "--found")
-    inventory.start([1, 2], three)
+    inventory.start_as_typed()
     assert sorted(inventory.counts(three)) == [1, 2, 3]
 
     inventory.start([3], four)  # It waits until the others know of it.
@@ -302,6 +314,33 @@ def test_a_member_departs_and_its_number_is_free_for_another_machine(inventory: 
         inventory.start([n], three)
         assert inventory.counts([n]) == [3]
     assert inventory.counts([2]) == [3]
+
+
+@pytest.mark.long
+def test_running_members_drop_a_departed_one_without_a_restart(inventory: Inventory):
+    three, four = range(3), range(4)
+    rewrite = inventory.relocate(typed_commands.block("embed-dbaccessor", "Change the members"))
+    program = inventory.folder / "inventory.py"
+    serve = '            await serve(number, accessor.database("inventory"))\n'
+    at_signal = f"""\
+            def rewrite(state_dir=options.state_dir):
+{textwrap.indent(rewrite, " " * 16)}
+            asyncio.get_running_loop().add_signal_handler(signal.SIGUSR1, rewrite)
+"""
+    program.write_text(program.read_text().replace(serve, at_signal + serve))
+    inventory.start([0], four, "--found")
+    inventory.start([1, 2, 3], four)
+    inventory.counts(four)
+    inventory.end([3])
+
+    for n in three:
+        inventory.running[n].send_signal(signal.SIGUSR1)
+
+    deadline = time.monotonic() + SECONDS
+    while inventory.members() != ["0", "1", "2"]:
+        assert time.monotonic() < deadline, inventory.members()
+        time.sleep(0.2)
+    inventory.assert_all_see(four)
 
 
 @pytest.mark.slow

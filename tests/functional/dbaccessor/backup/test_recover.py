@@ -19,6 +19,7 @@ from dbaccessor.modes import Mode
 from dbaccessor.state.identity import node_name
 from dbaccessor.state.store import Store
 from injection.stepwise import enumerate_steps
+from system.typed_commands import block
 
 
 @pytest.fixture
@@ -78,6 +79,24 @@ def test_recover_picks_the_newest_log_and_the_cluster_regrows(cluster):
     insert(cluster, range(3), [20])
     assert rows(cluster, range(3)) == list(range(21)), "every acknowledged row is there"
     cluster.wait(lambda: not cluster.status(survivor)["cluster"]["dropped"], "those left behind have all been seen")
+
+
+@pytest.mark.long
+def test_the_manuals_command_brings_the_newest_data_into_a_directory_that_is_behind(cluster):
+    cluster.form(3)
+    insert(cluster, range(3), range(5))
+    cluster.kill(0)
+    insert(cluster, [1, 2], range(5, 10))
+    cluster.kill(1, 2)
+    paths = {path: cluster.state_dir(n) for n, path in enumerate(["/var/lib/ha-controller", "/mnt/1", "/mnt/2"])}
+    words = [paths.get(word, word) for word in block("recover", "Recover with hactl").split()[1:]]
+
+    for done in (hactl(*words), hactl(*words, "--apply")):
+        assert done.returncode == 0, done.stdout + done.stderr
+
+    cluster.start(0)
+    cluster.wait(lambda: cluster.serving(0), "the recovered one serves alone")
+    assert rows(cluster, [0]) == list(range(10))
 
 
 @pytest.mark.long

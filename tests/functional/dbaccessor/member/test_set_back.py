@@ -9,6 +9,7 @@ import pytest
 
 from clusters.loopback import Cluster
 from clusters.offline import hactl, insert, lead, rows
+from system.typed_commands import block
 
 pytestmark = pytest.mark.long
 
@@ -45,7 +46,8 @@ def test_returning_member_takes_the_rows_of_two_set_back_members(cluster: Cluste
     # What only this member had can still become the data of all.
     (kept,) = (cluster.state_dir(last) / "aside").iterdir()
     assert cluster.terminate(last) == 0
-    done = hactl("recover", kept, "--into", cluster.state_dir(last), "--force", "--apply")
+    command = block("explanation/epochs", "Rolled-back disks").replace("FOLDER", kept.name)
+    done = hactl(*command.replace("DIR", str(cluster.state_dir(last))).split()[1:])
     assert done.returncode == 0, done.stdout + done.stderr
     cluster.start(*(n for n in range(3) if not cluster.alive(n)))
     cluster.wait(lambda: whole(cluster) and cluster.epoch(0) == 2, "the others have joined it")
