@@ -43,8 +43,10 @@ class LoopbackStage:
         return {str(n): self._cluster.address(n) for n in self._named}
 
     def certificates(self) -> str:
-        """Return the folder of the first controller's certificates, "" when nothing is under TLS."""
-        return "" if self._cluster.authority is None else str(self._cluster.state_dir(0) / cert_files.DIRECTORY)
+        """Return the folder of a remaining controller's certificates, or "" without TLS. A departed one is refused."""
+        if self._cluster.authority is None:
+            return ""
+        return str(self._cluster.state_dir(self._named[0]) / cert_files.DIRECTORY)
 
     def start_clients(self) -> None:
         """Start the clients outside, and return when each kind has an answer."""
