@@ -227,7 +227,9 @@ def describe(query: Query) -> dict[str, object]:
         source = quoted(str(name))
         if str(name).startswith(virtual):
             continue  # How a virtual table stores its rows depends on the page size.
-        if kind in ("table", "view"):
+        if name == "sqlite_stat1":  # Only newer versions of SQLite add a row for a partial index that is empty.
+            found[f"rows of {name}"] = rows("SELECT * FROM sqlite_stat1 WHERE stat NOT LIKE '0 %'")
+        elif kind in ("table", "view"):
             columns = [c for c in query(f"PRAGMA table_xinfo({source})") or () if c[1] != _CLOCK and c[6] != 1]
             stored = ", ".join(quoted(str(c[1])) for c in columns if c[6] != 2)
             key = "" if kind == "view" or "WITHOUT ROWID" in str(sql) else "rowid, "
