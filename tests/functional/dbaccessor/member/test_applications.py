@@ -92,6 +92,13 @@ class Link:
         return self.ask(RequestType.QUERY_SQL, (0, sql), parameters)
 
 
+def elected_leader(cluster):
+    """On a busy machine, a member may know no leader for a moment."""
+    answers = []
+    cluster.wait(lambda: answers.append(cluster.leader(0)) or answers[-1] is not None, "a leader")
+    return answers[-1]
+
+
 class Application:
     """A new credential in `folder`, for a new database."""
 
@@ -110,7 +117,7 @@ class Application:
         put(folder / "members", ",".join(map(cluster.address, MEMBERS)).encode())
 
     def dial(self):
-        plain = socket.create_connection((self.cluster.address(self.cluster.leader(0)), 17666), 10)
+        plain = socket.create_connection((self.cluster.address(elected_leader(self.cluster)), 17666), 10)
         plain.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         context = self._keyring.current().client
         return Link(self._stack.enter_context(context.wrap_socket(plain)))
@@ -161,7 +168,7 @@ def stack():
 
 @pytest.fixture
 def shop(cluster, tmp_path, stack):
-    cluster.wait(lambda: cluster.leader(0) is not None, "a leader")
+    elected_leader(cluster)
     application = Application(cluster, tmp_path / "shop", stack)
     publish(cluster, application.grant)
     return application
@@ -400,7 +407,7 @@ def test_sqlalchemy_reflects_migrates_and_searches(shop, stack):
 
 @pytest.mark.long
 def test_a_client_that_knows_one_member_follows_a_rotation_and_a_failover(shop, cluster):
-    leader = cluster.leader(0)
+    leader = elected_leader(cluster)
     put(shop.folder / "members", cluster.address(leader).encode())
     connection = dbaccessor.connect(tls=shop.folder, database=shop.database, autocommit=True)
     connection.execute("CREATE TABLE t AS SELECT 1 AS x")
