@@ -158,6 +158,11 @@ def test_curl_trusts_the_certificate_of_a_related_authority(model: Client, termi
 
     until(lambda: terminal.type_in_network(f"{curl}\ntrue").strip() == "ok", 90, "curl accepts the certificate")
 
+    _vault, configure = commands("certificates", number=1)
+    terminal.type(configure.replace("@company.pem", '"$(cat company.pem)"'))  # Only Juju's own client reads @FILE.
+    by_name = curl.replace("https://10.77.0.10", "--resolve api.example.com:17070:10.77.0.10 https://api.example.com")
+    until(lambda: terminal.type_in_network(f"{by_name}\ntrue").strip() == "ok", 90, "the certificate has the name")
+
 
 def test_charm_gets_a_database_copies_rows_and_replaces_its_credential(model: Client, terminal: Terminal, tmp_path):
     page = "use-from-a-charm"

@@ -55,7 +55,10 @@ def serve(stack, disk, address, members):
     line = [sys.executable, "-m", "dbaccessor", "serve", disk / address, "--address", address]
     line += ["--members", ",".join(members), "--secret", disk.parent / "secret" / authority.FILE_NAME]
     variables = typed_commands.commands("monitor", "Prometheus for the library")
-    environment = os.environ | dict(variable.replace(ADDRESSES[0], address).split("=") for variable in variables)
+    if address != ADDRESSES[0]:  # The page also permits options.
+        line += ["--metrics-listen", address, "--backup-interval-hours", "24"]
+        variables = []
+    environment = os.environ | dict(variable.split("=") for variable in variables)
     member = stack.enter_context(subprocess.Popen(line, env=environment))
     stack.callback(member.kill)
     return member

@@ -146,14 +146,15 @@ def test_the_how_to_as_typed(single, tmp_path, path):
         "PIP_NO_BUILD_ISOLATION": "0",
         "PIP_NO_CACHE_DIR": "1",  # pip reads 0 as "no isolation".
     }
-    typed = re.findall(r"^(?:pytest|pip wheel|tar|hactl (?:try-job|install-workers|run-job|job-runs))\b.*", page, re.M)
+    verbs = "try-job|install-workers|run-job|job-runs|jobs"
+    typed = re.findall(rf"^(?:pytest|pip wheel|tar|hactl (?:{verbs}))\b.*", page, re.M)
 
     for line in typed:
         command = f"{line} --force" if "--slot" in line else line  # The page's slot has no failed run here.
         done = subprocess.run(["sh", "-c", command], cwd=tmp_path, env=environment, capture_output=True, text=True)
         assert done.returncode == 0, f"{line}\n{done.stdout}{done.stderr}"
 
-    assert len(typed) == (8 if path == PAGE else 6)
+    assert len(typed) == (9 if path == PAGE else 7)
     assert len(program.splitlines()) <= 12
     single.until("census", "last-success")
     assert single.rows("job-census", "SELECT DISTINCT controller FROM census") == [["0"]]
