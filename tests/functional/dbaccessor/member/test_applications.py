@@ -94,9 +94,15 @@ class Link:
 
 def elected_leader(cluster):
     """On a busy machine, a member may know no leader for a moment."""
-    answers = []
-    cluster.wait(lambda: answers.append(cluster.leader(0)) or answers[-1] is not None, "a leader")
-    return answers[-1]
+    leader = None
+
+    def is_known():
+        nonlocal leader
+        leader = cluster.leader(0)
+        return leader is not None
+
+    cluster.wait(is_known, "a leader")
+    return leader
 
 
 class Application:
