@@ -23,12 +23,17 @@ def main() -> None:
         help="the folder that has the package (default: lib/ of this checkout)",
     )
     parser.add_argument("--check", action="store_true", help="build nothing; exit 1 unless the engine is up to date")
+    parser.add_argument(
+        "--sanitizer", action="store_true", help="install nothing; build with AddressSanitizer, and print the file"
+    )
     options = parser.parse_args()
     packages = options.packages
     if options.check:
         sys.exit(not recipe.is_installed(packages))
     try:
-        if not recipe.is_installed(packages):
+        if options.sanitizer:
+            print(recipe.build(variant=recipe.SANITIZER_FLAGS))
+        elif not recipe.is_installed(packages):
             recipe.install(recipe.build(), packages)
     except Unavailable as reason:
         print(reason)

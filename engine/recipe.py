@@ -11,7 +11,7 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 from engine import cache, download, patching, sources, toolchain
-from engine.sources import Files
+from engine.sources import Files, Source
 
 LIBRARY = "libdqlite.so.0"
 # The engine's place in a wheel, and below lib/ in a checkout and in the charm.
@@ -42,19 +42,24 @@ _LIBUV_UNIX_FILES = """
     random-devurandom random-getrandom random-sysctl-linux signal stream tcp thread tty udp
 """
 _EXPORTS = "{ global: dbaccessor_*; dqlite_*; sqlite3_*; LZ4F_*; local: *; };"
+# These come after `toolchain.CFLAGS`, and so override them. The C library's fortified functions would hide faults.
+SANITIZER_FLAGS = ("-O1", "-g1", "-fsanitize=address", "-fno-omit-frame-pointer", "-U_FORTIFY_SOURCE")
+
+# What a variant of the engine adds to each call of the compiler.
+Variant = tuple[str, ...]
 
 
 def _print_step(step: str) -> None:
     print(f"engine: {step}", file=sys.stderr)
 
 
-def build(say: Callable[[str], None] = _print_step) -> Path:
+def build(say: Callable[[str], None] = _print_step, variant: Variant = ()) -> Path:
     """Return the engine's file in the cache, after building it if necessary. Raises BuildError."""
-    entry = _engine_entry()
+    entry = _engine_entry(variant)
     if not entry.exists():
         toolchain.check()
         with cache.lock():
-            cache.fill(entry, lambda target: _build_engine(target, say))
+            cache.fill(entry, lambda target: _build_engine(target, say, variant))
     return entry / LIBRARY
 
 
@@ -62,7 +67,7 @@ def build_shared_sqlite() -> Path:
     """Return the pinned SQLite as a library of its own, for a wheel with the machine's libdqlite."""
     toolchain.check()
     with cache.lock():
-        sqlite = _compile_sqlite(download.obtain(sources.SQLITE, cache.folder()))
+        sqlite = _compile_sqlite(download.obtain(sources.SQLITE, cache.folder()), ())
         flags = ["-std=c11", f"-I{sqlite}/include"]
         local_reads = _compile("local-reads", _read("src/*.[ch]"), ["src/local_query.c"], flags)
         objects = [*sqlite.glob("*.o"), *local_reads.glob("*.o")]
@@ -87,47 +92,51 @@ def install(library: Path, packages: Path) -> None:
         partial.replace(target)
 
 
-def _engine_entry() -> Path:
-    return cache.entry("engine", _read("*.py"), _read("**/*.[ch]"), _read("patches/*.patch"))
+def _engine_entry(variant: Variant) -> Path:
+    return cache.entry("engine", _read("*.py"), _read("**/*.[ch]"), _read("patches/**/*.patch"), variant)
 
 
-def _recipe_symbol() -> str:
+def _recipe_symbol(variant: Variant = ()) -> str:
     """Return the name of a symbol that marks the library with a digest of all its inputs."""
-    return f"dbaccessor_{_engine_entry().name.replace('-', '_')}"
+    return f"dbaccessor_{_engine_entry(variant).name.replace('-', '_')}"
 
 
-def _build_engine(target: Path, say: Callable[[str], None]) -> None:
+def _build_engine(target: Path, say: Callable[[str], None], variant: Variant) -> None:
     files = {source: download.obtain(source, cache.folder()) for source in sources.ALL}
     say(f"compiling {sources.LIBDQLITE} and {sources.SQLITE}, which takes about two minutes the first time")
-    with ThreadPoolExecutor(1) as pool:  # SQLite is one file, which leaves the other cores free.
-        sqlite = pool.submit(_compile_sqlite, files[sources.SQLITE])
-        dependencies = [_compile_libuv(files[sources.LIBUV]), _compile_lz4(files[sources.LZ4]), sqlite.result()]
-    includes = [f"-I{part / folder}" for part in dependencies for folder in ("include", "lib")]
-    parts = [*dependencies, _compile_libdqlite(files[sources.LIBDQLITE], includes)]
+    dependencies = _compile_dependencies(files, variant)
+    parts = [*dependencies, _compile_libdqlite(files[sources.LIBDQLITE], dependencies, variant)]
     (target / "exports").write_text(_EXPORTS)
     objects = [file for part in parts for file in sorted(part.glob("*.o"))]
     # With -Bsymbolic, libdqlite calls this SQLite even if the process has loaded another one.
-    flags = ("-Wl,-Bsymbolic", "-Wl,--version-script=exports", f"-Wl,--defsym={_recipe_symbol()}=0")
-    toolchain.link(target / LIBRARY, objects, *flags)
+    flags = ("-Wl,-Bsymbolic", "-Wl,--version-script=exports", f"-Wl,--defsym={_recipe_symbol(variant)}=0")
+    toolchain.link(target / LIBRARY, objects, *flags, *variant)
 
 
-def _compile_libdqlite(files: Files, includes: list[str]) -> Path:
+def _compile_dependencies(files: dict[Source, Files], variant: Variant) -> list[Path]:
+    with ThreadPoolExecutor(1) as pool:  # SQLite is one file, which leaves the other cores free.
+        sqlite = pool.submit(_compile_sqlite, files[sources.SQLITE], variant)
+        libuv = _compile_libuv(files[sources.LIBUV], variant)
+        return [libuv, _compile_lz4(files[sources.LZ4], variant), sqlite.result()]
+
+
+def _compile_libdqlite(files: Files, dependencies: list[Path], variant: Variant) -> Path:
     """Our own files are compiled as a part of libdqlite, so that they can include its headers."""
     files = files | {f"dbaccessor/{name}": content for name, content in _read("src/*.[ch]").items()}
-    for name, patch in _read("patches/*.patch").items():
-        files = patching.apply(name, patch, files)
+    files = patching.apply_all(_read("patches/*.patch"), files)
     names = [name for name in files if name not in _LIBDQLITE_TEST_FILES]
-    return _compile("libdqlite", files, names, [*_LIBDQLITE_FLAGS, "-fvisibility=hidden", "-I.", *includes])
+    includes = [f"-I{part / folder}" for part in dependencies for folder in ("include", "lib")]
+    return _compile("libdqlite", files, names, [*_LIBDQLITE_FLAGS, "-fvisibility=hidden", "-I.", *includes, *variant])
 
 
-def _compile_libuv(files: Files) -> Path:
+def _compile_libuv(files: Files, variant: Variant) -> Path:
     names = [name for name in files if name.count("/") == 1]
     names += [f"src/unix/{name}.c" for name in _LIBUV_UNIX_FILES.split()]
-    return _compile("libuv", files, names, ["-std=gnu11", "-Iinclude", "-Isrc"])
+    return _compile("libuv", files, names, ["-std=gnu11", "-Iinclude", "-Isrc", *variant])
 
 
-def _compile_lz4(files: Files) -> Path:
-    return _compile("lz4", files, [f"lib/{name}.c" for name in ("lz4", "lz4frame", "lz4hc", "xxhash")], [])
+def _compile_lz4(files: Files, variant: Variant) -> Path:
+    return _compile("lz4", files, [f"lib/{name}.c" for name in ("lz4", "lz4frame", "lz4hc", "xxhash")], [*variant])
 
 
 def _compile(part: str, files: Files, names: list[str], flags: list[str]) -> Path:
@@ -140,10 +149,11 @@ def _compile(part: str, files: Files, names: list[str], flags: list[str]) -> Pat
     return cache.fill(cache.entry(part, sources.checksum_of(files), sorted(names), flags, toolchain.CFLAGS), make)
 
 
-def _compile_sqlite(files: Files) -> Path:
+def _compile_sqlite(files: Files, variant: Variant) -> Path:
     """Return a folder with sqlite3.o and include/sqlite3.h."""
     appendix = (_HERE / "sqlite_appendix.c").read_bytes()
-    flags = " ".join((*toolchain.CFLAGS, *_SQLITE_FLAGS))
+    patches = _read("patches/sqlite/*.patch")
+    flags = " ".join((*toolchain.CFLAGS, *_SQLITE_FLAGS, *variant))
     configure = ("./configure", "--disable-tcl", "--disable-readline", *_SQLITE_FEATURES, f"CFLAGS={flags}")
 
     def make(target: Path) -> None:
@@ -151,7 +161,7 @@ def _compile_sqlite(files: Files) -> Path:
         is_plain = re.fullmatch(r"[\w./-]+", str(target.resolve()), re.ASCII)
         with tempfile.TemporaryDirectory(dir=target if is_plain else None) as name:
             source = Path(name)
-            _write(files, source)
+            _write(patching.apply_all(patches, files), source)
             toolchain.run(source, *configure)
             toolchain.run(source, "make", "TOP=.", "sqlite3.c")
             with (source / "sqlite3.c").open("ab") as amalgamation:
@@ -160,7 +170,7 @@ def _compile_sqlite(files: Files) -> Path:
             shutil.copy(source / "sqlite3.o", target)
             _write({"include/sqlite3.h": (source / "sqlite3.h").read_bytes()}, target)
 
-    return cache.fill(cache.entry("sqlite", sources.SQLITE.checksum, configure, appendix), make)
+    return cache.fill(cache.entry("sqlite", sources.SQLITE.checksum, configure, appendix, *patches.items()), make)
 
 
 def _read(pattern: str) -> Files:

@@ -45,6 +45,15 @@ def check() -> None:
         raise Unavailable("make is missing (package build-essential)")
 
 
+def sanitizer_runtime() -> Path:
+    """Return AddressSanitizer's library, which a process must preload to use an engine that was built with it."""
+    command = [*compiler(), "-print-file-name=libasan.so"]
+    found = Path(subprocess.run(command, capture_output=True, text=True, check=False).stdout.strip())
+    if not found.is_absolute():
+        raise Unavailable("the C compiler has no libasan.so: use gcc (package build-essential)")
+    return found.resolve()
+
+
 def run(folder: Path, *command: str | Path) -> None:
     """Run a command in silence. Raises BuildError with the end of its output."""
     environment = {name: os.environ[name] for name in _PASSED_VARIABLES if os.environ.get(name)}

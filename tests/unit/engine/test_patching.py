@@ -43,7 +43,18 @@ def test_a_patch_that_does_not_fit_is_refused_by_name(patch):
         patching.apply("0007.patch", patch, {"x.c": b"a\nb\n"})
 
 
-@pytest.mark.parametrize("patch", sorted(ROOT.glob("engine/patches/*")), ids=lambda path: path.name)
+def test_patches_apply_in_the_order_of_their_names():
+    patches = {"0002.patch": diff(["b\n"], ["c\n"]), "0001.patch": diff(["a\n"], ["b\n"])}
+
+    assert patching.apply_all(patches, {"x.c": b"a\n"}) == {"x.c": b"c\n"}
+
+
+def test_a_patch_of_another_source_is_refused_by_name():
+    with pytest.raises(BuildError, match="0007.patch changes json.c, which the source lacks"):
+        patching.apply("0007.patch", diff(["a\n"], [], "json.c"), {"x.c": b"a\n"})
+
+
+@pytest.mark.parametrize("patch", sorted(ROOT.glob("engine/patches/**/*.patch")), ids=lambda path: path.name)
 def test_each_patch_names_its_test_and_is_in_the_manual(patch):
     test = re.search(r"^Test: ([\w/]+\.py)", patch.read_text(), re.MULTILINE)[1]
 

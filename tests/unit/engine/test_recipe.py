@@ -56,6 +56,25 @@ def test_installing_never_writes_into_the_file_that_a_member_has_mapped(tmp_path
     assert (tmp_path / recipe.PACKAGE_PATH).read_bytes() == b"new"
 
 
+def test_a_patch_of_sqlite_makes_the_installed_engine_outdated(tmp_path, monkeypatch):
+    monkeypatch.setattr(recipe, "_HERE", tmp_path)
+    (tmp_path / "built").write_text(recipe._recipe_symbol())
+    recipe.install(tmp_path / "built", tmp_path)
+    assert recipe.is_installed(tmp_path)
+
+    (tmp_path / "patches/sqlite").mkdir(parents=True)
+    (tmp_path / "patches/sqlite/0001.patch").touch()
+
+    assert not recipe.is_installed(tmp_path)
+
+
+def test_the_sanitizer_s_engine_does_not_count_as_installed(tmp_path):
+    (tmp_path / "built").write_text(recipe._recipe_symbol(recipe.SANITIZER_FLAGS))
+    recipe.install(tmp_path / "built", tmp_path)
+
+    assert not recipe.is_installed(tmp_path)
+
+
 def test_the_pinned_libdqlite_is_a_tested_version():
     assert sources.LIBDQLITE.version in native.PROVEN
 
