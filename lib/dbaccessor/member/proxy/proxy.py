@@ -24,8 +24,9 @@ from dbaccessor.dqlite import local_node
 from dbaccessor.dqlite.local_node import LocalNode
 from dbaccessor.dqlite.protocol.unanswered import PendingResponses
 from dbaccessor.dqlite.raft import log_comparison
-from dbaccessor.dqlite.workarounds import data_copy, interrupts, raft_aliases
-from dbaccessor.dqlite.workarounds.old_entries import OldEntries
+from dbaccessor.dqlite.unpatched import raft_aliases
+from dbaccessor.dqlite.unpatched.old_entries import OldEntries
+from dbaccessor.dqlite.workarounds import data_copy, interrupts
 from dbaccessor.member.proxy import admission, busy_programs, fast_election, listener
 from dbaccessor.member.proxy.admission import Refusal
 from dbaccessor.member.proxy.applications import Applications

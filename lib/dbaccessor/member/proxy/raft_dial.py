@@ -17,7 +17,7 @@ from typing import Final
 from dbaccessor.dqlite import local_node
 from dbaccessor.dqlite.raft import protocol
 from dbaccessor.dqlite.raft.protocol import Message, UnknownMessage
-from dbaccessor.dqlite.workarounds import raft_aliases
+from dbaccessor.dqlite.unpatched import raft_aliases
 from dbaccessor.dqlite.workarounds.dead_links import DeadLinks
 from dbaccessor.dqlite.workarounds.raft_repeats import Repeats
 from dbaccessor.member.proxy.proxy_thread import ProxyThread

@@ -5,7 +5,7 @@ from mutation.change import Change
 CHANGES = (
     Change(
         "a member that began with a snapshot is sent entries from before it",
-        "dbaccessor.dqlite.workarounds.old_entries:OldEntries.without",
+        "dbaccessor.dqlite.unpatched.old_entries:OldEntries.without",
         "lambda self, pieces: memoryview(b''.join(piece for piece, _ in pieces))",
         "tests/functional/dbaccessor/member/test_catching_up.py"
         "::test_member_that_began_with_a_snapshot_follows_a_leader_that_it_has_missed",

@@ -13,7 +13,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from dbaccessor.dqlite.raft.protocol import Messages
-from dbaccessor.dqlite.workarounds.old_entries import OldEntries
+from dbaccessor.dqlite.unpatched.old_entries import OldEntries
 from dbaccessor.member.proxy.pump import Filter
 from samples import raft_messages
 
