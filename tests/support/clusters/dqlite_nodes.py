@@ -55,7 +55,7 @@ async def until(ask: Callable[[], Awaitable[_T]], what: str, seconds: float = DE
 
 
 async def add(connection: Connection, dqlite_id: int, name: str) -> None:
-    """Send the bare request, which libdqlite also accepts when raft forbids it. `assign` and `remove` do the same."""
+    """Send the bare request, without the wait of `ChangeGate`. `assign` and `remove` do the same."""
     await connection.ask(wire.Request(wire.RequestType.ADD, (dqlite_id, name)), wire.Empty, None, changes=True)
 
 

@@ -11,12 +11,13 @@ import struct
 
 from clusters.dqlite_nodes import DEADLINE_SECONDS, Processes, until
 from dbaccessor import errors
+from dbaccessor.dqlite import native
 from dbaccessor.dqlite.raft import requests
-from dbaccessor.dqlite.workarounds.node_handle import MAX_ID
 from samples import raft_messages
 
 # A handover stays open for 15 latencies.
 LATENCY_MS = 200
+ALIAS_BIT = 1 << 63
 
 
 def say(nodes: Processes, to: int, speaker: int, message: bytes, *, aliases: bool) -> None:
@@ -38,7 +39,7 @@ def votes(nodes: Processes, voter: int, candidates: tuple[int, ...], term: int, 
         files = nodes.directory(voter).glob("metadata[12]")
         _, _, stored_term, vote = max(struct.unpack("<4Q", file.read_bytes()) for file in files)
         assert stored_term == term and vote
-        found.add(vote & MAX_ID)
+        found.add(vote & ~ALIAS_BIT)
     return found
 
 
@@ -48,7 +49,7 @@ async def hand_over(nodes: Processes, leader: int, target: int) -> None:
             await connection.transfer(nodes.ids[target])
 
 
-def test_node_votes_twice_during_handover_unless_candidates_have_aliases(three: Processes):
+def test_only_an_unpatched_node_without_aliases_votes_twice_during_a_handover(three: Processes):
     async def play() -> None:
         three.latency_ms = LATENCY_MS
         await three.grow()
@@ -70,6 +71,9 @@ def test_node_votes_twice_during_handover_unless_candidates_have_aliases(three: 
         await handing_over
 
         assert with_aliases == [{three.ids[first]} for first, _ in orders]
-        assert sorted(map(len, without)) == [1, 2], "the library no longer votes twice, or the handover was over"
+        if native.load().pinned:
+            assert without == with_aliases
+        else:
+            assert sorted(map(len, without)) == [1, 2], "the library no longer votes twice, or the handover was over"
 
     asyncio.run(play())

@@ -17,10 +17,12 @@ from clusters.loopback import Cluster
 from dbaccessor import errors
 from dbaccessor.accessor import DbAccessor
 from dbaccessor.client.aio.namespaces import CONTROLLER
+from dbaccessor.dqlite import native
 from dbaccessor.dqlite.protocol.connection import Connection, Role
 from dbaccessor.dqlite.raft import protocol
 from dbaccessor.member.leader import change_gate
 from dbaccessor.member.leader.change_gate import ChangeGate
+from plugins import library_version
 
 # A leader that hears from no follower steps down after 15 latencies.
 SLOW_LATENCY_MS = 300
@@ -85,14 +87,30 @@ def test_new_leader_changes_nothing_before_it_has_committed_an_entry(nodes: Rela
                 assert await new.cluster() == before
                 assert not gate.is_changing()
 
-            bare = asyncio.create_task(dqlite_nodes.remove(new, nodes.ids[2]))
+            await (refuses_bare_changes if native.load().pinned else accepts_a_bare_change)(new)
+            await asyncio.gather(handing_over, return_exceptions=True)
 
-            async def has_two_members() -> bool:
-                return len(await nodes.members()) == 2
+    async def refuses_bare_changes(new: Connection) -> None:
+        for change in (
+            lambda: dqlite_nodes.add(new, 9, "controller-9-9"),
+            lambda: dqlite_nodes.assign(new, nodes.ids[2], Role.STANDBY),
+            lambda: dqlite_nodes.remove(new, nodes.ids[2]),
+        ):
+            with pytest.raises(errors.NotReady, match="configuration change"):
+                await change()
+        assert [member.role for member in await new.cluster()] == [Role.VOTER] * 3
+        nodes.loses_entries = False
+        await nodes.gate(1).remove(nodes.ids[2])
+        assert await has_two_members()
 
-            await until(has_two_members, "libdqlite's own change before the first commit")
-            nodes.loses_entries = False
-            await asyncio.gather(bare, handing_over, return_exceptions=True)
+    async def accepts_a_bare_change(new: Connection) -> None:
+        bare = asyncio.create_task(dqlite_nodes.remove(new, nodes.ids[2]))
+        await until(has_two_members, "libdqlite's own change before the first commit")
+        nodes.loses_entries = False
+        await asyncio.gather(bare, return_exceptions=True)
+
+    async def has_two_members() -> bool:
+        return len(await nodes.members()) == 2
 
     asyncio.run(play())
 
@@ -141,6 +159,7 @@ def test_waiting_promotion_outlasts_its_caller_but_not_its_term(nodes: Relayed, 
     asyncio.run(play())
 
 
+@library_version.unpatched
 def test_leader_cannot_win_another_term_between_its_commit_and_its_change(
     cluster: Cluster, monkeypatch: pytest.MonkeyPatch
 ):
