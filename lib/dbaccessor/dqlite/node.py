@@ -75,14 +75,6 @@ class Node:
     def running(self) -> bool:
         return self._handle is not None
 
-    @property
-    def is_pinned(self) -> bool:
-        return self._library.pinned
-
-    @property
-    def is_proven(self) -> bool:
-        return self._library.proven
-
     def start(self) -> None:
         """Start the node. When this returns, the node accepts connections.
 

@@ -16,6 +16,7 @@ from dbaccessor import timing
 from dbaccessor.dqlite import local_node
 from dbaccessor.dqlite.local_node import LocalNode, Probe
 from dbaccessor.dqlite.node import Node
+from dbaccessor.dqlite.raft import guards
 from dbaccessor.dqlite.workarounds import size_limits
 from dbaccessor.dqlite.workarounds.client_connections import CONNECTIONS
 from dbaccessor.dqlite.workarounds.wal_length import WalIndexes
@@ -37,8 +38,9 @@ _ABANDONED: list[Node] = []
 class NodeManager:
     """Runs at most one node. `probe` is the node's last answer, or None. Any thread may read `terms`."""
 
-    def __init__(self, directory: Path) -> None:
+    def __init__(self, directory: Path, raft_guards: guards.Guards = guards.NONE) -> None:
         self._directory = directory
+        self._guards = raft_guards
         self._node: Node | None = None
         # A call into libdqlite that has not returned yet, and its node, which libdqlite's threads still use.
         self._late: asyncio.Future[Any] | None = None
@@ -94,7 +96,7 @@ class NodeManager:
             latency_ms=latency_ms,
         )
         # Create `Terms` before the node listens, because it has to see every raft message to the node.
-        terms = self.terms = Terms(identity.dqlite_id)
+        terms = self.terms = Terms(identity.dqlite_id, self._guards.new_indexes(node.commit_index))
         self.identity = identity
         call = self._call(node, node.start)
         try:
@@ -109,7 +111,6 @@ class NodeManager:
         except BaseException:
             self.terms = None
             raise
-        terms.indexes.consult(node)
         terms.begin(node.stored_term)
         self._node = node
         self._name = identity.name

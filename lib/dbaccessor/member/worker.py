@@ -35,7 +35,7 @@ from dbaccessor.dqlite.workarounds import size_limits
 from dbaccessor.dqlite.workarounds.blocked_loop import BlockedLoopWatch
 from dbaccessor.dqlite.workarounds.snapshot_writing import SnapshotWriting
 from dbaccessor.dqlite.workarounds.wal_watch import WalWatch
-from dbaccessor.member import forks, watchdog
+from dbaccessor.member import forks, guard_choice, watchdog
 from dbaccessor.member.address_watch import AddressWatch
 from dbaccessor.member.cluster_view import ClusterView
 from dbaccessor.member.commands import Commands
@@ -99,11 +99,12 @@ class Worker:
         self._store = store = Store(state_dir)
         self._departure = departure = Departure()
         self._status_record = status_record = StatusRecord(state_dir)
-        self._node = node = NodeManager(store.data_dir)
+        gate = ChangeGate(lambda: local_leader.connect(self._node))
+        raft_guards = guard_choice.choose(store.data_dir, gate.is_changing)
+        self._node = node = NodeManager(store.data_dir, raft_guards)
         self.metrics = metrics = Metrics()
         disk = Disk(state_dir)
         view = self._cluster_view
-        gate = ChangeGate(lambda: local_leader.connect(node))
 
         # The other controllers.
         self._advertisement = advertisement = Advertisement(
@@ -114,7 +115,7 @@ class Worker:
             terms=lambda: node.terms,
             data_dir=store.data_dir,
             on_refused=metrics.refused,
-            is_changing=gate.is_changing,
+            raft_guards=raft_guards,
         )
         dialer = advertisement.dialer
         drain = advertisement.proxy.drain

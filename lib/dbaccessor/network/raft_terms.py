@@ -57,7 +57,7 @@ class Terms:
     If the node's files or its incoming messages cannot be parsed, it is None for good.
     """
 
-    def __init__(self, dqlite_id: int) -> None:
+    def __init__(self, dqlite_id: int, indexes: Indexes | None = None) -> None:
         self.dqlite_id = dqlite_id
         self.report: TermReport | None = None
         self._heard: TermReport | None = TermReport(0)
@@ -73,7 +73,7 @@ class Terms:
         self.leading: Listener | None = None
         self.progress = Progress()
         self.following = Following()
-        self.indexes = Indexes()
+        self.indexes = indexes or Indexes()
         self._on_report: Callable[[TermReport | None], None] = lambda _: None
         self._lock = threading.Lock()
         self._unparsed: str | None = None

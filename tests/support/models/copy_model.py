@@ -13,6 +13,7 @@ from dataclasses import dataclass, field
 from dbaccessor.client.local_reads import proof
 from dbaccessor.dqlite.raft import file_format, protocol
 from dbaccessor.dqlite.raft.read_index import Indexes, ReadIndex
+from dbaccessor.dqlite.unpatched.commit_bounds import CommitBounds
 from models.raft_model import Entry, Message, Server, World
 
 
@@ -27,17 +28,15 @@ class Member(Server):
     stored: int = 0
     is_slow: bool = False
     is_pinned: bool = False
-    is_proven: bool = True
 
     def restart(self, leaves_out: str = "") -> None:
         if self.state == "leader":
             del self.log[max(self.stored, self.commit) :]
         super().restart(leaves_out)
-        self.indexes, self.inbox, self.outbox, self.copy = Indexes(), [], [], []
-        self.indexes.consult(self)
+        self.indexes, self.inbox, self.outbox, self.copy = self.new_indexes(), [], [], []
 
-    def commit_index(self) -> int:
-        return self.commit
+    def new_indexes(self) -> Indexes:
+        return Indexes(lambda: self.commit) if self.is_pinned else CommitBounds(self.is_changing, is_proven=True)
 
     def is_changing(self) -> bool:
         return any(entry.voters is not None for entry in self.log[self.commit :])
@@ -65,7 +64,7 @@ class CopyWorld(World):
         self.members = [Member(server.number, server.log) for server in self.servers]
         for member in self.members:
             member.is_pinned = member.number in pinned
-            member.indexes.consult(member)
+            member.indexes = member.new_indexes()
         self.servers = list(self.members)
         self._appliers: dict[int, Iterator[None]] = {}
         self._just_stored = 0
@@ -196,7 +195,7 @@ def read_locally(world: CopyWorld, own: Member, leader: Member) -> Iterator[bool
             if leaves_out != "asking again" or _name(member.number) not in terms:
                 terms[_name(member.number)] = member.heard
             if member is leader:
-                answer = _weaken(leader, leader.indexes.report(leader.heard, leader.is_changing), leaves_out)
+                answer = _weaken(leader, leader.indexes.report(leader.heard), leaves_out)
         if leaves_out == "the member's own term" and own is not leader:
             terms[_name(own.number)] = local_term
         if not answer.term or not _is_confirmed(answer.term, terms, voters, leaves_out):

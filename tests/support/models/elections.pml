@@ -1,5 +1,5 @@
 /*
- * The elections of three voters: libdqlite's rules, and every message that the proxies make, change or hold back.
+ * The elections of three voters: unpatched libdqlite's rules, and every message that the proxies make, change or hold back.
  * tests/unit/dbaccessor/dqlite/raft/test_election_model.py lets spin check that no term has two leaders.
  *
  * The model allows more than reality does, so what is safe here is safe there:
@@ -7,9 +7,13 @@
  * - A message that was sent stays in the network. It arrives at any later moment, twice, or never. This covers all that
  *   a proxy drops or holds back: repeats, stale connections, dead links.
  * - It has no logs. They only make a node refuse a request, which is the same here as a lost request.
- * - A pre-vote can always succeed. It changes no vote, and neither does the proxy's `connection_probe`.
+ * - A pre-vote can always succeed. It casts no vote, and neither does the proxy's `connection_probe`. A refused one can
+ *   move a node into a later term (patch 0022), as a vote request that it refuses does.
  *
- * It leaves out changes of members, which memberchanges.pml has, and disks that lose data.
+ * Our engine has no exception for the target of a handover (patch 0020). With aliases, that exception never applies, so
+ * the model with aliases is also one of our engine, and of a mixed cluster: the engine asks under the same alias (0021).
+ *
+ * It leaves out changes of members, which member_changes.pml has, and disks that lose data.
  *
  * Set with -D:
  *   ID_1, ID_2, ID_3  the candidate's id in each node's vote requests, after the proxies (raft_aliases.py)

@@ -1,17 +1,16 @@
-"""Bounds for what a leader has committed, taken from the raft messages that pass its proxy. No I/O.
+"""What a leader has committed, taken from the engine and from the raft messages that pass its proxy. No I/O.
 
-Only our engine reports its commit index, which makes the bounds exact. docs/explanation/consistency.md has the proof
-that local reads build on them.
+docs/explanation/consistency.md has the proof that local reads build on these indexes.
 """
 
 from __future__ import annotations
 
 import struct
 from collections.abc import Callable
-from typing import Final, NamedTuple, Protocol
+from typing import Final, NamedTuple
 
 from dbaccessor.dqlite.raft.file_format import CHANGE
-from dbaccessor.dqlite.raft.protocol import APPEND_ENTRIES, APPEND_ENTRIES_RESULT, Message
+from dbaccessor.dqlite.raft.protocol import APPEND_ENTRIES, Message
 
 # Three voters and three stand-bys are the rule. A follower beyond this number is left out, which is safe.
 _MAX_FOLLOWERS: Final = 8
@@ -25,6 +24,7 @@ class ReadIndex(NamedTuple):
     - `commit`: the node's commit index, or else the last one that it has sent.
     - `changed`: no entry behind this index changes the members. It is at most `needed`.
     - `followers`: the Dqlite ids of those that have acknowledged exactly `needed`, in messages that the node has read.
+      Only a leader on a distribution's libdqlite names any.
     """
 
     term: int = 0
@@ -42,35 +42,17 @@ class ReadIndex(NamedTuple):
         return cls(term, needed, commit, changed, tuple(filter(None, followers)))
 
 
-class Node(Protocol):
-    """What `Indexes` asks of `dbaccessor.dqlite.node.Node`."""
-
-    @property
-    def is_pinned(self) -> bool: ...
-    @property
-    def is_proven(self) -> bool: ...
-    def commit_index(self) -> int | None: ...
-
-
 class Indexes:
     """Covers one run of a node. Only the proxy's thread uses it, except that any thread may read `committed`.
 
-    `committed` is the newest term and commit index in a leader's message, sent or received.
+    `read_commit` returns the node's commit index, or None if it does not run. `committed` is the newest term and commit
+    index in a leader's message, sent or received.
     """
 
-    def __init__(self) -> None:
+    def __init__(self, read_commit: Callable[[], int | None] = lambda: None) -> None:
         self.committed = (0, 0)
-        self._term = self._sent = self._needed = self._commit = self._changed = 0
-        # Each follower's highest acknowledged index, and the function that says whether the node has read it.
-        self._acknowledged: dict[int, tuple[int, Callable[[], bool]]] = {}
-        self._read_commit: Callable[[], int | None] | None = None
-        self._names_followers = True
-
-    def consult(self, node: Node) -> None:
-        """Adapt the reports to this node's library. Call this before the first one."""
-        self._read_commit = node.commit_index if node.is_pinned else None
-        # Another version might read an acknowledgement, and serve a query before it applies the entry.
-        self._names_followers = node.is_proven
+        self._term = self._sent = self._changed = 0
+        self._read_commit = read_commit
 
     def record_sent(self, message: Message) -> None:
         if message.kind != APPEND_ENTRIES or message.words[0] < self._term:
@@ -80,44 +62,26 @@ class Indexes:
         if term > self._term:
             if message.words[3 + 2 * count if count else 2] != term:
                 return  # Entries of earlier terms may follow.
-            self._term, self._acknowledged = term, {}
+            self._term = term
             self._sent = self._changed = before + count
-            self._needed = self._commit = 0
         if before > self._sent:
             self._changed = before  # Entries that were not seen may have changed the members.
         for position in range(max(self._sent - before, 0), count):
             if message.words[6 + 2 * position] & 0xFF == CHANGE:
                 self._changed = before + 1 + position
-        self._sent, self._commit = max(self._sent, before + count), max(self._commit, commit)
-        self._needed = max(self._needed, self._changed, commit)
+        self._sent = max(self._sent, before + count)
 
     def record_received(self, sender: int, message: Message, is_taken: Callable[[], bool]) -> None:
         """Call this before the node gets the message. `is_taken` returns whether it has read the message since."""
         if message.kind == APPEND_ENTRIES:
             self.committed = max(self.committed, (message.words[0], message.words[3]))
-        elif message.kind == APPEND_ENTRIES_RESULT and message.words[:2] == (self._term, 0):
-            index = message.words[2]
-            if index > self._acknowledged.get(sender, (0,))[0]:
-                # An index beyond what was sent names a leftover of another leader, and proves nothing.
-                self._acknowledged[sender] = index, is_taken if index <= self._sent else bool
-                self._needed = max(self._needed, index)
 
-    def report(self, newest_term: int, is_changing: Callable[[], bool]) -> ReadIndex:
-        """`newest_term` is that of `raft_terms`. `is_changing`: whether it changes the members."""
-        if newest_term > self._term:
-            return ReadIndex()
-        if self._read_commit is not None:
-            return self._report_exactly(self._read_commit())
-        followers: tuple[int, ...] = ()
-        if self._names_followers and self._commit < self._needed:
-            known = self._acknowledged.items()
-            followers = tuple(each for each, (index, is_taken) in known if index == self._needed and is_taken())
-            # During a change, the node may have counted these messages by members that the proxy has not seen yet.
-            followers = () if is_changing() else followers
-        return ReadIndex(self._term, self._needed, self._commit, self._changed, followers)
+    def report(self, newest_term: int) -> ReadIndex:
+        """`newest_term` is that of `raft_terms`."""
+        return ReadIndex() if newest_term > self._term else self._report_in_term()
 
-    def _report_exactly(self, commit: int | None) -> ReadIndex:
+    def _report_in_term(self) -> ReadIndex:
         """The commit index also counts what the leader itself has stored, which no message shows."""
-        if commit is None:
+        if (commit := self._read_commit()) is None:
             return ReadIndex()
         return ReadIndex(self._term, max(commit, self._changed), commit, self._changed)

@@ -1,38 +1,21 @@
-"""Moves a node that has no leader into a later term, in two cases in which libdqlite leaves it in an unsafe one.
+"""Moves a node that has no leader into a later term, because raft trusts that no disk is ever rolled back.
 
 The node gets a vote request for that term in the name of another member. It refuses the vote, but enters the term.
 
-Versions: seen with 1.18.7
-Test: tests/functional/dbaccessor/member/test_later_term.py and test_set_back.py
-Remove when: a refused pre-vote carries the voter's term (`catch_up`). `skip_terms` stays: raft trusts its disks
+Versions: all
+Test: tests/functional/dbaccessor/member/test_set_back.py
+Remove when: the library can start a node in a given term
 """
 
 from __future__ import annotations
 
-import asyncio
 import contextlib
 import time
-from collections.abc import Callable
-from contextlib import closing
 
 from dbaccessor.dqlite.local_node import LocalNode
 from dbaccessor.dqlite.raft import requests
 from dbaccessor.dqlite.raft.log_comparison import TERMS_OF_A_START
 from dbaccessor.timing import Timing
-
-
-async def catch_up(asked: Callable[[], tuple[int, int] | None], timing: Callable[[], Timing]) -> None:
-    """Keep a leaderless node in the newest term in which others ask for votes. Runs until cancelled.
-
-    `asked` returns the running node's Dqlite id and that term, or None. A voter in a newer term refuses to vote for a
-    candidate in an older term. libdqlite's refusal does not contain the newer term, so the candidate never learns it.
-    If this candidate has the newest log, no other node can win either, and the cluster would have no leader for ever.
-    """
-    while True:
-        await asyncio.sleep(2 * timing().election_seconds)
-        if (found := asked()) is not None:
-            with closing(LocalNode(found[0])) as node:
-                await _enter(found[1], node, timing())
 
 
 async def skip_terms(node: LocalNode, timing: Timing) -> None:
@@ -42,10 +25,11 @@ async def skip_terms(node: LocalNode, timing: Timing) -> None:
     earlier leader has used. Raft would then take two different entries for the same one, because their index and
     term are equal. So the new term is made from the clock, which gives a later term than all earlier ones.
     """
-    await _enter(int(time.time()) * TERMS_OF_A_START, node, timing)
+    await enter(int(time.time()) * TERMS_OF_A_START, node, timing)
 
 
-async def _enter(term: int, node: LocalNode, timing: Timing) -> None:
+async def enter(term: int, node: LocalNode, timing: Timing) -> None:
+    """Bring the node into this term, unless it has a leader or is in a later one."""
     probe = await node.probe(timing.ask_seconds)
     other = None if probe is None else next((m for m in probe.members if m.dqlite_id != node.dqlite_id), None)
     if probe is not None and not probe.leader and other is not None:

@@ -1,18 +1,16 @@
 """Sends every change of members or roles to the local node, and only when raft allows it. No other module can.
 
-A leader may change the members only after it has committed an entry of its own term. Otherwise an earlier leader may
-hold another change that this leader never saw, and the two lists of members can have majorities with no common member.
-libdqlite does not check this (`membershipCanChangeConfiguration`). So each change takes three steps:
+A leader may change the members only after it has committed an entry of its own term, and only one at a time. Otherwise
+two lists of members can have majorities with no common member. Our engine refuses such a change, and this module waits
+until it is allowed:
 
-1. The proxy stops forwarding the node's vote requests. The node can still lose its leadership, but cannot win another
-   term. A connection would not show that: it stays open, and a change needs no open database.
-2. The node runs an empty statement. A new leader first appends a barrier entry, and runs no statement before it has
+1. The node runs an empty statement. A new leader first appends a barrier entry, and runs no statement before it has
    applied that entry. The statement takes no lock and changes no page.
-3. The node gets the change. Only its answer ends step 1, because a request can wait in the socket for any time. A
-   promotion that waits for its member to catch up fails when the leader steps down, so it stays within the term too.
+2. The node gets the change. It counts as under way until the node answers, because a request can wait in the socket for
+   any time.
 
-The only voter of a cluster needs no votes and appends no barrier entry. It is part of every majority, also after one
-change. tests/support/models/member_changes.pml is a model of these steps.
+A distribution's libdqlite does not check the term. `dbaccessor.dqlite.unpatched.raft_guards` keeps both steps within
+one term there.
 """
 
 from __future__ import annotations
@@ -46,7 +44,7 @@ class ChangeGate:
         self._answer: asyncio.Task[wire.Empty] | None = None
 
     def is_changing(self) -> bool:
-        """Return whether a change is under way. If so, no vote request may leave the node. Any thread may call this."""
+        """Return whether a change is under way. Any thread may call this."""
         return self._proving or (self._answer is not None and not self._answer.done())
 
     async def members(self) -> tuple[Member, ...]:

@@ -20,8 +20,8 @@ import msgspec
 from dbaccessor import timing
 from dbaccessor.conf import Changes, ControllerConf
 from dbaccessor.dqlite import native
-from dbaccessor.dqlite.raft.protocol import REQUEST_VOTE, Message, UnknownMessage
-from dbaccessor.dqlite.workarounds import new_term
+from dbaccessor.dqlite.raft import guards
+from dbaccessor.dqlite.raft.protocol import Message, UnknownMessage
 from dbaccessor.member.policy import cluster_identity
 from dbaccessor.member.proxy import fast_election, listener
 from dbaccessor.member.proxy.listener import CannotListen
@@ -59,8 +59,7 @@ class Advertisement:
 
     The proxy's loop calls `on_request` to carry out a membership request, and `on_member` with the Hello of each
     known controller that connects and is in this node's epoch. `wake` is called when the worker has to decide again.
-    While `is_changing` returns true, no vote request leaves the node (`dbaccessor.member.leader.change_gate`). `Proxy`
-    describes the other keyword arguments.
+    `Proxy` describes the keyword arguments.
     """
 
     def __init__(
@@ -73,7 +72,7 @@ class Advertisement:
         terms: Callable[[], Terms | None] = lambda: None,
         data_dir: Path = Path(),
         on_refused: Callable[[str], None] = lambda _: None,
-        is_changing: Callable[[], bool] = lambda: False,
+        raft_guards: guards.Guards = guards.NONE,
     ) -> None:
         self.identity: Identity | None = None
         self.cluster = cluster_identity.ClusterIdentity()
@@ -92,7 +91,13 @@ class Advertisement:
         self._calls: dict[str, Call] = {}
         early = fast_election.of_proven_library(self.dialer, native.load().version)
         self.proxy = Proxy(
-            on_request, self._hello, terms=terms, data_dir=data_dir, on_refused=on_refused, fast_election=early
+            on_request,
+            self._hello,
+            terms=terms,
+            data_dir=data_dir,
+            on_refused=on_refused,
+            fast_election=early,
+            raft_guards=raft_guards,
         )
         self.proxy.admitted.dialer = self.dialer
         self.raft_dialer = RaftDialer(
@@ -101,13 +106,13 @@ class Advertisement:
             lambda: functools.partial(self._sent, terms()),
             self._stored_by,
             self._record_unparsed,
+            raft_guards,
         )
-        self.proxy.thread.background.append(lambda: new_term.catch_up(self._asked, lambda: self.dialer.timing))
+        self.proxy.thread.background.append(lambda: raft_guards.watch(self._asked, lambda: self.dialer.timing))
         if early is not None:
             self.proxy.thread.background.append(lambda: early.watch(terms))
         self._listens_for = ""
         self._terms = terms
-        self._is_changing = self.proxy.is_changing = is_changing
         self._credentials = credentials
         self._conf: ControllerConf | None = None
         self._on_member = on_member
@@ -326,12 +331,10 @@ class Advertisement:
             terms.record_unparsed(error)
 
     def _sent(self, terms: Terms | None, message: Message) -> None:
-        """Take note of a raft message from the node before it is forwarded. An OSError ends its connection instead.
+        """Take note of a raft message from the node before it is forwarded.
 
         `terms` are those of the run that has opened the connection: a late message must not count for the next run.
         """
-        if message.kind == REQUEST_VOTE and self._is_changing():
-            raise ConnectionAbortedError("the node must not win an election during its change of members")
         if terms is not None:
             terms.progress.record_sent(message)
             terms.following.record_sent(message)

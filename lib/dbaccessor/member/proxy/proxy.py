@@ -23,9 +23,7 @@ import msgspec
 from dbaccessor.dqlite import local_node
 from dbaccessor.dqlite.local_node import LocalNode
 from dbaccessor.dqlite.protocol.unanswered import PendingResponses
-from dbaccessor.dqlite.raft import log_comparison
-from dbaccessor.dqlite.unpatched import raft_aliases
-from dbaccessor.dqlite.unpatched.old_entries import OldEntries
+from dbaccessor.dqlite.raft import guards, log_comparison
 from dbaccessor.dqlite.workarounds import data_copy, interrupts
 from dbaccessor.member.proxy import admission, busy_programs, fast_election, listener
 from dbaccessor.member.proxy.admission import Refusal
@@ -73,12 +71,12 @@ class Proxy:
     - `terms` returns the local node's raft terms, or None while the node is stopped. `data_dir` is its data directory.
     - `on_refused` gets one word for each connection that is refused or cut off, on the proxy's thread.
     - `fast_election` starts an election as soon as the leader is gone. Without it, raft waits for its election timeout.
+    - `raft_guards` get each raft message before the node does.
 
     `Advertisement` replaces these attributes, each as a whole:
     - `facts`: what this node answers about itself
     - `departed`: the ids of controllers that left for good
     - `keyring`: the certificates; None switches TLS off
-    - `is_changing`: returns whether the node is changing the members
     """
 
     def __init__(
@@ -90,15 +88,16 @@ class Proxy:
         data_dir: Path = Path(),
         on_refused: Callable[[str], None] = lambda _: None,
         fast_election: FastElection | None = None,
+        raft_guards: guards.Guards = guards.NONE,
     ) -> None:
         self.facts = Answer(accepted=True)
         self.departed: frozenset[str] = frozenset()
         self.keyring: tls_contexts.Keyring | None = None
-        self.is_changing: Callable[[], bool] = lambda: True
         self.listening: tuple[str, int] | None = None
         self._terms = terms
         self._data_dir = data_dir
         self._fast_election = fast_election
+        self._guards = raft_guards
         self._on_refused = on_refused
         self._on_request = on_request
         self._on_hello = on_hello
@@ -279,7 +278,7 @@ class Proxy:
                 inner.close()
                 return
             hearing = Listener(terms, hello.dqlite_id)
-            arriving = self._mending(terms, hearing)
+            arriving = self._filter_for(terms, hearing)
             stale_seconds = _STALE_SECONDS
         owed = PendingResponses(self.thread.loop.time) if hello.purpose == "client" else None
         guest.pump = Pump(stream, inner, node=True, stale_seconds=stale_seconds, owed=owed, arriving=arriving)
@@ -307,12 +306,12 @@ class Proxy:
         return len(self.thread.serving) - len(self.applications.connections)
 
     def _encode_read_index(self, terms: Terms, report: TermReport) -> bytes:
-        return terms.indexes.report(report.newest, self.is_changing).encode()
+        return terms.indexes.report(report.newest).encode()
 
-    def _mending(self, terms: Terms, hearing: Listener) -> Filter:
-        """Return the filter of one raft connection. `hearing` reads each message before the workarounds change it."""
-        old = OldEntries(self._data_dir, lambda: terms.following.offered > 0)
-        return lambda data: old.without(raft_aliases.rewrite(hearing(data)))
+    def _filter_for(self, terms: Terms, hearing: Listener) -> Filter:
+        """Return the filter of one raft connection. `hearing` reads each message before a guard can change it."""
+        guarded = self._guards.for_arriving(terms.following)
+        return lambda data: guarded(hearing(data))
 
     def _terms_of(self, dqlite_id: int) -> Terms | None:
         """Return the raft terms of the local node. None if it is stopping, or no longer has this Dqlite id."""

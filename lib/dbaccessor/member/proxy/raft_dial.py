@@ -15,9 +15,8 @@ from collections.abc import Callable
 from typing import Final
 
 from dbaccessor.dqlite import local_node
-from dbaccessor.dqlite.raft import protocol
+from dbaccessor.dqlite.raft import guards
 from dbaccessor.dqlite.raft.protocol import Message, UnknownMessage
-from dbaccessor.dqlite.unpatched import raft_aliases
 from dbaccessor.dqlite.workarounds.dead_links import DeadLinks
 from dbaccessor.dqlite.workarounds.raft_repeats import Repeats
 from dbaccessor.member.proxy.proxy_thread import ProxyThread
@@ -43,7 +42,7 @@ class RaftDialer:
 
     `watch` is called for each new connection. Its result gets each message that the node sends on it, on that thread.
     `stored` returns the last index that the node with a Dqlite id has acknowledged, or 0. `on_unparsed` is told when
-    a connection ends because the node has sent an unknown message.
+    a connection ends because the node has sent an unknown message. `raft_guards` get each message last.
     """
 
     def __init__(
@@ -53,7 +52,9 @@ class RaftDialer:
         watch: Callable[[], Callable[[Message], None]],
         stored: Callable[[int], int] = lambda _: 0,
         on_unparsed: Callable[[UnknownMessage], None] = lambda _: None,
+        raft_guards: guards.Guards = guards.NONE,
     ) -> None:
+        self._guards = raft_guards
         self._on_unparsed = on_unparsed
         self._stored = stored
         self.dialer = dialer
@@ -142,7 +143,6 @@ class RaftDialer:
             on_message=on_message,
             stored=lambda: self._stored(answer.dqlite_id),
         )
-        # The other controller's proxy sets the aliases too, unless it runs an earlier version, as during a refresh.
         pump = Pump(stream, ours, node=False, passing=functools.partial(self._guard, repeats))
         task = self._thread.own(pump.run(), pump.close)
         self.processes[task] = answer.process
@@ -152,7 +152,7 @@ class RaftDialer:
 
     def _guard(self, repeats: Repeats, data: memoryview) -> memoryview:
         try:
-            return protocol.join(raft_aliases.rewrite(repeats.without(data)))
+            return self._guards.leaving(repeats.without(data))
         except UnknownMessage as error:
             self._on_unparsed(error)
             raise

@@ -1,4 +1,4 @@
-"""A voter with the newest log asks for votes in an old term. libdqlite refuses them, and does not say why."""
+"""A voter with the newest log asks for votes in an old term. It has to learn the later term to win."""
 
 from __future__ import annotations
 

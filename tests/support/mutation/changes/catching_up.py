@@ -4,11 +4,11 @@ from mutation.change import Change
 
 CHANGES = (
     Change(
-        "a member that began with a snapshot is sent entries from before it",
+        "an unpatched member that began with a snapshot is sent entries from before it",
         "dbaccessor.dqlite.unpatched.old_entries:OldEntries.without",
         "lambda self, pieces: memoryview(b''.join(piece for piece, _ in pieces))",
-        "tests/functional/dbaccessor/member/test_catching_up.py"
-        "::test_member_that_began_with_a_snapshot_follows_a_leader_that_it_has_missed",
+        "tests/unit/dbaccessor/dqlite/unpatched/test_old_entries.py"
+        "::test_message_begins_at_the_snapshot_and_keeps_its_last_entry_for_any_chunking",
     ),
     Change(
         "a stand-by whose raft has stopped is never restarted",

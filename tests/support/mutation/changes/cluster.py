@@ -108,7 +108,7 @@ def changed(library, *rest):
         "tests/unit/dbaccessor/dqlite/raft/test_raft_vote.py::test_node_that_may_have_lost_its_vote_votes_for_itself",
     ),
     Change(
-        "a leader that hands over votes twice in one term",
+        "an unpatched leader that hands over votes twice in one term",
         "dbaccessor.dqlite.unpatched.raft_aliases:rewrite",
         "lambda pieces: pieces",
         "tests/unit/dbaccessor/dqlite/raft/test_election_model.py::test_no_term_has_two_leaders",

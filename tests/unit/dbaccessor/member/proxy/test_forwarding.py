@@ -10,14 +10,14 @@ import socket
 import ssl
 import threading
 import time
-from types import SimpleNamespace
 
 import pytest
 
 from clusters.proxy_pair import MEGABYTES, connect, connect_for_payload, frame, wait_for_log
 from dbaccessor.dqlite.protocol import wire
 from dbaccessor.dqlite.protocol.wire import Request, RequestType
-from dbaccessor.member.proxy import proxy, raft_dial, revocation
+from dbaccessor.dqlite.unpatched.raft_guards import RaftGuards
+from dbaccessor.member.proxy import revocation
 from dbaccessor.network import handshake
 from dbaccessor.network.dial import Conversation
 from dbaccessor.network.handshake import Answer
@@ -264,11 +264,14 @@ def received(stream: socket.socket, count: int) -> bytes:
         return file.read(count)
 
 
-@pytest.mark.parametrize("earlier_version", [proxy, raft_dial], ids=["voter", "candidate"])
-def test_vote_request_gets_an_alias_if_only_one_side_sets_it(pair, monkeypatch, earlier_version):
-    monkeypatch.setattr(earlier_version, "raft_aliases", SimpleNamespace(rewrite=lambda pieces: pieces))
+@pytest.mark.parametrize("unpatched", ["voter", "candidate", "neither"])
+def test_vote_request_gets_an_alias_only_if_one_side_lacks_the_patches(pair, tmp_path, unpatched):
+    sides = {"candidate": pair[0].raft_dialer, "voter": pair[1].proxy}
+    if unpatched in sides:
+        sides[unpatched]._guards = RaftGuards(tmp_path, bool, is_proven=True)
     near, far = connect(*pair)
-    wanted = raft_messages.opening(8) + raft_messages.request_vote(3, pre=False, candidate=8 + 2**63)
+    alias = 8 + 2**63 * (unpatched in sides)
+    wanted = raft_messages.opening(8) + raft_messages.request_vote(3, pre=False, candidate=alias)
 
     with near, far:
         near.sendall(raft_messages.opening(8) + raft_messages.request_vote(3, pre=False, candidate=8))

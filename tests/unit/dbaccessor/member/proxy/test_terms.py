@@ -12,6 +12,7 @@ from clusters.proxy_pair import Controller, connect, wait_for_log
 from dbaccessor.client.sync import dialing
 from dbaccessor.dqlite.raft import protocol, read_index
 from dbaccessor.dqlite.raft.read_index import ReadIndex
+from dbaccessor.dqlite.unpatched.commit_bounds import CommitBounds
 from dbaccessor.network.raft_terms import RemoteTerms, TermReport
 from samples.raft_messages import append_entries, append_entries_result, message, opening, request_vote, words
 
@@ -134,7 +135,7 @@ def test_an_acknowledgement_counts_only_once_the_node_has_read_it(start):
     zero, one = start("0", tls=False), start("1", tls=False)
     zero.meet(one)
     one.meet(zero)
-    one.proxy.is_changing = bool
+    one.terms.indexes = CommitBounds(bool, is_proven=True)
     one.terms.indexes.record_sent(protocol.Message(protocol.APPEND_ENTRIES, (3, 11, 3, 9, 0), 0))
     near, far = connect(zero, one)
     message = opening(zero.dqlite_id) + append_entries_result(3)

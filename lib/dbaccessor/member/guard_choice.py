@@ -1,0 +1,19 @@
+"""Chooses the guards of raft for the loaded libdqlite."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from pathlib import Path
+
+from dbaccessor.dqlite import native
+from dbaccessor.dqlite.raft import guards
+
+
+def choose(data_dir: Path, is_changing: Callable[[], bool]) -> guards.Guards:
+    """Return the guards that the loaded library needs. `is_changing` returns whether the node changes the members."""
+    library = native.load()
+    if library.pinned:
+        return guards.NONE
+    from dbaccessor.dqlite.unpatched.raft_guards import RaftGuards
+
+    return RaftGuards(data_dir, is_changing, is_proven=library.proven)
