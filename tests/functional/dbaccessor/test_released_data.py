@@ -13,12 +13,15 @@ import pytest
 
 from clusters.loopback import Cluster
 from clusters.offline import database, hactl
+from dbaccessor.dqlite import native
 from dbaccessor.modes import Mode
 from system import private_network
 
 RELEASED = Path(__file__).parents[2] / "golden" / "released-data"
 FORMATS = sorted(RELEASED.iterdir())
 EMBEDDED = [folder for folder in FORMATS if (folder / "embedded-0.tar.gz").exists()]
+VALUES = [(1, "café ☕ 漢字", 0.1, b"\x00\xff"), (2, None, -1e308, None), (2**63 - 1, "", 3.0, b"")]
+JOBS = [(1, 1, "2026-01-02 03:04:05"), (2, None, None)]
 
 
 @pytest.fixture
@@ -144,11 +147,71 @@ with Members(root) as members:
 def test_released_members_keep_a_replaced_member_their_rows_and_their_watches(tmp_path: Path):
     folder = RELEASED / "format-4"
     unpack_members_of_connect(folder, tmp_path)
-    values = [(1, "café ☕ 漢字", 0.1, b"\x00\xff"), (2, None, -1e308, None), (2**63 - 1, "", 3.0, b"")]
-    jobs = [(1, 1, "2026-01-02 03:04:05"), (2, None, None)]
 
     said = private_network.run_isolated(REPLACED, tmp_path, folder / "connect-backup.tar.gz").splitlines()
 
     assert "cluster 626e477fbcaf6c41 127.0.0.1 127.0.0.2 d" in said
     assert "changes insert 1 insert 2 insert 3 update 1 delete 3" in said
-    assert said.count(f"rows {values} {jobs}") == 2, said
+    assert said.count(f"rows {VALUES} {JOBS}") == 2, said
+
+
+# Each member has a snapshot, and the counter was written after it. `c` was killed.
+WITH_SNAPSHOTS = """
+import asyncio, pathlib, sys
+import dbaccessor
+from dbaccessor.cli import entry_point
+from clusters.embedded_members import Members
+
+def show(directory):
+    db = dbaccessor.connect(directory)
+    print("rows", db.execute("SELECT * FROM released").fetchall(), db.execute("SELECT * FROM job").fetchall())
+    audit = dbaccessor.connect(directory, database="audit", autocommit=True)
+    print("audit", [audit.execute(sql).fetchall() for sql in sys.argv[3:]])
+    audit.execute("UPDATE counter SET n = n + 1")
+
+async def watch(directory):
+    async with await dbaccessor.connect_async(directory) as database:
+        changes = database.watch("job", after="1-1F66DF2A8348")
+        found = [await anext(changes) for _ in range(5)]
+        print("changes", *(f"{change.operation} {change.key[0]}" for change in found))
+
+root, backup = map(pathlib.Path, sys.argv[1:3])
+listed = ["a=127.0.0.1", "b=127.0.0.2", "c=127.0.0.3"]
+with Members(root) as members:
+    members.addresses = ["127.0.0.1", "127.0.0.2", "127.0.0.3"]
+    members.form(secret=None, members=listed)
+    cluster = members.wait_for_status(
+        2, lambda status: status["local-reads"]["on"] and status["cluster"]["health"] == "healthy"
+    )["cluster"]
+    print("cluster", cluster["id"], *sorted(m["controller-id"] for m in cluster["members"] if m["role"] == "voter"))
+    show(root / "2")
+    asyncio.run(watch(root / "2"))
+    members.kill(0, 1, 2)
+    dbaccessor.close_all()
+
+    assert entry_point.main(["restore", str(root / "1"), str(backup), "--put-aside"]) == 0
+    members.form(secret=None, members=listed)
+    show(root / "1")
+"""
+
+
+@pytest.mark.long
+def test_released_members_with_snapshots_keep_their_rows_and_their_watches(tmp_path: Path):
+    folder = RELEASED / "format-5"
+    unpack_members_of_connect(folder, tmp_path)
+    audit = {
+        "PRAGMA user_version": (5,),
+        "SELECT * FROM entry": (1, "2026-01-02 03:04:05", "opened the café"),
+        "SELECT rowid FROM found WHERE found MATCH 'cafe'": (1,),
+        "SELECT n FROM counter": (5,),
+    }
+    if native.load().pinned:  # A distribution's SQLite may be too old for JSONB.
+        audit["SELECT body->>'size' FROM document"] = (20,)
+
+    said = private_network.run_isolated(WITH_SNAPSHOTS, tmp_path, folder / "connect-backup.tar.gz", *audit)
+
+    lines = said.splitlines()
+    assert "cluster 40f1bf29e29ee0c2 a b c" in lines
+    assert "changes insert 1 insert 2 insert 3 update 1 delete 3" in lines
+    assert lines.count(f"rows {VALUES} {JOBS}") == 2, said
+    assert lines.count(f"audit {[[row] for row in audit.values()]}") == 2, said

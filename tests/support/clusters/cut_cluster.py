@@ -12,17 +12,16 @@ from localjuju.state import spaces
 from clusters.loopback import Cluster
 from dbaccessor.modes import Mode
 
-_SUBNET = "10.88.0.0/24"
-
 
 class CutCluster(Cluster):
     """A cluster whose controllers have hosts of their own on one bridge. To be used in a fresh network namespace."""
 
-    def __init__(self, root: Path, *, mode: Mode = Mode.CHARM) -> None:
+    def __init__(self, root: Path, *, mode: Mode = Mode.CHARM, prefix: str = "10.88.0") -> None:
         super().__init__(root, tls=True, mode=mode)
+        self._prefix = prefix
         self._hosted: dict[int, subprocess.Popen[str]] = {}
         self._topology = spaces.Topology()
-        self._topology.add_subnet(_SUBNET, spaces.ALPHA)
+        self._topology.add_subnet(f"{prefix}.0/24", spaces.ALPHA)
         self._network = Network(self._topology)
         subprocess.run(["ip", "link", "set", "lo", "up"], check=True)
         asyncio.run(self._network.start())
@@ -34,7 +33,7 @@ class CutCluster(Cluster):
             host.communicate()
 
     def address(self, n: int) -> str:
-        return f"10.88.0.{10 + n}"
+        return f"{self._prefix}.{10 + n}"
 
     def enter(self, n: int) -> list[str]:
         if n not in self._hosted:

@@ -3,8 +3,10 @@
 import dataclasses
 import json
 import re
+from pathlib import Path
 
 import pytest
+import yaml
 from ops import testing
 
 import paths
@@ -52,6 +54,13 @@ def test_an_application_gets_a_database_whose_name_the_charm_assigns(machine, se
     assert bag(served)["user"].endswith("@relation")
     assert machine.controllerd.database_owners == {"app-shop": "shop"}
     assert [(grant.database, grant.max_mib) for grant in granted()] == [("app-shop", 1024)]
+
+
+def test_the_databag_has_every_key_of_a_released_one(served):
+    sample = Path(__file__).parents[3] / "golden" / "released-data" / "format-5" / "databags-shop.yaml"
+    released = yaml.safe_load(sample.read_text())["shop/0"]["relation-info"][0]["application-data"]
+
+    assert released.keys() <= bag(served).keys()
 
 
 def test_the_key_is_only_in_the_secret_and_fits_the_grant(machine, served):

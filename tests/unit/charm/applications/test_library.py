@@ -5,6 +5,7 @@ from pathlib import Path
 
 import ops
 import pytest
+import yaml
 from ops import testing
 
 import dbaccessor
@@ -51,6 +52,17 @@ def test_the_leader_asks_also_on_a_relation_that_is_older_than_the_library(conte
 def test_the_events_follow_the_relation(context):
     assert seen(context, context.on.relation_changed(RELATION, remote_unit=0)) == [("database_changed", DATABASE)]
     assert seen(context, context.on.relation_broken(RELATION)) == [("database_gone", None)]
+
+
+def test_the_databag_of_a_released_charm_is_read(context):
+    sample = Path(__file__).parents[3] / "golden" / "released-data" / "format-5" / "databags-shop.yaml"
+    told = yaml.safe_load(sample.read_text())["shop/0"]["relation-info"][0]["application-data"]
+    relation = dataclasses.replace(RELATION, remote_app_data=told | {"secret-tls": SECRET.id})
+    endpoints = tuple(f"10.77.0.{host}:17666" for host in (10, 11, 12))
+
+    found = seen(context, context.on.relation_changed(relation, remote_unit=0))
+
+    assert found == [("database_changed", Database("app-shop", endpoints, told["tls-ca"], "CERT", "KEY"))]
 
 
 def test_there_is_no_event_without_the_fields_or_the_secret(context):
