@@ -14,7 +14,17 @@ ROOT = Path(__file__).parents[2]
 # Copies of the pages as they were first released, and in a folder for each later release.
 RELEASED = sorted((ROOT / "tests" / "golden" / "released-docs").rglob("*.md"))
 # The programs of these pages start members or import each other. tests/functional runs them as their pages say.
-RUN_AS_TYPED = ("bd6b14e0/use-from-python.md", "bd6b14e0/write-a-worker.md")
+RUN_AS_TYPED = (
+    "bd6b14e0/use-from-python.md",
+    "bd6b14e0/write-a-worker.md",
+    "a271cc13/django.md",
+    "a271cc13/first-program.md",
+    "a271cc13/run-a-job.md",
+    "a271cc13/sqlalchemy.md",
+    "a271cc13/sqlite3.md",
+    "a271cc13/transactions.md",
+    "a271cc13/use-from-python.md",
+)
 # The reference has fragments only.
 TODAY = sorted(page for folder in ("how-to", "explanation") for page in (ROOT / "docs" / folder).glob("*.md"))
 

@@ -14,7 +14,7 @@ from controller.unit import charm_settings, unix_http
 from samples import job_files, wheel_files
 
 PAGE = Path(__file__).parents[4] / "docs" / "how-to" / "run-a-job.md"
-RELEASED = Path(__file__).parents[3] / "golden" / "released-docs" / "bd6b14e0" / "write-a-worker.md"
+RELEASED = Path(__file__).parents[3] / "golden" / "released-docs"
 
 
 def test_the_database_behaves_as_under_the_harness(single):
@@ -123,8 +123,15 @@ def test_failed_trial_changes_nothing(single):
     assert "marked as breaking this version" in refusal(program())
 
 
-@pytest.mark.parametrize("path", [PAGE, pytest.param(RELEASED, marks=pytest.mark.long)], ids=["today", "0.4.0"])
-def test_the_how_to_as_typed(single, tmp_path, path):
+@pytest.mark.parametrize(
+    ("path", "commands"),
+    [
+        pytest.param(PAGE, 9, id="today"),
+        pytest.param(RELEASED / "bd6b14e0" / "write-a-worker.md", 7, id="0.4.0", marks=pytest.mark.long),
+        pytest.param(RELEASED / "a271cc13" / "run-a-job.md", 9, id="0.5.0", marks=pytest.mark.long),
+    ],
+)
+def test_the_how_to_as_typed(single, tmp_path, path, commands):
     page = path.read_text()
     program, test = re.findall(r"```python\n(.*?)```", page, re.DOTALL)[:2]
     (tmp_path / "census.py").write_text(program)
@@ -154,7 +161,7 @@ def test_the_how_to_as_typed(single, tmp_path, path):
         done = subprocess.run(["sh", "-c", command], cwd=tmp_path, env=environment, capture_output=True, text=True)
         assert done.returncode == 0, f"{line}\n{done.stdout}{done.stderr}"
 
-    assert len(typed) == (9 if path == PAGE else 7)
+    assert len(typed) == commands
     assert len(program.splitlines()) <= 12
     single.until("census", "last-success")
     assert single.rows("job-census", "SELECT DISTINCT controller FROM census") == [["0"]]

@@ -22,6 +22,7 @@ from injection.lost_requests import lose as lose
 from plugins import library_version
 
 DOCS = Path(__file__).parents[4] / "docs"
+RELEASED = "../tests/golden/released-docs/a271cc13"
 NETWORK = f"127.70.{os.getpid() % 250}."
 
 
@@ -54,8 +55,9 @@ def type_beside_a_member(script, folder):
 
 
 @pytest.mark.long
-def test_the_tutorial_prints_what_it_shows(tmp_path):
-    page = "tutorial/first-program.md"
+@pytest.mark.parametrize("folder", ["tutorial", RELEASED], ids=["today", "0.5.0"])
+def test_the_tutorial_prints_what_it_shows(tmp_path, folder):
+    page = f"{folder}/first-program.md"
     save_programs(page, tmp_path)
     _install, *steps = blocks(page, "sh")  # Installing needs the network. tests/packing/test_wheel.py does it.
 
@@ -76,8 +78,9 @@ def test_the_commands_before_an_upgrade_make_a_backup(tmp_path):
 
 
 @pytest.mark.long
-def test_the_bank_pays_the_rent_and_adds_interest(tmp_path):
-    save_programs("how-to/transactions.md", tmp_path)
+@pytest.mark.parametrize("folder", ["how-to", RELEASED], ids=["today", "0.5.0"])
+def test_the_bank_pays_the_rent_and_adds_interest(tmp_path, folder):
+    save_programs(f"{folder}/transactions.md", tmp_path)
 
     printed = type_beside_a_member("python pay.py data\npython interest.py data\n", tmp_path)
 

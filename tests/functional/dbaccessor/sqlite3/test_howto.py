@@ -13,18 +13,18 @@ import pytest
 from plugins import member_processes
 
 ROOT = Path(__file__).parents[4]
-PAGE = (ROOT / "docs" / "how-to" / "sqlite3.md").read_text()
 
 
 @pytest.mark.long
 @pytest.mark.parametrize("has_started_too_early", [False, True])
-def test_a_program_moves_to_a_cluster_with_its_data(tmp_path, has_started_too_early):
+@pytest.mark.parametrize("folder", ["docs/how-to", "tests/golden/released-docs/a271cc13"], ids=["today", "0.5.0"])
+def test_a_program_moves_to_a_cluster_with_its_data(tmp_path, folder, has_started_too_early):
     def run(*words):
         environment = {**os.environ, "PYTHONPATH": str(ROOT / "lib")}
         line = [*member_processes.SHELL, sys.executable, *words]
         return subprocess.run(line, cwd=tmp_path, env=environment, text=True, capture_output=True, timeout=90)
 
-    page = PAGE.replace("127.0.0.", f"127.80.{os.getpid() % 250}.")
+    page = (ROOT / folder / "sqlite3.md").read_text().replace("127.0.0.", f"127.80.{os.getpid() % 250}.")
     for name, program in re.findall(r'```python\n(?="""([\w.]+):)(.*?)```', page, re.DOTALL):
         (tmp_path / name).write_text(program)
     with contextlib.closing(sqlite3.connect(tmp_path / "notes.db")) as file:
