@@ -31,8 +31,9 @@ def test_no_local_read_is_torn_uncommitted_or_staler_than_promised(tmp_path: Pat
 @pytest.mark.long
 @pytest.mark.timeout(SECONDS + 900)
 @pytest.mark.parametrize("seed", SEEDS)
-def test_a_cluster_mixed_with_0_4_0_loses_nothing_through_upgrades_and_rollbacks(tmp_path: Path, seed: int):
-    releases.unpack("bd6b14e0", tmp_path, "lib")
+@pytest.mark.parametrize("commit", ["bd6b14e0", "a271cc13"], ids=["0.4.0", "0.5.0"])
+def test_a_mixed_cluster_loses_nothing_through_upgrades_and_rollbacks(tmp_path: Path, commit: str, seed: int):
+    releases.unpack(commit, tmp_path, "lib")
     words = [
         sys.executable,
         "-m",

@@ -30,13 +30,15 @@ def released(packed: Path, folder: Path, commit: str) -> Path:
     with tarfile.open(fileobj=io.BytesIO(archive)) as tar:
         files = {entry.name: tar.extractfile(entry).read() for entry in tar if entry.isfile()}
     with zipfile.ZipFile(packed) as charm:
-        if releases.ENGINE in charm.namelist():
+        if commit in releases.WITH_A_RECIPE:
+            files[releases.ENGINE] = releases.engine_of(commit).read_bytes()
+        elif releases.ENGINE in charm.namelist():
             files |= _libraries_of_a_release(charm.read(releases.ENGINE))
     return _copy(packed, folder / f"{commit}.charm", parts, files)
 
 
 def _libraries_of_a_release(engine: bytes) -> dict[str, bytes]:
-    """A release had an unpatched libdqlite that used the unit's SQLite. If this machine has none, take the engine."""
+    """An early release had an unpatched libdqlite with the unit's SQLite. If this machine has none, take the engine."""
     folder = f"usr/lib/{platform.machine()}-linux-gnu"
     if not releases.machine_has_libdqlite():
         return {f"{folder}/libdqlite.so.0": engine}

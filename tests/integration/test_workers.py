@@ -127,13 +127,14 @@ def wait_for_job_line(app: Deployment, line: str) -> None:
     until(line, lambda: any(line in app.on(unit, *journal) for unit in app.units()))
 
 
-def test_a_job_and_a_manifold_of_0_4_0_go_on_after_a_refresh(deployment: Deployment, tmp_path: Path):
+@pytest.mark.parametrize(("version", "commit"), [("0.4.0", "bd6b14e0"), ("0.5.0", "a271cc13")], ids=["0.4.0", "0.5.0"])
+def test_a_released_job_and_manifold_go_on_after_a_refresh(deployment: Deployment, tmp_path: Path, version, commit):
     app = deployment
-    app.deploy(3, charm_files.released(app.charm, tmp_path, "bd6b14e0"))
+    app.deploy(3, charm_files.released(app.charm, tmp_path, commit))
     job = {"tally.py": TALLY, "tally-1.dist-info/entry_points.txt": "[ha_controller.jobs]\ntally = tally:tally\n"}
     install(app, wheel_files.census(tmp_path, page_file=wheel_files.RELEASED_PAGE))
     install(app, wheel_files.wheel(tmp_path, "tally", "1", job))
-    wait_for_job_line(app, "tally of 0.4.0")
+    wait_for_job_line(app, f"tally of {version}")
     next_row(app)
     rows_before = census(app)
     started_at = app.started_at()
@@ -141,7 +142,7 @@ def test_a_job_and_a_manifold_of_0_4_0_go_on_after_a_refresh(deployment: Deploym
     app.juju.refresh(APP, path=app.charm)
     app.wait_for_restarts(started_at)
 
-    wait_for_job_line(app, f"tally of 0.4.0 {__version__}")
+    wait_for_job_line(app, f"tally of {version} {__version__}")
     next_row(app)
     assert census(app)[: len(rows_before)] == rows_before
     assert all("census:manifolds  in use" in app.hactl(unit, "engine") for unit in app.units())

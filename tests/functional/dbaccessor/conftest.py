@@ -18,7 +18,7 @@ from plugins.member_processes import no_member_outlives_its_module as no_member_
 from plugins.member_processes import no_member_outlives_its_test as no_member_outlives_its_test
 from samples import releases
 
-RELEASES = {"0.3.0": "20f16146", "0.4.0": "bd6b14e0"}
+RELEASES = {"0.3.0": "20f16146", "0.4.0": "bd6b14e0", "0.5.0": "a271cc13"}
 
 
 @pytest.fixture

@@ -1,8 +1,10 @@
 """Unpacks a released version from the git history."""
 
+import functools
 import shutil
 import subprocess
 import sys
+import tempfile
 from pathlib import Path
 
 import pytest
@@ -11,18 +13,40 @@ from plugins import capabilities
 
 ROOT = Path(__file__).parents[3]
 ENGINE = "lib/dbaccessor/dqlite/libdqlite.so.0"
+# These releases build an engine of their own. Earlier ones ran on the machine's libdqlite.
+WITH_A_RECIPE = ("a271cc13",)
+# The marks for a test of such a release, which may have to build that engine first.
+BUILDING = (pytest.mark.long, pytest.mark.timeout(900))
 
 
 def unpack(commit, folder, *parts, engine_at=ENGINE):
-    """The release runs on the machine's libdqlite, as it did then. Without one, it gets the engine of this checkout."""
+    """The release runs on its own engine, or on the machine's libdqlite, as it did then.
+
+    If the machine has none, an early release gets the engine of this checkout.
+    """
+    _extract(commit, folder, *parts)
+    if commit in WITH_A_RECIPE or not machine_has_libdqlite():
+        (folder / engine_at).parent.mkdir(parents=True, exist_ok=True)
+        shutil.copy(engine_of(commit) if commit in WITH_A_RECIPE else ROOT / ENGINE, folder / engine_at)
+
+
+@functools.cache
+def engine_of(commit):
+    """Return the file that the release's own recipe builds. The first build takes minutes, and is cached."""
+    program = "from engine import recipe; print(recipe.build())"
+    with tempfile.TemporaryDirectory() as folder:
+        _extract(commit, folder, "engine")
+        built = subprocess.run([sys.executable, "-c", program], cwd=folder, capture_output=True, text=True, check=False)
+    assert built.returncode == 0, built.stderr
+    return Path(built.stdout.strip())
+
+
+def _extract(commit, folder, *parts):
     capabilities.require("git")
     packed = subprocess.run(["git", "archive", commit, *parts], cwd=ROOT, capture_output=True, check=False)
     if packed.returncode:
         pytest.skip(f"this checkout does not have the commit {commit}")
     subprocess.run(["tar", "x", "-C", folder], input=packed.stdout, check=True)
-    if not machine_has_libdqlite():
-        (folder / engine_at).parent.mkdir(parents=True, exist_ok=True)
-        shutil.copy(ROOT / ENGINE, folder / engine_at)
 
 
 def machine_has_libdqlite():

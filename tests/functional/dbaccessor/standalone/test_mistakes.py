@@ -13,6 +13,7 @@ from dbaccessor import dbapi
 from dbaccessor.cli import entry_point
 from dbaccessor.standalone.program import supervisor
 from plugins import member_processes
+from samples import releases
 
 FOREIGN = "has the data of another cluster with the same name"
 DBACCESSOR = sys.executable, "-m", "dbaccessor"
@@ -349,7 +350,7 @@ def test_a_cluster_of_version_0_3_0_gets_one_id_one_member_at_a_time(members, re
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("released", ["0.3.0", "0.4.0"], indirect=True)
+@pytest.mark.parametrize("released", ["0.3.0", "0.4.0", pytest.param("0.5.0", marks=releases.BUILDING)], indirect=True)
 def test_two_rolling_restarts_from_a_release_keep_every_row_and_the_sql_functions(members, released):
     imports = ["dbaccessor.frameworks.dialect"]
     members.form(library=released, imports=imports)

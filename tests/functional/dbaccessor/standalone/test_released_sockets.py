@@ -1,4 +1,4 @@
-"""Programs and commands of 0.4.0 on the sockets of today's member, and the other way round."""
+"""Programs and commands of a release on the sockets of today's member, and the other way round."""
 
 import json
 import os
@@ -9,6 +9,7 @@ import pytest
 
 from clusters.embedded_members import Members
 from clusters.loopback import LIB
+from samples import releases
 
 PROGRAM = """
 import json, sys, dbaccessor
@@ -18,7 +19,7 @@ print(dbaccessor.connect(**json.loads(sys.argv[1])).execute("SELECT 7").fetchone
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("released", ["0.4.0"], indirect=True)
+@pytest.mark.parametrize("released", ["0.4.0", pytest.param("0.5.0", marks=releases.BUILDING)], indirect=True)
 @pytest.mark.parametrize("old", ["member", "caller"])
 def test_all_three_sockets_work_across_versions(tmp_path, released, old):
     library = released if old == "caller" else LIB

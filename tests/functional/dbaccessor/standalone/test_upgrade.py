@@ -14,6 +14,7 @@ import pytest
 import dbaccessor
 from clusters.embedded_members import Members
 from plugins import member_processes
+from samples import releases
 
 # Answers each line of input. Only a local read can call `here`, and REGEXP is a function of the member.
 PROGRAM = """
@@ -58,14 +59,14 @@ def insert_and_count(process):
     return [int(count) for count in process.stdout.readline().split()]
 
 
-@pytest.mark.parametrize("released", ["0.4.0"], indirect=True)
+@pytest.mark.parametrize("released", ["0.4.0", pytest.param("0.5.0", marks=releases.BUILDING)], indirect=True)
 @pytest.mark.parametrize("ending", [signal.SIGTERM, pytest.param(signal.SIGKILL, marks=pytest.mark.long)])
-def test_an_upgraded_member_keeps_serving_the_programs_that_still_run(tmp_path, released, ending):
+def test_an_upgraded_member_keeps_serving_the_programs_that_still_run(tmp_path, released, ending, request):
     with Members(tmp_path) as members, contextlib.ExitStack() as stack:
         members.start(1, 2, library=released, imports=["dbaccessor.frameworks.dialect"])
         stack.callback(member_processes.kill, tmp_path / "0")
         old = stack.enter_context(program(released, members.arguments(0)))
-        assert old.stdout.readline() == "0.4.0\n"
+        assert old.stdout.readline().strip() == request.node.callspec.params["released"]
         members.wait_for_status(0, reads_locally)
 
         shutil.rmtree(released / "dbaccessor")

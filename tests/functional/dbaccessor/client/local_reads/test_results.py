@@ -27,7 +27,7 @@ from dbaccessor.dqlite import native
 from dbaccessor.sql import statements
 from injection.interrupter import Interrupter
 from plugins import library_version
-from samples import random_queries, random_sql
+from samples import random_queries, random_sql, releases
 
 NUMBERS = "WITH RECURSIVE n (i) AS (VALUES (1) UNION ALL SELECT i + 1 FROM n WHERE i < 2500) "
 SEEDS = [int(seed) for seed in os.environ.get("HA_CONTROLLER_SEEDS", "").split()]
@@ -300,10 +300,10 @@ print(dbaccessor.__version__)
 """
 
 
-@pytest.mark.parametrize("released", ["0.4.0"], indirect=True)
-def test_a_released_program_reads_the_copy_of_a_new_member(pair, released):
+@pytest.mark.parametrize("released", ["0.4.0", pytest.param("0.5.0", marks=releases.BUILDING)], indirect=True)
+def test_a_released_program_reads_the_copy_of_a_new_member(pair, released, request):
     line = [sys.executable, "-c", COUNTING, json.dumps(pair.arguments)]
 
     said = subprocess.check_output(line, env={"PYTHONPATH": str(released)}, text=True, timeout=100)
 
-    assert said.split() == ["1", "2", "3", "0.4.0"]
+    assert said.split() == ["1", "2", "3", request.node.callspec.params["released"]]
