@@ -269,7 +269,8 @@ static int fetch(struct connection *c, sqlite3_stmt *statement, int max_rows)
 		w->lacks_memory |= name == NULL;
 		mp_put_string(w, name);
 	}
-	if (code == SQLITE_ROW) {
+	/* A query that lacks memory ends here. It may run beside an unfinished one, and must not take its place. */
+	if (code == SQLITE_ROW && !w->lacks_memory) {
 		c->unfinished = statement;
 	} else {
 		reset(c, statement);

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import ctypes
 import dataclasses
 import enum
 import gc
@@ -16,8 +17,10 @@ import pytest
 
 from dbaccessor import errors
 from dbaccessor.client.local_reads import library
+from dbaccessor.client.local_reads.callbacks import Guard
 from dbaccessor.client.local_reads.python_sqlite import PythonSqlite
 from dbaccessor.client.local_reads.queries import PART_ROWS, CopyConnection, OpenResults, PartWithInvalidText, Streamed
+from dbaccessor.dqlite import library_file
 from dbaccessor.sql import statements
 from dbaccessor.sql.values import InvalidText
 
@@ -294,3 +297,21 @@ def test_a_failed_definition_leaves_nothing_for_the_next_query(connect, value: s
         rows_of(connection, f"SELECT {value} FROM (VALUES (5), ('a'))")
 
     assert rows_of(connection, "SELECT added(a) FROM t") == ((1,),)
+
+
+@pytest.mark.skipif(library.chosen() is PythonSqlite, reason="only the engine has engine/src/local_query.c")
+def test_a_query_without_memory_leaves_the_unfinished_one_as_it_was(writer, tmp_path: Path):
+    engine = ctypes.CDLL(library_file.path())
+    with contextlib.closing(library.chosen()(str(tmp_path / "copy"), 0, Guard())) as db:
+        db.start(statements.read(f"{NUMBERS} SELECT i FROM n CROSS JOIN t"), ())
+        engine.sqlite3_hard_heap_limit64(ctypes.c_int64(400_000_000))
+        try:
+            with pytest.raises(MemoryError):
+                db.query("SELECT zeroblob(500000000 + a) FROM t")
+        finally:
+            engine.sqlite3_hard_heap_limit64(ctypes.c_int64(0))
+            engine.sqlite3_soft_heap_limit64(ctypes.c_int64(0))  # The hard limit has set this one too.
+
+        assert db.fetch()[:1] == [(PART_ROWS + 1,)]
+        db.end()
+        assert writer.execute("PRAGMA wal_checkpoint(TRUNCATE)").fetchone() == (0, 0, 0)
