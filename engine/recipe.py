@@ -33,8 +33,16 @@ _SQLITE_FLAGS = (
     "-DSQLITE_SOUNDEX",
     "-DSQLITE_USE_URI",
 )
-# What libdqlite's `configure --disable-backtrace` chooses on Linux. Its assertions stay on, because they guard data.
-_LIBDQLITE_FLAGS = ("-std=c11", "-DHAVE_LINUX_AIO_ABI_H", "-DLZ4_AVAILABLE", "-DLZ4_ENABLED", "-DRAFT_API=")
+# What libdqlite's `configure` chooses on Linux. Its assertions stay on, because they guard data.
+_LIBDQLITE_FLAGS = (
+    "-std=c11",
+    "-DDQLITE_ASSERT_WITH_BACKTRACE",
+    "-DDQLITE_MAX_CRASH_TRACE=256",  # These records fit into a pipe, so an abort never waits for a reader.
+    "-DHAVE_LINUX_AIO_ABI_H",
+    "-DLZ4_AVAILABLE",
+    "-DLZ4_ENABLED",
+    "-DRAFT_API=",
+)
 _LIBDQLITE_TEST_FILES = ("src/raft/fixture.c",)
 # The files of src/unix that libuv's CMakeLists.txt names for Linux.
 _LIBUV_UNIX_FILES = """
