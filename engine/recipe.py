@@ -84,6 +84,15 @@ def build_shared_sqlite() -> Path:
     return entry / "libsqlite3.so.0"
 
 
+def build_parts() -> tuple[Path, list[Path]]:
+    """Return the folders with the engine's patched sources and objects: that of libdqlite, and those that it needs."""
+    toolchain.check()
+    with cache.lock():
+        files = {source: download.obtain(source, cache.folder()) for source in sources.ALL}
+        dependencies = _compile_dependencies(files, ())
+        return _compile_libdqlite(files[sources.LIBDQLITE], dependencies, ()), dependencies
+
+
 def is_installed(packages: Path) -> bool:
     """Return whether the package has the engine of this recipe, even if it came from another user's cache."""
     target = packages / PACKAGE_PATH
@@ -133,8 +142,12 @@ def _compile_libdqlite(files: Files, dependencies: list[Path], variant: Variant)
     files = files | {f"dbaccessor/{name}": content for name, content in _read("src/*.[ch]").items()}
     files = patching.apply_all(_read("patches/*.patch"), files)
     names = [name for name in files if name not in _LIBDQLITE_TEST_FILES]
+    return _compile("libdqlite", files, names, [*libdqlite_flags(dependencies), *variant])
+
+
+def libdqlite_flags(dependencies: list[Path]) -> list[str]:
     includes = [f"-I{part / folder}" for part in dependencies for folder in ("include", "lib")]
-    return _compile("libdqlite", files, names, [*_LIBDQLITE_FLAGS, "-fvisibility=hidden", "-I.", *includes, *variant])
+    return [*_LIBDQLITE_FLAGS, "-fvisibility=hidden", "-I.", *includes]
 
 
 def _compile_libuv(files: Files, variant: Variant) -> Path:

@@ -17,6 +17,8 @@ jobs:
           - long
           - mutation
           - soak
+          - sanitizer
+          - libdqlite
           - conformance
           - programs
           - interop
