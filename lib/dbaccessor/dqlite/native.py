@@ -44,6 +44,8 @@ int sqlite3_libversion_number(void);
 int dbaccessor_peek_autocommit(void *db);
 uint64_t dbaccessor_commit_index(dqlite_node *n);
 
+const char *dbaccessor_disk_failure(dqlite_node *n);
+
 int dqlite_node_create(dqlite_node_id id, const char *address, const char *data_dir, dqlite_node **n);
 void dqlite_node_destroy(dqlite_node *n);
 const char *dqlite_node_errmsg(dqlite_node *n);

@@ -38,6 +38,10 @@ def new_id() -> int:
     return candidate
 
 
+class WriteFailed(errors.NotReady):
+    """The node did not start, because a write to its directory failed. Its data is not the cause."""
+
+
 class Node:
     """One node, which may be started and stopped repeatedly. The C object exists from each start to the next stop."""
 
@@ -96,7 +100,10 @@ class Node:
             settings = node_handle.snapshot_settings(library, handle)
             for operation, code in self._configure(handle, is_paced=settings is not None):
                 node_handle.check(library, handle, f"{operation} of {self.name}", code)
-            node_handle.check(library, handle, f"start of {self.name}", c.dqlite_node_start(handle))
+            code = c.dqlite_node_start(handle)
+            if code != 0 and (failure := _disk_failure(library, handle)):
+                raise WriteFailed(failure)
+            node_handle.check(library, handle, f"start of {self.name}", code)
         except BaseException:
             c.dqlite_node_destroy(handle)
             self._callback = None
@@ -118,6 +125,10 @@ class Node:
         """Return raft's commit index, or None if the node does not run. This needs the pinned engine."""
         with self._settings_lock:  # `stop` takes the handle away under this lock.
             return None if self._handle is None else int(self._library.c.dbaccessor_commit_index(self._handle))
+
+    def disk_failure(self) -> str | None:
+        """Return the failed write that has stopped raft until the next start, or None. Only our engine tells."""
+        return None if self._handle is None else _disk_failure(self._library, self._handle)
 
     def _configure(self, handle: Any, *, is_paced: bool) -> Iterator[tuple[str, int]]:
         """Apply the settings. Yield the name of each, and the library's return code."""
@@ -163,6 +174,11 @@ class Node:
             return 0
 
         return ffi.callback("int(void *, const char *, int *)", connect, error=1)
+
+
+def _disk_failure(library: native.Library, handle: Any) -> str | None:
+    text = library.c.dbaccessor_disk_failure(handle) if library.pinned else None
+    return library.ffi.string(text).decode("utf-8", "replace") if text else None
 
 
 def _check_files(directory: Path, operation: str, dqlite_id: int) -> None:

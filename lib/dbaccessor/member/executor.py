@@ -299,6 +299,8 @@ class Executor:
         assert identity is not None
         if self.store.journal() is not None:
             raise errors.NotReady(f"{_INTERRUPTED}; the log says why")
+        if self.disk.failure is not None and not self.disk.is_retry_due:
+            raise errors.NotReady(self.disk.problem or self.disk.failure)
         if self._refused_without_room:
             self._wait_for_room()
         self.records.announce_again()
@@ -312,7 +314,11 @@ class Executor:
                 raise errors.Refused(missing)
             await self.node.start(identity, latency_ms, self.advertisement.raft_dialer.connect)
             self.damage = self._refused_without_room = ""
+            self.disk.record_start()
             await self._skip_terms()
+        except dqlite_node.WriteFailed as error:
+            self.disk.record_failure(str(error))
+            raise
         except errors.Refused as error:
             self._refused_without_room = str(error)
             self._wait_for_room()

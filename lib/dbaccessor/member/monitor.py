@@ -53,6 +53,13 @@ class Monitor:
     def identity(self) -> Identity | None:
         return self.advertisement.identity
 
+    @property
+    def restart_reason(self) -> str | None:
+        """Return why the running node has to restart from its log now, or None."""
+        if self.node.disk_failure is None:
+            return self.node.restart_reason
+        return "a write of the node has failed, and the disk works again" if self.disk.is_retry_due else None
+
     def load(self) -> None:
         """Read the identity and the members from the disk."""
         self.roster.load()
@@ -95,6 +102,8 @@ class Monitor:
 
     async def poll(self) -> ClusterView:
         """Check the disk, probe the local node, and update what peers are told. Return how the cluster looks now."""
+        if self.disk.failure is None and (failure := self.node.disk_failure):
+            self.disk.record_failure(failure)
         self.disk.poll()
         await self.node.poll()
         await self.start_permit.poll(self.identity, running=self.node.running)
@@ -116,7 +125,7 @@ class Monitor:
     async def _watch_raft(self, cluster_view: ClusterView) -> None:
         node = self.node
         answer = cluster_view.leader_answer
-        if node.local is not None and node.terms is not None:
+        if node.local is not None and node.terms is not None and node.disk_failure is None:
             leader = None if answer is None else MemberFact(answer.dqlite_id, answer.name, "voter")
             await node.raft.poll(
                 node.local, node.terms, node.probe, cluster_view.local_role, leader, self.advertisement.dialer.timing

@@ -68,6 +68,11 @@ class NodeManager:
         """Return why the node has to restart from its log now, or None."""
         return f"this controller cannot follow the leader: {self.raft.fault}" if self.raft.restart_due else None
 
+    @property
+    def disk_failure(self) -> str | None:
+        """Return the failed write that has stopped raft in the running node, or None."""
+        return None if self._node is None else self._node.disk_failure()
+
     def leads(self) -> bool | None:
         """Return whether the node led at the last look. None if it runs, but did not answer."""
         if self.probe is None:

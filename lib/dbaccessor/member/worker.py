@@ -309,7 +309,7 @@ class Worker:
             return
         view = self._monitor.view(cluster_view, self._executor.damage)
         kept_from_restart = None
-        if (why := self._node.restart_reason) and not self._advertisement.unreachable:
+        if (why := self._monitor.restart_reason) and not self._advertisement.unreachable:
             if problem := decide.restart_problem(view):
                 kept_from_restart = f"{why}; the node cannot restart: {problem}"
             else:

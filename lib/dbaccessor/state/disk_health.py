@@ -2,6 +2,8 @@
 
 A node whose disk is full, read-only or hung still answers, but does not help to reach a majority. Only a write shows
 the last two faults. So a thread writes one byte to an unnamed file every few seconds, and waits until it is stored.
+
+Our engine stops raft at the first write that fails. The node restarts as soon as a later check finds the disk well.
 """
 
 from __future__ import annotations
@@ -13,20 +15,24 @@ import os
 import tempfile
 import threading
 import time
+from collections.abc import Callable
 from concurrent import futures
 from pathlib import Path
 from typing import NamedTuple
 
+from dbaccessor.dqlite import native
 from dbaccessor.state import free_space
 
 log = logging.getLogger(__name__)
 
 _WRITE_PERIOD_SECONDS = 5.0
 _HANG_SECONDS = 10.0
+# The node's writes may fail although the checks pass: a snapshot, for example, needs more room. Each restart loads all
+# data, so the pause before it doubles from the first value to the second.
+_MIN_PAUSE_SECONDS = 0.5
+_MAX_PAUSE_SECONDS = 30.0
 # These errors are about the process, not the disk.
 _OUT_OF_RESOURCES = (errno.EMFILE, errno.ENFILE, errno.ENOMEM)
-# libdqlite accepts no more entries after a failed write, even if the disk recovers.
-_REPAIR = "repair the disk, and then restart this controller"
 
 
 class Fault(NamedTuple):
@@ -39,11 +45,17 @@ class Fault(NamedTuple):
 class Disk:
     """Checks that the state directory's disk has room, and takes writes.
 
-    `fault` is None while the disk is healthy. `free_bytes` is None if it is unknown.
+    `fault` is None while the disk is healthy. `free_bytes` is None if it is unknown. `failure` is the write that has
+    stopped the node, until the node has started again.
     """
 
-    def __init__(self, directory: Path) -> None:
+    def __init__(self, directory: Path, clock: Callable[[], float] = time.monotonic) -> None:
         self._directory = directory
+        self._clock = clock
+        self.failure: str | None = None
+        self._failed_at = self._retry_at = self._passed_at = -math.inf
+        self._pause_seconds = _MIN_PAUSE_SECONDS
+        self._passes_checks = True
         self.fault: Fault | None = None
         self.free_bytes: int | None = None
         self._writing: futures.Future[Fault | None] | None = None
@@ -54,12 +66,35 @@ class Disk:
     def problem(self) -> str | None:
         return self.fault.problem if self.fault is not None else None
 
+    @property
+    def is_retry_due(self) -> bool:
+        """Return whether the node should start again after `failure`."""
+        is_well = self._passes_checks and self._passed_at >= self._failed_at
+        return self.failure is not None and is_well and self._clock() >= self._retry_at
+
+    def record_failure(self, failure: str) -> None:
+        """Note that a write has stopped the node, or has kept it from starting."""
+        now = self._clock()
+        is_repeated = now < self._retry_at + 2 * _MAX_PAUSE_SECONDS
+        self._pause_seconds = min(2 * self._pause_seconds, _MAX_PAUSE_SECONDS) if is_repeated else _MIN_PAUSE_SECONDS
+        self.failure = failure
+        self._failed_at = now
+        self._retry_at = now + self._pause_seconds
+
+    def record_start(self) -> None:
+        self.failure = None
+
     def poll(self) -> None:
         """Update `fault` and `free_bytes`. Does not wait for a write."""
         fault = self._check_room()
         if fault is not None:
             self._writing = self._write_fault = None  # A write fails for the same reason, and would be reported longer.
         fault = fault or self._check_writes()
+        self._passes_checks = fault is None
+        if self.failure is not None:
+            if fault is not None:  # The checks see the cause, so they will also see its end.
+                self._retry_at = self._clock()
+            fault = fault or Fault(f"the disk of {self._directory} has failed a write: {self.failure}", _repair())
         if fault != self.fault:
             log.log(logging.ERROR if fault else logging.INFO, "%s", fault.problem if fault else "the disk works again")
         self.fault = fault
@@ -69,21 +104,24 @@ class Disk:
         try:
             found = os.statvfs(self._directory)
         except OSError as error:
-            return Fault(f"{self._directory} cannot be asked for its free space: {error.strerror or error}", _REPAIR)
+            return Fault(f"{self._directory} cannot be asked for its free space: {error.strerror or error}", _repair())
         self.free_bytes = found.f_bavail * found.f_frsize
         return None if free_space.has_room(found) else Fault(free_space.full(self._directory), free_space.REMEDY)
 
     def _check_writes(self) -> Fault | None:
-        seconds = time.monotonic() - self._began
+        seconds = self._clock() - self._began
         if self._writing is None:
-            if seconds >= _WRITE_PERIOD_SECONDS:
-                self._began = time.monotonic()
+            is_well = self.failure is None and self._write_fault is None
+            if seconds >= (_WRITE_PERIOD_SECONDS if is_well else min(_WRITE_PERIOD_SECONDS, _MIN_PAUSE_SECONDS)):
+                self._began = self._clock()
                 self._writing = futures.Future()
                 # A daemon thread, because a write that hangs must not keep the process from exiting.
                 threading.Thread(target=self._write, args=(self._writing,), name="disk-check", daemon=True).start()
         elif self._writing.done():
             self._write_fault = self._writing.result()
             self._writing = None
+            if self._write_fault is None:
+                self._passed_at = self._began
         elif seconds >= _HANG_SECONDS:
             return Fault(
                 f"the disk of {self._directory} hangs: a write takes over {_HANG_SECONDS:g} s", "check the disk"
@@ -98,5 +136,10 @@ class Disk:
                 os.fdatasync(file.fileno())
         except OSError as error:
             if error.errno not in _OUT_OF_RESOURCES:
-                fault = Fault(f"the disk of {self._directory} takes no writes: {error.strerror or error}", _REPAIR)
+                fault = Fault(f"the disk of {self._directory} takes no writes: {error.strerror or error}", _repair())
         outcome.set_result(fault)
+
+
+def _repair() -> str:
+    """A distribution's libdqlite may accept no more entries after a failed write, even if the disk recovers."""
+    return f"repair the disk, and {'this controller continues' if native.load().pinned else 'then restart this controller'}"

@@ -1,0 +1,87 @@
+"""Fails or delays the disk calls that another process makes below one folder. `faulty_disk.c` is the other half."""
+
+from __future__ import annotations
+
+import collections
+import ctypes
+import enum
+import re
+import subprocess
+from dataclasses import dataclass
+from mmap import mmap
+from pathlib import Path
+
+KINDS = frozenset({"allocate", "complete", "create", "rename", "submit", "sync", "truncate", "unlink", "write"})
+# The parts of a file's name that differ from run to run.
+_VARYING = re.compile(r"(?<=tmp-)\w{6}$|(?<=#).*|\b[0-9a-f]{8,}\b|\d+")
+
+
+class Spread(enum.IntEnum):
+    """Which calls a fault hits after its first one."""
+
+    ONE_CALL = 0
+    SAME_CALLS = 1
+    ALL_CALLS = 2
+
+
+@dataclass(frozen=True)
+class Fault:
+    """Begins at the call that matches `pattern`, such as "rename */open-*", after `skip` such calls have passed."""
+
+    pattern: str
+    error: int = 0
+    delay_ms: int = 0
+    skip: int = 0
+    spread: Spread = Spread.SAME_CALLS
+
+
+class _Rule(ctypes.Structure):
+    _NUMBERS = ("is_on", "hits", "skip", "error", "delay_ms", "spread", "is_tracing", "aio_error")
+    _fields_ = (*((name, ctypes.c_int32) for name in _NUMBERS), ("pattern", ctypes.c_char * 128))
+
+
+def compile_library(folder: Path) -> Path:
+    library = folder / "faulty_disk.so"
+    source = Path(__file__).with_suffix(".c")
+    subprocess.run(["cc", "-shared", "-fPIC", "-o", library, source, "-ldl"], check=True)
+    return library
+
+
+class FaultyDisk:
+    """The disk of the processes that have `environment`. Its own two files lie beside `folder`."""
+
+    def __init__(self, library: Path, folder: Path) -> None:
+        folder.mkdir()
+        self.environment = {"LD_PRELOAD": str(library), "FAULTY_DISK": str(folder)}
+        self._trace = Path(f"{folder}.trace")
+        self._trace.touch()
+        with Path(f"{folder}.rule").open("w+b") as file:
+            file.truncate(ctypes.sizeof(_Rule))
+            self._rule = _Rule.from_buffer(mmap(file.fileno(), 0))
+
+    @property
+    def hits(self) -> int:
+        return self._rule.hits
+
+    def begin(self, fault: Fault) -> None:
+        rule = self._rule
+        rule.pattern, rule.skip, rule.spread = fault.pattern.encode(), fault.skip, fault.spread
+        rule.error, rule.delay_ms, rule.hits = fault.error, fault.delay_ms, 0
+        rule.is_on = True
+
+    def repair(self) -> None:
+        """End the fault, also for the calls that it delays now."""
+        self._rule.is_on = self._rule.delay_ms = 0
+
+    def refuse_aio(self, error: int) -> None:
+        """Let io_setup fail with this error. With 0, it works again."""
+        self._rule.aio_error = error
+
+    def begin_trace(self) -> None:
+        self._trace.write_text("")
+        self._rule.is_tracing = True
+
+    def end_trace(self) -> collections.Counter[str]:
+        """Return a pattern for each sort of call since `begin_trace`, and how often it was made."""
+        self._rule.is_tracing = False
+        return collections.Counter(_VARYING.sub("*", line) for line in self._trace.read_text().splitlines())
