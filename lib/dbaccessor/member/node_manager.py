@@ -73,6 +73,10 @@ class NodeManager:
         """Return the failed write that has stopped raft in the running node, or None."""
         return None if self._node is None else self._node.disk_failure()
 
+    def commit_index(self) -> int | None:
+        """Return raft's commit index. None if no node runs, or its library does not tell."""
+        return self._node.commit_index() if self._node is not None and self._node.is_pinned else None
+
     def leads(self) -> bool | None:
         """Return whether the node led at the last look. None if it runs, but did not answer."""
         if self.probe is None:

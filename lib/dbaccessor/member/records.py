@@ -47,6 +47,7 @@ class MemberRecords:
     application: int
     cluster_view: Callable[[], ClusterView]
     on_announced: Callable[[], None]
+    commit_index: Callable[[], int | None] = lambda: None
 
     def __post_init__(self) -> None:
         self.problem = ""
@@ -93,6 +94,12 @@ class MemberRecords:
                 if str(error) != str(failure):
                     log.info("registry: %s", error)
                 failure = error
+
+    def _closed_for_good(self) -> int:
+        """Return the end of the closed segments, without the uncommitted entries that raft may yet cut off."""
+        closed = disk_log.closed_until(self.data_dir)
+        commit = self.commit_index()
+        return closed if commit is None else min(closed, commit)
 
     async def _announce(self, identity: Identity, conf: ControllerConf) -> None:
         """Write this node's row. If the database refuses it, or if this fails for long, set `problem`."""
@@ -158,7 +165,7 @@ class MemberRecords:
             recorded_by=tuple(r.controller_id for r in others if r.generation == recorded),
             known=merge_known(unclear, [*left_behind, *current.values()]),
             role=current[identity.name].role if identity.name in current else known.members.role,
-            closed=disk_log.closed_until(self.data_dir),
+            closed=self._closed_for_good(),
             addresses={i: a for i, a in addresses.items() if i in listed or i not in conf.departed},
         )
         if not cluster_view.leading:

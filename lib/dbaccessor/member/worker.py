@@ -142,6 +142,7 @@ class Worker:
             application=application,
             cluster_view=view,
             on_announced=wake.set,
+            commit_index=node.commit_index,
         )
 
         # What a leader does.

@@ -100,6 +100,9 @@ async def contradiction(directory: Path, name: str, ask: Callable[[int], Awaitab
         if theirs is None or theirs.index < committed:
             break
         local_entry = await asyncio.to_thread(find, directory, theirs.index)
+        place = local_entry and (local_entry.index, local_entry.term)
+        if theirs.index == committed and place != (committed, committed_term):
+            local_entry = None  # The snapshot has replaced this entry's segment, which the next start removes.
         if local_entry is None and theirs.index > committed:
             return None  # The node's own log is unreadable. Let the node start: the library will report why.
         if local_entry is None or local_entry.term == theirs.term:

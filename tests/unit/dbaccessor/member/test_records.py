@@ -26,6 +26,7 @@ from dbaccessor.network.handshake import Answer
 from dbaccessor.state.identity import Epoch, Identity, Known, Members, controller_of
 from dbaccessor.state.store import Store
 from fakes import jumping_loop
+from samples import raft_logs
 
 ME = Identity(cluster_uuid="u", controller_id="0", dqlite_id=1, epoch=Epoch(1, "a"), state="member", fingerprint="")
 
@@ -176,6 +177,23 @@ def test_a_node_is_forgotten_when_its_controller_has_joined_with_another_one(
 
     found = {k.name: k.address for k in Store(tmp_path).members().known}
     assert found == {ME.name: "", "controller-1-9": "10.0.0.11", "controller-2-3": "", "controller-3-4": ""}
+
+
+def test_truncation_of_uncommitted_entries_is_no_missing_segment(tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
+    store = Store(tmp_path)
+    store.data_dir.mkdir()
+    committed, uncommitted = raft_logs.closed(store.data_dir, 1, 1, 1), raft_logs.closed(store.data_dir, 3, 1)
+    records = records_of(store, AddressBook())
+    records.commit_index = lambda: 2
+    monkeypatch.setattr(node_rows, "rows", lambda _: asyncio.sleep(0, ((), ())))
+    view = ClusterView(ME, Probe(ME.name, (MemberFact(1, ME.name, "voter"),)))
+    asyncio.run(records.remember(ME, view, ControllerConf(controller_id="0", generation=5, db_bind_addresses={})))
+
+    uncommitted.unlink()
+    assert store.missing_entries() is None
+
+    committed.unlink()
+    assert store.missing_entries() == "entries 1 to 2 are missing"
 
 
 def test_remember_keeps_addresses_saved_during_its_query(tmp_path: Path, monkeypatch: pytest.MonkeyPatch):

@@ -62,6 +62,14 @@ def test_log_whose_committed_entries_the_leader_has_is_no_contradiction(tmp_path
     assert contradiction(write(tmp_path / "own", **own), write(tmp_path / "leader", **leader)) is None
 
 
+@pytest.mark.parametrize("stale", ["2a 2b", "1a 1b 1x 1y"], ids=["ends before it", "contradicts it"])
+def test_segment_that_an_installed_snapshot_has_replaced_is_no_contradiction(tmp_path: Path, stale: str):
+    own = write(tmp_path / "own", stale)
+    raft_logs.snapshot(own, 2, 4)
+
+    assert contradiction(own, write(tmp_path / "leader", "2a 2b 2c 2d 2e")) is None
+
+
 @pytest.mark.parametrize(
     ("own", "leader"),
     [
