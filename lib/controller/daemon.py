@@ -60,7 +60,7 @@ from controller.scheduler.manager import JobManager
 from controller.unit import confinement, unix_http
 from dbaccessor import errors, process
 from dbaccessor.client.aio import schema as patching
-from dbaccessor.dqlite import native, udf_loader
+from dbaccessor.dqlite import kernel_aio, native, udf_loader
 from dbaccessor.member import watchdog
 from dbaccessor.member.reporting.metrics import of_backups
 from dbaccessor.network.handshake import Outcome
@@ -272,6 +272,7 @@ def main(arguments: list[str] | None = None) -> int:
         unix_http.require_short(options.state_dir)
         options.state_dir.mkdir(mode=0o700, parents=True, exist_ok=True)
         library = native.load()
+        kernel_aio.require()
         udf_loader.load("sqlalchemy")  # Related applications run no member that could load `regexp` for them.
         with directory_lock.sole_owner(options.state_dir):
             log.info("controllerd %s, libdqlite %s, %s", __version__, library.version, options.state_dir)

@@ -27,7 +27,7 @@ from dbaccessor.backup.archive import Manifest
 from dbaccessor.client import retry
 from dbaccessor.client.aio.database import Database
 from dbaccessor.client.aio.schema import Patch
-from dbaccessor.dqlite import native, udf_loader
+from dbaccessor.dqlite import kernel_aio, native, udf_loader
 from dbaccessor.member.worker import Worker
 from dbaccessor.state import directory_lock, socket_server, sqlite_version, status_socket
 from dbaccessor.state.socket_server import Caller
@@ -55,9 +55,11 @@ class DbAccessor:
     async def __aenter__(self) -> DbAccessor:
         """Start the node, and return when it serves.
 
-        Raises NotReady after `ready_seconds`, with the reasons and their remedies. Raises LibraryTooOld at once.
+        Raises NotReady after `ready_seconds`, with the reasons and their remedies. Raises LibraryTooOld at once,
+        and Refused if the kernel lacks AIO.
         """
         native.load()
+        kernel_aio.require()
         sqlite_version.check(self._state_dir)
         udf_loader.load_for_local_node()
         self._owner = asyncio.current_task()

@@ -18,7 +18,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from dbaccessor import errors, timing
-from dbaccessor.dqlite import native
+from dbaccessor.dqlite import kernel_aio, native
 from dbaccessor.dqlite.raft import disk_log, file_format, snapshot_pace
 from dbaccessor.dqlite.raft.disk_log import LastEntry
 from dbaccessor.dqlite.workarounds import node_handle
@@ -87,6 +87,8 @@ class Node:
         """
         if self._handle is not None:
             raise errors.Refused(f"node {self.name} is running already")
+        if problem := kernel_aio.problem():
+            raise errors.NotReady(problem)
         # Check the files first, because a start that fails inside the library leaks its listening socket.
         _check_files(self.directory, f"start of {self.name}", self.dqlite_id)
         library = self._library

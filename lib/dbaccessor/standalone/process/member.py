@@ -19,7 +19,7 @@ from prometheus_client.metrics_core import Metric
 from dbaccessor import __version__, authority, errors, process
 from dbaccessor.accessor import DbAccessor
 from dbaccessor.conf import BadConf, Changes
-from dbaccessor.dqlite import native
+from dbaccessor.dqlite import kernel_aio, native
 from dbaccessor.member import watchdog
 from dbaccessor.member.proxy import listener
 from dbaccessor.member.reporting.metrics import Metrics
@@ -206,6 +206,7 @@ class Member:
 
     async def _run_node(self, functions: tuple[str, ...]) -> None:
         native.load()
+        kernel_aio.require()
         os.chdir("/")  # The program's directory may be a mount, or a release that is about to be deleted.
         # Any program may define a `regexp` for which SQLAlchemy's stands in (`dbaccessor.dbapi.substitutes`).
         await self.clients.load((*functions, "sqlalchemy"))

@@ -13,6 +13,7 @@ from pathlib import Path
 from typing import Final
 
 from dbaccessor import errors
+from dbaccessor.dqlite import kernel_aio
 from dbaccessor.embedded import launcher
 from dbaccessor.standalone.settings import Settings
 
@@ -38,6 +39,7 @@ def launch(
 
     `no_fork` keeps other threads from forking while a child would inherit the launcher's pipes. Raises Refused.
     """
+    kernel_aio.require()
     command = [interpreter(), "-P", launcher.__file__, str(state_dir)]
     try:
         with no_fork:

@@ -1,0 +1,53 @@
+"""Checks that the kernel offers asynchronous I/O (AIO), with which libdqlite writes its log on every file system."""
+
+from __future__ import annotations
+
+import contextlib
+import ctypes
+import errno
+import os
+import sys
+from pathlib import Path
+from typing import Final
+
+from dbaccessor import errors
+
+# The number of the system call io_setup in a 64-bit process. The C library has no function for it.
+_IO_SETUP: Final = {"x86_64": 206, "aarch64": 0, "riscv64": 0, "loongarch64": 0, "ppc64le": 227, "s390x": 243}
+_COUNTERS = Path("/proc/sys/fs")
+_FORBIDDEN: Final = "a seccomp filter forbids it: allow io_setup, io_submit, io_getevents and io_destroy"
+_CAUSES: Final = {
+    errno.ENOSYS: "this machine lacks io_setup, as QEMU's emulation does: use an image for the machine's own"
+    " architecture, a kernel with CONFIG_AIO, and no seccomp filter that hides the call",
+    errno.EPERM: _FORBIDDEN,
+    errno.EACCES: _FORBIDDEN,
+    errno.EAGAIN: "other programs have used it up: raise the sysctl fs.aio-max-nr on the host",
+}
+
+
+def require() -> None:
+    """Raise Refused, with the cause and the remedy, if no node can run in this process."""
+    if found := problem():
+        raise errors.Refused(found)
+
+
+def problem() -> str | None:
+    """Return why no node can run in this process, and the remedy. None if AIO works, or the architecture is unknown."""
+    cause = _CAUSES.get(errno.EAGAIN if _is_used_up() else _ask_kernel())
+    return cause and f"the database needs the kernel's asynchronous I/O (AIO), but {cause}"
+
+
+def _ask_kernel() -> int:
+    """Return the error of io_setup for no events: EINVAL if AIO works. Ending a real context takes tens of ms."""
+    number = _IO_SETUP.get(os.uname().machine)
+    if number is None or sys.maxsize < 1 << 32:
+        return errno.EINVAL
+    context = ctypes.c_ulong()
+    ctypes.CDLL(None, use_errno=True).syscall(ctypes.c_long(number), ctypes.c_long(0), ctypes.byref(context))
+    return ctypes.get_errno()
+
+
+def _is_used_up() -> bool:
+    with contextlib.suppress(OSError, ValueError):
+        return int((_COUNTERS / "aio-nr").read_bytes()) >= int((_COUNTERS / "aio-max-nr").read_bytes())
+    return False
