@@ -142,4 +142,5 @@ class Disk:
 
 def _repair() -> str:
     """A distribution's libdqlite may accept no more entries after a failed write, even if the disk recovers."""
-    return f"repair the disk, and {'this controller continues' if native.load().pinned else 'then restart this controller'}"
+    then = "this controller continues" if native.load().pinned else "then restart this controller"
+    return f"repair the disk, and {then}"

@@ -22,6 +22,7 @@ import dbaccessor
 from dbaccessor import dbapi
 from dbaccessor.dqlite.raft import disk_log
 from dbaccessor.dqlite.raft.file_format import Listing
+from dbaccessor.standalone.program import supervisor
 from dbaccessor.state import status_socket
 from dbaccessor.state.store import Store
 from injection import freezing
@@ -56,6 +57,7 @@ class Members:
             stack.callback(lambda: self.kill(*self._processes))
             self.start(*self.numbers)
             self.wait_until_healthy()
+            self.wait(lambda: (state := supervisor.ask(self.directory(0))) and state.is_ready, "the database exists")
             self._db = stack.enter_context(contextlib.closing(self.connect()))
             self._db.executescript("CREATE TABLE t (n INTEGER PRIMARY KEY); CREATE TABLE filler (n PRIMARY KEY, b)")
             self._stack = stack.pop_all()
@@ -113,9 +115,8 @@ class Members:
             return {}
 
     def disk_problem(self, n: int) -> str:
-        return next(
-            (f"{w['reason']}; {w['remedy']}" for w in self.status(n).get("waits", ()) if w["for"] == "disk"), ""
-        )
+        waits = self.status(n).get("waits", ())
+        return next((f"{wait['reason']}; {wait['remedy']}" for wait in waits if wait["for"] == "disk"), "")
 
     def leader(self) -> int:
         def leads(n: int) -> bool:
@@ -246,7 +247,7 @@ def following(members: Members) -> None:
 
 def _append(members: Members, victim: int) -> None:
     members.reach(victim)
-    for _ in range(70):
+    for _ in range(90):
         members.write()
         if members.is_hit:
             break

@@ -38,7 +38,7 @@ def members(tmp_path: Path, library: Path):
 
 def choose(chance: random.Random, pattern: str, count: int, *, is_slow: bool) -> Fault:
     """Return a fault that begins at one of the `count` calls of this sort."""
-    skip = chance.randrange(count)
+    skip = chance.randrange(max(1, count * 2 // 3))  # The next run of the scene may make fewer calls.
     if is_slow:
         return Fault(pattern, delay_ms=chance.choice([300, 1200]), skip=skip)
     error = chance.choice([errno.ENOSPC, errno.EIO, errno.EROFS])
@@ -61,7 +61,7 @@ def test_members_outlive_a_sample_of_failed_and_slow_calls(members: Members):
     ):
         pattern = f"{chance.choice([c for c in calls if not (is_slow and c == 'complete')])} */open-*"
 
-        assert play(members, scene, choose(chance, pattern, 2, is_slow=is_slow), stops=stops)
+        assert play(members, scene, choose(chance, pattern, 3, is_slow=is_slow), stops=stops)
 
 
 @pytest.mark.long

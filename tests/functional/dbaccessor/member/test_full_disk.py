@@ -11,7 +11,7 @@ import pytest
 STORY = Path(__file__).parents[3] / "support" / "scenarios" / "full_disk_story.py"
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @pytest.mark.needs("namespaces")
 def test_leader_with_full_disk_steps_down_and_returns_with_space(tmp_path: Path):
     command = ["unshare", "--mount", sys.executable, str(STORY), str(tmp_path)]

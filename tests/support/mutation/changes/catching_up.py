@@ -18,6 +18,20 @@ CHANGES = (
         "::test_node_that_ignores_its_leader_restarts_and_is_faulty_until_it_follows",
     ),
     Change(
+        "a node restarts again and again on a disk that takes no writes",
+        "dbaccessor.state.disk_health:Disk.is_retry_due",
+        "property(lambda self: self.failure is not None and self._clock() >= self._retry_at)",
+        "tests/unit/dbaccessor/state/test_disk_health.py"
+        "::test_retry_after_a_failed_write_waits_until_the_disk_takes_writes",
+    ),
+    Change(
+        "a node that a failed write has stopped is never restarted",
+        "dbaccessor.member.monitor:Monitor.restart_reason",
+        "property(lambda self: self.node.restart_reason)",
+        "tests/functional/dbaccessor/member/test_disk_faults.py"
+        "::test_leader_outlives_the_failed_write_of_a_committed_entry",
+    ),
+    Change(
         "a node goes on after it has failed to install a snapshot",
         "dbaccessor.member.raft_watch:_fault_in",
         'lambda following, timing: ""',

@@ -67,3 +67,40 @@ def test_a_write_that_hangs_is_a_fault_and_blocks_one_thread_only(tmp_path, monk
 
     thawed.set()
     poll_until(disk, lambda: disk.fault is None)
+
+
+def test_retry_after_a_failed_write_waits_until_the_disk_takes_writes(tmp_path, monkeypatch):
+    now = 0.0
+    disk = Disk(tmp_path, lambda: now)
+    disk.record_failure("write: i/o error")
+    with monkeypatch.context() as broken:
+        failing_with(broken, errno.EIO)
+        now = 3600.0
+        assert not disk.is_retry_due
+        poll_until(disk, lambda: "takes no writes" in (disk.problem or ""))
+        assert not disk.is_retry_due
+
+    poll_until(disk, lambda: disk.is_retry_due)
+    assert disk.problem == f"the disk of {tmp_path} has failed a write: write: i/o error"
+
+    disk.record_start()
+    disk.poll()
+    assert (disk.fault, disk.is_retry_due) == (None, False)
+
+
+def test_pause_doubles_while_the_node_fails_although_the_checks_pass(tmp_path, monkeypatch):
+    now, pauses, calls = 0.0, [], []
+    monkeypatch.setattr(os, "fdatasync", calls.append)
+    disk = Disk(tmp_path, lambda: now)
+
+    for gap in (0, 0, 0, 0, 0, 0, 0, 0, 61):
+        now = failed_at = now + gap
+        disk.record_failure("install snapshot")
+        calls.clear()
+        poll_until(disk, lambda: len(calls) > 2)
+        while not disk.is_retry_due and now < failed_at + 100:
+            now += 0.5
+        pauses.append(now - failed_at)
+        disk.record_start()
+
+    assert pauses == [0.5, 1, 2, 4, 8, 16, 30, 30, 0.5]
