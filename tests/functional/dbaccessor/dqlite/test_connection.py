@@ -14,6 +14,7 @@ from dbaccessor import errors
 from dbaccessor.dqlite.protocol import wire
 from dbaccessor.dqlite.protocol.connection import Connection
 from dbaccessor.dqlite.protocol.results import Rows
+from plugins import library_version
 
 
 def on_one_node(nodes: InProcess, play: Callable[[Connection], Awaitable[None]]) -> None:
@@ -184,6 +185,7 @@ def test_second_writer_gets_busy_as_not_ready(nodes: InProcess):
     on_one_node(nodes, play)
 
 
+@library_version.unpatched
 @pytest.mark.parametrize(
     "statements",
     [
@@ -192,7 +194,7 @@ def test_second_writer_gets_busy_as_not_ready(nodes: InProcess):
     ],
     ids=["returning", "boolean"],
 )
-def test_libdqlite_still_aborts_on_the_refused_requests(three: Processes, statements: tuple[str, ...]):
+def test_unpatched_libdqlite_aborts_on_the_refused_requests(three: Processes, statements: tuple[str, ...]):
     """Sends the bytes that `Connection` refuses. If this fails, libdqlite was fixed and the check may be relaxed."""
 
     async def play() -> None:

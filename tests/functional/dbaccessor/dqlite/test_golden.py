@@ -48,8 +48,17 @@ def test_a_real_node_answers_the_golden_conversation_byte_for_byte(nodes: InProc
 
 
 def _comparable(steps: list[dict[str, Any]]) -> list[dict[str, Any]]:
-    """Of a dump only the beginning: SQLite puts random numbers into its log, and some libraries dump that too."""
-    return [{**s, "answer": [part[:64] for part in s["answer"]]} if s["name"] == "dump" else s for s in steps]
+    return [{**step, "answer": [_essence(step["name"], part) for part in step["answer"]]} for step in steps]
+
+
+def _essence(name: str, part: str) -> object:
+    if name == "dump":  # SQLite puts random numbers into its log, and some libraries dump that too.
+        return part[:64]
+    if name.startswith("failure behind"):  # The engine leaves out the rows before a failure.
+        decoder = wire.Decoder()
+        decoder.feed(bytes.fromhex(part))
+        return decoder.next()
+    return part
 
 
 def _sqlite_version(socket_name: str) -> str:
