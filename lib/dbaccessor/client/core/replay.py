@@ -171,7 +171,7 @@ class ReplayableTransaction(Generic[_C]):
                 if not self.replays or connection.is_late or error.code == errors.NOT_RESENT:
                     raise
                 if losses >= MAX_LOSSES or self.retries_exhausted:
-                    raise _not_replayed(error, "that has happened twice", error.code) from error
+                    raise _lost_again(error, "that has happened twice", error.code) from error
                 await self._replay(error)
 
     def release(self, *, close: bool = False) -> None:
@@ -267,7 +267,8 @@ class ReplayableTransaction(Generic[_C]):
             log.debug("refused: %s", error)
             if error.code == errors.NOT_RESENT:
                 raise
-            raise _not_replayed(cause, str(error)) from error
+            describe = _not_replayed if isinstance(error, errors.Refused) else _lost_again
+            raise describe(cause, str(error)) from error
         log.debug("replayed: %s", cause)
 
     async def _replay_once(self, deadline: float) -> None:
@@ -288,8 +289,18 @@ class ReplayableTransaction(Generic[_C]):
 
 def _not_replayed(cause: errors.DbAccessorError, obstacle: str, code: int = 0) -> errors.NotReady:
     """Return the error for a transaction that was lost through `cause`, and that only its program can repeat."""
+    return errors.NotReady(f"nothing was committed, so repeat the transaction: {_loss(cause, obstacle)}", code=code)
+
+
+def _lost_again(cause: errors.DbAccessorError, obstacle: str, code: int = 0) -> errors.NotReady:
+    """Return the error for a transaction that no next leader has run either. It may be what ends the leaders."""
     return errors.NotReady(
-        "nothing was committed, so repeat the transaction: nothing was stored, because its connection was lost"
-        f" ({str(cause).removeprefix('nothing was committed: ')}), and it cannot be replayed: {obstacle}",
+        f"nothing was committed: {_loss(cause, obstacle)}; if a leader has crashed, this transaction may be the cause,"
+        " so look at the members' logs first",
         code=code,
     )
+
+
+def _loss(cause: errors.DbAccessorError, obstacle: str) -> str:
+    reason = str(cause).removeprefix("nothing was committed: ")
+    return f"nothing was stored, because its connection was lost ({reason}), and it cannot be replayed: {obstacle}"
