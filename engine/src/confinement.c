@@ -1,21 +1,16 @@
-/* The SQL function ha_controller_confine(MAX_PAGES), which limits a connection to its database until it closes.
+/* Limits every client to the database that it has opened, and an application also to a size.
  *
- * The proxy calls it before an application may send a statement. libdqlite's own authorizer is not enough: it permits
- * ATTACH with a computed name, and pragmas that lift the size limit or change the whole process.
- *
- * SQLite calls an authorizer for each column of a statement, on the thread of raft's loop. So this one must not be in
- * Python, where each call would wait for the GIL. */
+ * libdqlite's own authorizer is not enough: it permits ATTACH with a computed name, and pragmas that lift the size
+ * limit, break the schema or change the whole process. The proxy also calls ha_controller_confine(MAX_PAGES) before an
+ * application may send a statement. That holds until the connection closes. */
 
-#include "confinement.h"
-
-#include <stdbool.h>
-#include <stddef.h>
+#include "client.h"
 
 #define FUNCTION "ha_controller_confine"
 
-/* The pragmas that dbaccessor.sql.statements accepts, and those that the client, the hooks or SQLite's modules send. */
+/* The pragmas that dbaccessor.sql.statements accepts, and those that the client or SQLite's modules send. */
 static const char *const PRAGMAS_WITH_ANY_VALUE[] = {
-	"application_id", "cache_spill", "defer_foreign_keys", "foreign_key_check", "foreign_key_list", "foreign_keys",
+	"application_id", "defer_foreign_keys", "foreign_key_check", "foreign_key_list", "foreign_keys",
 	"index_info", "index_list", "index_xinfo", "integrity_check", "legacy_alter_table", "quick_check",
 	"recursive_triggers", "secure_delete", "table_info", "table_list", "table_xinfo", "user_version", NULL,
 };
@@ -24,7 +19,7 @@ static const char *const PRAGMAS_WITHOUT_VALUE[] = {
 	"function_list", "module_list", "page_count", "page_size", "pragma_list", "schema_version", NULL,
 };
 /* fts3_tokenizer() takes an address in memory. optimize() writes within a query, which is not replicated. */
-static const char *const DENIED_FUNCTIONS[] = { FUNCTION, "fts3_tokenizer", "load_extension", "optimize", NULL };
+static const char *const DENIED_FUNCTIONS[] = { "fts3_tokenizer", "load_extension", "optimize", NULL };
 
 static bool is_among(const char *name, const char *const *names)
 {
@@ -36,7 +31,7 @@ static bool is_among(const char *name, const char *const *names)
 	return false;
 }
 
-static bool is_allowed(int action, const char *first, const char *second)
+static bool is_allowed(const struct client *client, int action, const char *first, const char *second)
 {
 	switch (action) {
 	case SQLITE_ATTACH: /* VACUUM attaches its target too. */
@@ -45,7 +40,7 @@ static bool is_allowed(int action, const char *first, const char *second)
 	case SQLITE_PRAGMA:
 		return is_among(first, PRAGMAS_WITH_ANY_VALUE) || (second == NULL && is_among(first, PRAGMAS_WITHOUT_VALUE));
 	case SQLITE_FUNCTION:
-		return !is_among(second, DENIED_FUNCTIONS);
+		return !is_among(second, DENIED_FUNCTIONS) && !(client->is_confined && sqlite3_stricmp(second, FUNCTION) == 0);
 	default: /* An action that a later SQLite adds is refused. */
 		return action <= SQLITE_RECURSIVE;
 	}
@@ -53,34 +48,47 @@ static bool is_allowed(int action, const char *first, const char *second)
 
 static int authorize(void *data, int action, const char *first, const char *second, const char *schema, const char *view)
 {
-	(void)data, (void)schema, (void)view;
-	return is_allowed(action, first, second) ? SQLITE_OK : SQLITE_DENY;
+	(void)schema, (void)view;
+	const struct client *client = data;
+
+	if (client->runs_own_sql) {
+		return SQLITE_OK;
+	}
+	/* Clients switch it off for the sake of older leaders. */
+	if (action == SQLITE_PRAGMA && sqlite3_stricmp(first, "cache_spill") == 0) {
+		return SQLITE_IGNORE;
+	}
+	return is_allowed(client, action, first, second) ? SQLITE_OK : SQLITE_DENY;
 }
 
 /* Returns 1 to SQL if the connection is confined, and an error otherwise. */
 static void confine(sqlite3_context *context, int count, sqlite3_value **arguments)
 {
 	(void)count;
+	struct client *client = sqlite3_user_data(context);
 	sqlite3 *db = sqlite3_context_db_handle(context);
 	int max_pages = sqlite3_value_int(arguments[0]);
 	char pragma[64];
 	sqlite3_snprintf(sizeof pragma, pragma, "PRAGMA max_page_count = %d", max_pages);
 
-	int code = max_pages > 0 ? sqlite3_exec(db, pragma, NULL, NULL, NULL) : SQLITE_RANGE;
+	/* No client may raise the limit that it has. */
+	bool is_valid = max_pages > 0 && max_pages <= client->max_pages;
+	int code = is_valid ? client_sql_run_own(client, db, pragma) : SQLITE_RANGE;
 	if (code == SQLITE_OK) {
 		code = sqlite3_db_config(db, SQLITE_DBCONFIG_DEFENSIVE, 1, NULL);
 	}
 	if (code == SQLITE_OK) {
-		code = sqlite3_set_authorizer(db, authorize, NULL);
-	}
-	if (code == SQLITE_OK) {
+		client->is_confined = true;
+		client->max_pages = max_pages;
 		sqlite3_result_int(context, 1);
 	} else {
 		sqlite3_result_error_code(context, code);
 	}
 }
 
-int confinement_define(sqlite3 *db)
+int confinement_set_up(struct client *client, sqlite3 *db)
 {
-	return sqlite3_create_function(db, FUNCTION, 1, SQLITE_UTF8 | SQLITE_DIRECTONLY, NULL, confine, NULL, NULL);
+	client->is_confined = false;
+	sqlite3_set_authorizer(db, authorize, client);
+	return sqlite3_create_function(db, FUNCTION, 1, SQLITE_UTF8 | SQLITE_DIRECTONLY, client, confine, NULL, NULL);
 }

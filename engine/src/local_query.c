@@ -12,7 +12,7 @@
 #define CACHED_STATEMENTS 128
 /* A call returns after so many bytes of rows, so that a result of large values is not in memory twice. */
 #define OUTPUT_BYTES (MP_MAX_KEPT_BYTES / 4)
-/* The digits of a real as text, as on the leader (lib/dbaccessor/dqlite/workarounds/sqlite_hooks.py). */
+/* The digits of a real as text, as on the leader (client_sql.c). */
 #define REAL_DIGITS 15
 
 enum topic { PROGRESS, AUTHORIZE, COMPARE, CALL, STEP, INVERSE, VALUE, FINALIZE };

@@ -13,14 +13,11 @@ from typing import Any
 import cffi
 
 from dbaccessor import errors
-from dbaccessor.dqlite import library_file
-from dbaccessor.dqlite.workarounds import wal_guard
+from dbaccessor.dqlite import engine_guards, library_file
+from dbaccessor.dqlite.node_guards import NodeGuards
 
 OLDEST = (1, 18, 0)
-# Versions on which the functional tests have passed. Debian 13's package 1.18.1 reports 1.18.0; `scripts/debian13` runs
-# the tests on it. On any other version, the unit's status says that the library is untested, and
-# `dbaccessor.member.proxy.fast_election` is off. To prove a version, add it here first, and then run the tests.
-PROVEN = frozenset({"1.18.0", "1.18.4", "1.18.7"})
+_NEEDED = f"libdqlite >= {'.'.join(map(str, OLDEST))} is needed"
 
 LIBRARY_VARIABLE = library_file.LIBRARY_VARIABLE
 # A package that was built without the engine has the reason in this file.
@@ -81,21 +78,31 @@ size_t LZ4F_compressEnd(LZ4F_cctx *context, void *out, size_t out_size, const vo
 
 
 class Library:
-    """The loaded library. `ffi` and `c` are cffi's own objects.
+    """The library at `path`, with its guards. `ffi` and `c` are cffi's own objects. Raises LibraryTooOld.
 
-    `proven` says that the functional tests have passed on this version. `pinned` says that this is the engine
-    of our own recipe, with its patches. `has_pinned_sqlite` also holds for a wheel with a distribution's libdqlite.
+    `pinned` says that this is the engine of our own recipe, with its patches. `has_pinned_sqlite` also holds for a
+    wheel with a distribution's libdqlite. `proven` says that the functional tests have passed on this library.
     """
 
-    def __init__(self, ffi: Any, c: Any) -> None:
+    def __init__(self, path: str, ffi: Any, c: Any) -> None:
         self.ffi = ffi
         self.c = c
         number = int(c.dqlite_version_number())
         self.version_info = (number // 10000, number // 100 % 100, number % 100)
         self.version = ".".join(map(str, self.version_info))
-        self.proven = self.version in PROVEN
-        self.pinned = self.has("dbaccessor_commit_index")
+        if self.version_info < OLDEST:
+            raise errors.LibraryTooOld(f"{_NEEDED}, and {path} is {self.version}. {remedy()}")
+        self.pinned = self.has("dbaccessor_guard_node")
         self.has_pinned_sqlite = self.has("dbaccessor_peek_autocommit")
+        self.guards: NodeGuards
+        if self.pinned:
+            self.proven = True
+            self.guards = engine_guards.EngineGuards(path, ffi, c)
+        else:
+            from dbaccessor.unpatched import node_guards, versions
+
+            self.proven = self.version in versions.PROVEN
+            self.guards = node_guards.UnpatchedGuards(path, ffi, c)
 
     def has(self, symbol: str) -> bool:
         try:
@@ -124,15 +131,11 @@ def load() -> Library:
     """Load libdqlite once for this process, with our guards. Raises LibraryTooOld, which names the remedy."""
     os.environ.setdefault(_POOL_VARIABLE, _POOL_SIZE)
     path = library_path()
-    needed = f"libdqlite >= {'.'.join(map(str, OLDEST))} is needed"
     ffi = cffi.FFI()
-    ffi.cdef(_DECLARATIONS)
+    ffi.cdef(_DECLARATIONS + engine_guards.DECLARATIONS)
     try:
-        library = Library(ffi, ffi.dlopen(path, _NEVER_UNLOAD))
+        c: Any = ffi.dlopen(path, _NEVER_UNLOAD)
+        c.dqlite_version_number()
     except (OSError, AttributeError) as error:  # AttributeError: the library has no function for its version.
-        raise errors.LibraryTooOld(f"{needed}, and {path} cannot be loaded: {error}. {remedy()}") from error
-    if library.version_info < OLDEST:
-        raise errors.LibraryTooOld(f"{needed}, and {path} is {library.version}. {remedy()}")
-    if problem := wal_guard.install(path, is_pinned=library.pinned):
-        raise errors.LibraryTooOld(f"the guards against lost data cannot attach to SQLite, because {problem}")
-    return library
+        raise errors.LibraryTooOld(f"{_NEEDED}, and {path} cannot be loaded: {error}. {remedy()}") from error
+    return Library(path, ffi, c)

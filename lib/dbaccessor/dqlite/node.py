@@ -71,8 +71,8 @@ class Node:
         self._handle: Any = None
         self._callback: Any = None
         self._spread = secrets.SystemRandom().random()
-        # Points into the C object, and only while the node runs. Hold the lock to use or to change it.
-        self._snapshot_settings: Any = None
+        # Writes to the C object, and exists only while the node runs. Hold the lock to use or to change it.
+        self._set_pace: Callable[[int, int], None] | None = None
         self._settings_lock = threading.Lock()
 
     @property
@@ -99,8 +99,9 @@ class Node:
             self.stored_term = disk_log.stored_term(self.directory)
             code = c.dqlite_node_set_bind_address(handle, self.bind_address.encode())
             node_handle.check(library, handle, f"binding {self.name} to {self.bind_address}", code, passes=True)
-            settings = node_handle.snapshot_settings(library, handle)
-            for operation, code in self._configure(handle, is_paced=settings is not None):
+            library.guards.attach(handle)
+            set_pace = library.guards.snapshot_pacer(handle)
+            for operation, code in self._configure(handle, is_paced=set_pace is not None):
                 node_handle.check(library, handle, f"{operation} of {self.name}", code)
             code = c.dqlite_node_start(handle)
             if code != 0 and (failure := _disk_failure(library, handle)):
@@ -110,7 +111,8 @@ class Node:
             c.dqlite_node_destroy(handle)
             self._callback = None
             raise
-        self._handle, self._snapshot_settings = handle, settings
+        self._handle = handle
+        self._set_pace = set_pace
         self.pace_snapshots()
 
     def pace_snapshots(self) -> None:
@@ -120,8 +122,8 @@ class Node:
                 snapshot_pace.measure(self.directory), self._spread, pinned=self._library.pinned
             )
             with self._settings_lock:
-                if (settings := self._snapshot_settings) is not None:
-                    settings[1], settings[0] = pace.trailing, pace.threshold
+                if self._set_pace is not None:
+                    self._set_pace(pace.threshold, pace.trailing)
 
     def commit_index(self) -> int | None:
         """Return raft's commit index, or None if the node does not run. This needs the pinned engine."""
@@ -153,7 +155,9 @@ class Node:
         if self._handle is None:
             return
         with self._settings_lock:
-            handle, self._handle, self._snapshot_settings = self._handle, None, None
+            handle = self._handle
+            self._handle = None
+            self._set_pace = None
         code = self._library.c.dqlite_node_stop(handle)
         if code != 0:
             log.warning("stop of %s returned %d: %s", self.name, code, node_handle.message(self._library, handle))

@@ -32,8 +32,12 @@ class Functions:
         # The same definitions, each as a call that takes a connection of sqlite3.
         self.for_sqlite3: list[Callable[[Any], object]] = []
 
-    def load(self, declare: Callable[..., Any]) -> None:
-        """Look SQLite's functions up. `declare` takes a name, a result type, and the types after the first pointer."""
+    def load(self, library: ctypes.PyDLL) -> None:
+        """Look the functions of the node's SQLite up."""
+
+        def declare(name: str, result: Any, *arguments: Any) -> Any:
+            return ctypes.PYFUNCTYPE(result, c_void_p, *arguments)((f"sqlite3_{name}", library))
+
         self._create = declare("create_function", c_int, c_char_p, c_int, c_int, *[c_void_p] * 4)
         self._aggregate = declare("aggregate_context", c_void_p, c_int)
         self._type = declare("value_type", c_int)

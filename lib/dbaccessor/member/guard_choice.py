@@ -14,6 +14,6 @@ def choose(data_dir: Path, is_changing: Callable[[], bool]) -> guards.Guards:
     library = native.load()
     if library.pinned:
         return guards.NONE
-    from dbaccessor.dqlite.unpatched.raft_guards import RaftGuards
+    from dbaccessor.unpatched.raft_guards import RaftGuards
 
     return RaftGuards(data_dir, is_changing, is_proven=library.proven)

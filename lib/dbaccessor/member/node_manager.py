@@ -13,13 +13,11 @@ from pathlib import Path
 from typing import Any
 
 from dbaccessor import timing
-from dbaccessor.dqlite import local_node
+from dbaccessor.dqlite import local_node, native
 from dbaccessor.dqlite.local_node import LocalNode, Probe
 from dbaccessor.dqlite.node import Node
 from dbaccessor.dqlite.raft import guards
 from dbaccessor.dqlite.workarounds import size_limits
-from dbaccessor.dqlite.workarounds.client_connections import CONNECTIONS
-from dbaccessor.dqlite.workarounds.wal_length import WalIndexes
 from dbaccessor.member import watchdog
 from dbaccessor.member.raft_watch import RaftWatch
 from dbaccessor.network.raft_terms import Terms
@@ -55,8 +53,6 @@ class NodeManager:
         self.identity: Identity | None = None  # That of the latest start.
         self._name = ""
         self._latency_ms = timing.LATENCY_DEFAULT_MS
-        # The whole worker shares this object, because finding the write-ahead logs takes a system call per descriptor.
-        self.wal_indexes = WalIndexes()
         self.raft = RaftWatch()
 
     @property
@@ -75,7 +71,7 @@ class NodeManager:
 
     def commit_index(self) -> int | None:
         """Return raft's commit index. None if no node runs, or its library does not tell."""
-        return self._node.commit_index() if self._node is not None and self._node.is_pinned else None
+        return self._node.commit_index() if self._node is not None and native.load().pinned else None
 
     def leads(self) -> bool | None:
         """Return whether the node led at the last look. None if it runs, but did not answer."""
@@ -141,7 +137,7 @@ class NodeManager:
         if before is None or before.leader != self.probe.leader:
             self.leader_since = time.monotonic()
         size_limits.commit_bytes = size_limits.for_commit(self._latency_ms, alone=len(self.probe.members) == 1)
-        CONNECTIONS.raise_limits()
+        native.load().guards.apply_limits()
 
     def pace_snapshots(self) -> None:
         """Adapt the time of the node's next snapshot to its files. Blocks, and any thread may call it."""

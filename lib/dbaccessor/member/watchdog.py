@@ -21,7 +21,6 @@ from typing import Final, NoReturn
 from dbaccessor import errors
 from dbaccessor.dqlite import native
 from dbaccessor.dqlite.local_node import LocalNode
-from dbaccessor.dqlite.workarounds.client_connections import CONNECTIONS
 from dbaccessor.member.cpu_timer import CpuTimer
 from dbaccessor.support import ticks
 
@@ -92,18 +91,19 @@ class Watchdog:
     async def _watch_nodes(self) -> None:
         while True:
             await ticks.next_tick(_POLL_SECONDS)
-            if (node := self._node()) is not None and (clock := CONNECTIONS.loop_clock) is not None:
+            if (node := self._node()) is not None and (clock := native.load().guards.loop_clock) is not None:
                 with contextlib.suppress(OSError):  # The clock is that of a node that has stopped.
                     await self._watch_node(node, clock)
 
     async def _watch_node(self, node: LocalNode, clock: int) -> None:
         """Return at the next sign of life from the node's loop, whose CPU time `clock` counts."""
         began = time.clock_gettime(clock)
-        openings = CONNECTIONS.openings
+        guards = native.load().guards
+        openings = guards.openings
         question: asyncio.Task[None] | None = None
         try:
             # A node applies a long log in one turn, but it opens a connection at least for each checkpoint.
-            while self._node() is node and CONNECTIONS.openings == openings and not (question and question.done()):
+            while self._node() is node and guards.openings == openings and not (question and question.done()):
                 used_seconds = time.clock_gettime(clock) - began
                 if question is None and used_seconds > _POLL_SECONDS:
                     question = asyncio.create_task(_ask(node))

@@ -29,10 +29,11 @@ from dbaccessor.client.aio.leader_check import AsyncLeaderCheck
 from dbaccessor.client.aio.namespaces import CONTROLLER, Databases
 from dbaccessor.client.connectors import MemberConnector
 from dbaccessor.conf import FILE_NAME, ControllerConf
+from dbaccessor.dqlite import native
+from dbaccessor.dqlite.node_guards import Watch
 from dbaccessor.dqlite.protocol.wire import Member
 from dbaccessor.dqlite.roles.manager import RoleManager
 from dbaccessor.dqlite.workarounds import size_limits
-from dbaccessor.dqlite.workarounds.blocked_loop import BlockedLoopWatch
 from dbaccessor.dqlite.workarounds.snapshot_writing import SnapshotWriting
 from dbaccessor.dqlite.workarounds.wal_watch import WalWatch
 from dbaccessor.member import forks, guard_choice, watchdog
@@ -195,7 +196,8 @@ class Worker:
             wake=wake,
         )
         hand_over = functools.partial(commands.transfer_leadership, is_urgent=True)
-        wal = WalWatch(node.wal_indexes, node.leads, hand_over, commands.restart_node, metrics.relieved)
+        guards = native.load().guards
+        wal = WalWatch(guards, node.leads, hand_over, commands.restart_node, metrics.relieved)
 
         # What others are told.
         self._document = status_document.StatusDocument(
@@ -220,8 +222,9 @@ class Worker:
             has_charm=request_hook is not None,
         )
         snapshots = SnapshotWriting(store.data_dir, node.pace_snapshots)
-        loops = BlockedLoopWatch(node.ask), watchdog.Watchdog(lambda: node.local)
-        self._beside = (peers, self._addresses, roles, records, duties, self.charm_hooks, wal, snapshots, *loops)
+        loops: tuple[Watch, ...] = *guards.watches(node.ask), watchdog.Watchdog(lambda: node.local)
+        parts: tuple[Watch, ...] = (peers, self._addresses, roles, records, duties, self.charm_hooks, wal, snapshots)
+        self._beside = (*parts, *loops)
 
     async def run(self) -> None:
         """Run the node until cancelled. Raises only errors that need an operator or a new process."""
@@ -345,6 +348,7 @@ class Worker:
             if self._roster.read_conf():
                 self._peers.ask_now()
             size_limits.max_value_mib = None if self.conf is None else self.conf.max_value_mib
+            native.load().guards.apply_limits()
 
     def _on_call(self, hello: Hello) -> None:
         self._peers.record_call(hello)

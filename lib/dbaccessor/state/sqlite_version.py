@@ -1,4 +1,4 @@
-"""Keeps a fallback to the machine's libdqlite from putting an older SQLite under existing data.
+"""Records which SQLite has used a state directory, for a later fallback to the machine's libdqlite.
 
 A schema may use SQL that only the pinned engine's SQLite knows. An older SQLite could not open that database.
 """
@@ -9,7 +9,6 @@ import contextlib
 import os
 from pathlib import Path
 
-from dbaccessor import errors
 from dbaccessor.dqlite import native
 from dbaccessor.support import files
 
@@ -21,16 +20,9 @@ def check(state_dir: Path) -> None:
     library = native.load()
     if library.has_pinned_sqlite or os.environ.get(native.LIBRARY_VARIABLE):
         return
-    try:
-        recorded = int((state_dir / FILE).read_bytes())
-    except (FileNotFoundError, NotADirectoryError, ValueError):
-        return
-    if (loaded := library.c.sqlite3_libversion_number()) < recorded:
-        raise errors.LibraryTooOld(
-            f"the data in {state_dir} may need SQLite {_dotted(recorded)}, and this machine's libdqlite has"
-            f" {_dotted(loaded)}. {native.remedy()}. If your schema needs no newer SQLite, you can instead set"
-            f" {native.LIBRARY_VARIABLE}={native.library_path()}"
-        )
+    from dbaccessor.unpatched import older_sqlite
+
+    older_sqlite.refuse(state_dir, state_dir / FILE)
 
 
 def record(state_dir: Path) -> None:
@@ -39,7 +31,3 @@ def record(state_dir: Path) -> None:
     if library.has_pinned_sqlite:
         with contextlib.suppress(OSError):  # A member with a full disk must start, to say so in its status.
             files.replace(state_dir / FILE, b"%d\n" % library.c.sqlite3_libversion_number())
-
-
-def _dotted(number: int) -> str:
-    return f"{number // 1_000_000}.{number // 1000 % 1000}.{number % 1000}"

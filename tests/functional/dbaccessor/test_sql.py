@@ -18,7 +18,7 @@ from clusters.loopback import LIB, Cluster
 from clusters.offline import database, hactl, insert, json_output, rows
 from controller.unit import unix_http
 from dbaccessor import errors
-from plugins.library_version import queries_on_threads
+from plugins.library_version import queries_on_threads, unpatched
 
 ENDLESS = "WITH RECURSIVE c(n) AS (SELECT 1 UNION ALL SELECT n + 1 FROM c) SELECT count(*) FROM c"
 
@@ -177,9 +177,10 @@ def test_node_interrupts_queries_abandoned_by_a_remote_client(cluster):
 
 @pytest.mark.long
 @queries_on_threads
+@unpatched
 def test_endless_write_does_not_block_the_stop(cluster):
     cluster.constants["dbaccessor.member.node_manager.NodeManager.stop.limit_seconds"] = 1.0
-    cluster.constants["dbaccessor.dqlite.workarounds.interrupts.WRITER_GRACE_REPEATS"] = 10**6
+    cluster.constants["dbaccessor.unpatched.abandoned_statements.WRITER_GRACE_REPEATS"] = 10**6
     cluster.form(1)
     insert(cluster, [0], [1])
     here = ("--namespace", "t", "--unlisted", "--timeout", "2", "--write", "--yes")

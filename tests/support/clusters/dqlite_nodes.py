@@ -20,11 +20,10 @@ from pathlib import Path
 from typing import Any, TypeVar
 
 from dbaccessor import errors
-from dbaccessor.dqlite import node, quorum
+from dbaccessor.dqlite import engine_guards, node, quorum
 from dbaccessor.dqlite.protocol import wire
 from dbaccessor.dqlite.protocol.connection import Connection, Member, Role
 from dbaccessor.dqlite.raft import disk_log, new_log
-from dbaccessor.dqlite.workarounds import wal_guard
 from dbaccessor.network.raft_terms import LocalTerms
 from injection import freezing
 from system import preloaded
@@ -370,7 +369,10 @@ def _free_ports(count: int) -> list[int]:
 def _run_child(described: dict[str, Any]) -> None:
     ports = described["ports"]
     if not described["guarded"]:
-        wal_guard.install = lambda *_, **__: None
+        from dbaccessor.unpatched import wal_guard
+
+        wal_guard.install = lambda *_: None
+        engine_guards.EngineGuards.attach = lambda *_: None
 
     def dial(name: str) -> int:
         stream = socket.create_connection(("127.0.0.1", ports[name]), timeout=1)

@@ -13,7 +13,7 @@ from dataclasses import dataclass, field
 from dbaccessor.client.local_reads import proof
 from dbaccessor.dqlite.raft import file_format, protocol
 from dbaccessor.dqlite.raft.read_index import Indexes, ReadIndex
-from dbaccessor.dqlite.unpatched.commit_bounds import CommitBounds
+from dbaccessor.unpatched.commit_bounds import CommitBounds
 from models.raft_model import Entry, Message, Server, World
 
 

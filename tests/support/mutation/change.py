@@ -3,6 +3,8 @@
 A change replaces one function, method or constant. `instead` is a Python expression, or, where that is too short, lines
 that define `changed`; `original` is what stood there before. All names of the module can be used.
 
+With `is_unpatched`, the test runs on a distribution's libdqlite, because the engine does not need the changed code.
+
 Choose a test of the rule itself in tests/unit: it is fast, and it keeps its name longest.
 """
 
@@ -17,3 +19,4 @@ class Change:
     where: str
     instead: str
     test: str
+    is_unpatched: bool = False

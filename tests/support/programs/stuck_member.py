@@ -5,25 +5,33 @@ import sys
 import time
 
 from dbaccessor.cli import entry_point
+from dbaccessor.dqlite import native
 from dbaccessor.dqlite.udf_bindings import FUNCTIONS
-from dbaccessor.dqlite.workarounds.client_connections import CONNECTIONS
 from dbaccessor.member import watchdog
 
 
-def burn(cpu_seconds, step=lambda: None):
+def burn(cpu_seconds):
     until = time.thread_time() + cpu_seconds
     while time.thread_time() < until:
-        step()
+        pass
 
 
 def burn_in_node_loop(cpu_seconds, applies_entries):
     """Delay the next opening of a connection, which happens on the thread of the node's loop."""
 
-    def opening(db):
-        del CONNECTIONS.note_opening
-        burn(cpu_seconds, lambda: applies_entries and CONNECTIONS.note_opening(db))
+    guards = type(native.load().guards)
+    create_function = FUNCTIONS._create
+    openings = guards.openings
 
-    CONNECTIONS.note_opening = opening
+    def opening(*arguments):
+        FUNCTIONS._create = create_function
+        if applies_entries:
+            guards.openings = property(lambda _: time.monotonic_ns())
+        burn(cpu_seconds)
+        guards.openings = openings
+        return create_function(*arguments)
+
+    FUNCTIONS._create = opening
 
 
 if __name__ == "__main__":

@@ -6,7 +6,7 @@ import itertools
 import struct
 
 from dbaccessor.dqlite.raft import protocol
-from dbaccessor.dqlite.unpatched import raft_aliases
+from dbaccessor.unpatched import raft_aliases
 
 
 def words(*values: int) -> bytes:

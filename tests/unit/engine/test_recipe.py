@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 from engine import cache, recipe, sources
 
-from dbaccessor.dqlite import native
+from dbaccessor.unpatched import versions
 
 ROOT = Path(__file__).parents[3]
 
@@ -76,7 +76,7 @@ def test_the_sanitizer_s_engine_does_not_count_as_installed(tmp_path):
 
 
 def test_the_pinned_libdqlite_is_a_tested_version():
-    assert sources.LIBDQLITE.version in native.PROVEN
+    assert sources.LIBDQLITE.version in versions.PROVEN
 
 
 def test_the_library_s_project_agrees_with_the_whole_project():

@@ -12,7 +12,6 @@ from typing import Any, Final
 
 from dbaccessor.client.local_reads import engine_sqlite
 from dbaccessor.client.local_reads.callbacks import Guard
-from dbaccessor.client.local_reads.python_sqlite import PythonSqlite
 from dbaccessor.client.local_reads.queries import Connect
 from dbaccessor.dqlite import library_file
 
@@ -27,7 +26,11 @@ BUILD: Final = (
 def chosen() -> Connect:
     path = library_file.path()
     engine = None if path == library_file.SONAME else engine_sqlite.load(path)
-    return PythonSqlite if engine is None else functools.partial(engine_sqlite.EngineSqlite, engine)
+    if engine is not None:
+        return functools.partial(engine_sqlite.EngineSqlite, engine)
+    from dbaccessor.unpatched.python_sqlite import PythonSqlite
+
+    return PythonSqlite
 
 
 @functools.cache

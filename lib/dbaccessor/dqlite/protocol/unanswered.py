@@ -68,11 +68,6 @@ class PendingResponses:
         return self._clock() - self._moved
 
     @property
-    def is_answered(self) -> bool:
-        """Return whether every complete request has its whole response."""
-        return not self._count
-
-    @property
     def lock_wait_seconds(self) -> float:
         """Return how long the client has been waiting for the write lock of its database, 0 if it does not wait."""
         return 0.0 if self._locks_since is None or self.holds_lock else self._clock() - self._locks_since

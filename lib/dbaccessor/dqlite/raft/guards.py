@@ -12,7 +12,7 @@ from dbaccessor.timing import Timing
 
 
 class Guards:
-    """Passes every message unchanged. `dbaccessor.dqlite.unpatched.raft_guards` overrides each method."""
+    """Passes every message unchanged. `dbaccessor.unpatched.raft_guards` overrides each method."""
 
     def for_arriving(self, following: Following) -> Callable[[Pieces], memoryview]:
         """Return the function that makes the bytes for the node from the pieces of one incoming connection."""

@@ -1,10 +1,8 @@
 """Creates the library's node objects, but first checks for faults that would make the library crash or leak.
 
-The library also refuses new snapshot settings for a running node. So `snapshot_settings` finds them in the object.
-
 Versions: seen with 1.18.7
 Test: tests/unit/dbaccessor/dqlite/test_node.py
-Remove when: a failed `dqlite_node_create` leaves the process intact, and unlocks the directory; snapshots go by bytes
+Remove when: a failed `dqlite_node_create` leaves the process intact, and unlocks the directory
 """
 
 from __future__ import annotations
@@ -12,7 +10,6 @@ from __future__ import annotations
 import contextlib
 import fcntl
 import os
-import struct
 import tempfile
 from collections.abc import Iterator
 from pathlib import Path
@@ -27,12 +24,8 @@ _LOCK_FILE = "dqlite-lock"
 _PROBE_BYTES = 4096
 # A node needs eight descriptors to start, and some more for each member.
 _DESCRIPTORS = 32
-# A node object has a few kilobytes.
-_MAX_OBJECT_BYTES = 1 << 16
-# Two valid pairs of snapshot settings, which no other field of a node object is likely to hold.
-_MARKS = ((0x1A2B3C4D, 0x5E6F7081), (0x2B3C4D5E, 0x6F708192))
-# The messages of failed `dqlite_node_create` calls. Such a failure can corrupt memory, so this process creates no more
-# nodes afterwards. See docs/contribute/workarounds.md.
+# The messages of failed `dqlite_node_create` calls of a distribution's library. Such a failure can corrupt memory, so
+# this process creates no more nodes afterwards.
 _failures: list[str] = []
 
 
@@ -41,7 +34,7 @@ def create(library: native.Library, dqlite_id: int, name: str, directory: Path) 
 
     Auto-recovery is off, because it deletes a corrupt segment, and the node would then vote with a shortened log.
     Raises NotReady if the library fails: the library has not read the data yet, so the data is not the cause. After
-    such a failure, every later call raises RuntimeError, because only a new process can create a node.
+    such a failure of a distribution's library, every later call raises RuntimeError, because a new process is needed.
     """
     if not 0 < dqlite_id <= MAX_ID:
         raise errors.Refused(f"{dqlite_id} is no node id")
@@ -53,7 +46,7 @@ def create(library: native.Library, dqlite_id: int, name: str, directory: Path) 
     code = library.c.dqlite_node_create(dqlite_id, name.encode(), os.fsencode(directory), out)
     handle = out[0]
     try:
-        if code != 0:
+        if code != 0 and not library.pinned:
             _failures.append(message(library, handle))
         check(library, handle, f"creation of {name} in {directory}", code, passes=True)
         if library.has("dqlite_node_set_auto_recovery"):
@@ -63,29 +56,6 @@ def create(library: native.Library, dqlite_id: int, name: str, directory: Path) 
         library.c.dqlite_node_destroy(handle)
         raise
     return handle
-
-
-def snapshot_settings(library: native.Library, handle: Any) -> Any:
-    """Return a pointer to the snapshot threshold and the trailing count of a node that has not started, or None.
-
-    No layout is assumed. The library's own setter stores two different pairs, and only a place that shows both is
-    returned. The search ends at the error message, which is a field of the same object. Set real values afterwards.
-
-    Raft's thread only reads these two aligned words, whenever it considers or ends a snapshot. So they may be written
-    while the node runs, until it is destroyed. The trailing count must never be 0.
-    """
-    ffi = library.ffi
-    c = library.c
-    start = ffi.cast("char *", handle)
-    size = int(ffi.cast("intptr_t", c.dqlite_node_errmsg(handle))) - int(ffi.cast("intptr_t", handle))
-    if not 0 < size <= _MAX_OBJECT_BYTES:
-        return None
-    places = set(range(0, size, 4))
-    for marks in _MARKS:
-        c.dqlite_node_set_snapshot_params(handle, *marks)
-        content, wanted = ffi.buffer(start, size)[:], struct.pack("=II", *marks)
-        places = {place for place in places if content.startswith(wanted, place)}
-    return ffi.cast("uint32_t *", start + places.pop()) if len(places) == 1 else None
 
 
 def _ask_for_room(directory: Path) -> None:

@@ -1,11 +1,11 @@
-"""Decides whether a client may begin a read transaction now, so that readers never cause a failover. No I/O.
+"""Decides whether a client may begin a read transaction now, so that readers never cause a failover.
 
 libdqlite empties the write-ahead log only right after a commit, and only if nothing reads at that moment. Transactions
 that overlap never leave such a moment, and `wal_watch` would hand leadership over. So once the log is long, new ones
 wait until the open ones have ended. The waiting clients commit empty transactions, because all writers may be among
 them. The gate also keeps some of the proxy's connections free for writers.
 
-`dbaccessor.client.sync.snapshot` asks by calling FUNCTION, which `client_connections` answers.
+`dbaccessor.client.sync.snapshot` asks by calling FUNCTION, which `Admissions` answers.
 
 Versions: seen with 1.18.7
 Test: tests/functional/dbaccessor/client/test_snapshot.py
@@ -16,7 +16,9 @@ from __future__ import annotations
 
 import enum
 import math
-from collections.abc import Sequence
+import threading
+import time
+from collections.abc import Callable, Hashable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Final
 
@@ -31,6 +33,8 @@ HUGE_FRAMES = 32_000
 SLOW_SECONDS = 2.0
 MAX_CLOSED_SECONDS = 4.0
 _COMMIT_PAUSE_SECONDS = 0.05
+_FIRST_READ_SECONDS: Final = 1.0  # An admitted client counts as reading for so long, because it will soon begin.
+_COUNT_PAUSE_SECONDS: Final = 0.05  # Many waiting clients must not keep the member busy.
 
 
 class Verdict(enum.IntEnum):
@@ -67,3 +71,40 @@ class Gate:
             return Verdict.WAIT
         self._commits_at = now + _COMMIT_PAUSE_SECONDS
         return Verdict.COMMIT
+
+
+class Admissions:
+    """The gates of all databases in this process. Any thread may call `admit`.
+
+    `reading_clients` returns for each open client whether it reads now.
+    """
+
+    def __init__(self, reading_clients: Callable[[], Mapping[int, bool]]) -> None:
+        self._reading_clients = reading_clients
+        self._gates: dict[Hashable, Gate] = {}
+        # The database and the time of admission, for each client that may still be in its read transaction.
+        self._admitted: dict[int, tuple[Hashable, float]] = {}
+        self._counted_at = -math.inf
+        self._lock = threading.Lock()
+
+    def admit(self, client: int, database: Hashable, frames: int) -> Verdict:
+        """Decide whether this client may begin a read transaction on a database whose log has `frames`."""
+        with self._lock:
+            now = time.monotonic()
+            self._admitted.pop(client, None)
+            if frames >= CLOSING_FRAMES or len(self._admitted) >= MAX_PER_DATABASE:
+                self._forget_ended_readers(now)
+            open_since = [at for other, at in self._admitted.values() if other == database]
+            verdict = self._gates.setdefault(database, Gate()).admit(now, frames, open_since, len(self._admitted))
+            if verdict is Verdict.ENTER:
+                self._admitted[client] = database, now
+            return verdict
+
+    def _forget_ended_readers(self, now: float) -> None:
+        if now - self._counted_at < _COUNT_PAUSE_SECONDS:
+            return
+        self._counted_at = now
+        is_reading = self._reading_clients()
+        for client, (_, admitted_at) in list(self._admitted.items()):
+            if client not in is_reading or (now - admitted_at > _FIRST_READ_SECONDS and not is_reading[client]):
+                del self._admitted[client]

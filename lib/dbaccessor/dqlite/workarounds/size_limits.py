@@ -1,6 +1,6 @@
-"""The limits on the size of a transaction, a database and a value.
+"""The limits on the size of a transaction, a database and a value, and on the memory of statements.
 
-`sqlite_hooks` and `runaway` apply the first two, and `client_connections` applies the third.
+`dbaccessor.dqlite.node_guards` applies them. A distribution's libdqlite has no limit on memory.
 
 Versions: seen with 1.18.7; the limit of a database was read in its source
 Test: tests/functional/dbaccessor/dqlite/test_sqlite_hooks.py and tests/functional/dbaccessor/dbapi/test_bounds.py
@@ -22,6 +22,8 @@ MAX_LONE_COMMIT_BYTES: Final = 2 << 30
 COMMIT_FUNCTION: Final = "ha_controller_commit_limit"
 
 PAGE_BYTES: Final = 4096
+# SQLite skips the page at 1 GiB. An unpatched libdqlite, and the engine up to 0.5.0, compute that offset in 32 bits,
+# and so lose a page at 5 GiB. A larger database can still be restored and read.
 MAX_DATABASE_BYTES = 5 << 30
 # For a connection that never commits, and needs new pages also in a full database.
 UNLIMITED_PRAGMA: Final = "PRAGMA max_page_count = 1073741823"
@@ -29,6 +31,9 @@ UNLIMITED_PRAGMA: Final = "PRAGMA max_page_count = 1073741823"
 MIN_DEFAULT_VALUE_BYTES = 128 << 20
 # SQLITE_MAX_LENGTH, which no connection can exceed.
 MAX_VALUE_BYTES: Final = 1_000_000_000
+
+# Half of the 512 MiB that docs/how-to/sizing.md advises beyond the data's share.
+MIN_STATEMENTS_BYTES = 256 << 20
 
 
 def for_commit(latency_ms: int, *, alone: bool) -> int:
@@ -61,14 +66,12 @@ def for_value(database_bytes: int) -> int:
     return min(MAX_VALUE_BYTES, max(MIN_DEFAULT_VALUE_BYTES, commit_bytes, database_bytes))
 
 
-def database_pragma() -> bytes:
-    """Return the statement that keeps a database from growing beyond 5 GiB, where libdqlite would lose a page.
+def for_statements() -> int:
+    """Return how much memory all clients' statements may take together. The engine adds its largest database's size.
 
-    SQLite skips the page at 1 GiB. `vfsDatabaseGetPage` computes that offset in 32 bits, and so finds it again at
-    5 GiB. There it replaces the page that a checkpoint writes by uninitialised memory. Loading a snapshot does not
-    pass that code, so a larger database can be restored and read.
+    An operator who permits longer values needs more: changing a value takes the old one, the new one and its row.
     """
-    return b"PRAGMA max_page_count = %d" % (MAX_DATABASE_BYTES // PAGE_BYTES)
+    return max(MIN_STATEMENTS_BYTES, 3 * ((max_value_mib or 0) << 20))
 
 
 def database_warning(name: str, size_bytes: int) -> str | None:

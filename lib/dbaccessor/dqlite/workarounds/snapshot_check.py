@@ -1,11 +1,7 @@
-"""Replaces libdqlite's check of a loaded snapshot by `dbaccessor.sql.page_check`. `wal_guard` calls `Check`.
+"""Checks a database that a node has loaded from a snapshot, with `dbaccessor.sql.page_check`.
 
-At a start, and when a follower installs a snapshot, libdqlite runs `PRAGMA quick_check` on each database. It takes any
-complaint for corruption, also one about a CHECK that has expired. No member could then start again.
-
-SQLite offers each pragma to the file's xFileControl first, so we can answer this one. A client's own quick_check must
-reach SQLite. The wal-index tells the two apart: loading a snapshot fills it with zeros, and the next read rebuilds it.
-A client's connection has read the schema while it opened.
+At a start, and when a follower installs a snapshot, libdqlite would run `PRAGMA quick_check` on each database. It takes
+any complaint for corruption, also one about a CHECK that has expired. No member could then start again.
 
 Versions: from 1.18.4 on. 1.18.1 checks no pages
 Test: tests/functional/dbaccessor/dqlite/test_snapshot_check.py
@@ -16,9 +12,7 @@ from __future__ import annotations
 
 import ctypes
 import logging
-import threading
-from collections.abc import Callable
-from ctypes import POINTER, byref, c_char_p, c_int, c_void_p
+from ctypes import byref, c_char_p, c_int, c_void_p
 from typing import Any, Final
 
 from dbaccessor.dqlite.workarounds import size_limits
@@ -32,7 +26,6 @@ _CORRUPT = 11
 _ROW = 100
 _DONE = 101
 _READWRITE: Final = 2
-_INDEX_HEADER_BYTES: Final = 96
 
 
 class _Failed(Exception):
@@ -50,7 +43,6 @@ class Check:
         def declare(name: str, result: Any, *arguments: Any) -> Any:
             return ctypes.CFUNCTYPE(result, *arguments)((f"sqlite3_{name}", library))
 
-        self._filename = declare("db_filename", c_char_p, c_void_p, c_char_p)
         self._open = declare("open_v2", c_int, c_char_p, c_void_p, c_int, c_char_p)
         self._close = declare("close", c_int, c_void_p)
         self._message = declare("errmsg", c_char_p, c_void_p)
@@ -58,36 +50,21 @@ class Check:
         self._step = declare("step", c_int, c_void_p)
         self._text = declare("column_text", c_char_p, c_void_p, c_int)
         self._finalize = declare("finalize", c_int, c_void_p)
-        # The file, the connection and the VFS that each thread has opened last. libdqlite opens one for the check.
-        self._newest: dict[int, tuple[int, int, bytes]] = {}
 
-    def note_opened(self, file: int, db: int, vfs: bytes) -> None:
-        self._newest[threading.get_ident()] = file, db, vfs
-
-    def answer(self, file: int, pragma: int, wal_index: Callable[[], int]) -> int | None:
-        """Check the pages if `pragma`, the argument of SQLITE_FCNTL_PRAGMA, is libdqlite's. Return any error's code."""
-        words = ctypes.cast(pragma, POINTER(c_char_p))
-        newest, db, vfs = self._newest.get(threading.get_ident(), (0, 0, b""))
-        if (words[1], words[2], file) != (b"quick_check", None, newest):
-            return None
-        if not (address := wal_index()) or any(ctypes.string_at(address, _INDEX_HEADER_BYTES)):
-            return None
-        name = self._filename(db, b"main")
+    def result_code(self, name: bytes, vfs: bytes) -> int:
+        """Return SQLite's result code for the database `name` of the node with this VFS: 0 if its pages are sound."""
         try:
             found = self._damage(name, vfs)
             code = _CORRUPT
         except _Failed as error:
-            found, code = str(error), error.code if error.code in (_BUSY, _NOMEM) else _CORRUPT
+            found = str(error)
+            code = error.code if error.code in (_BUSY, _NOMEM) else _CORRUPT
         if found is None:
-            # Rename the pragma to one that SQLite ignores. Answering OK would leave a column without a name, on which
-            # libdqlite would crash if this were a client's query after all.
-            ctypes.memmove(ctypes.cast(pragma, POINTER(c_void_p))[1], b"_", 1)
-            return None
+            return 0
         log.error("the database %s of a snapshot cannot be loaded: %s", name.decode(errors="replace"), found)
         return code
 
     def _damage(self, name: bytes, vfs: bytes) -> str | None:
-        # Use another connection, because libdqlite's is in the middle of compiling the pragma.
         db = c_void_p()
         try:
             if code := self._open(name, byref(db), _READWRITE, vfs):

@@ -23,9 +23,8 @@ import logging
 from collections.abc import Awaitable, Callable
 
 from dbaccessor import errors
+from dbaccessor.dqlite.node_guards import NodeGuards
 from dbaccessor.dqlite.workarounds import reader_gate
-from dbaccessor.dqlite.workarounds.client_connections import CONNECTIONS
-from dbaccessor.dqlite.workarounds.wal_length import WalIndexes
 from dbaccessor.support import ticks
 
 log = logging.getLogger(__name__)
@@ -55,14 +54,14 @@ class WalWatch:
 
     def __init__(
         self,
-        indexes: WalIndexes,
+        guards: NodeGuards,
         leads: Callable[[], bool | None],
         hand_over: Callable[[], Awaitable[str | None]],
         restart: Callable[[], Awaitable[None]],
         on_relief: Callable[[str], None],
     ) -> None:
         self.frames: int | None = None
-        self._indexes = indexes
+        self._guards = guards
         self._leads = leads
         self._hand_over = hand_over
         self._restart = restart
@@ -85,7 +84,7 @@ class WalWatch:
         if (leads := self._leads()) is not None:
             self._led = leads
         before = self.frames or 0
-        self.frames = self._indexes.frames() if self._led else None
+        self.frames = self._guards.longest_log_frames() if self._led else None
         frames = self.frames or 0
         if frames < LONG_FRAMES:
             self._long_looks = 0
@@ -119,12 +118,12 @@ class WalWatch:
 
     def _handle_slow_reads(self, frames: int, *, has_grown: bool) -> bool:
         """End the slow reads that make a huge log grow. Return whether slow reads explain the log's length."""
-        slow = [read for read in CONNECTIONS.long_reads(LONG_FRAMES) if read.polls >= _SLOW_POLLS]
+        slow = [read for read in self._guards.long_reads(LONG_FRAMES) if read.polls >= _SLOW_POLLS]
         if frames < HUGE_FRAMES:
             return bool(slow)
         blocking = [read for read in slow if read.frames >= HUGE_FRAMES]
         for read in blocking if has_grown else ():
-            CONNECTIONS.end_read(read.token)
+            self._guards.end_read(read.token)
             if read.token not in self._ended:
                 self._ended[read.token] = frames
                 log.warning("the write-ahead log has %d frames, because of a slow read: that read ends", read.frames)

@@ -9,7 +9,7 @@ until it is allowed:
 2. The node gets the change. It counts as under way until the node answers, because a request can wait in the socket for
    any time.
 
-A distribution's libdqlite does not check the term. `dbaccessor.dqlite.unpatched.raft_guards` keeps both steps within
+A distribution's libdqlite does not check the term. `dbaccessor.unpatched.raft_guards` keeps both steps within
 one term there.
 """
 

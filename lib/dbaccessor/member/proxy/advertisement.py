@@ -89,7 +89,7 @@ class Advertisement:
         self.dialer.process = secrets.token_hex(8)
         self._sightings: tuple[Sighting, ...] = ()
         self._calls: dict[str, Call] = {}
-        early = fast_election.of_proven_library(self.dialer, native.load().version)
+        early = fast_election.of_proven_library(self.dialer, native.load())
         self.proxy = Proxy(
             on_request,
             self._hello,

@@ -15,12 +15,9 @@ from typing import Any, Final
 from dbaccessor.dqlite import local_node
 from dbaccessor.dqlite.protocol import wire
 from dbaccessor.dqlite.protocol.unanswered import PendingResponses
-from dbaccessor.dqlite.workarounds import interrupts
-from dbaccessor.dqlite.workarounds.client_connections import CONNECTIONS
 from dbaccessor.member.proxy import admission, confinement, revocation
 from dbaccessor.member.proxy.admission import Refusal
 from dbaccessor.member.proxy.pump import Pump
-from dbaccessor.member.proxy.read_queue import Reader, ReadQueue
 from dbaccessor.member.proxy.revocation import Accepted, Admitted
 from dbaccessor.network import handshake
 from dbaccessor.network.handshake import Answer, Hello, Sighting
@@ -48,7 +45,6 @@ class Applications:
     is_draining: Callable[[], bool]
     addresses: Mapping[str, str] = field(default_factory=dict)
     connections: dict[asyncio.Task[Any], tuple[str, Grant]] = field(default_factory=dict)
-    _reads: ReadQueue = field(default_factory=ReadQueue)
 
     def admit(self, task: asyncio.Task[Any], ip: str, grant: Grant) -> Refusal | None:
         """Count the connection that `task` serves, or return why it is refused."""
@@ -128,34 +124,19 @@ class Applications:
 
     async def _relay(self, stream: Stream, inner: socket.socket, guest: Accepted, grant: Grant) -> None:
         """Copy the requests that follow the Open, and their responses."""
-        loop = asyncio.get_running_loop()
         requests = confinement.RequestFilter()
-        owed = PendingResponses(loop.time)
+        owed = PendingResponses(asyncio.get_running_loop().time)
         owed.asked(memoryview(wire.HELLO))
 
         def to_node(data: memoryview) -> memoryview:
             try:
-                data = requests.feed(data)
-                is_read = requests.has_statement and guest.hello.token in CONNECTIONS.reader_tokens
-                return self._reads.feed(reader, data, is_read=is_read)
+                return requests.feed(data)
             except confinement.Forbidden as error:
                 self._log(guest.ip, grant, Refusal("purpose", str(error)))  # The pump ends without a word.
                 raise
 
-        def to_application(data: memoryview) -> memoryview:
-            if owed.is_answered:
-                self._reads.finish(reader)
-            return data
-
-        guest.pump = Pump(
-            stream, inner, node=True, owed=owed, arriving=to_node, passing=to_application, is_draining=self.is_draining
-        )
-        reader = Reader(grant.database, guest.pump.send_held)
-        try:
-            await guest.pump.run()
-        finally:
-            interrupts.abandon(guest.hello.token, loop)
-            self._reads.remove(reader)
+        guest.pump = Pump(stream, inner, node=True, owed=owed, arriving=to_node, is_draining=self.is_draining)
+        await guest.pump.run()
 
     def _log(self, ip: str, grant: Grant, refusal: Refusal) -> None:
         self.admitted.count_and_log(ip, refusal.label, f"refused {Peer('', grant=grant)}: {refusal.reason}")

@@ -70,8 +70,6 @@ class RequestFilter:
     """Checks the requests that follow the Open. It holds back only an incomplete header."""
 
     def __init__(self) -> None:
-        self.has_statement = False  # Whether the bytes that `feed` has last returned contain a part of a statement.
-        self._is_statement = False  # Whether the present request is one.
         self._header = b""
         self._body_bytes = 0  # What is still to come of the present request.
 
@@ -80,11 +78,8 @@ class RequestFilter:
         if self._header:
             data = memoryview(self._header + data)
         start = self._body_bytes
-        self.has_statement = start > 0 and self._is_statement
         while start + wire.HEADER.size <= len(data):
-            kind, size = _check_header(data[start:], _AFTER_OPEN, wire.MAX_BODY_BYTES)
-            self._is_statement = (kind, 0) in _STATEMENTS
-            self.has_statement |= self._is_statement
+            _, size = _check_header(data[start:], _AFTER_OPEN, wire.MAX_BODY_BYTES)
             start += wire.HEADER.size + size
         self._header = bytes(data[start:])
         self._body_bytes = max(0, start - len(data))

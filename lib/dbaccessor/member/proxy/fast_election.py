@@ -40,11 +40,13 @@ _LONG_SLEEP_STEPS = 4
 _TERMS = 10
 
 
-def of_proven_library(dialer: Dialer, version: str) -> FastElection | None:
+def of_proven_library(dialer: Dialer, library: native.Library) -> FastElection | None:
     """Return a `FastElection`, or None for an untested libdqlite, which may not understand our raft messages."""
-    if version in native.PROVEN:
+    if library.proven:
         return FastElection(dialer)
-    log.warning("libdqlite %s is untested: a killed leader is replaced only after raft's election timeout", version)
+    log.warning(
+        "libdqlite %s is untested: a killed leader is replaced only after raft's election timeout", library.version
+    )
     return None
 
 

@@ -42,7 +42,7 @@ class Pump:
     - `stale_seconds`: if the local side accepts nothing for this long, and then accepts data again, the pump ends. The
       sender then opens a new connection, and repeats only what is still needed.
     - `owed` sees all bytes on a client's connection, and knows which requests are unanswered.
-    - `passing` decides which of the local side's bytes the other controller gets.
+    - `passing` decides which of the local side's bytes the other controller gets. It is not for a client.
     - `arriving` does the same in the other direction.
     - `is_draining`: while it returns true, the answer to a client's BEGIN is held back until `resume`.
     """
@@ -90,8 +90,6 @@ class Pump:
 
     def _pass_answer(self, data: memoryview) -> memoryview:
         assert self.owed is not None
-        if self.passing is not None:
-            data = self.passing(data)
         if self._held_answer:  # The client has gone on without waiting for it.
             data = memoryview(self._held_answer + data)
             self._held_answer = b""
@@ -125,10 +123,6 @@ class Pump:
         if self.stuck_seconds:
             self.owed.restart_idle_clock()
         return self.owed.idle_seconds
-
-    def send_held(self, data: memoryview) -> None:
-        """Give the local side bytes that `arriving` has held back. It must have passed no bytes since."""
-        self._ways[0].send_held(data)
 
     async def run(self) -> None:
         """Copy until one side has ended. If this is cancelled, end both at once."""

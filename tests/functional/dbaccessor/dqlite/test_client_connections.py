@@ -14,9 +14,10 @@ from dbaccessor import errors
 from dbaccessor.client.aio.database import Database
 from dbaccessor.dqlite import native
 from dbaccessor.dqlite.protocol.connection import Connection
-from dbaccessor.dqlite.workarounds import interrupts, size_limits, wal_length, wal_watch
-from dbaccessor.dqlite.workarounds.blocked_loop import BlockedLoopWatch
-from dbaccessor.dqlite.workarounds.client_connections import CONNECTIONS
+from dbaccessor.dqlite.workarounds import interrupts, size_limits, wal_watch
+from dbaccessor.unpatched import abandoned_statements, wal_length
+from dbaccessor.unpatched.client_connections import CONNECTIONS
+from plugins.library_version import unpatched
 
 MIB = 1 << 20
 ENDLESS = "WITH RECURSIVE c(i) AS (SELECT count(*) FROM t UNION ALL SELECT i + 1 FROM c) SELECT max(i) FROM c"
@@ -36,7 +37,7 @@ async def client(nodes: InProcess, *, writes: bool = False, database: str = "dat
     streams = await nodes.streams(await nodes.wait_for_leader())
 
     async def is_closed() -> bool:
-        return token not in interrupts._open
+        return token not in abandoned_statements._open
 
     try:
         async with Connection(*streams, deadline_seconds=50, token=token) as connection:
@@ -48,12 +49,17 @@ async def client(nodes: InProcess, *, writes: bool = False, database: str = "dat
         await until(is_closed, "the end of the connection")
 
 
+def runs_a_statement() -> bool:
+    library = native.load()
+    return any(each.is_running for each in library.guards.clients()) if library.pinned else bool(CONNECTIONS.running())
+
+
 @contextlib.asynccontextmanager
 async def running(statement) -> AsyncIterator[asyncio.Task]:
     async def runs() -> bool:
-        before = CONNECTIONS.running()
+        before = runs_a_statement()
         await asyncio.sleep(0.05)
-        return bool(before and CONNECTIONS.running())
+        return before and runs_a_statement()
 
     task = asyncio.create_task(statement)
     try:
@@ -72,11 +78,12 @@ def test_the_default_length_covers_every_stored_value_and_no_more(nodes: InProce
     async def story() -> None:
         async with client(nodes) as early:
             size_limits.commit_bytes = 8 * MIB
-            CONNECTIONS.raise_limits()
+            native.load().guards.apply_limits()
             async with client(nodes, writes=True) as writer:
                 await writer.execute("INSERT INTO t VALUES (zeroblob(?))", (3 * MIB,))
             assert (await early.query("SELECT b FROM t")).scalar() == bytes(3 * MIB)
         size_limits.commit_bytes = MIB
+        native.load().guards.apply_limits()
         async with client(nodes) as late:
             assert (await late.query("SELECT b FROM t")).scalar() == bytes(3 * MIB)
             with pytest.raises(errors.Refused, match=r"too big.*max-value-mib"):
@@ -90,13 +97,18 @@ class Log:
 
     def __init__(self) -> None:
         self.reliefs: list[str] = []
-        indexes = wal_length.WalIndexes()
-        self.watch = wal_watch.WalWatch(indexes, lambda: True, self._hand_over, self._hand_over, self.reliefs.append)
+        guards = native.load().guards
+        self.watch = wal_watch.WalWatch(guards, lambda: True, self._hand_over, self._hand_over, self.reliefs.append)
 
     async def grow(self, writer: Connection) -> list[str]:
         await writer.execute("INSERT INTO t VALUES (zeroblob(400000))")
         await self.watch.poll()
         return self.reliefs
+
+    async def is_emptied(self, writer: Connection) -> bool:
+        await writer.execute("INSERT INTO t VALUES (1)")
+        await self.watch.poll()
+        return not self.watch.frames
 
     async def _hand_over(self):
         return "another"
@@ -120,13 +132,14 @@ def test_a_slow_query_ends_at_a_huge_log_and_the_leader_stays(nodes: InProcess, 
                 with pytest.raises(errors.Refused, match="the leader has ended this read"):
                     await query
 
-            assert await log.grow(writer) == ["reader"]
-            assert not log.watch.frames
+            await until(lambda: log.is_emptied(writer), "a checkpoint")
+            assert log.reliefs == ["reader"]
             assert (await idle.query("SELECT count(*) FROM t")).scalar()
 
     asyncio.run(story())
 
 
+@unpatched
 def test_a_transaction_that_begins_while_the_slow_one_is_ended_keeps_its_snapshot(threaded: InProcess, monkeypatch):
     threaded.found()
     is_intercepted = CONNECTIONS._is_intercepted
@@ -169,8 +182,8 @@ def test_an_ended_transaction_reads_no_newer_data_and_other_databases_go_on(node
             while not await log.grow(writer):
                 assert (await reader.query("SELECT count(*) FROM t")).scalar() == 0
 
-            assert await log.grow(writer) == ["reader"]
-            assert not log.watch.frames
+            await until(lambda: log.is_emptied(writer), "a checkpoint")
+            assert log.reliefs == ["reader"]
             await other.execute("COMMIT")
             with pytest.raises(errors.Refused, match="the leader has ended this read"):
                 await reader.query("SELECT count(*) FROM t")
@@ -192,6 +205,7 @@ def test_an_ended_read_is_told_why_and_is_not_retried(nodes: InProcess, log: Log
             if "query" in doing:
                 await outgrow(tx.query(ENDLESS), writer)
             await until(lambda: log.grow(writer), "a relief")
+            await until(lambda: log.is_emptied(writer), "a checkpoint")
 
     async def outgrow(query, writer: Connection) -> None:
         async with running(query) as task:
@@ -230,17 +244,16 @@ def test_a_slow_statement_ends_only_when_its_leader_has_stepped_down(threaded: I
         await threaded.wait_for_equal_logs()
         leader = await threaded.wait_for_leader()
         down, stalled = threaded.running - {leader}
-        watch = BlockedLoopWatch(lambda: ask(leader, 5 if stalled in threaded.running else 0.05))
+        watches = native.load().guards.watches(lambda: ask(leader, 5 if stalled in threaded.running else 0.05))
         async with client(threaded, writes=True), client(threaded, writes=writes) as slow:
             await slow.execute("BEGIN")
             async with running(slow.execute(f"INSERT INTO t {ENDLESS}") if writes else slow.query(ENDLESS)) as task:
                 for _ in range(10):
-                    await watch.poll()
-                assert not task.done()
+                    assert not await has_ended(watches, task)
 
                 threaded.stop(down)
                 threaded.stop(stalled)
-                await until(lambda: has_ended(watch, task), "the end of the statement", 15)
+                await until(lambda: has_ended(watches, task), "the end of the statement", 15)
                 threaded.start(stalled, latency_ms=30)
 
                 assert isinstance(task.exception(), errors.NotReady)
@@ -251,8 +264,9 @@ def test_a_slow_statement_ends_only_when_its_leader_has_stepped_down(threaded: I
             async with threaded.connect(index, seconds) as connection:
                 await connection.leader()
 
-    async def has_ended(watch: BlockedLoopWatch, task: asyncio.Task) -> bool:
-        await watch.poll()
+    async def has_ended(watches, task: asyncio.Task) -> bool:
+        for watch in watches:
+            await watch.poll()
         return task.done()
 
     asyncio.run(story())

@@ -1,4 +1,4 @@
-"""Our faster checksums and trace records in libdqlite give the original results, and an abort prints the trace."""
+"""Our patches of libdqlite's checksums, trace records, threads and clean-up."""
 
 import asyncio
 import ctypes
@@ -9,6 +9,7 @@ import signal
 import subprocess
 import sys
 import threading
+from pathlib import Path
 
 from dbaccessor.dqlite import native
 from dbaccessor.dqlite.raft import disk_log
@@ -70,3 +71,65 @@ def test_a_failed_assertion_prints_its_traces_and_aborts_although_stderr_is_not_
     assert "n->initialized" in said.splitlines()[-1]
     if platform.libc_ver()[0] == "glibc":
         assert re.match(r".*\(dqlite_fail\+0x.*\n.*libdqlite\.so\.0\(", said)
+
+
+@library_version.patched
+def test_the_loop_parses_a_deep_schema_where_threads_have_small_stacks(nodes):
+    """As with musl, whose threads get 128 KiB unless they ask for more."""
+    libc = ctypes.CDLL(None)
+    default, small = ctypes.create_string_buffer(128), ctypes.create_string_buffer(128)
+    libc.pthread_getattr_default_np(default)
+    libc.pthread_attr_init(small)
+    libc.pthread_attr_setstacksize(small, ctypes.c_size_t(128 << 10))
+    libc.pthread_setattr_default_np(small)
+    try:
+        nodes.found()
+    finally:
+        libc.pthread_setattr_default_np(default)
+
+    async def run(sql):
+        async with nodes.connect(await nodes.wait_for_leader()) as connection:
+            await connection.open_database("main")
+            return (await connection.execute(sql)).rows_affected
+
+    asyncio.run(run(f"CREATE TABLE t (x CHECK ({' OR '.join(['x'] * 990)}))"))
+
+    assert asyncio.run(run("INSERT INTO t VALUES (1)")) == 1
+
+
+@library_version.patched
+def test_a_node_that_cannot_be_created_leaves_nothing_behind(nodes, tmp_path):
+    library = native.load()
+    nodes.found()  # The first loop of a process opens descriptors that all later ones share.
+    nodes.stop(0)
+    descriptors = len(list(Path("/proc/self/fd").iterdir()))
+    handle = library.ffi.new("dqlite_node **")
+
+    for _ in range(20):
+        assert library.c.dqlite_node_create(7, b"name", bytes(tmp_path / "missing"), handle) != 0
+        library.c.dqlite_node_destroy(handle[0])
+
+    assert len(list(Path("/proc/self/fd").iterdir())) <= descriptors
+    nodes.start(0)
+    asyncio.run(write_random_rows(nodes, 1))
+
+
+CHOOSING = """
+import pathlib, sys
+import controller.daemon, dbaccessor.dbapi, dbaccessor.standalone.process.member
+from dbaccessor.client.local_reads import library
+from dbaccessor.member import guard_choice
+from dbaccessor.state import sqlite_version
+
+library.chosen()
+guard_choice.choose(pathlib.Path(), bool)
+sqlite_version.check(pathlib.Path())
+print(any(name.startswith("dbaccessor.unpatched") for name in sys.modules))
+"""
+
+
+def test_only_a_distributions_library_imports_its_guards():
+    """.importlinter permits no other imports of that package than those which this program reaches."""
+    said = subprocess.run([sys.executable, "-c", CHOOSING], capture_output=True, text=True, check=True).stdout
+
+    assert said.strip() == str(not native.load().pinned)

@@ -8,7 +8,7 @@ import sqlite3
 import pytest
 
 from clusters.dqlite_nodes import until
-from dbaccessor.dqlite.workarounds.client_connections import CONNECTIONS
+from dbaccessor.dqlite import native
 from plugins import library_version
 
 # Nodes elect no other leader while the machine is busy.
@@ -38,11 +38,11 @@ def test_followers_open_a_connection_only_around_a_checkpoint(nodes):
         await nodes.grow(3, **CALM)
         async with opened(nodes, 0) as connection:
             await connection.execute("CREATE TABLE t (x)")
-            before = CONNECTIONS.openings
+            before = native.load().guards.openings
             for _ in range(100):  # About 4,300 frames, and a checkpoint is due after 1,000.
                 await connection.execute("INSERT INTO t VALUES (zeroblob(40 * 4096))")
             await nodes.wait_for_equal_logs()
-        return CONNECTIONS.openings - before
+        return native.load().guards.openings - before
 
     # Each follower opens one for a checkpoint, and one for the entry after it. Unpatched, there are 200.
     assert 12 <= asyncio.run(play()) <= 30

@@ -1,4 +1,4 @@
-"""A write-ahead log that needs more than two parts of the wal-index: libdqlite survives it only with wal_guard."""
+"""A write-ahead log that needs more than two parts of the wal-index: unpatched, libdqlite needs wal_guard for it."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from clusters.dqlite_nodes import InProcess, Processes
 from dbaccessor import errors
 from dbaccessor.dqlite import native
 from dbaccessor.dqlite.protocol.connection import Connection
-from plugins.library_version import wal_index_in_files
+from plugins.library_version import unpatched, wal_index_in_files
 
 _ROWS = 1500
 # The third part of a wal-index begins here, and a new reader asks for it before the second.
@@ -182,6 +182,7 @@ def test_walguard_leaves_other_sqlite_connections_alone(tmp_path: Path):
 
 @pytest.mark.long
 @wal_index_in_files
+@unpatched
 def test_libdqlite_without_walguard_aborts_on_a_long_wal(tmp_path: Path):
     """wal_guard.py exists because of this abort. The test fails once libdqlite is fixed."""
     three = Processes(tmp_path, 3, guarded=False)

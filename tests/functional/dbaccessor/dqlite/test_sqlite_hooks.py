@@ -14,9 +14,12 @@ from clusters.dqlite_nodes import Cluster, InProcess, Processes, until
 from dbaccessor import errors
 from dbaccessor.client.aio.batch_writer import Batch
 from dbaccessor.client.aio.database import Database, Transaction
+from dbaccessor.dqlite import native
 from dbaccessor.dqlite.protocol.connection import Connection
 from dbaccessor.dqlite.raft import disk_log
 from dbaccessor.dqlite.workarounds import interrupts, size_limits
+from dbaccessor.unpatched import abandoned_statements
+from plugins.library_version import unpatched
 
 TABLE = "CREATE TABLE t (n INTEGER NOT NULL PRIMARY KEY, b BLOB)"
 # Each request is the number of a row, and its size in bytes.
@@ -153,6 +156,7 @@ def test_a_runaway_write_is_rolled_back_as_soon_as_it_is_too_large(limited: InPr
 def test_an_open_connection_follows_a_limit_that_rises(limited: InProcess, monkeypatch: pytest.MonkeyPatch):
     async def story(database: Database) -> None:
         monkeypatch.setattr(size_limits, "commit_bytes", 16 * MIB)
+        native.load().guards.apply_limits()
 
         async with database.transaction() as tx:
             await tx.execute("INSERT INTO t VALUES (1, zeroblob(?))", [9 * MIB])
@@ -233,6 +237,7 @@ async def reader(cluster: Cluster, token: int) -> Connection:
     return connection
 
 
+@unpatched
 def test_an_interrupt_reaches_a_query_that_begins_later_and_no_other_connection(nodes: InProcess):
     # Many seconds of work, and not endless: if this test fails, the node must still stop.
     slow = "WITH RECURSIVE c(n) AS (SELECT 1 UNION ALL SELECT n + 1 FROM c LIMIT ?) SELECT count(*) FROM c"
@@ -248,7 +253,7 @@ def test_an_interrupt_reaches_a_query_that_begins_later_and_no_other_connection(
             assert (await other.query(slow, (500_000,))).rows == ((500_000,),)
 
         async def is_forgotten() -> bool:
-            return token not in interrupts._open
+            return token not in abandoned_statements._open
 
         await until(is_forgotten, "the end of the node's connection")
 
@@ -256,9 +261,10 @@ def test_an_interrupt_reaches_a_query_that_begins_later_and_no_other_connection(
     asyncio.run(story())
 
 
+@unpatched
 def test_a_writer_that_is_being_interrupted_cannot_commit(nodes: InProcess, monkeypatch: pytest.MonkeyPatch):
     """The node would abort if the interrupt reached the checkpoint that follows a commit."""
-    monkeypatch.setattr(interrupts, "WRITER_GRACE_REPEATS", 0)
+    monkeypatch.setattr(abandoned_statements, "WRITER_GRACE_REPEATS", 0)
 
     async def story(database: Database) -> None:
         token = interrupts.new_token()
@@ -267,7 +273,7 @@ def test_a_writer_that_is_being_interrupted_cannot_commit(nodes: InProcess, monk
             await writer.allow_interrupts(writes=True)
             await writer.execute("BEGIN IMMEDIATE")
             await writer.execute("INSERT INTO t VALUES (1, NULL)")
-            interrupts.abandon(token, asyncio.get_running_loop(), repeats=1)
+            abandoned_statements.interrupt(token, asyncio.get_running_loop(), repeats=1)
 
             with pytest.raises(errors.Refused):
                 await writer.execute("COMMIT")

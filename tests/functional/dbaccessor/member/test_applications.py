@@ -19,7 +19,6 @@ from dbaccessor.dqlite import native
 from dbaccessor.dqlite.protocol import wire
 from dbaccessor.dqlite.protocol.wire import RequestType
 from dbaccessor.dqlite.workarounds import interrupts
-from dbaccessor.member.proxy import read_queue
 from dbaccessor.network import handshake
 from dbaccessor.network.handshake import Answer, Hello, MembershipRequest
 from dbaccessor.network.tls import grants, signing
@@ -334,7 +333,10 @@ def test_the_size_limit_holds_until_the_grant_raises_it(shop, cluster):
 def test_slow_reads_leave_threads_for_writers_and_for_other_databases(shop, cluster, tmp_path, stack):
     blog = Application(cluster, tmp_path / "blog", stack)
     publish(cluster, msgspec.structs.replace(shop.grant, max_connections=128), blog.grant)
-    links = [shop.reader() for _ in range(read_queue.MAX_PER_DATABASE + 2)]
+    max_reads = 16
+    links = [shop.opened() for _ in range(max_reads + 2)]  # They do not say that they read.
+    writer = shop.opened()
+    writer.query(f"SELECT {statements.WRITER_TOKEN_FUNCTION}(1)")
     begun = tmp_path / "begun"
     slow = wire.encode(wire.Request(RequestType.QUERY_SQL, (0, "SELECT wait_for(?)"), (str(begun),)))
 
@@ -342,11 +344,11 @@ def test_slow_reads_leave_threads_for_writers_and_for_other_databases(shop, clus
         fcntl.flock(lock, fcntl.LOCK_EX)
         for link in links:
             link.stream.sendall(slow)
-        cluster.wait(lambda: begun.stat().st_size >= read_queue.MAX_PER_DATABASE, "the first reads run")
+        cluster.wait(lambda: begun.stat().st_size >= max_reads, "the first reads run")
 
-        assert isinstance(shop.opened().execute("CREATE TABLE t (x)"), wire.Result)
+        assert isinstance(writer.execute("CREATE TABLE t (x)"), wire.Result)
         assert blog.reader().query("SELECT 1").rows == ((1,),)
-        assert begun.stat().st_size == read_queue.MAX_PER_DATABASE
+        assert begun.stat().st_size == max_reads
 
     assert {link.send(b"").rows for link in links} == {((1,),)}
 

@@ -8,12 +8,6 @@ _PROXY = "dbaccessor.member.proxy."
 
 CHANGES = (
     Change(
-        "an application's reads may take all threads of the node",
-        _PROXY + "read_queue:ReadQueue._has_room",
-        "lambda self, reader: True",
-        "tests/unit/dbaccessor/member/proxy/test_read_queue.py::test_both_limits_hold",
-    ),
-    Change(
         "an application may use every purpose",
         _PROXY + "applications:PURPOSES",
         "tuple(handshake.PURPOSES)",

@@ -5,9 +5,9 @@ from mutation.change import Change
 CHANGES = (
     Change(
         "an unpatched member that began with a snapshot is sent entries from before it",
-        "dbaccessor.dqlite.unpatched.old_entries:OldEntries.without",
+        "dbaccessor.unpatched.old_entries:OldEntries.without",
         "lambda self, pieces: memoryview(b''.join(piece for piece, _ in pieces))",
-        "tests/unit/dbaccessor/dqlite/unpatched/test_old_entries.py"
+        "tests/unit/dbaccessor/unpatched/test_old_entries.py"
         "::test_message_begins_at_the_snapshot_and_keeps_its_last_entry_for_any_chunking",
     ),
     Change(

@@ -46,9 +46,10 @@ def changed(self, data):
     ),
     Change(
         "a database that an earlier version has imported or restored shrinks",
-        "dbaccessor.dqlite.workarounds.sqlite_hooks:_count_pages_to_vacuum",
+        "dbaccessor.unpatched.sqlite_hooks:_count_pages_to_vacuum",
         "lambda context, schema, pages, free_pages, page_bytes: free_pages",
         "tests/functional/dbaccessor/backup/test_imported_files.py"
         "::test_a_stored_database_with_auto_vacuum_never_shrinks_and_reuses_its_pages",
+        is_unpatched=True,
     ),
 )

@@ -109,7 +109,7 @@ def changed(library, *rest):
     ),
     Change(
         "an unpatched leader that hands over votes twice in one term",
-        "dbaccessor.dqlite.unpatched.raft_aliases:rewrite",
+        "dbaccessor.unpatched.raft_aliases:rewrite",
         "lambda pieces: pieces",
         "tests/unit/dbaccessor/dqlite/raft/test_election_model.py::test_no_term_has_two_leaders",
     ),

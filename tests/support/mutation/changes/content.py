@@ -9,9 +9,10 @@ _FILES = "tests/unit/dbaccessor/backup/test_sqlite_files.py"
 CHANGES = (
     Change(
         "a constraint that has turned false keeps a node from loading its snapshot",
-        "dbaccessor.dqlite.workarounds.snapshot_check:Check.answer",
+        "dbaccessor.unpatched.quick_check:QuickCheck.answer",
         "lambda self, file, pragma, wal_index: None",
         f"{_NODE}::test_no_content_keeps_a_node_from_starting_or_joining",
+        is_unpatched=True,
     ),
     Change(
         "a node loads a snapshot with damaged pages",
@@ -21,9 +22,10 @@ CHANGES = (
     ),
     Change(
         "a client's quick_check is taken for that of libdqlite",
-        "dbaccessor.dqlite.workarounds.snapshot_check:_INDEX_HEADER_BYTES",
+        "dbaccessor.unpatched.quick_check:_INDEX_HEADER_BYTES",
         "0",
         f"{_NODE}::test_a_clients_own_check_tells_the_truth",
+        is_unpatched=True,
     ),
     Change(
         "a backup's content keeps it from being restored",

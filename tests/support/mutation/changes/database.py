@@ -79,23 +79,26 @@ async def changed(dialer, member, address):
     ),
     Change(
         "a commit after a large partial rollback is acknowledged and lost",
-        "dbaccessor.dqlite.workarounds.sqlite_hooks:_PRAGMAS",
+        "dbaccessor.unpatched.sqlite_hooks:_PRAGMAS",
         'original.replace(b"cache_spill = OFF", b"cache_spill = ON")',
         "tests/functional/dbaccessor/dqlite/test_sqlite_hooks.py::test_a_commit_after_a_large_partial_rollback_is_in_the_log",
+        is_unpatched=True,
     ),
     Change(
         "a transaction that cannot be replicated is written into the log",
-        "dbaccessor.dqlite.workarounds.sqlite_hooks:Hooks._is_too_large",
+        "dbaccessor.unpatched.sqlite_hooks:Hooks._is_too_large",
         "lambda self, db: False",
         "tests/functional/dbaccessor/dqlite/test_sqlite_hooks.py"
         "::test_a_transaction_that_is_too_large_is_refused_and_never_reaches_the_log",
+        is_unpatched=True,
     ),
     Change(
         "SQLite's automatic checkpoint copies a transaction into the database before it is replicated",
-        "dbaccessor.dqlite.workarounds.sqlite_hooks:Hooks._before_commit",
+        "dbaccessor.unpatched.sqlite_hooks:Hooks._before_commit",
         "lambda self, db: self._is_too_large(db)",
         "tests/functional/dbaccessor/member/test_deposed_leader.py"
         "::test_deposed_leader_has_no_uncommitted_rows_after_reelection",
+        is_unpatched=True,
     ),
     Change(
         "queries that their callers have given up run on, until the node has no thread left",

@@ -13,9 +13,9 @@ CHANGES = (
     ),
     Change(
         "an unpatched leader wins another term between its commit and its change of members",
-        "dbaccessor.dqlite.unpatched.raft_guards:RaftGuards.leaving",
+        "dbaccessor.unpatched.raft_guards:RaftGuards.leaving",
         "lambda self, pieces: protocol.join(raft_aliases.rewrite(pieces))",
-        "tests/unit/dbaccessor/dqlite/unpatched/test_raft_guards.py"
+        "tests/unit/dbaccessor/unpatched/test_raft_guards.py"
         "::test_no_vote_request_leaves_an_unpatched_node_during_its_change_of_members",
     ),
     Change(

@@ -66,8 +66,9 @@ def changed(connection, before, call, after, *more):
     ),
     Change(
         "a task gets the rowid of another task",
-        "dbaccessor.dqlite.workarounds.sqlite_hooks:Hooks._forget_rowid",
+        "dbaccessor.unpatched.sqlite_hooks:Hooks._forget_rowid",
         "lambda self, db: None",
         f"{_COUNTERS}::test_each_task_finds_only_its_own_rowid",
+        is_unpatched=True,
     ),
 )

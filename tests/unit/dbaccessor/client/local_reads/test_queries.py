@@ -18,11 +18,11 @@ import pytest
 from dbaccessor import errors
 from dbaccessor.client.local_reads import library
 from dbaccessor.client.local_reads.callbacks import Guard
-from dbaccessor.client.local_reads.python_sqlite import PythonSqlite
 from dbaccessor.client.local_reads.queries import PART_ROWS, CopyConnection, OpenResults, PartWithInvalidText, Streamed
 from dbaccessor.dqlite import library_file
 from dbaccessor.sql import statements
 from dbaccessor.sql.values import InvalidText
+from dbaccessor.unpatched.python_sqlite import PythonSqlite
 
 NUMBERS = "WITH RECURSIVE n (i) AS (VALUES (1) UNION ALL SELECT i + 1 FROM n) "
 

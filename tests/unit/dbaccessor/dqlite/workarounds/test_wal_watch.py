@@ -9,18 +9,22 @@ from typing import Any
 import pytest
 
 from dbaccessor import errors
-from dbaccessor.dqlite.workarounds.client_connections import CONNECTIONS, Read
-from dbaccessor.dqlite.workarounds.wal_length import WalIndexes
+from dbaccessor.dqlite.node_guards import Read
 from dbaccessor.dqlite.workarounds.wal_watch import HUGE_FRAMES, LONG_FRAMES, WalWatch
 from fakes import jumping_loop
 
 
-class Told(WalIndexes):
+class Told:
     def __init__(self, *lengths: int | None) -> None:
-        super().__init__()
         self._lengths = list(lengths)
 
-    def frames(self) -> int | None:
+    def long_reads(self, min_frames: int) -> list[Read]:
+        return []
+
+    def end_read(self, token: int) -> None:
+        pass
+
+    def longest_log_frames(self) -> int | None:
         length = self._lengths.pop(0)
         self._lengths = self._lengths or [length and length + 1]
         return length
@@ -70,7 +74,7 @@ def test_a_long_wal_that_does_not_grow_causes_no_action():
 
 
 def test_slow_reads_that_cannot_be_ended_cause_a_handover_once_the_wal_has_doubled(monkeypatch: pytest.MonkeyPatch):
-    monkeypatch.setattr(CONNECTIONS, "long_reads", lambda _: [Read(token=1, polls=9, frames=HUGE_FRAMES)])
+    monkeypatch.setattr(Told, "long_reads", lambda *_: [Read(token=1, polls=9, frames=HUGE_FRAMES)])
 
     assert watched(HUGE_FRAMES)[0] == ["reader"]
     assert watched(HUGE_FRAMES, 2 * HUGE_FRAMES)[0] == ["reader", "handover"]

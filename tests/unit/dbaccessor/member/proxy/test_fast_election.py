@@ -275,13 +275,12 @@ def test_log_end_keeps_the_wire_name_of_earlier_versions():
     assert b'"bereft-at":{"term":3,"index":11}' in handshake.encode(leaderless()())
 
 
-@pytest.mark.parametrize("version", sorted(native.PROVEN))
-def test_succession_is_on_with_each_proven_libdqlite(version: str):
-    assert fast_election.of_proven_library(Any, version) is not None
+def test_succession_is_on_with_each_proven_libdqlite():
+    assert fast_election.of_proven_library(Any, native.load()) is not None
 
 
 def test_succession_is_off_and_logged_with_an_unproven_libdqlite(caplog: pytest.LogCaptureFixture):
-    assert fast_election.of_proven_library(Any, "1.19.0") is None
+    assert fast_election.of_proven_library(Any, SimpleNamespace(proven=False, version="1.19.0")) is None
     assert "libdqlite 1.19.0 is untested" in caplog.text
 
 

@@ -16,11 +16,11 @@ import pytest
 from clusters.proxy_pair import MEGABYTES, connect, connect_for_payload, frame, wait_for_log
 from dbaccessor.dqlite.protocol import wire
 from dbaccessor.dqlite.protocol.wire import Request, RequestType
-from dbaccessor.dqlite.unpatched.raft_guards import RaftGuards
 from dbaccessor.member.proxy import revocation
 from dbaccessor.network import handshake
 from dbaccessor.network.dial import Conversation
 from dbaccessor.network.handshake import Answer
+from dbaccessor.unpatched.raft_guards import RaftGuards
 from fakes import fake_node
 from samples import raft_messages
 

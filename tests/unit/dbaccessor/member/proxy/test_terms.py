@@ -12,8 +12,8 @@ from clusters.proxy_pair import Controller, connect, wait_for_log
 from dbaccessor.client.sync import dialing
 from dbaccessor.dqlite.raft import protocol, read_index
 from dbaccessor.dqlite.raft.read_index import ReadIndex
-from dbaccessor.dqlite.unpatched.commit_bounds import CommitBounds
 from dbaccessor.network.raft_terms import RemoteTerms, TermReport
+from dbaccessor.unpatched.commit_bounds import CommitBounds
 from samples.raft_messages import append_entries, append_entries_result, message, opening, request_vote, words
 
 

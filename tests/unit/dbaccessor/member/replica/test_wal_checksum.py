@@ -8,8 +8,8 @@ import sys
 import pytest
 
 from dbaccessor.client.local_reads import library
-from dbaccessor.client.local_reads.python_sqlite import PythonSqlite
 from dbaccessor.member.replica import wal_checksum
+from dbaccessor.unpatched.python_sqlite import PythonSqlite
 
 
 @pytest.mark.skipif(sys.byteorder != "little", reason="this SQLite writes big-endian checksums")

@@ -10,11 +10,11 @@ from pathlib import Path
 import pytest
 
 from dbaccessor.client.local_reads import library
-from dbaccessor.client.local_reads.python_sqlite import PythonSqlite
 from dbaccessor.client.local_reads.queries import CopyConnection
 from dbaccessor.member.replica import wal_file
 from dbaccessor.member.replica.wal_file import PAGE_BYTES, WalFile
 from dbaccessor.sql import statements
+from dbaccessor.unpatched.python_sqlite import PythonSqlite
 
 _STATE = "SELECT count(*), total(length(a)) FROM t"
 

@@ -1,8 +1,8 @@
 """The SQLite connections of a node's clients, which the member inspects and ends from its own thread.
 
 libdqlite says neither which client runs a statement nor which one keeps a checkpoint away. `sqlite_hooks` therefore
-adds each connection that has a token (`interrupts`). SQLite holds a connection's mutex while a statement runs, so this
-module only ever tries that mutex.
+adds each connection that has a token (`workarounds.interrupts`). SQLite holds a connection's mutex while a
+statement runs, so this module only ever tries that mutex.
 
 To tell one long read from many short ones, `long_reads` intercepts the connection's next read lock. A connection
 that still reads, and has taken no new lock, is in the same read. This costs nothing while the log is short.
@@ -18,13 +18,13 @@ import contextlib
 import ctypes
 import threading
 import time
-import weakref
 from collections.abc import Callable, Iterator
 from ctypes import CFUNCTYPE, POINTER, PYFUNCTYPE, byref, c_char_p, c_int, c_int64, c_void_p
 from dataclasses import dataclass
-from typing import Any, Final, NamedTuple
+from typing import Any, Final
 
 from dbaccessor import errors
+from dbaccessor.dqlite.node_guards import Read
 from dbaccessor.dqlite.workarounds import reader_gate, size_limits
 
 _LIMIT_LENGTH: Final = 0
@@ -34,8 +34,6 @@ _FCNTL_JOURNAL_POINTER: Final = 28
 _FIRST_READ_LOCK: Final = 3
 _TAKE_SHARED: Final = 2 | 4  # SQLITE_SHM_LOCK and SQLITE_SHM_SHARED.
 _FRAME_BYTES: Final = size_limits.PAGE_BYTES + 24
-_FIRST_READ_SECONDS: Final = 1.0  # An admitted connection counts as reading for so long, because it will soon begin.
-_COUNT_PAUSE_SECONDS: Final = 0.05  # Many waiting clients must not keep the member busy.
 _SHM_LOCK: Final = (c_int, c_void_p, c_int, c_int, c_int)
 _FILE_SIZE: Final = CFUNCTYPE(c_int, c_void_p, c_void_p)
 _ON_ROW: Final = CFUNCTYPE(c_int, c_void_p, c_int, POINTER(c_char_p), c_void_p)
@@ -54,14 +52,6 @@ class _Methods(ctypes.Structure):
     )
 
 
-class Read(NamedTuple):
-    """A query or read-only transaction that has lasted for `polls` calls of `long_reads`, on a log of `frames`."""
-
-    token: int
-    polls: int
-    frames: int
-
-
 @dataclass
 class _Connection:
     """`db`, `mutex`, `file` and `log` are addresses in SQLite. `loop_clock` counts the CPU time of the node's loop."""
@@ -75,7 +65,6 @@ class _Connection:
     loop_clock: int
     limit_bytes: int
     polls: int = 0
-    gate: reader_gate.Gate | None = None  # That of its database, once it has asked for a read transaction.
 
 
 class ClientConnections:
@@ -89,13 +78,9 @@ class ClientConnections:
         # How many connections the nodes have opened, and the CPU clock of the loop that has opened the last one.
         self.openings = 0
         self.loop_clock: int | None = None
-        self.reader_tokens: set[int] = set()  # Those of the open connections that never write.
         self._loop_clocks: dict[int, int] = {}  # By the address of the node's VFS.
         self._open: dict[int, _Connection] = {}
-        # By node and database. A gate lives as long as a connection that has used it.
-        self._gates: weakref.WeakValueDictionary[tuple[int, bytes], reader_gate.Gate] = weakref.WeakValueDictionary()
-        self._admitted_at: dict[int, float] = {}  # For each connection that may still be in its read transaction.
-        self._counted_at = 0.0
+        self._admissions = reader_gate.Admissions(self._reading_clients)
         self._ended_files: set[int] = set()
         # Our copies of the tables of file methods by the original's address, and the reverse.
         self._copies: dict[int, _Methods] = {}
@@ -134,43 +119,23 @@ class ClientConnections:
             loop_clock = self._loop_clocks[self._pointer(db, _FCNTL_VFS_POINTER)]
             with self._lock:
                 self._open[db] = _Connection(token, writes, db, mutex, file, log, loop_clock, limit_bytes)
-                if not writes:
-                    self.reader_tokens.add(token)
 
     def remove(self, db: int) -> None:
         """Call this before SQLite frees the connection."""
         with self._lock:
             if connection := self._open.pop(db, None):
                 self._ended_files.discard(connection.file)
-                self.reader_tokens.discard(connection.token)
-                self._admitted_at.pop(db, None)
 
     def admit_reader(self, db: int) -> reader_gate.Verdict:
         """Decide whether this connection may begin a read transaction now."""
-        with self._lock:
-            if (connection := self._open.get(db)) is None:
-                return reader_gate.Verdict.ENTER
-            if connection.gate is None:
-                key = connection.loop_clock, self._file_name(db, b"main")
-                connection.gate = self._gates.setdefault(key, reader_gate.Gate())
-            now = time.monotonic()
-            frames = _file_bytes(connection.log) // _FRAME_BYTES
-            self._admitted_at.pop(db, None)
-            if frames >= reader_gate.CLOSING_FRAMES or len(self._admitted_at) >= reader_gate.MAX_PER_DATABASE:
-                self._forget_ended_readers(now)
-            open_since = [at for other, at in self._admitted_at.items() if self._open[other].gate is connection.gate]
-            verdict = connection.gate.admit(now, frames, open_since, len(self._admitted_at))
-            if verdict is reader_gate.Verdict.ENTER:
-                self._admitted_at[db] = now
-            return verdict
+        if (connection := self._open.get(db)) is None:
+            return reader_gate.Verdict.ENTER
+        database = connection.loop_clock, self._file_name(db, b"main")
+        return self._admissions.admit(connection.token, database, _file_bytes(connection.log) // _FRAME_BYTES)
 
-    def _forget_ended_readers(self, now: float) -> None:
-        if now - self._counted_at < _COUNT_PAUSE_SECONDS:
-            return
-        self._counted_at = now
-        for db, admitted_at in list(self._admitted_at.items()):
-            if now - admitted_at > _FIRST_READ_SECONDS and not self._is_reading(self._open[db]):
-                del self._admitted_at[db]
+    def _reading_clients(self) -> dict[int, bool]:
+        with self._lock:
+            return {connection.token: self._is_reading(connection) for connection in self._open.values()}
 
     def is_ended(self, db: int) -> bool:
         return db in self._open and self._open[db].file in self._ended_files

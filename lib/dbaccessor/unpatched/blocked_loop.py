@@ -21,9 +21,9 @@ import time
 from collections.abc import Awaitable, Callable
 from typing import Final
 
-from dbaccessor.dqlite.workarounds import interrupts
-from dbaccessor.dqlite.workarounds.client_connections import CONNECTIONS
 from dbaccessor.support import ticks
+from dbaccessor.unpatched import abandoned_statements
+from dbaccessor.unpatched.client_connections import CONNECTIONS
 
 log = logging.getLogger(__name__)
 
@@ -60,4 +60,4 @@ class BlockedLoopWatch:
 def _interrupt(tokens: list[int]) -> None:
     log.warning("the node is blocked, as after a loss of leadership: its %d running statements end", len(tokens))
     for token in tokens:
-        interrupts.abandon(token, asyncio.get_running_loop())
+        abandoned_statements.interrupt(token, asyncio.get_running_loop())

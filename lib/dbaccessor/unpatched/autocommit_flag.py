@@ -1,8 +1,9 @@
 """Reads from another thread whether a SQLite connection is in autocommit mode, while a statement runs on it.
 
 In SQLite 3.53, `sqlite3_get_autocommit` waits for the connection's mutex, which an endless statement never releases.
-The pinned engine has a function that does not wait. In any other SQLite, we find the flag in the connection's private
-struct, as the only byte that follows BEGIN, COMMIT and ROLLBACK on a scratch connection. We only read that byte.
+The pinned SQLite, which a wheel has, offers a function that does not wait. In any other SQLite, we find the flag in the
+connection's private struct, as the only byte that follows BEGIN, COMMIT and ROLLBACK on a scratch connection. We only
+read that byte.
 
 Versions: every libdqlite except the pinned engine
 Test: tests/functional/dbaccessor/dqlite/test_sqlite_hooks.py

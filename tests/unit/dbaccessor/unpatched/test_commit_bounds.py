@@ -7,7 +7,7 @@ import pytest
 from dbaccessor.dqlite.raft.file_format import CHANGE
 from dbaccessor.dqlite.raft.protocol import APPEND_ENTRIES, APPEND_ENTRIES_RESULT, Message
 from dbaccessor.dqlite.raft.read_index import Indexes, ReadIndex
-from dbaccessor.dqlite.unpatched.commit_bounds import CommitBounds
+from dbaccessor.unpatched.commit_bounds import CommitBounds
 
 
 def entries(before: int, commit: int, *kinds: int, term: int = 7) -> Message:

@@ -4,7 +4,7 @@ libdqlite aborts in `vfsMainFileShmMap` if the third part is requested before th
 frames, so one transaction of 32 MiB during a read is enough. We wrap `xShmMap` to request all earlier parts first,
 through SQLite's public `sqlite3_auto_extension` and `sqlite3_io_methods`. The alternatives fail: many small
 transactions during a long read defeat a size limit. Requesting the third part in advance leaves longer logs crashing,
-and makes each write copy all parts. And a patch would not reach a distribution's libdqlite.
+and makes each write copy all parts.
 
 This costs two calls of Python per new connection, and one per further part. A distribution's libdqlite shares its
 SQLite with Python's `sqlite3`, so opening a connection there also runs our code for a few microseconds. If a signal
@@ -26,7 +26,7 @@ from typing import Any, Final
 
 import cffi
 
-from dbaccessor.dqlite.workarounds import snapshot_check, sqlite_hooks
+from dbaccessor.unpatched import quick_check, sqlite_hooks
 
 _DECLARATIONS = """
 typedef struct { int iVersion, szOsFile, mxPathname; void *pNext; const char *zName; } sqlite3_vfs;
@@ -44,7 +44,6 @@ typedef struct {
 struct sqlite3_file { const io_methods_2 *pMethods; };
 
 int sqlite3_auto_extension(int (*entry)(void *db, const char **error, const void *api));
-int dbaccessor_node_extension(int (*entry)(void *db, const char **error, const void *api));
 int sqlite3_file_control(void *db, const char *name, int op, void *arg);
 """
 _ENTRY: Final = "int (*)(void *, const char **, const void *)"
@@ -67,14 +66,13 @@ _FCNTL_VFS_POINTER: Final = 27
 _DQLITE: Final = b"dqlite-"
 
 
-def install(path: str, *, is_pinned: bool = False) -> str | None:
+def install(path: str) -> str | None:
     """Wrap xShmMap on every connection that the libdqlite at `path` opens from now on, and attach the other hooks.
 
     Call this once per process, right after loading the library. If that is impossible, change nothing, and return the
     reason with its remedy.
     """
-    # The pinned engine is linked so that it always calls its own SQLite.
-    if not is_pinned and (problem := _reach_problem(path)):
+    if problem := _reach_problem(path):
         return problem
     sqlite = cffi.FFI()
     sqlite.cdef(_DECLARATIONS)
@@ -82,11 +80,10 @@ def install(path: str, *, is_pinned: bool = False) -> str | None:
         sqlite.typeof(each)
     # Load SQLite's functions through libdqlite, so that they belong to the copy of SQLite that libdqlite uses.
     functions: Any = sqlite.dlopen(path, os.RTLD_NOW | os.RTLD_NODELETE)
-    auto_extension = functions.dbaccessor_node_extension if is_pinned else functions.sqlite3_auto_extension
     file_control = ctypes.PyDLL(path).sqlite3_file_control
     file_control.argtypes = (ctypes.c_void_p, ctypes.c_char_p, ctypes.c_int, ctypes.c_void_p)
     hooks = sqlite_hooks.Hooks(path)
-    check = snapshot_check.Check(path)
+    check = quick_check.QuickCheck(path)
     # Our copy of each table of file methods, by the address of the original table.
     tables: dict[int, Any] = {}
 
@@ -113,7 +110,7 @@ def install(path: str, *, is_pinned: bool = False) -> str | None:
 
     entry = sqlite.callback(_ENTRY, opened, error=_OK)
     _keep_for_ever(entry)
-    return None if (code := auto_extension(entry)) == _OK else f"sqlite3_auto_extension has returned {code}"
+    return None if (code := functions.sqlite3_auto_extension(entry)) == _OK else f"SQLite has returned the code {code}"
 
 
 def _reach_problem(path: str) -> str | None:
@@ -132,7 +129,7 @@ def _reach_problem(path: str) -> str | None:
     return None
 
 
-def _wrap(sqlite: Any, methods: Any, check: snapshot_check.Check) -> Any:
+def _wrap(sqlite: Any, methods: Any, check: quick_check.QuickCheck) -> Any:
     """Return a copy of `methods` whose xShmMap accepts the parts in any order.
 
     From its first xShmMap to its first commit, a file also offers its pragmas to `check`. Doing that all the time would

@@ -29,9 +29,10 @@ from typing import Any, Final
 from dbaccessor import errors
 from dbaccessor.dqlite.protocol import batch
 from dbaccessor.dqlite.udf_bindings import FUNCTIONS
-from dbaccessor.dqlite.workarounds import autocommit_flag, interrupts, reader_gate, runaway, size_limits
-from dbaccessor.dqlite.workarounds.client_connections import CONNECTIONS
+from dbaccessor.dqlite.workarounds import reader_gate, size_limits
 from dbaccessor.sql import counters, statements, wide_rows
+from dbaccessor.unpatched import abandoned_statements, autocommit_flag, runaway
+from dbaccessor.unpatched.client_connections import CONNECTIONS
 
 _PRAGMAS: Final = (
     # Keep all changed pages in memory until COMMIT. If SQLite writes some of them to the log earlier, and a failed
@@ -61,7 +62,7 @@ class Hooks:
         def declare(name: str, result: Any, *arguments: Any) -> Any:
             return ctypes.PYFUNCTYPE(result, c_void_p, *arguments)((f"sqlite3_{name}", library))
 
-        FUNCTIONS.load(declare)
+        FUNCTIONS.load(library)
         CONNECTIONS.load(library, declare)
         FUNCTIONS.create_function(size_limits.COMMIT_FUNCTION, 0, lambda: size_limits.commit_bytes)
         self._runaway = runaway.Guard(declare, self._is_too_large)
@@ -125,7 +126,8 @@ class Hooks:
         ):
             if code := self._create_function(db, name.encode(), count, _FUNCTION_FLAGS, None, function, None, None):
                 return int(code)
-        return int(FUNCTIONS.attach(db) or self._exec(db, _PRAGMAS + size_limits.database_pragma(), None, None, None))
+        pragmas = _PRAGMAS + b"PRAGMA max_page_count = %d" % (size_limits.MAX_DATABASE_BYTES // size_limits.PAGE_BYTES)
+        return int(FUNCTIONS.attach(db) or self._exec(db, pragmas, None, None, None))
 
     def _describe(self, context: int, count: int, arguments: Any) -> None:
         describe = self._column_name if count == 1 else self._column_type
@@ -184,7 +186,7 @@ class Hooks:
         repeats = itertools.count()
 
         def interrupt() -> None:
-            if next(repeats) < interrupts.WRITER_GRACE_REPEATS:
+            if next(repeats) < abandoned_statements.WRITER_GRACE_REPEATS:
                 return
             # The order matters. A COMMIT that has already passed the commit hook has set autocommit, which stays set
             # until its checkpoint is over. Any later COMMIT is rolled back, and so has no checkpoint.
@@ -199,11 +201,11 @@ class Hooks:
         if token and db not in self._tokens:
             self._trace(db, _TRACE_CLOSE, self._on_close, None)
             self._tokens[db] = token
-            interrupts.add(token, interrupt)
+            abandoned_statements.add(token, interrupt)
             CONNECTIONS.add(db, token, writes=writes)
 
     def _drop_token(self, _event: int, _context: int, db: int, _unused: int) -> int:
-        interrupts.remove(self._tokens.pop(db, 0))
+        abandoned_statements.remove(self._tokens.pop(db, 0))
         CONNECTIONS.remove(db)
         self._abandoned.discard(db)
         return 0

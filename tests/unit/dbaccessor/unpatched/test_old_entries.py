@@ -13,8 +13,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from dbaccessor.dqlite.raft.protocol import Messages
-from dbaccessor.dqlite.unpatched.old_entries import OldEntries
 from dbaccessor.member.proxy.pump import Filter
+from dbaccessor.unpatched.old_entries import OldEntries
 from samples import raft_messages
 
 OPENING = raft_messages.opening(8)

@@ -10,8 +10,8 @@ from types import SimpleNamespace
 
 import pytest
 
-from dbaccessor.dqlite.workarounds import wal_length
-from dbaccessor.dqlite.workarounds.wal_length import WalIndexes
+from dbaccessor.unpatched import wal_length
+from dbaccessor.unpatched.wal_length import WalIndexes
 from samples.wal_header import header
 
 

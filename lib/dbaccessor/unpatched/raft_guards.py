@@ -30,11 +30,11 @@ from dbaccessor.dqlite.raft.following import Following
 from dbaccessor.dqlite.raft.guards import Guards
 from dbaccessor.dqlite.raft.protocol import REQUEST_VOTE, Pieces
 from dbaccessor.dqlite.raft.read_index import Indexes
-from dbaccessor.dqlite.unpatched import raft_aliases
-from dbaccessor.dqlite.unpatched.commit_bounds import CommitBounds
-from dbaccessor.dqlite.unpatched.old_entries import OldEntries
 from dbaccessor.dqlite.workarounds import new_term
 from dbaccessor.timing import Timing
+from dbaccessor.unpatched import raft_aliases
+from dbaccessor.unpatched.commit_bounds import CommitBounds
+from dbaccessor.unpatched.old_entries import OldEntries
 
 
 @dataclass(frozen=True)

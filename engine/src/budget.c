@@ -1,0 +1,317 @@
+/* SQLite's allocator, which limits the memory and the stack that the statements of clients take.
+ *
+ * All clients share one budget, because it is their sum that ends a process. Each allocation is charged to the client
+ * whose statement runs on the thread. The databases' own pages belong to no client, and are never refused. The pages
+ * that a transaction has changed have a limit of their own.
+ *
+ * SQLite survives the failure of any allocation, so a refusal is a safe way to end a statement anywhere. It also bounds
+ * the stack: every recursion without a limit of its own, as through views or triggers, allocates on its way down. */
+
+#include "budget.h"
+
+#include <malloc.h>
+#include <pthread.h>
+#include <stdlib.h>
+#include <sys/mman.h>
+#include <unistd.h>
+
+/* A client below SMALL_BYTES may also use the reserve, so that ordinary statements go on beside one that takes all. */
+#define SMALL_BYTES (8 << 20)
+#define RESERVE_BYTES (64 << 20)
+#define TIGHT_BYTES (32 << 20)
+/* The C library keeps freed memory for the thread that has used it. Return it after the clients have freed so much. */
+#define TRIM_BYTES (32 << 20)
+/* A thread's stack stays in memory too. Return it after a statement that went deeper than this. */
+#define KEPT_STACK_BYTES (256 << 10)
+
+/* This precedes each allocation. */
+struct header {
+	_Alignas(8) struct account *account;
+	int64_t bytes;
+};
+
+static _Atomic int64_t base_limit_bytes;
+static _Atomic int64_t largest_database_bytes;
+static _Atomic int64_t transaction_limit_bytes;
+
+/* The lock guards these sums, and the counters of all accounts. */
+static pthread_mutex_t lock = PTHREAD_MUTEX_INITIALIZER;
+static int64_t total_charged_bytes;
+static int64_t total_used_bytes;
+static int64_t peak_used_bytes;
+
+static _Thread_local struct {
+	struct account *account;
+	sqlite3 *db;
+	const _Atomic bool *is_aborted;
+	uintptr_t stack_top;
+	bool went_deep;
+} current;
+
+void budget_set_limits(int64_t memory_bytes, int64_t transaction_bytes)
+{
+	base_limit_bytes = memory_bytes;
+	transaction_limit_bytes = transaction_bytes;
+}
+
+void budget_cover_database(int64_t bytes)
+{
+	if (bytes > largest_database_bytes) {
+		largest_database_bytes = bytes;
+	}
+}
+
+void budget_forget_databases(void)
+{
+	largest_database_bytes = 0;
+}
+
+int64_t budget_bytes(void)
+{
+	return base_limit_bytes + largest_database_bytes;
+}
+
+int64_t budget_transaction_bytes(void)
+{
+	return transaction_limit_bytes;
+}
+
+static int64_t charged_bytes(int64_t used_bytes, int64_t written_bytes)
+{
+	return used_bytes > written_bytes ? used_bytes - written_bytes : 0;
+}
+
+/* Hold the lock. */
+static void book(struct account *account, int64_t bytes, int64_t written_bytes)
+{
+	total_charged_bytes -= charged_bytes(account->used_bytes, account->written_bytes);
+	account->used_bytes += bytes;
+	account->written_bytes = written_bytes;
+	total_charged_bytes += charged_bytes(account->used_bytes, account->written_bytes);
+	total_used_bytes += bytes;
+	if (total_used_bytes > peak_used_bytes) {
+		peak_used_bytes = total_used_bytes;
+	}
+}
+
+/* Hold the lock. */
+static enum refusal judge(const struct account *account, int64_t bytes, int64_t written_bytes)
+{
+	int64_t own_bytes = charged_bytes(account->used_bytes + bytes, written_bytes);
+	int64_t others_bytes = total_charged_bytes - charged_bytes(account->used_bytes, account->written_bytes);
+	int64_t limit_bytes = budget_bytes();
+
+	if (own_bytes + others_bytes <= limit_bytes + (own_bytes <= SMALL_BYTES ? RESERVE_BYTES : 0)) {
+		return NOT_REFUSED;
+	}
+	return own_bytes > limit_bytes / 2 ? REFUSED_FOR_OWN_MEMORY : REFUSED_FOR_OTHERS_MEMORY;
+}
+
+static bool refuse(struct account *account, enum refusal refusal)
+{
+	/* Later refusals are only consequences of the first. */
+	if (account->refusal == NOT_REFUSED) {
+		account->refusal = refusal;
+	}
+	return false;
+}
+
+static bool take(struct account *account, int64_t bytes, int64_t written_bytes)
+{
+	pthread_mutex_lock(&lock);
+	enum refusal refusal = bytes > 0 ? judge(account, bytes, written_bytes) : NOT_REFUSED;
+	if (refusal == NOT_REFUSED) {
+		book(account, bytes, written_bytes);
+	}
+	pthread_mutex_unlock(&lock);
+	return refusal == NOT_REFUSED || refuse(account, refusal);
+}
+
+static void give_back(struct account *account, int64_t bytes, bool closes)
+{
+	pthread_mutex_lock(&lock);
+	book(account, -bytes, account->written_bytes);
+	account->is_closed |= closes;
+	bool is_over = account->is_closed && account->used_bytes == 0;
+	pthread_mutex_unlock(&lock);
+	if (is_over) {
+		free(account);
+	}
+}
+
+static int64_t current_written_bytes(void)
+{
+	return current.db == NULL ? 0 : dbaccessor_written_bytes(current.db);
+}
+
+struct account *budget_open_account(void)
+{
+	return calloc(1, sizeof(struct account));
+}
+
+void budget_close_account(struct account *account)
+{
+	give_back(account, 0, true);
+}
+
+bool budget_charge(struct account *account, int64_t bytes)
+{
+	return take(account, bytes, account->written_bytes);
+}
+
+/* Charge an allocation to the statement that runs on this thread, if there is one. */
+static bool admit(int64_t bytes)
+{
+	struct account *account = current.account;
+	if (account == NULL) {
+		return true;
+	}
+	uintptr_t stack_bytes = current.stack_top - (uintptr_t)__builtin_frame_address(0);
+	current.went_deep |= stack_bytes > KEPT_STACK_BYTES;
+	if (stack_bytes > MAX_STACK_BYTES) {
+		return refuse(account, REFUSED_FOR_STACK);
+	}
+	/* SQLite rarely calls the progress handler while it compiles. */
+	if (current.is_aborted != NULL && *current.is_aborted) {
+		return refuse(account, REFUSED_AS_ABORTED);
+	}
+	int64_t written_bytes = current_written_bytes();
+	if (written_bytes > transaction_limit_bytes) {
+		return refuse(account, REFUSED_FOR_TRANSACTION);
+	}
+	return take(account, bytes, written_bytes);
+}
+
+static void *reallocate(void *old, int bytes)
+{
+	struct header *header = old == NULL ? NULL : (struct header *)old - 1;
+	struct header before = old == NULL ? (struct header){ 0 } : *header;
+	struct account *account = current.account;
+	/* An allocation passes to the account that resizes it. */
+	bool keeps_account = before.account == account;
+	int64_t added_bytes = keeps_account ? bytes - before.bytes : bytes;
+
+	if (!admit(added_bytes)) {
+		return NULL;
+	}
+	header = realloc(header, sizeof *header + (size_t)bytes);
+	if (header == NULL) {
+		if (account != NULL) {
+			give_back(account, added_bytes, false);
+		}
+		return NULL;
+	}
+	if (!keeps_account && before.account != NULL) {
+		give_back(before.account, before.bytes, false);
+	}
+	*header = (struct header){ account, bytes };
+	return header + 1;
+}
+
+static void *allocate(int bytes)
+{
+	return reallocate(NULL, bytes);
+}
+
+static void release(void *memory)
+{
+	struct header *header = (struct header *)memory - 1;
+	if (header->account != NULL) {
+		give_back(header->account, header->bytes, false);
+	}
+	free(header);
+}
+
+static int size_of(void *memory)
+{
+	return (int)((struct header *)memory - 1)->bytes;
+}
+
+static int round_up(int bytes)
+{
+	return (bytes + 7) & ~7;
+}
+
+static int start(void *data)
+{
+	(void)data;
+	return SQLITE_OK;
+}
+
+static void stop(void *data)
+{
+	(void)data;
+}
+
+/* SQLite takes these settings only before its first use, which may be a local read. */
+__attribute__((constructor)) static void configure_sqlite(void)
+{
+	static const sqlite3_mem_methods methods = { allocate, release, reallocate, size_of, round_up, start, stop, NULL };
+	sqlite3_config(SQLITE_CONFIG_MALLOC, &methods);
+	/* A sort would map its temporary files, past the budget. */
+	sqlite3_config(SQLITE_CONFIG_MMAP_SIZE, (sqlite3_int64)0, (sqlite3_int64)0);
+}
+
+static void trim_heap(void)
+{
+	pthread_mutex_lock(&lock);
+	bool is_due = peak_used_bytes - total_used_bytes > TRIM_BYTES;
+	if (is_due) {
+		peak_used_bytes = total_used_bytes;
+	}
+	pthread_mutex_unlock(&lock);
+#ifdef __GLIBC__
+	if (is_due) {
+		malloc_trim(0);
+	}
+#endif
+}
+
+static void trim_stack(void)
+{
+	pthread_attr_t attributes;
+	void *bottom;
+	size_t bytes;
+
+	if (pthread_getattr_np(pthread_self(), &attributes) != 0) {
+		return;
+	}
+	pthread_attr_getstack(&attributes, &bottom, &bytes);
+	pthread_attr_destroy(&attributes);
+	uintptr_t end = (current.stack_top - KEPT_STACK_BYTES) & -(uintptr_t)sysconf(_SC_PAGESIZE);
+	madvise(bottom, end - (uintptr_t)bottom, MADV_DONTNEED);
+}
+
+void budget_enter(struct account *account, sqlite3 *db, const _Atomic bool *is_aborted)
+{
+	trim_heap();
+	account->refusal = NOT_REFUSED;
+	current.account = account;
+	current.db = db;
+	current.is_aborted = is_aborted;
+	current.stack_top = (uintptr_t)__builtin_frame_address(0) + 4096; /* The caller's other callees begin higher. */
+	current.went_deep = false;
+}
+
+void budget_suspend(void)
+{
+	current.account = NULL;
+}
+
+void budget_leave(struct account *account)
+{
+	current.account = NULL;
+	take(account, 0, current_written_bytes());
+	trim_heap();
+	if (current.went_deep) {
+		trim_stack();
+	}
+}
+
+bool budget_is_tight(void)
+{
+	pthread_mutex_lock(&lock);
+	bool is_tight = total_charged_bytes > TIGHT_BYTES;
+	pthread_mutex_unlock(&lock);
+	return is_tight;
+}

@@ -1,0 +1,75 @@
+/* A client of a node, as the files that guard the node see it. lib/dbaccessor/dqlite/engine_guards.py is their caller. */
+
+#pragma once
+
+#include "budget.h"
+#include "src/gateway.h"
+
+#define EXPORT __attribute__((visibility("default")))
+
+/* Python's part. It runs on the node's threads. */
+struct python {
+	/* Define the functions of frameworks on a new connection. Return SQLite's result code. */
+	int (*define_functions)(sqlite3 *db);
+	/* Return whether a client may begin a read transaction, as `reader_gate.Verdict`. */
+	int (*admit_reader)(uint64_t client, uint64_t database, unsigned frames);
+	/* Check the pages of a database that was loaded from a snapshot. Return SQLite's result code. */
+	int (*check_database)(const char *name, const char *vfs);
+};
+
+/* Statements of different lanes do not take each other's threads. */
+enum lane { LANE_ORDINARY, LANE_APPLICATION_READER, LANE_APPLICATION_WRITER };
+
+struct client {
+	uint64_t id;
+	struct gateway *gateway;
+	struct account *account;
+	char message[256]; /* That of the last failure, if it is ours. */
+
+	/* These belong to the client's SQL connection (client_sql.c and confinement.c). */
+	sqlite3 *db;
+	int64_t max_pages;
+	bool is_confined;
+	bool runs_own_sql;
+	bool is_declared_writer;
+	bool forgets_rowid;
+
+	/* These belong to the thread of the loop (client_threads.c). */
+	queue thread_queue;
+	enum lane lane;
+	_Atomic bool is_running;
+	int (*work)(struct raft_io_async_work *);
+	raft_io_async_work_cb done;
+
+	/* These belong to client_reads.c, which guards them with its lock. */
+	queue open_queue;
+	sqlite3_file *file; /* NULL unless the database is open. */
+	uint64_t read; /* The number of its present read, or 0. */
+	uint64_t read_to_end;
+	bool was_ended;
+};
+
+extern struct python python;
+
+/* client_sql.c */
+int client_sql_set_up(struct client *client, sqlite3 *db, int64_t max_pages);
+int client_sql_run_own(struct client *client, sqlite3 *db, const char *sql);
+
+/* confinement.c */
+int confinement_set_up(struct client *client, sqlite3 *db);
+
+/* client_threads.c */
+int client_threads_submit(struct client *client, raft_io_async_work_cb done);
+
+/* client_reads.c. Call these on the thread of the loop. */
+void client_reads_add(struct client *client);
+void client_reads_remove(struct client *client);
+/* Note whether the client reads. Call this whenever a statement starts or ends. */
+void client_reads_update(struct client *client);
+void client_reads_end_if_asked(struct client *client);
+
+static inline bool holds_write_lock(const struct client *client)
+{
+	const struct leader *leader = client->gateway->leader;
+	return leader->db->active_leader == leader;
+}

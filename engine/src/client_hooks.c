@@ -1,0 +1,210 @@
+/* Applies the node's limits to every client, whatever the client sends or leaves out.
+ *
+ * libdqlite calls these hooks (`struct clientHooks` in its config.h). lib/dbaccessor/dqlite/workarounds/size_limits.py
+ * chooses the limits, which hold for all nodes of the process. */
+
+#include <stdio.h>
+#include <stdlib.h>
+
+#include "client.h"
+#include "src/server.h"
+#include "src/vfs.h"
+
+/* As in lib/dbaccessor/errors.py. */
+#define RUNAWAY (SQLITE_IOERR | 100 << 8)
+#define READER_ENDED (SQLITE_IOERR | 101 << 8)
+
+struct python python;
+
+static _Atomic int64_t database_limit_bytes;
+static _Atomic int64_t value_limit_bytes;
+static _Atomic bool value_limit_covers_database;
+
+static int on_connect(struct gateway *gateway)
+{
+	static _Atomic uint64_t last_id;
+	struct client *client = calloc(1, sizeof *client);
+
+	if (client == NULL || (client->account = budget_open_account()) == NULL) {
+		free(client);
+		return DQLITE_NOMEM;
+	}
+	client->id = ++last_id;
+	client->gateway = gateway;
+	gateway->host = client;
+	return DQLITE_OK;
+}
+
+static void on_disconnect(struct gateway *gateway)
+{
+	struct client *client = gateway->host;
+	budget_close_account(client->account);
+	free(client);
+}
+
+static bool on_resize(void *gateway, ptrdiff_t bytes)
+{
+	struct client *client = ((struct gateway *)gateway)->host;
+	return budget_charge(client->account, bytes);
+}
+
+static int on_open(struct gateway *gateway, struct db *database)
+{
+	struct client *client = gateway->host;
+	struct leader *leader = gateway->leader;
+	struct account *account = client->account;
+
+	/* SQLite parses the schema now. */
+	budget_enter(account, NULL, NULL);
+	int code = leader__init(leader, database, gateway->raft);
+	budget_leave(account);
+	if (code != SQLITE_OK) {
+		return account->refusal == NOT_REFUSED ? code : SQLITE_NOMEM;
+	}
+	account->refusal = NOT_REFUSED; /* SQLite has done without that memory. */
+	code = client_sql_set_up(client, leader->conn, database_limit_bytes / gateway->config->vfs.page_size);
+	if (code != SQLITE_OK) {
+		database->leaders--;
+		sqlite3_close(leader->conn);
+		return code;
+	}
+	client_reads_add(client);
+	return SQLITE_OK;
+}
+
+static void on_close(struct gateway *gateway)
+{
+	client_reads_remove(gateway->host);
+}
+
+/* This runs in the thread pool. */
+static int run_within_budget(struct raft_io_async_work *work)
+{
+	struct exec *exec = work->data;
+	struct client *client = ((struct gateway *)exec->data)->host;
+	sqlite3 *db = exec->leader->conn;
+
+	budget_enter(client->account, db, &exec->leader->aborting);
+	int result = client->work(work);
+	budget_suspend();
+	if (client->account->refusal != NOT_REFUSED) {
+		/* SQLite may have undone all, a part or nothing, and may report another error, or none. */
+		result = SQLITE_NOMEM;
+		exec->status = RAFT_NOMEM;
+		sqlite3_reset(exec->stmt);
+		if (!sqlite3_get_autocommit(db)) {
+			client_sql_run_own(client, db, "ROLLBACK");
+		}
+	}
+	if (budget_is_tight()) {
+		sqlite3_db_release_memory(db);
+	}
+	budget_leave(client->account);
+	return result;
+}
+
+static int on_submit(struct gateway *gateway, raft_io_async_work_cb done)
+{
+	struct client *client = gateway->host;
+
+	if (client->file != NULL) {
+		int64_t database_bytes = (int64_t)VfsPageCount(client->file) * gateway->config->vfs.page_size;
+		int64_t value_bytes = value_limit_bytes;
+		if (value_limit_covers_database && database_bytes > value_bytes) {
+			value_bytes = database_bytes;
+		}
+		/* SQLite lowers this to its own maximum. */
+		sqlite3_limit(gateway->leader->conn, SQLITE_LIMIT_LENGTH, value_bytes > INT_MAX ? INT_MAX : (int)value_bytes);
+		budget_cover_database(database_bytes);
+	}
+	client->work = gateway->work.work;
+	gateway->work.work = run_within_budget;
+	return client_threads_submit(client, done);
+}
+
+static void on_tick(struct gateway *gateway)
+{
+	client_reads_end_if_asked(gateway->host);
+}
+
+/* The messages are complete, because clients of earlier versions show them as they are. */
+static void explain_refusal(struct client *client, int *code, const char **message)
+{
+	long long limit_mib = budget_bytes() >> 20;
+
+	switch (client->account->refusal) {
+	case NOT_REFUSED:
+		return;
+	case REFUSED_AS_ABORTED:
+		*code = SQLITE_INTERRUPT;
+		*message = sqlite3_errstr(*code);
+		return;
+	case REFUSED_FOR_TRANSACTION:
+		*code = RUNAWAY;
+		*message = "the transaction was rolled back, because it is too large to replicate";
+		return;
+	case REFUSED_FOR_STACK:
+		snprintf(client->message, sizeof client->message,
+			 "the statement needs more than the limit of %d MiB of stack: nest its views, common table"
+			 " expressions, subqueries or triggers less deeply",
+			 MAX_STACK_BYTES >> 20);
+		break;
+	case REFUSED_FOR_OWN_MEMORY:
+		snprintf(client->message, sizeof client->message,
+			 "the statement needs more memory than the leader's limit of %lld MiB for all statements: check its"
+			 " joins, aggregates and recursions, or raise max-value-mib on all members, which raises this limit",
+			 limit_mib);
+		break;
+	case REFUSED_FOR_OTHERS_MEMORY:
+		*code = SQLITE_INTERRUPT; /* A client repeats the transaction after this code. */
+		snprintf(client->message, sizeof client->message,
+			 "other connections use the leader's limit of %lld MiB of memory for all statements: run fewer large"
+			 " statements at once, or raise max-value-mib on all members, which raises this limit",
+			 limit_mib);
+		break;
+	}
+	*message = client->message;
+}
+
+static void on_explain(struct gateway *gateway, int *code, const char **message)
+{
+	struct client *client = gateway->host;
+
+	if (*code == SQLITE_NOMEM) {
+		explain_refusal(client, code, message);
+	}
+	client->account->refusal = NOT_REFUSED;
+	if (client->was_ended && (*code == SQLITE_INTERRUPT || *code == SQLITE_NOTFOUND)) {
+		*code = READER_ENDED;
+		*message = "the leader has ended this read, because it kept the write-ahead log from being emptied";
+	}
+}
+
+/* Any thread may call this at any time. Call it before the first node starts. */
+EXPORT void dbaccessor_set_limits(int64_t memory_bytes, int64_t transaction_bytes, int64_t database_bytes,
+				  int64_t value_bytes, bool value_covers_database)
+{
+	budget_set_limits(memory_bytes, transaction_bytes);
+	database_limit_bytes = database_bytes;
+	value_limit_bytes = value_bytes;
+	value_limit_covers_database = value_covers_database;
+}
+
+/* Call this before the node starts. `callbacks` must be the same for all nodes. */
+EXPORT void dbaccessor_guard_node(dqlite_node *node, const struct python *callbacks)
+{
+	static const struct clientHooks hooks = {
+		.connect = on_connect,
+		.disconnect = on_disconnect,
+		.resize = on_resize,
+		.open = on_open,
+		.close = on_close,
+		.submit = on_submit,
+		.tick = on_tick,
+		.explain = on_explain,
+	};
+	python = *callbacks;
+	budget_forget_databases(); /* A restore may have made them smaller. */
+	node->config.client_hooks = &hooks;
+	node->config.check_database = python.check_database;
+}

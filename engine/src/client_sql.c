@@ -1,0 +1,182 @@
+/* Sets up the SQLite connection of a client: its settings, its hooks, and the functions that our own client calls. */
+
+#include <stdio.h>
+
+#include "client.h"
+#include "src/vfs.h"
+
+/* SQLite 3.53 turns a real into text with up to 17 digits, and 3.40 with 15. An index on such a text would lose its
+ * rows in an upgrade, and members would disagree. */
+#define REAL_DIGITS 15
+
+#define PRAGMAS                                                                                                \
+	/* Keep all changed pages in memory until COMMIT, because libdqlite cannot take back a part of those   \
+	 * that were written earlier. Unlike OFF, a number lets temporary tables go to disk. */                \
+	"PRAGMA main.cache_spill = 2147483647;"                                                                \
+	/* Overwrite deleted rows only in pages that are written anyway, so that emptying a table is small. */ \
+	"PRAGMA secure_delete = FAST;"                                                                         \
+	"PRAGMA max_page_count = %lld"
+
+/* SQLite asks `must_end` after this many instructions. */
+#define PROGRESS_STEPS 32
+
+/* SQLite goes on after some failed allocations, for example in a JSON aggregate. */
+static int must_end(void *data)
+{
+	struct client *client = data;
+	return !client->runs_own_sql && (client->gateway->leader->aborting || client->account->refusal != NOT_REFUSED);
+}
+
+static void forget_rowid(void *data)
+{
+	struct client *client = data;
+	if (client->forgets_rowid) {
+		sqlite3_set_last_insert_rowid(client->db, 0);
+	}
+}
+
+/* Return true to roll the transaction back. */
+static int before_commit(void *data)
+{
+	struct client *client = data;
+
+	forget_rowid(client);
+	/* The commit copies the changed pages, which now become the database's. */
+	budget_suspend();
+	return client->account->refusal != NOT_REFUSED || dbaccessor_written_bytes(client->db) > budget_transaction_bytes();
+}
+
+/* Keep all free pages, because a member of 0.5.0 or earlier overwrites its heap in the snapshot of a database that has
+ * shrunk. SQLite asks this only under `auto_vacuum = FULL`, which imports kept up to version 0.4.0. */
+static unsigned count_pages_to_vacuum(void *data, const char *schema, unsigned pages, unsigned free_pages, unsigned size)
+{
+	(void)data, (void)schema, (void)pages, (void)free_pages, (void)size;
+	return 0;
+}
+
+/* Clients name their connections for the sake of older leaders. This node only notes which ones are for writing. */
+static void take_reader_token(sqlite3_context *context, int count, sqlite3_value **arguments)
+{
+	(void)context, (void)count, (void)arguments;
+}
+
+static void take_writer_token(sqlite3_context *context, int count, sqlite3_value **arguments)
+{
+	(void)count, (void)arguments;
+	struct client *client = sqlite3_user_data(context);
+	client->is_declared_writer = true;
+}
+
+/* See lib/dbaccessor/sql/wide_rows.py. With a second argument, this returns the declared types instead of the names. */
+static void describe_columns(sqlite3_context *context, int count, sqlite3_value **arguments)
+{
+	sqlite3 *db = sqlite3_context_db_handle(context);
+	const char *sql = (const char *)sqlite3_value_text(arguments[0]);
+	sqlite3_stmt *statement = NULL;
+
+	if (sqlite3_prepare_v2(db, sql == NULL ? "" : sql, -1, &statement, NULL) == SQLITE_NOMEM) {
+		sqlite3_result_error_nomem(context);
+	}
+	if (statement == NULL) {
+		return;
+	}
+	sqlite3_str *texts = sqlite3_str_new(db);
+	for (int column = 0; column < sqlite3_column_count(statement); column++) {
+		const char *text = (count == 1 ? sqlite3_column_name : sqlite3_column_decltype)(statement, column);
+		sqlite3_str_appendchar(texts, column > 0, '\0');
+		sqlite3_str_appendall(texts, text == NULL ? "" : text);
+	}
+	sqlite3_finalize(statement);
+	if (sqlite3_str_errcode(texts) == SQLITE_OK) {
+		const char *value = sqlite3_str_value(texts);
+		sqlite3_result_blob(context, value == NULL ? "" : value, sqlite3_str_length(texts), SQLITE_TRANSIENT);
+	} else {
+		sqlite3_result_error_code(context, sqlite3_str_errcode(texts));
+	}
+	sqlite3_free(sqlite3_str_finish(texts));
+}
+
+/* See lib/dbaccessor/dqlite/protocol/batch.py. */
+static void check_deferred(sqlite3_context *context, int count, sqlite3_value **arguments)
+{
+	(void)count, (void)arguments;
+	int is_violated;
+	int highest;
+
+	forget_rowid(sqlite3_user_data(context)); /* The next statement is another caller's. */
+	sqlite3_db_status(sqlite3_context_db_handle(context), SQLITE_DBSTATUS_DEFERRED_FKS, &is_violated, &highest, false);
+	if (is_violated) {
+		sqlite3_result_error(context, "FOREIGN KEY constraint failed", -1);
+	}
+}
+
+/* See lib/dbaccessor/sql/counters.py. */
+static void set_rowid(sqlite3_context *context, int count, sqlite3_value **arguments)
+{
+	(void)count;
+	struct client *client = sqlite3_user_data(context);
+	client->forgets_rowid = true;
+	sqlite3_set_last_insert_rowid(sqlite3_context_db_handle(context), sqlite3_value_int64(arguments[0]));
+}
+
+/* See lib/dbaccessor/dqlite/workarounds/reader_gate.py. */
+static void admit_reader(sqlite3_context *context, int count, sqlite3_value **arguments)
+{
+	(void)count, (void)arguments;
+	struct client *client = sqlite3_user_data(context);
+	sqlite3_file *file;
+
+	sqlite3_file_control(sqlite3_context_db_handle(context), "main", SQLITE_FCNTL_FILE_POINTER, &file);
+	uintptr_t database = (uintptr_t)client->gateway->leader->db;
+	sqlite3_result_int(context, python.admit_reader(client->id, database, VfsFrameCount(file)));
+}
+
+static const struct {
+	const char *name;
+	int arguments;
+	void (*call)(sqlite3_context *, int, sqlite3_value **);
+} FUNCTIONS[] = {
+	{ "ha_controller_token", 1, take_reader_token },
+	{ "ha_controller_writer_token", 1, take_writer_token },
+	{ "ha_controller_columns", 1, describe_columns },
+	{ "ha_controller_columns", 2, describe_columns },
+	{ "ha_controller_check_deferred", 0, check_deferred },
+	{ "ha_controller_set_rowid", 1, set_rowid },
+	{ "ha_controller_admit_reader", 0, admit_reader },
+};
+
+/* Run a statement that the client itself may not send. */
+int client_sql_run_own(struct client *client, sqlite3 *db, const char *sql)
+{
+	client->runs_own_sql = true;
+	int code = sqlite3_exec(db, sql, NULL, NULL, NULL);
+	client->runs_own_sql = false;
+	return code;
+}
+
+int client_sql_set_up(struct client *client, sqlite3 *db, int64_t max_pages)
+{
+	char pragmas[sizeof PRAGMAS + 32];
+
+	client->db = db;
+	client->max_pages = max_pages;
+	client->is_declared_writer = false;
+	client->forgets_rowid = false;
+	sqlite3_progress_handler(db, PROGRESS_STEPS, must_end, client);
+	sqlite3_commit_hook(db, before_commit, client);
+	sqlite3_rollback_hook(db, forget_rowid, client);
+	sqlite3_autovacuum_pages(db, count_pages_to_vacuum, NULL, NULL);
+	sqlite3_db_config(db, SQLITE_DBCONFIG_FP_DIGITS, REAL_DIGITS, NULL);
+	snprintf(pragmas, sizeof pragmas, PRAGMAS, (long long)max_pages);
+
+	int code = client_sql_run_own(client, db, pragmas);
+	for (size_t n = 0; n < sizeof FUNCTIONS / sizeof *FUNCTIONS && code == SQLITE_OK; n++) {
+		/* With SQLITE_DIRECTONLY, no view and no trigger can call the function. */
+		code = sqlite3_create_function(db, FUNCTIONS[n].name, FUNCTIONS[n].arguments,
+					       SQLITE_UTF8 | SQLITE_DIRECTONLY, client, FUNCTIONS[n].call, NULL, NULL);
+	}
+	if (code == SQLITE_OK) {
+		code = python.define_functions(db);
+	}
+	return code == SQLITE_OK ? confinement_set_up(client, db) : code;
+}

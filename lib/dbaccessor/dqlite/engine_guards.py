@@ -1,0 +1,110 @@
+"""The `NodeGuards` of the engine, which enforces the limits itself. engine/src/client_hooks.c is the other side."""
+
+from __future__ import annotations
+
+import ctypes
+import functools
+from collections.abc import Awaitable, Callable, Sequence
+from typing import Any, Final
+
+from dbaccessor.dqlite.node_guards import Read, Watch
+from dbaccessor.dqlite.udf_bindings import FUNCTIONS
+from dbaccessor.dqlite.workarounds import reader_gate, size_limits, snapshot_check
+
+DECLARATIONS: Final = """
+struct python {
+    int (*define_functions)(uintptr_t db);
+    int (*admit_reader)(uint64_t client, uint64_t database, unsigned frames);
+    int (*check_database)(const char *name, const char *vfs);
+};
+struct client_state { uint64_t id; uint64_t read; unsigned frames; bool is_running; };
+
+void dbaccessor_guard_node(dqlite_node *n, const struct python *callbacks);
+void dbaccessor_set_limits(int64_t memory, int64_t transaction, int64_t database, int64_t value, bool covers_database);
+void dbaccessor_pace_snapshots(dqlite_node *n, unsigned threshold, unsigned trailing);
+size_t dbaccessor_list_clients(struct client_state *states, size_t capacity);
+void dbaccessor_end_read(uint64_t read);
+int dbaccessor_count_openings(void);
+uint64_t dbaccessor_openings(void);
+int dbaccessor_loop_clock(void);
+"""
+_INTERNAL_ERROR: Final = 2  # SQLite's result code.
+
+
+class EngineGuards:
+    """`ffi` and `c` are cffi's objects for the engine at `path`. `NodeGuards` describes the methods."""
+
+    def __init__(self, path: str, ffi: Any, c: Any) -> None:
+        self._ffi = ffi
+        self._c = c
+        self._admissions = reader_gate.Admissions(self._reading_clients)
+        self._polls: dict[int, int] = {}  # For how many calls of `long_reads` each read has lasted.
+        self._client_count = 0  # At the last listing.
+        check = snapshot_check.Check(path)
+        FUNCTIONS.load(ctypes.PyDLL(path))
+        FUNCTIONS.create_function(size_limits.COMMIT_FUNCTION, 0, lambda: size_limits.commit_bytes)
+        c.dbaccessor_count_openings()
+
+        def check_database(name: Any, vfs: Any) -> int:
+            return check.result_code(ffi.string(name), ffi.string(vfs))
+
+        self._callbacks = (
+            ffi.callback("int(uintptr_t)", FUNCTIONS.attach, error=_INTERNAL_ERROR),
+            ffi.callback("int(uint64_t, uint64_t, unsigned)", self._admissions.admit),
+            ffi.callback("int(const char *, const char *)", check_database, error=_INTERNAL_ERROR),
+        )
+        # Never free the callbacks, not even when the interpreter exits: a running node may still call them.
+        ctypes.pythonapi.Py_IncRef(ctypes.py_object(self))
+
+    @property
+    def openings(self) -> int:
+        return int(self._c.dbaccessor_openings())
+
+    @property
+    def loop_clock(self) -> int | None:
+        return int(self._c.dbaccessor_loop_clock()) if self.openings else None
+
+    def attach(self, handle: Any) -> None:
+        self.apply_limits()
+        self._c.dbaccessor_guard_node(handle, self._ffi.new("struct python *", self._callbacks))
+
+    def snapshot_pacer(self, handle: Any) -> Callable[[int, int], None]:
+        return functools.partial(self._c.dbaccessor_pace_snapshots, handle)
+
+    def apply_limits(self) -> None:
+        self._c.dbaccessor_set_limits(
+            size_limits.for_statements(),
+            size_limits.commit_bytes,
+            size_limits.MAX_DATABASE_BYTES,
+            size_limits.for_value(0),
+            size_limits.max_value_mib is None,
+        )
+
+    def longest_log_frames(self) -> int:
+        """Only databases that a client has open count, because no other log can grow."""
+        return max((client.frames for client in self.clients()), default=0)
+
+    def long_reads(self, min_frames: int) -> list[Read]:
+        frames = {client.read: client.frames for client in self.clients() if client.read}
+        self._polls = {read: self._polls.get(read, -1) + 1 for read in frames if frames[read] >= min_frames}
+        return [Read(read, polls, frames[read]) for read, polls in self._polls.items() if polls]
+
+    def end_read(self, token: int) -> None:
+        self._c.dbaccessor_end_read(token)
+
+    def watches(self, ask_node: Callable[[], Awaitable[object]]) -> Sequence[Watch]:
+        return ()
+
+    def clients(self) -> list[Any]:
+        """Return a `struct client_state` for each client that has a database open."""
+        while True:
+            capacity = 2 * self._client_count + 8
+            states = self._ffi.new("struct client_state[]", capacity)
+            count = self._c.dbaccessor_list_clients(states, capacity)
+            self._client_count = count
+            if count <= capacity:
+                # Copy each, because an item does not keep its array alive.
+                return [self._ffi.new("struct client_state *", states[n]) for n in range(count)]
+
+    def _reading_clients(self) -> dict[int, bool]:
+        return {client.id: bool(client.read) for client in self.clients()}
