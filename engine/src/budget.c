@@ -17,9 +17,10 @@
 
 /* A client below SMALL_BYTES may also use the reserve, so that ordinary statements go on beside one that takes all. */
 #define SMALL_BYTES (8 << 20)
-#define RESERVE_BYTES (64 << 20)
+#define RESERVE_BYTES (32 << 20)
 #define TIGHT_BYTES (32 << 20)
-/* The C library keeps freed memory for the thread that has used it. Return it after the clients have freed so much. */
+/* The C library keeps freed memory for the thread that has used it. Return it to the kernel whenever the clients'
+ * memory has changed by so much: before a large statement needs the room, and after it has ended. */
 #define TRIM_BYTES (32 << 20)
 /* A thread's stack stays in memory too. Return it after a statement that went deeper than this. */
 #define KEPT_STACK_BYTES (256 << 10)
@@ -38,7 +39,7 @@ static _Atomic int64_t transaction_limit_bytes;
 static pthread_mutex_t lock = PTHREAD_MUTEX_INITIALIZER;
 static int64_t total_charged_bytes;
 static int64_t total_used_bytes;
-static int64_t peak_used_bytes;
+static int64_t used_bytes_at_trim;
 
 static _Thread_local struct {
 	struct account *account;
@@ -89,9 +90,6 @@ static void book(struct account *account, int64_t bytes, int64_t written_bytes)
 	account->written_bytes = written_bytes;
 	total_charged_bytes += charged_bytes(account->used_bytes, account->written_bytes);
 	total_used_bytes += bytes;
-	if (total_used_bytes > peak_used_bytes) {
-		peak_used_bytes = total_used_bytes;
-	}
 }
 
 /* Hold the lock. */
@@ -123,7 +121,16 @@ static bool take(struct account *account, int64_t bytes, int64_t written_bytes)
 	if (refusal == NOT_REFUSED) {
 		book(account, bytes, written_bytes);
 	}
+	bool must_trim = llabs(total_used_bytes - used_bytes_at_trim) > TRIM_BYTES;
+	if (must_trim) {
+		used_bytes_at_trim = total_used_bytes;
+	}
 	pthread_mutex_unlock(&lock);
+#ifdef __GLIBC__
+	if (must_trim) {
+		malloc_trim(0);
+	}
+#endif
 	return refusal == NOT_REFUSED || refuse(account, refusal);
 }
 
@@ -252,21 +259,6 @@ __attribute__((constructor)) static void configure_sqlite(void)
 	sqlite3_config(SQLITE_CONFIG_MMAP_SIZE, (sqlite3_int64)0, (sqlite3_int64)0);
 }
 
-static void trim_heap(void)
-{
-	pthread_mutex_lock(&lock);
-	bool is_due = peak_used_bytes - total_used_bytes > TRIM_BYTES;
-	if (is_due) {
-		peak_used_bytes = total_used_bytes;
-	}
-	pthread_mutex_unlock(&lock);
-#ifdef __GLIBC__
-	if (is_due) {
-		malloc_trim(0);
-	}
-#endif
-}
-
 static void trim_stack(void)
 {
 	pthread_attr_t attributes;
@@ -284,7 +276,6 @@ static void trim_stack(void)
 
 void budget_enter(struct account *account, sqlite3 *db, const _Atomic bool *is_aborted)
 {
-	trim_heap();
 	account->refusal = NOT_REFUSED;
 	current.account = account;
 	current.db = db;
@@ -302,7 +293,6 @@ void budget_leave(struct account *account)
 {
 	current.account = NULL;
 	take(account, 0, current_written_bytes());
-	trim_heap();
 	if (current.went_deep) {
 		trim_stack();
 	}

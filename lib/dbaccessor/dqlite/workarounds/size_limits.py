@@ -32,8 +32,8 @@ MIN_DEFAULT_VALUE_BYTES = 128 << 20
 # SQLITE_MAX_LENGTH, which no connection can exceed.
 MAX_VALUE_BYTES: Final = 1_000_000_000
 
-# Half of the 512 MiB that docs/how-to/sizing.md advises beyond the data's share.
-MIN_STATEMENTS_BYTES = 256 << 20
+# Of the 512 MiB that docs/how-to/sizing.md advises, the rest is for the program, raft's log and one transaction.
+MIN_STATEMENTS_BYTES = 192 << 20
 
 
 def for_commit(latency_ms: int, *, alone: bool) -> int:
