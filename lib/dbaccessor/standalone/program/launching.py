@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import json
 import os
+import re
 import socket
 import subprocess
 import sys
@@ -19,6 +20,8 @@ from dbaccessor.standalone.settings import Settings
 
 _LAUNCH_SECONDS: Final = 30.0
 _MAX_CRASH_BYTES: Final = 2000
+# A failed assertion comes after the records of libdqlite's crash trace, which only the file needs.
+_CRASH_TRACE = re.compile(r"\A.*\n\t \d+ \d+ [^\n]*\n", re.DOTALL)
 # The other variables that begin with PYTHON tune or instrument the program, and are not meant for the member.
 _KEPT: Final = (
     "PYTHONHOME",
@@ -69,7 +72,8 @@ def last_words(state_dir: Path) -> str:
     """Return the end of what the latest member has written to stderr."""
     with contextlib.suppress(OSError), (state_dir / launcher.CRASH_FILE).open("rb") as file:
         file.seek(max(0, file.seek(0, os.SEEK_END) - _MAX_CRASH_BYTES))
-        return file.read().decode(errors="replace").partition("\nExtension modules:")[0].strip()
+        words = file.read().decode(errors="replace").partition("\nExtension modules:")[0]
+        return _CRASH_TRACE.sub("", words).strip()
     return ""
 
 
