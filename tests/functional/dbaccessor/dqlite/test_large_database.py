@@ -26,7 +26,7 @@ def dumped_bytes(link):
 
 
 def test_snapshot_of_a_database_that_has_shrunk_since_its_checkpoint(tmp_path):
-    script = "PRAGMA auto_vacuum = INCREMENTAL; CREATE TABLE t AS SELECT zeroblob(8000000)"
+    script = "PRAGMA auto_vacuum = INCREMENTAL; VACUUM; CREATE TABLE t AS SELECT zeroblob(8000000)"
     # Without its guards, the node accepts the pragma that shrinks a database.
     with contextlib.closing(Processes(tmp_path, 1, guarded=False)) as one:
         one.directory(0).mkdir()

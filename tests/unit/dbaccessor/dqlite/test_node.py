@@ -38,13 +38,13 @@ def asked(monkeypatch: pytest.MonkeyPatch) -> list[int]:
     c = SimpleNamespace(
         dqlite_node_create=create, dqlite_node_errmsg=lambda _: words, dqlite_node_destroy=lambda _: None
     )
-    monkeypatch.setattr(native, "load", lambda: SimpleNamespace(ffi=ffi, c=c))
+    monkeypatch.setattr(native, "load", lambda: SimpleNamespace(ffi=ffi, c=c, pinned=False))
     monkeypatch.setattr(node_handle, "_failures", [])
     return ids
 
 
 def test_failed_node_creation_raises_not_ready_and_is_never_repeated(tmp_path: Path, asked):
-    """The failure leaves this process's memory corrupt."""
+    """With a distribution's library, the failure leaves this process's memory corrupt."""
     with pytest.raises(errors.NotReady, match="no more requests"):
         node.last_entry(tmp_path, 100, "controller-0-100")
     with pytest.raises(RuntimeError, match="new process.*no more requests"):
