@@ -16,6 +16,8 @@ TESTS = {
     "wal_checksum": "tests/unit/dbaccessor/member/replica/test_wal_checksum.py",
     "confinement": "tests/functional/dbaccessor/member/test_applications.py",
 }
+# Each Python gets the sanitizer from its script. Other programs must not inherit it, because dd fails under it.
+PYTEST = "import os, sys, pytest; del os.environ['LD_PRELOAD']; sys.exit(pytest.main())"
 OVERFLOW = """
 import ctypes
 from dbaccessor.dqlite import library_file
@@ -61,7 +63,7 @@ def test_the_member_of_a_program_runs_under_the_sanitizer(sanitizer, tmp_path):
 def test_our_own_c_has_no_fault(name, sanitizer):
     # With Python's own allocator, the sanitizer would not know where a small buffer of Python ends.
     environment = os.environ | {"PYTHONMALLOC": "malloc"}
-    command = [sanitizer.python(), "-m", "pytest", "-q", "-m", "not long", "--timeout=600", TESTS[name]]
+    command = [sanitizer.python(), "-c", PYTEST, "-q", "-m", "not long", "--timeout=600", TESTS[name]]
 
     done = subprocess.run(command, cwd=ROOT, env=environment, check=False)
 

@@ -31,7 +31,8 @@ class Sanitizer:
         """Return the words to put before a program."""
         return [
             "env",
-            f"LD_PRELOAD={toolchain.sanitizer_runtime()}",
+            # The sanitizer looks for C++'s exceptions only at its start, and gevent throws them.
+            f"LD_PRELOAD={toolchain.sanitizer_runtime()}:libstdc++.so.6",
             f"{library_file.LIBRARY_VARIABLE}={self.library}",
             f"ASAN_OPTIONS={':'.join(_OPTIONS)}:log_path={self._folder / 'report'}",
         ]

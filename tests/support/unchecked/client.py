@@ -11,9 +11,8 @@ import threading
 import time
 from collections.abc import Sequence
 
-from unchecked import link
 from unchecked.link import Link
-from unchecked.steps import Connect, Kind, Leave, Send, Story
+from unchecked.steps import Connect, Kind, Leave, Send, Story, failure
 
 # After so long without an answer, the client leaves.
 _PATIENCE_SECONDS = 20
@@ -88,7 +87,8 @@ class Client:
         current = self._current or self._connect("{}", r)
         if isinstance(step, Leave):
             self._note(repr(step))
-            current.skip(step.after_bytes, _PATIENCE_SECONDS)
+            with contextlib.suppress(TimeoutError):  # The answer may be shorter.
+                current.skip(step.after_bytes, 1)
             self._stopped.wait(step.after_seconds)
             current.close()
             self._current = None
@@ -103,9 +103,9 @@ class Client:
             self.outcomes["disconnected"] += 1
             self._current = None
             return b""
-        if (failure := link.failure(answer)) is not None:
-            self._note(f"  failed: {failure[:_SHOWN_BYTES]}")
-        self.outcomes["not awaited" if not step.answers else "succeeded" if failure is None else "failed"] += 1
+        if (reason := failure(answer)) is not None:
+            self._note(f"  failed: {reason[:_SHOWN_BYTES]}")
+        self.outcomes["not awaited" if not step.answers else "succeeded" if reason is None else "failed"] += 1
         return answer
 
     def _connect(self, database: str | None, r: random.Random) -> Link:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import random
 
-from unchecked.steps import Connect, Leave, Steps, Story, execute, listed, numbers, query
+from unchecked.steps import Connect, Leave, Steps, Story, execute, failure, listed, numbers, query
 
 _MB = 1_000_000
 # A forgotten join: 2 MB of data make 4 GB.
@@ -108,7 +108,8 @@ def _chain(first: str, link: str, count: int, use: str) -> Steps:
     yield execute(f"BEGIN; {first}")
     links = [link.format(n, n + 1) for n in range(count)]
     for start in range(0, count, _STATEMENTS_PER_REQUEST):
-        yield execute("; ".join(links[start : start + _STATEMENTS_PER_REQUEST]))
+        if failure((yield execute("; ".join(links[start : start + _STATEMENTS_PER_REQUEST])))):
+            return  # The transaction may have ended, and the next statements would then commit.
     yield query(use)
     yield execute("ROLLBACK")
 

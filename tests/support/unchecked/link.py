@@ -18,7 +18,7 @@ _CONNECT_SECONDS = 10
 _MAX_KEPT_BYTES = 1 << 20
 # The client leaves instead of reading more.
 _MAX_ANSWER_BYTES = 100 << 20
-_FAILURE, _ROWS = 0, 7
+_ROWS = 7
 _MORE_ROWS = b"\xee" * 8
 
 
@@ -88,7 +88,7 @@ class Link:
             if total < _MAX_KEPT_BYTES:
                 kept += header + body
             if kind != _ROWS or not body.endswith(_MORE_ROWS):
-                return header + body if kind == _FAILURE else bytes(kept)
+                return header + body if kind == steps.FAILURE else bytes(kept)
 
     def _read(self, count: int) -> bytes:
         data = bytearray()
@@ -105,11 +105,3 @@ def _end_of_names(rows: bytes) -> int:
     for _ in range(int.from_bytes(rows[:8], "little")):
         end = rows.index(0, end) // 8 * 8 + 8
     return end
-
-
-def failure(answer: bytes) -> str | None:
-    """Return the message of an answer that is a failure."""
-    if answer and answer[4] == _FAILURE:
-        # The names of the columns and some rows may come before the code and the message.
-        return answer.rstrip(b"\0").rpartition(b"\0")[2].decode(errors="replace")
-    return None

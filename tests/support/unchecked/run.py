@@ -208,7 +208,7 @@ class Run:
     def _accepts_a_write(self, database: str) -> bool:
         with contextlib.suppress(OSError):
             write = steps.execute(f"PRAGMA user_version = {len(self._writer.attempts)}")
-            return link.failure(self._ask(database, write)) is None
+            return steps.failure(self._ask(database, write)) is None
         return False
 
     def _running_threads(self) -> set[Path]:

@@ -10,6 +10,8 @@ from dataclasses import dataclass
 
 from dbaccessor.dqlite.protocol import wire
 
+FAILURE = 0  # The type of an answer.
+
 
 class Kind(enum.IntEnum):
     """The requests of libdqlite's protocol.h that change neither the members nor the leader."""
@@ -119,6 +121,14 @@ def rows(answer: bytes) -> list[tuple[wire.Value, ...]]:
     decoder = wire.Decoder()
     decoder.feed(answer)
     return [row for part in iter(decoder.next, None) if isinstance(part, wire.RowsPart) for row in part.rows]
+
+
+def failure(answer: bytes) -> str | None:
+    """Return the message of an answer that is a failure."""
+    if answer and answer[4] == FAILURE:
+        # The names of the columns and some rows may come before the code and the message.
+        return answer.rstrip(b"\0").rpartition(b"\0")[2].decode(errors="replace")
+    return None
 
 
 def numbers(count: int | None = None) -> str:
