@@ -2,6 +2,7 @@
 
 import collections
 import os
+import re
 from pathlib import Path
 
 import pytest
@@ -9,16 +10,23 @@ import pytest
 from system import libdqlite_tests
 
 PATTERN = os.environ.get("HA_CONTROLLER_LIBDQLITE_TESTS", "")
+SECONDS = 180
+# A test that is expected to fail may do so by hanging.
+HANGING_SECONDS = 10
 # These tests expect a fault that the named patch has fixed, so they must fail.
 PINNING_A_FAULT: dict[str, str] = {}
-# These tests may fail without our patches too, for this reason.
-UNRELIABLE: dict[str, str] = {}
 
 
 @pytest.mark.timeout(3600)
 @pytest.mark.parametrize("program", libdqlite_tests.PROGRAMS)
 def test_only_the_tests_that_pin_a_patched_fault_fail(program, tmp_path):
-    results = libdqlite_tests.run(libdqlite_tests.build(program), PATTERN, tmp_path)
+    file = libdqlite_tests.build(program)
+
+    results = {
+        name: libdqlite_tests.run(file, name, tmp_path, HANGING_SECONDS if name in PINNING_A_FAULT else SECONDS)
+        for name in libdqlite_tests.names(file)
+        if re.search(PATTERN, name)
+    }
 
     if not results:
         assert PATTERN, f"{program} lists no test"
@@ -27,7 +35,7 @@ def test_only_the_tests_that_pin_a_patched_fault_fail(program, tmp_path):
     wrong = [
         f"{name} has {result.outcome}:\n{result.output[-1500:]}"
         for name, result in results.items()
-        if name not in UNRELIABLE and (result.outcome == "failed") != (name in PINNING_A_FAULT)
+        if (result.outcome == "failed") != (name in PINNING_A_FAULT)
     ]
     if wrong:
         pytest.fail("\n\n".join(wrong), pytrace=False)

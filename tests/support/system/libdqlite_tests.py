@@ -27,7 +27,6 @@ PROGRAMS = {
 }
 _SHARED = r"(raft/)?lib/.*"
 _FLAGS = ("-O0", "-U_FORTIFY_SOURCE", "-w", "-DHAVE_EXECINFO_H", "-DMUNIT_TEST_NAME_LEN=60")
-_SUITE_SECONDS = 600
 _RESULT = re.compile(r"\[ (OK|SKIP|TODO|FAIL|ERROR) *\]")
 _TRACE_RECORD = re.compile(r"\t \d+ \d+ .*\n")
 
@@ -71,34 +70,30 @@ def build(program: str) -> Path:
         return cache.fill(cache.entry("libdqlite-tests", inputs, PROGRAMS[program]), make_program) / program
 
 
-def run(program: Path, pattern: str, folder: Path) -> dict[str, Result]:
-    """Run the tests whose name has a match of `pattern`, a suite at a time. `folder` is for their files."""
-    listed = subprocess.run([program, "--list"], capture_output=True, text=True, check=True).stdout.split()
-    suites: dict[str, list[str]] = {}
-    for name in filter(re.compile(pattern).search, listed):
-        suites.setdefault(name.partition("/")[0], []).append(name)
-    results = {}
-    for names in suites.values():
-        output = _output_of([program, "--color", "never", *names], folder)
-        # A name also selects the tests that begin with it, so these may be in the output too.
-        _, *parts = re.split(rf"(?m)^({'|'.join(map(re.escape, listed))})(?=[\s\[])", output)
-        found = dict(zip(parts[::2], parts[1::2], strict=True))
-        results |= {name: _result(found.get(name, f"it has not run:\n{output[-500:]}")) for name in names}
-    return results
+def names(program: Path) -> list[str]:
+    return subprocess.run([program, "--list"], capture_output=True, text=True, check=True).stdout.split()
 
 
-def _output_of(command: list[str | Path], folder: Path) -> str:
-    """Each test runs in a child of the program, and may hang."""
+def run(program: Path, name: str, folder: Path, seconds: float) -> Result:
+    """Run one test, and end it after `seconds`. `folder` is for its files."""
+    output = _output_of([program, "--color", "never", name], folder, seconds)
+    # A name also selects the tests that begin with it.
+    _, *parts = re.split(rf"(?m)^({re.escape(name)}[^\s\[]*)", output)
+    return _result(dict(zip(parts[::2], parts[1::2], strict=True)).get(name, f"it has not run:\n{output}"))
+
+
+def _output_of(command: list[str | Path], folder: Path, seconds: float) -> str:
+    """The test runs in a child of the program, so both must end."""
     environment = {"TMPDIR": str(folder), "SKIP_STRESS": "1"} | dict(os.environ)
     options = {"stdout": subprocess.PIPE, "stderr": subprocess.STDOUT, "start_new_session": True}
     with subprocess.Popen(command, cwd=folder, env=environment, **options) as process:
         try:
-            return process.communicate(timeout=_SUITE_SECONDS)[0].decode(errors="replace")
+            return process.communicate(timeout=seconds)[0].decode(errors="replace")
         except BaseException as error:
             os.killpg(process.pid, signal.SIGKILL)
             if not isinstance(error, subprocess.TimeoutExpired):
                 raise
-            return f"{process.communicate()[0].decode(errors='replace')}\n[ ERROR ] no end after {_SUITE_SECONDS} s"
+            return f"{process.communicate()[0].decode(errors='replace')}\n[ ERROR ] no end after {seconds} s"
 
 
 def _result(output: str) -> Result:
