@@ -13,8 +13,38 @@ PATTERN = os.environ.get("HA_CONTROLLER_LIBDQLITE_TESTS", "")
 SECONDS = 180
 # A test that is expected to fail may do so by hanging.
 HANGING_SECONDS = 10
-# These tests expect a fault that the named patch has fixed, so they must fail.
-PINNING_A_FAULT: dict[str, str] = {}
+# These tests expect what the named patch has changed, so they must fail.
+PINNED_BY_PATCH = {
+    # They change the members before the leader's first commit.
+    "0023-change-members-only-after-a-commit-in-the-term.patch": """
+        membership/addNonVoting membership/addVoting membership/removeVoting
+        raft_add/busy raft_add/committed raft_add/duplicateId
+        raft_assign/alreadyHasRole raft_assign/changeRequestAlreadyInProgress raft_assign/demoteLeader
+        raft_assign/demoteLeaderToSpare raft_assign/demoteToStandBy raft_assign/promoteToStandBy
+        raft_assign/promoteUpToDate raft_assign/unknownId
+        raft_remove/badId raft_remove/committed raft_remove/inProgress raft_remove/self
+        raft_remove/selfThreeNodeClusterReplicate raft_transfer/afterDemotion replication/skipIdle
+    """,
+    # They expect a node to go on after a failed write.
+    "0031-stop-after-a-failed-write.patch": """
+        replication/diskWriteFailure replication/failPersistBarrier replication/failPersistBarrierFollower
+        replication/receiveSameWithPendingSend
+    """,
+    # It expects a stale segment to stay on disk.
+    "0032-load-a-log-after-an-interrupted-change.patch": "load/closedSegmentWithEntriesBehindSnapshot",
+    # It expects a column's name in the place of the error's message.
+    "0062-report-a-lack-of-memory-during-a-query.patch": "concurrency/delete/read_empty",
+    # It expects a query to go on after its connection has closed.
+    "0063-end-the-statement-of-a-client-that-has-left.patch": "concurrency/delete/read_statement",
+    # They allow only as many turns of the loop, or as much simulated time, as compiling on the loop takes.
+    "0065-compile-statements-in-the-thread-pool.patch": """
+        concurrency/delete/ignored concurrency/delete/single_connection concurrency/delete/write_statement
+        concurrency/exec/busy_wait_transaction concurrency/exec/busy_wait_transaction_dropped concurrency/query/tx
+        conn/exec/result conn/exec/success conn/prepare/success conn/query/one
+        gateway/exec_sql/autovacuum_full gateway/query_sql/invalid gateway/query_sql/nonemptyTail
+    """,
+}
+PINNING_A_FAULT = {name for names in PINNED_BY_PATCH.values() for name in names.split()}
 
 
 @pytest.mark.timeout(3600)
@@ -44,4 +74,4 @@ def test_only_the_tests_that_pin_a_patched_fault_fail(program, tmp_path):
 def test_each_test_that_pins_a_fault_names_its_patch():
     patches = {path.name for path in (Path(__file__).parents[2] / "engine/patches").rglob("*.patch")}
 
-    assert set(PINNING_A_FAULT.values()) <= patches
+    assert set(PINNED_BY_PATCH) <= patches
