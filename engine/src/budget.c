@@ -22,6 +22,7 @@
 /* The C library keeps freed memory for the thread that has used it. Return it to the kernel whenever the clients'
  * memory has changed by so much: before a large statement needs the room, and after it has ended. */
 #define TRIM_BYTES (32 << 20)
+#define KEPT_HEAP_BYTES (2 << 20)
 /* A thread's stack stays in memory too. Return it after a statement that went deeper than this. */
 #define KEPT_STACK_BYTES (256 << 10)
 
@@ -62,9 +63,15 @@ void budget_cover_database(int64_t bytes)
 	}
 }
 
-void budget_forget_databases(void)
+void budget_start(void)
 {
 	largest_database_bytes = 0;
+#ifdef __GLIBC__
+	/* By itself, glibc raises both thresholds after a large allocation, and then keeps up to 64 MiB for each thread.
+	 * Not even malloc_trim returns that. */
+	mallopt(M_MMAP_THRESHOLD, KEPT_HEAP_BYTES);
+	mallopt(M_TRIM_THRESHOLD, KEPT_HEAP_BYTES);
+#endif
 }
 
 int64_t budget_bytes(void)

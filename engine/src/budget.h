@@ -26,10 +26,11 @@ struct account {
 	bool is_closed;
 };
 
+/* Call this before a node starts. It forgets the databases' sizes, which a restore may have lowered. */
+void budget_start(void);
 void budget_set_limits(int64_t memory_bytes, int64_t transaction_bytes);
 /* Raise the budget, so that a statement can read any value of a database of this size. */
 void budget_cover_database(int64_t bytes);
-void budget_forget_databases(void);
 int64_t budget_bytes(void);
 int64_t budget_transaction_bytes(void);
 

@@ -204,7 +204,7 @@ EXPORT void dbaccessor_guard_node(dqlite_node *node, const struct python *callba
 		.explain = on_explain,
 	};
 	python = *callbacks;
-	budget_forget_databases(); /* A restore may have made them smaller. */
+	budget_start();
 	node->config.client_hooks = &hooks;
 	node->config.check_database = python.check_database;
 }
