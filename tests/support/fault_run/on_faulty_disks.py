@@ -197,6 +197,8 @@ class Members:
 
         self._on_reach = begin
         scene(self)
+        ends = time.monotonic() + fault.delay_ms / 1000  # A scene may end at the first call that is delayed.
+        self.wait(lambda: time.monotonic() >= ends or not self.write(0), "the delay has passed")
         self._supervise()
         self._is_stop_due = False
         self.disks[self.victim].repair()
@@ -215,8 +217,10 @@ class Members:
         self._is_starting = False
         for n in self.numbers:
             assert not (self.directory(n) / "aside").exists(), self.log(n)[-5000:]
-        # The local copy is built from the member's own log files.
-        self.wait(lambda: self.status(self.victim).get("local-reads", {}).get("on"), "the victim has its local copy")
+        if len(self.numbers) > 1:  # The local copy is built from the member's own log. A single member keeps none.
+            self.wait(
+                lambda: self.status(self.victim).get("local-reads", {}).get("on"), "the victim has its local copy"
+            )
         with contextlib.closing(dbaccessor.connect(self.directory(self.victim), autocommit=True)) as local:
             assert self.acknowledged <= {n for (n,) in local.execute("SELECT n FROM t")} == self.rows()
 

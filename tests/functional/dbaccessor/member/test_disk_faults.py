@@ -72,8 +72,9 @@ def test_members_outlive_a_fault_of_each_call(members: Members, scene, is_slow: 
     chance = random.Random(f"{SEED} {scene.__name__} {is_slow}")
     members.trace(scene)  # The first time, there are no old files to remove.
     calls = members.trace(scene)
-    if scene not in (scenes.leading, scenes.following):  # Those two cover the files beside raft's.
-        calls = {call: count for call, count in calls.items() if "/dqlite" in call or scene is scenes.installing}
+    # Only a start builds the replica anew. Otherwise the first two scenes cover the files beside raft's.
+    if scene not in (scenes.leading, scenes.following) and (is_slow or scene is not scenes.installing):
+        calls = {call: count for call, count in calls.items() if "/dqlite" in call}
     calls = {call: count for call, count in calls.items() if not (is_slow and call.startswith("complete"))}
 
     hits = [
