@@ -300,4 +300,9 @@ def installing(members: Members) -> None:
     members.write_until(lambda: all(map(is_trimmed, members.others(victim))), "the log is trimmed")
     members.reach(victim, is_starting=True)
     members.start(victim)
-    members.wait(lambda: members.is_hit or members.listing(victim).snapshot[1] > index, "the snapshot is installed")
+
+    def is_installed() -> bool:
+        files = members.listing(victim)
+        return files.snapshot[1] > index and all(first > index for first, _, _ in files.closed)
+
+    members.wait(lambda: members.is_hit or is_installed(), "the snapshot has replaced the log")
