@@ -145,7 +145,7 @@ long syscall(long number, ...)
 	}
 	if (rule && number == SYS_io_submit) {
 		struct iocb *request = *(struct iocb **)a[2];
-		if (rule->is_on && rule->delay_ms && (request->aio_rw_flags & RWF_NOWAIT)) {
+		if (rule->is_on && rule->delay_ms && (request->aio_flags & IOCB_FLAG_RESFD)) {
 			errno = EAGAIN; /* libdqlite then waits in a thread, and its loop goes on. */
 			return -1;
 		}
