@@ -7,10 +7,11 @@
 
 #define MAX_STACK_BYTES (2 << 20)
 
-/* Why an account was last refused memory. */
+/* Why the statement of an account has to fail. */
 enum refusal {
 	NOT_REFUSED,
 	REFUSED_AS_ABORTED,
+	REFUSED_AFTER_ROLLBACK,
 	REFUSED_FOR_STACK,
 	REFUSED_FOR_TRANSACTION,
 	REFUSED_FOR_OWN_MEMORY,

@@ -33,6 +33,8 @@ struct client {
 	bool runs_own_sql;
 	bool is_declared_writer;
 	bool forgets_rowid;
+	/* A refusal has rolled its transaction back, and it has sent no BEGIN, COMMIT, ROLLBACK or SAVEPOINT since. */
+	bool has_lost_transaction;
 
 	/* These belong to the thread of the loop (client_threads.c). */
 	queue thread_queue;

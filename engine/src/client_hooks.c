@@ -83,7 +83,11 @@ static int run_within_budget(struct raft_io_async_work *work)
 	struct exec *exec = work->data;
 	struct client *client = ((struct gateway *)exec->data)->host;
 	sqlite3 *db = exec->leader->conn;
+	bool is_in_transaction = !sqlite3_get_autocommit(db);
 
+	/* The authorizer does not see a BEGIN that was prepared earlier. */
+	client->has_lost_transaction &= !is_in_transaction;
+	bool relies_on_transaction = is_in_transaction || client->has_lost_transaction;
 	budget_enter(client->account, db, &exec->leader->aborting);
 	int result = client->work(work);
 	budget_suspend();
@@ -95,6 +99,7 @@ static int run_within_budget(struct raft_io_async_work *work)
 		if (!sqlite3_get_autocommit(db)) {
 			client_sql_run_own(client, db, "ROLLBACK");
 		}
+		client->has_lost_transaction = relies_on_transaction;
 	}
 	if (budget_is_tight()) {
 		sqlite3_db_release_memory(db);
@@ -138,6 +143,10 @@ static void explain_refusal(struct client *client, int *code, const char **messa
 	case REFUSED_AS_ABORTED:
 		*code = SQLITE_INTERRUPT;
 		*message = sqlite3_errstr(*code);
+		return;
+	case REFUSED_AFTER_ROLLBACK:
+		*code = SQLITE_INTERRUPT;
+		*message = "an earlier error has rolled the transaction back";
 		return;
 	case REFUSED_FOR_TRANSACTION:
 		*code = RUNAWAY;

@@ -48,7 +48,7 @@ void client_reads_update(struct client *client)
 	bool reads = !holds_write_lock(client) &&
 		     (client->is_running || sqlite3_txn_state(leader->conn, "main") != SQLITE_TXN_NONE);
 
-	if (!reads && leader->exec != NULL && leader->exec->status == RAFT_OK) {
+	if (!reads && !client->is_running && leader->exec != NULL && leader->exec->status == RAFT_OK) {
 		client->was_ended = false; /* The read has finished by itself, so the client's next one is not to blame. */
 	}
 	pthread_mutex_lock(&lock);

@@ -41,6 +41,10 @@ static int before_commit(void *data)
 	struct client *client = data;
 
 	forget_rowid(client);
+	if (client->has_lost_transaction) {
+		/* The client has sent this statement as a part of that transaction, before it knew. */
+		client->account->refusal = REFUSED_AFTER_ROLLBACK;
+	}
 	/* The commit copies the changed pages, which now become the database's. */
 	budget_suspend();
 	return client->account->refusal != NOT_REFUSED || dbaccessor_written_bytes(client->db) > budget_transaction_bytes();
@@ -162,6 +166,7 @@ int client_sql_set_up(struct client *client, sqlite3 *db, int64_t max_pages)
 	client->max_pages = max_pages;
 	client->is_declared_writer = false;
 	client->forgets_rowid = false;
+	client->has_lost_transaction = false;
 	sqlite3_progress_handler(db, PROGRESS_STEPS, must_end, client);
 	sqlite3_commit_hook(db, before_commit, client);
 	sqlite3_rollback_hook(db, forget_rowid, client);

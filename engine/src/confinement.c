@@ -49,10 +49,13 @@ static bool is_allowed(const struct client *client, int action, const char *firs
 static int authorize(void *data, int action, const char *first, const char *second, const char *schema, const char *view)
 {
 	(void)schema, (void)view;
-	const struct client *client = data;
+	struct client *client = data;
 
 	if (client->runs_own_sql) {
 		return SQLITE_OK;
+	}
+	if (action == SQLITE_TRANSACTION || action == SQLITE_SAVEPOINT) {
+		client->has_lost_transaction = false;
 	}
 	/* Clients switch it off for the sake of older leaders. */
 	if (action == SQLITE_PRAGMA && sqlite3_stricmp(first, "cache_spill") == 0) {

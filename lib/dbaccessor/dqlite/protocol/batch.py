@@ -54,8 +54,9 @@ async def run_all(
         elif CHECK_FUNCTION in guard.message:
             raise errors.Refused(guard.message, code=guard.code)
         elif guard.message != VIOLATED:
-            is_unguarded = not isinstance(outcomes[at], Result)
-            outcomes[at] = outcomes[at] if is_unguarded else errors.NotReady(guard.message, code=guard.code)
+            is_unguarded = True  # The guard's own failure may have ended the transaction.
+            if isinstance(outcomes[at], Result):
+                outcomes[at] = errors.NotReady(guard.message, code=guard.code)
         elif not is_violated and isinstance(outcomes[at], Result):  # The later guards report the same violation.
             outcomes[at] = errors.ConstraintFailed(VIOLATED)
             is_violated = True

@@ -3,6 +3,7 @@
 import contextlib
 import select
 import threading
+import time
 
 import pytest
 
@@ -70,6 +71,37 @@ def test_a_statement_that_needs_too_much_memory_fails_and_rolls_its_transaction_
     assert "limit of 32 MiB" in failure.message
     assert "no transaction" in link.execute("COMMIT").message
     assert link.query(f"SELECT count(*), length(randomblob({24 * MIB})) FROM t") == [(0, 24 * MIB)]
+
+
+def test_a_write_that_was_sent_behind_a_refused_statement_does_not_commit_by_itself(connect):
+    link = connect()
+    link.run("CREATE TABLE t (n); BEGIN")
+    assert link.query(f"SELECT randomblob({40 * MIB})").code == NO_MEMORY
+
+    assert "rolled the transaction back" in link.execute("INSERT INTO t VALUES (1)").message
+    link.run("BEGIN; INSERT INTO t VALUES (2); COMMIT; INSERT INTO t VALUES (3)")
+    assert link.query("SELECT n FROM t") == [(2,), (3,)]
+
+
+@pytest.mark.long
+def test_an_ended_read_releases_the_log_although_its_client_reads_nothing(connect):
+    guards = native.load().guards
+    writer, reader = connect(), connect()
+    writer.run("CREATE TABLE t AS SELECT 1 AS b")
+    reader.start_query(f"{NUMBERS} SELECT i FROM t, c")
+    reader.receive()
+    writer.run(f"INSERT INTO t VALUES (zeroblob({5 * MIB}))")
+    guards.long_reads(1000)
+    (read,) = guards.long_reads(1000)
+    deadline = time.monotonic() + DEADLINE_SECONDS
+    while any(client.is_running for client in guards.clients()):  # Until the socket is full.
+        assert time.monotonic() < deadline
+
+    guards.end_read(read.token)
+
+    while guards.longest_log_frames() >= 1000:
+        assert time.monotonic() < deadline
+        writer.run("UPDATE t SET b = b + 1 WHERE rowid = 1")
 
 
 def test_a_request_that_is_larger_than_the_limit_fails_and_keeps_the_connection(connect):

@@ -111,12 +111,16 @@ def test_an_endless_statement_ends_when_its_client_leaves(connect, sql):
             link.receive()
 
 
-def test_a_client_that_leaves_within_a_result_keeps_no_lock(connect):
+def test_a_client_that_leaves_within_a_result_keeps_no_lock_and_commits_nothing(connect):
     with connect() as link:
         link.run("CREATE TABLE t (n)")
-        link.start_query(f"{NUMBERS} INSERT INTO t SELECT i FROM c LIMIT 200000 RETURNING n")
+        link.start_query(f"{NUMBERS} INSERT INTO t SELECT i FROM c LIMIT 30000 RETURNING zeroblob(1000)")
 
         assert not link.receive().done
+    other = connect()
+    write_when_free(other)
+
+    assert other.query("SELECT count(*) FROM t") == [(0,)]
 
 
 def test_a_statement_that_takes_long_to_compile_delays_no_other_client(connect):
