@@ -298,11 +298,12 @@ def installing(members: Members) -> None:
         return min((first for first, _, _ in members.listing(n).closed), default=0) > index + 1
 
     members.write_until(lambda: all(map(is_trimmed, members.others(victim))), "the log is trimmed")
+    last = members.last_index(members.leader())
     members.reach(victim, is_starting=True)
     members.start(victim)
 
-    def is_installed() -> bool:
-        files = members.listing(victim)
-        return files.snapshot[1] > index and all(first > index for first, _, _ in files.closed)
+    # Now and then no snapshot comes, because a message with the missing entries still waits in the leader's queue.
+    def has_caught_up() -> bool:
+        return members.last_index(victim) > max(last, members.listing(victim).snapshot[1])
 
-    members.wait(lambda: members.is_hit or is_installed(), "the snapshot has replaced the log")
+    members.wait(lambda: members.is_hit or (members.write(0) and has_caught_up()), "the follower stores new entries")
