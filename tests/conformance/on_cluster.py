@@ -36,7 +36,7 @@ _unused = []
 def connect(database, *arguments, **keywords):
     if sys._getframe(1).f_globals["__name__"].startswith("dbaccessor."):
         return _standard_connect(database, *arguments, **keywords)
-    path, is_read_only = files.parse(database)
+    path, is_read_only, _ = files.parse(database)
     key = path or (database if "cache=shared" in str(database) else object())
     if path and not path.exists():
         _names.pop(key, None)

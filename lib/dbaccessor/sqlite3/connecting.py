@@ -6,14 +6,18 @@ import os
 import sqlite3
 from typing import Any, Final
 
-from dbaccessor.dbapi import connecting, exceptions, stand_in
+from dbaccessor import errors
+from dbaccessor.dbapi import connecting, exceptions, rewriting, stand_in
 from dbaccessor.dbapi.connection import LEGACY_TRANSACTION_CONTROL
-from dbaccessor.dbapi.stand_in import subclasses
+from dbaccessor.dbapi.stand_in import failures, subclasses
 from dbaccessor.dbapi.transactions import Session
-from dbaccessor.sql import statements
+from dbaccessor.sql import internal_tables, statements
+from dbaccessor.sql.statements import Kind, Statement
 from dbaccessor.sqlite3 import files
+from dbaccessor.sqlite3.redirected_path import RedirectedPath
 
 _FACTORY_POSITION: Final = 4  # Among the arguments after `database`.
+_ANY_TABLE: Final = f"SELECT 1 FROM sqlite_schema WHERE name NOT IN ({internal_tables.NAMES}) LIMIT 1"
 _CLUSTER_ARGUMENTS: Final = frozenset({"directory", "address", "members", "tls"})
 
 
@@ -52,6 +56,7 @@ class Connection(stand_in.Connection, metaclass=_AlsoStandard):
             return self
 
         target = _target(database, cluster)
+        self._redirected = target.local
         arguments = target.arguments | cluster
         target.check_imported(lambda: connecting.connect(**arguments, like_sqlite3=True))
         connecting.connect(
@@ -64,8 +69,23 @@ class Connection(stand_in.Connection, metaclass=_AlsoStandard):
             check_same_thread=check_same_thread,
             autocommit=autocommit,
         )
-        if files.parse(database).is_read_only:
+        name = files.parse(database)
+        if name.is_read_only:
             self._transactions.settings.make_read_only()
+        if not target.local.note_connection(self._has_tables, creates=name.creates):
+            raise failures.translate(errors.Refused("unable to open database file", code=sqlite3.SQLITE_CANTOPEN))
+
+    def _has_tables(self) -> bool:
+        try:
+            return bool(self._query(_ANY_TABLE))
+        except exceptions.Error:  # A client connects even while the cluster is down. It may well have tables.
+            return True
+
+    def _read(self, sql: str) -> tuple[Statement, list[rewriting.Edit]]:
+        statement, edits = super()._read(sql)
+        if statement.kind is Kind.WRITE:
+            self._redirected.check_write(statement, self._query)
+        return statement, edits
 
 
 def connect(database: files.FileName = connecting.DEFAULT_DATABASE, *arguments: Any, **keywords: Any) -> Connection:
@@ -103,4 +123,4 @@ def _target(database: files.FileName, cluster: dict[str, Any]) -> files.Target:
             f"{name!r} cannot be the name of a replicated database: give a name such as 'main' or 'app.db', or send"
             " this file to the cluster with dbaccessor.sqlite3.redirect"
         )
-    return files.Target(path, {**cluster, "database": name})
+    return files.Target(path, {**cluster, "database": name}, RedirectedPath(path))

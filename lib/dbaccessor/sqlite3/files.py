@@ -13,6 +13,8 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 from dbaccessor.dbapi import exceptions
+from dbaccessor.sqlite3 import marker
+from dbaccessor.sqlite3.redirected_path import RedirectedPath
 
 FileName = str | bytes | os.PathLike[str] | os.PathLike[bytes]
 
@@ -24,6 +26,7 @@ class Name(NamedTuple):
 
     path: Path | None
     is_read_only: bool = False
+    creates: bool = True
 
 
 @dataclass(eq=False)
@@ -33,11 +36,13 @@ class Target:
     path: Path
     arguments: dict[str, Any]
     """The arguments of `dbaccessor.connect`."""
+    local: RedirectedPath
+    """It does nothing unless `redirect` has called its `begin`."""
     is_checked: bool = False
 
     def check_imported(self, connect: Callable[[], Any]) -> None:
         """Raise OperationalError if the program would start with an empty database, although its file has data."""
-        if not self.is_checked and _has_data(self.path) and not _lists_anything(connect()):
+        if not self.is_checked and _has_data(self.path) and not lists_anything(connect()):
             database = self.arguments["database"]
             directory = self.arguments.get("directory") or "DIRECTORY"
             dump = shlex.join(["sqlite3", str(self.path), ".dump"])
@@ -65,7 +70,8 @@ def parse(database: FileName) -> Name:
     if text in ("", ":memory:") or options.get("mode") == "memory" or options.get("vfs") == "memdb":
         return Name(None)
     is_immutable = options.get("immutable", "").lower() in ("1", "on", "true", "yes")
-    return Name(Path(os.path.realpath(text)), is_immutable or options.get("mode") == "ro")
+    mode = options.get("mode")
+    return Name(Path(os.path.realpath(text)), is_immutable or mode == "ro", mode not in ("ro", "rw"))
 
 
 def find(database: Any) -> Target | None:
@@ -85,14 +91,14 @@ def is_same(one: Path, other: Path) -> bool:
 
 
 def _has_data(path: Path) -> bool:
-    if not os.path.isfile(path):  # noqa: PTH113  # It never raises.
+    if not os.path.isfile(path) or not marker.has_other_content(path):  # noqa: PTH113  # It never raises.
         return False
     try:
-        return _lists_anything(sqlite3.connect(f"{path.as_uri()}?mode=ro", uri=True))
+        return lists_anything(sqlite3.connect(f"{path.as_uri()}?mode=ro", uri=True))
     except sqlite3.Error:  # A file that is locked or damaged may well have data.
         return True
 
 
-def _lists_anything(connection: sqlite3.Connection) -> bool:
+def lists_anything(connection: Any) -> bool:
     with contextlib.closing(connection):
         return bool(connection.execute(_ANY_OBJECT).fetchall())

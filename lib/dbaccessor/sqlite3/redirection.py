@@ -2,23 +2,37 @@
 
 from __future__ import annotations
 
+import atexit
+import contextlib
 import functools
 import inspect
+import logging
+import math
 import os
 import sqlite3
 import sys
 import threading
+import time
 import types
 from collections.abc import Callable, Mapping
 from typing import Any, Final
 
 from dbaccessor import errors
+from dbaccessor.client.sync import shield
+from dbaccessor.dbapi import connecting as dbapi_connecting
 from dbaccessor.dbapi import exceptions
 from dbaccessor.sql import statements
 from dbaccessor.sqlite3 import connecting, files
+from dbaccessor.sqlite3.redirected_path import RedirectedPath
 from dbaccessor.standalone import DEFAULT_DATABASE, settings
-from dbaccessor.standalone.settings import Location, Members
+from dbaccessor.standalone.program import clusters
+from dbaccessor.standalone.settings import Location, Members, Settings
 
+log = logging.getLogger(__name__)
+
+# How long `redirect` waits to learn whether a database has tables. A new cluster may lack its other members for longer.
+_ASK_SECONDS: Final = 5.0
+_MIN_ASK_SECONDS: Final = 0.5
 # The arguments of `dbaccessor.connect` that describe neither the cluster nor something that the library chooses.
 _CONNECTION_OPTIONS: Final = frozenset(
     {"foreign_keys", "start_seconds", "wait_seconds", "statement_seconds", "idle_seconds", "stale_seconds"}
@@ -39,6 +53,8 @@ class Redirection:
         """Let `sqlite3.connect` open the files again. Open connections stay on the cluster, and no data is copied."""
         with _lock:
             files.redirected[:] = [target for target in files.redirected if target not in self._targets]
+            for target in self._targets:
+                target.local.end()
             if _patches and not files.redirected:
                 original, replacement = _patches.pop()
                 _replace_in_modules(replacement, original)
@@ -62,8 +78,10 @@ def redirect(
     """Make `sqlite3.connect` return a connection to the replicated `database` whenever this process opens `file`.
 
     For several files, give a dict that maps each to the name of its database. All other files, and ":memory:", stay
-    with the standard module. The other arguments are those of `dbaccessor.connect`. The first connection starts the
-    member. It raises OperationalError if the file has data and the database has none.
+    with the standard module. The other arguments are those of `dbaccessor.connect`. This call starts the member.
+    The first connection raises OperationalError if the file has data and the database has none.
+
+    If the file is missing, a marker takes its place, so that a process without the redirection fails.
     """
     try:
         cluster_options = {name: options[name] for name in options.keys() - _CONNECTION_OPTIONS}
@@ -82,7 +100,47 @@ def redirect(
             _replace_in_modules(*_patches[0])
             _watch_for_bypasses()
         files.redirected.extend(targets)
+    member_since = _member_since(cluster)
+    _start_member(cluster)
+    deadline = time.monotonic() + min(_ASK_SECONDS, options.get("start_seconds", math.inf))
+    for target in targets:
+        target.local.begin(functools.partial(_has_tables, target, deadline), member_since)
     return Redirection(targets)
+
+
+def _start_member(cluster: Settings) -> None:
+    """Start the member without waiting for it. The other machines need its vote even if this one has no work."""
+    if cluster.address is not None:
+        try:
+            shield.run(lambda: clusters.get(cluster))
+        except errors.DbAccessorError as error:  # Each connection tries again, and raises the error.
+            log.error("%s", error)
+
+
+def _member_since(cluster: Settings) -> float | None:
+    """Return the time of the oldest file in the member's directory, infinity if it has none, None without a member."""
+    if cluster.directory is None:
+        return None
+    with contextlib.suppress(OSError):
+        if cluster.directory.exists():
+            return min((path.lstat().st_mtime for path in cluster.directory.iterdir()), default=math.inf)
+        return math.inf
+    return None
+
+
+def _has_tables(target: files.Target, deadline: float) -> bool | None:
+    seconds = max(_MIN_ASK_SECONDS, deadline - time.monotonic())
+    arguments: dict[str, Any] = dict(target.arguments, start_seconds=seconds, wait_seconds=seconds, stale_seconds=0)
+    try:
+        return files.lists_anything(dbapi_connecting.connect(**arguments, like_sqlite3=True))
+    except exceptions.Error:
+        return None
+
+
+@atexit.register
+def _check_files() -> None:
+    for target in tuple(files.redirected):
+        target.local.check_file()
 
 
 def _new_target(name: files.FileName, arguments: dict[str, Any], others: list[files.Target]) -> files.Target:
@@ -101,7 +159,7 @@ def _new_target(name: files.FileName, arguments: dict[str, Any], others: list[fi
             raise exceptions.ProgrammingError(
                 f"{path} and {other.path} would share the database {database}: give each its own `database`"
             )
-    return files.Target(path, arguments)
+    return files.Target(path, arguments, RedirectedPath(path))
 
 
 def _redirecting(original: Callable[..., sqlite3.Connection]) -> Callable[..., sqlite3.Connection]:

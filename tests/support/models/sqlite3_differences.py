@@ -102,7 +102,7 @@ def _file_with_table(sqlite3, place):
 
 def _look_for_file(sqlite3, place, **_):
     with _file_with_table(sqlite3, place) as file:
-        return os.access(file, os.F_OK)
+        return os.stat(file).st_size > 1024
 
 
 def _read_in_another_process(sqlite3, place, **_):

@@ -1,14 +1,21 @@
 """`redirect` sends the named files to the cluster, and nothing else."""
 
 import contextlib
+import os
 import sqlite3
+import subprocess
+import sys
 from pathlib import Path
 from sqlite3 import connect as imported_earlier
 
 import pytest
 
+import dbaccessor
 from dbaccessor import dbapi
-from dbaccessor.sqlite3 import redirect
+from dbaccessor.sqlite3 import redirect, redirection
+from dbaccessor.standalone import member_client
+
+SETUP = "DROP TABLE IF EXISTS spare; DROP TABLE IF EXISTS t; CREATE TABLE t (a)"
 
 
 @pytest.fixture(autouse=True)
@@ -24,6 +31,17 @@ def is_replicated(connection):
 def run(file, script):
     with contextlib.closing(sqlite3.connect(file, uri=True)) as db:
         db.executescript(script)
+
+
+def run_in_another_process(script):
+    """Return the error of a process that lacks the redirection, or "" if it succeeds."""
+    program = "import sqlite3, sys; sqlite3.connect('app.db').executescript(sys.argv[1])"
+    return subprocess.run([sys.executable, "-c", program, script], capture_output=True, text=True, timeout=30).stderr
+
+
+def fill(cluster):
+    with contextlib.closing(dbapi.connect(**cluster)) as db:
+        db.executescript("CREATE TABLE spare (a); CREATE TABLE t (a); INSERT INTO t VALUES (1)")
 
 
 def test_each_spelling_of_the_file_is_redirected(empty, tmp_path):
@@ -72,9 +90,121 @@ def test_undo_ends_only_its_own_redirection(empty):
     assert imported_earlier is original
 
 
+def test_the_file_of_a_new_database_exists_from_the_first_connection_until_undo(empty):
+    with redirect("app.db", **empty):
+        assert not Path("app.db").exists()
+        run("app.db", SETUP)
+        assert os.listdir() == ["app.db"]
+
+    assert os.listdir() == []
+    assert run_in_another_process(SETUP) == ""
+
+
+def test_the_file_exists_at_once_if_the_database_has_tables(empty):
+    fill(empty)
+
+    with redirect("folder/app.db", **empty):
+        assert Path("folder/app.db").exists()
+        run("folder/app.db", SETUP)  # The program has seen the file, so it means to drop its tables.
+
+
+@pytest.mark.parametrize("script", [SETUP, "PRAGMA journal_mode = WAL", f"PRAGMA journal_mode = OFF; {SETUP}"])
+def test_a_process_without_the_redirection_fails(empty, script):
+    with redirect("app.db", **empty):
+        assert "sqlite3.OperationalError" in run_in_another_process(script)
+        run("app.db", SETUP)
+        assert "call dbaccessor.sqlite3.redirect in this process too" in run_in_another_process(script)
+
+
+def test_an_empty_file_is_marked_and_is_empty_again_after_undo(empty):
+    Path("app.db").touch()
+
+    with redirect("app.db", **empty):
+        assert "only marks a database" in run_in_another_process(SETUP)
+
+    assert Path("app.db").read_bytes() == b""
+
+
+@pytest.mark.parametrize(("file", "remedy"), [("app.db", "; start it again"), ("plain/app.db", "create an empty file")])
+def test_a_program_that_has_found_no_file_cannot_drop_rows_before_it_writes_any(empty, file, remedy):
+    Path("plain").touch()  # Not even root can create a file below it.
+
+    with redirect(file, **empty), contextlib.ExitStack() as stack:
+        fill(empty)  # Another machine was quicker.
+        db = stack.enter_context(contextlib.closing(sqlite3.connect(file)))
+
+        with pytest.raises(sqlite3.OperationalError, match=f"the table t has rows.*{remedy}"):
+            db.executescript(SETUP)
+        assert db.execute("SELECT a FROM t").fetchall() == [(1,)]
+        db.executescript("CREATE TABLE new (a); INSERT INTO new SELECT a FROM t; DROP TABLE t")
+
+
+@pytest.mark.parametrize("journal_mode", ["DELETE", "WAL"])
+def test_a_real_file_stays_unchanged_and_a_write_to_it_is_reported(empty, caplog, journal_mode):
+    run("app.db", f"PRAGMA journal_mode = {journal_mode}; CREATE TABLE t (a)")
+    content = Path("app.db").read_bytes()
+    fill(empty)
+
+    with redirect("app.db", **empty), contextlib.closing(sqlite3.connect("app.db")) as db:
+        db.executescript("INSERT INTO t VALUES (2)")
+        assert (Path("app.db").read_bytes(), caplog.messages) == (content, [])
+        assert run_in_another_process("INSERT INTO t VALUES (3)") == ""
+        db.executescript("INSERT INTO t VALUES (4)")
+        assert "the cluster lacks those writes" in caplog.text
+
+    assert run_in_another_process("SELECT * FROM t") == ""
+
+
+def test_a_write_to_the_file_between_two_runs_is_reported(caplog):
+    Path("data").mkdir()
+    Path("data/lock").touch()
+    os.utime("data/lock", (0, 0))
+    run("app.db", "CREATE TABLE t (a)")
+
+    with redirect("app.db", "data"):
+        assert "the cluster lacks those writes" in caplog.text
+
+
+def test_redirect_starts_the_member_without_waiting_for_the_others():
+    members = [f"127.80.{os.getpid() % 250}.{n}" for n in (21, 22, 23)]
+    run("app.db", "CREATE TABLE t (a)")  # With a file, `redirect` has nothing to ask the cluster.
+
+    try:
+        with redirect("app.db", "data", members[0], members):
+            assert member_client.ask(Path("data")) is not None
+    finally:
+        dbaccessor.close_all()
+
+
+def test_a_marker_goes_when_the_member_starts_over(empty, monkeypatch):
+    monkeypatch.setattr(redirection, "_ASK_SECONDS", 60)
+    with redirect("app.db", **empty):
+        run("app.db", SETUP)
+        content = Path("app.db").read_bytes()
+    Path("app.db").write_bytes(content)
+
+    try:
+        with redirect("app.db", "data", f"127.80.{os.getpid() % 250}.24"):
+            assert not Path("app.db").exists()
+    finally:
+        dbaccessor.close_all()
+
+
+@pytest.mark.parametrize("mode", ["ro", "rw"])
+def test_a_uri_that_may_not_create_the_database_needs_one(empty, mode):
+    with redirect("app.db", **empty):
+        with pytest.raises(sqlite3.OperationalError, match="^unable to open database file$"):
+            sqlite3.connect(f"file:app.db?mode={mode}", uri=True)
+        assert not Path("app.db").exists()
+        run("app.db", "")
+        run(f"file:app.db?mode={mode}", "SELECT 1")
+
+
 def test_a_read_only_uri_refuses_writes(empty):
+    fill(empty)
+
     with redirect("app.db", **empty), pytest.raises(sqlite3.OperationalError, match="readonly database$"):
-        run("file:app.db?mode=ro", "PRAGMA query_only = OFF; CREATE TABLE t (a)")
+        run("file:app.db?mode=ro", "PRAGMA query_only = OFF; CREATE TABLE u (a)")
 
 
 def test_a_file_with_data_needs_an_import_while_the_cluster_has_none(empty):

@@ -45,4 +45,28 @@ CHANGES = (
         "lambda path: False",
         "tests/functional/dbaccessor/sqlite3/test_redirection.py::test_a_file_with_data_needs_an_import_while_the_cluster_has_none",
     ),
+    Change(
+        "a worker process commits to a local file at the redirected path",
+        "dbaccessor.sqlite3.marker:place",
+        "unblock",
+        "tests/functional/dbaccessor/sqlite3/test_redirection.py::test_a_process_without_the_redirection_fails",
+    ),
+    Change(
+        "a restarted program finds no file, and runs its first-time setup again",
+        "dbaccessor.sqlite3.redirection:_has_tables",
+        "lambda target, deadline: False",
+        "tests/functional/dbaccessor/sqlite3/test_redirection.py::test_the_file_exists_at_once_if_the_database_has_tables",
+    ),
+    Change(
+        "the first-time setup of a second machine drops the rows of the first",
+        "dbaccessor.sqlite3.redirected_path:RedirectedPath.check_write",
+        "lambda self, statement, query: None",
+        "tests/functional/dbaccessor/sqlite3/test_redirection.py::test_a_program_that_has_found_no_file_cannot_drop_rows_before_it_writes_any",
+    ),
+    Change(
+        "a machine is no member until its first request",
+        "dbaccessor.sqlite3.redirection:_start_member",
+        "lambda cluster: None",
+        "tests/functional/dbaccessor/sqlite3/test_redirection.py::test_redirect_starts_the_member_without_waiting_for_the_others",
+    ),
 )

@@ -1,0 +1,132 @@
+"""Keeps a redirected path from misleading its program, and warns of writes that go to the local file."""
+
+from __future__ import annotations
+
+import contextlib
+import logging
+import math
+import os
+from collections.abc import Callable, Iterator
+from pathlib import Path
+
+from dbaccessor.dbapi import exceptions
+from dbaccessor.sql import statements, tokens
+from dbaccessor.sql.rows import Rows
+from dbaccessor.sql.statements import Statement
+from dbaccessor.sqlite3 import marker
+
+log = logging.getLogger(__name__)
+
+_IS_TABLE = "SELECT 1 FROM sqlite_schema WHERE type = 'table' AND name = ? COLLATE NOCASE"
+
+
+class RedirectedPath:
+    """What one process knows about the path, from `begin` until `end`."""
+
+    def __init__(self, path: Path) -> None:
+        self._path = path
+        self._is_active = False
+        self._was_empty = marker.size(path) == 0 and not marker.is_blocked(path)
+        self._has_existed = False
+        self._has_warned_of_marker = False
+        # Whether the program has found no file although the database has tables, and has changed no row since.
+        self._is_misled = False
+        self._stamp = _stamp(path)
+
+    def begin(self, has_tables: Callable[[], bool | None], member_since: float | None) -> None:
+        """Let the file exist if the database has tables. `has_tables` returns None if the cluster does not answer.
+
+        `member_since` is the time at which this machine's member was created, infinity for a new one, None without one.
+        """
+        self._is_active = True
+        path = self._path
+        with self._changing():
+            if marker.has_other_content(path):
+                marker.unblock(path)
+                if member_since is not None and path.stat().st_mtime > member_since:
+                    self._warn_of_write()
+            elif self._was_empty:
+                marker.place(path)
+            elif marker.is_marker(path):
+                # The user has deleted the member's directory, perhaps in order to start over.
+                if member_since == math.inf and has_tables() is False:
+                    marker.block(path)
+            elif has_tables():
+                marker.place(path)
+            elif path.parent.is_dir() and not marker.is_marker(path):  # Another process may have connected meanwhile.
+                marker.block(path)
+        self._has_existed = self._was_empty or bool(marker.size(path))
+
+    def note_connection(self, has_tables: Callable[[], bool], *, creates: bool) -> bool:
+        """Place the marker, as sqlite3 would create the file. Return False if the database does not exist."""
+        self.check_file()
+        if not self._is_active:
+            return True
+        if not self._has_existed:  # Even if another process has created the file, the program may have looked earlier.
+            self._is_misled = has_tables()
+            if not (creates or self._is_misled or marker.size(self._path) is not None):
+                return False
+        with self._changing():
+            marker.place(self._path)
+        self._has_existed |= marker.size(self._path) is not None
+        return True
+
+    def check_write(self, statement: Statement, query: Callable[..., Rows]) -> None:
+        """Raise OperationalError if a first-time setup would drop the rows of another machine or of an earlier run."""
+        self.check_file()
+        self._is_misled &= not statement.counts_rows
+        table = statements.dropped_table(statement.sql) if self._is_misled else None
+        if table and query(_IS_TABLE, table) and query(f"SELECT 1 FROM main.{tokens.quoted(table)} LIMIT 1"):
+            remedy = "start it again" if marker.size(self._path) else "create an empty file there, and start it again"
+            raise exceptions.OperationalError(
+                f"the table {table} has rows on the cluster, and was not dropped: {self._path} was missing, so the"
+                f" program may take its database for a new one; {remedy}"
+            )
+
+    def check_file(self) -> None:
+        """Warn if a local database at the path has changed since the last call."""
+        if self._is_active and (stamp := _stamp(self._path)) != self._stamp:
+            self._stamp = stamp
+            if marker.has_other_content(self._path):
+                self._warn_of_write()
+
+    def end(self) -> None:
+        if self._is_active:
+            self.check_file()
+            self._is_active = False
+            try:
+                marker.remove(self._path, keeps_empty_file=self._was_empty)
+            except OSError as error:
+                log.warning("the marker %s cannot be removed: %s; delete it to use a local file", self._path, error)
+
+    def _warn_of_write(self) -> None:
+        log.warning(
+            "%s is redirected, but the local file has been written, and the cluster lacks those writes: call"
+            " dbaccessor.sqlite3.redirect in each process, and move the file away so that other processes fail",
+            self._path,
+        )
+
+    @contextlib.contextmanager
+    def _changing(self) -> Iterator[None]:
+        """A folder may be read-only. SQLite cannot create a local database there either."""
+        try:
+            yield
+        except OSError as error:
+            if marker.size(self._path) is None and not self._has_warned_of_marker:
+                self._has_warned_of_marker = True
+                log.warning(
+                    "%s cannot be created (%s), so the program cannot see that its database exists: create an empty"
+                    " file there once the database has its tables",
+                    self._path,
+                    error.strerror,
+                )
+
+
+def _stamp(path: Path) -> list[tuple[int, int]]:
+    """Return a value that changes with each write to a database. A reader may create an empty write-ahead log."""
+    stamps = []
+    for name in (path, f"{path}-wal"):
+        with contextlib.suppress(OSError):
+            status = os.stat(name)  # noqa: PTH116
+            stamps += [(status.st_size, status.st_mtime_ns)] if status.st_size else []
+    return stamps
