@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-import atexit
 import contextlib
 import os
+import sys
 import threading
 import time
 from dataclasses import dataclass, field
@@ -14,7 +14,7 @@ from dbaccessor.client.local_reads.reader import LocalReader
 from dbaccessor.client.sync.client import Client
 from dbaccessor.standalone import member_client
 from dbaccessor.standalone.messages import Afterwards
-from dbaccessor.standalone.program import creation, shutdown_policy
+from dbaccessor.standalone.program import creation, exiting, shutdown_policy
 from dbaccessor.standalone.program.supervisor import Supervisor
 from dbaccessor.standalone.settings import Settings, check_database
 from dbaccessor.standalone.wait_warnings import WaitWarnings
@@ -113,6 +113,8 @@ def _this_process() -> _Process:
 
 def get(settings: Settings) -> Cluster:
     """Return this process's Cluster for these settings. The first call starts it. Raises Refused."""
+    if sys.is_finalizing():  # The client's threads would never run.
+        raise errors.Refused("the interpreter is ending: store your last rows earlier, in a function of `atexit`")
     process = _this_process()
     with process.lock:
         if settings not in process.clusters:
@@ -138,4 +140,11 @@ def _close_all(afterwards: Afterwards) -> None:
             cluster.close(afterwards)
 
 
-atexit.register(lambda: _close_all(shutdown_policy.afterwards()))
+def _leave_at_exit() -> None:
+    try:
+        exiting.finalize_database_users()
+    finally:
+        _close_all(shutdown_policy.afterwards())
+
+
+exiting.call_last(_leave_at_exit)

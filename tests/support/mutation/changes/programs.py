@@ -69,4 +69,16 @@ CHANGES = (
         "lambda cluster: None",
         "tests/functional/dbaccessor/sqlite3/test_redirection.py::test_redirect_starts_the_member_without_waiting_for_the_others",
     ),
+    Change(
+        "the client closes before earlier functions of atexit, and before logging flushes",
+        "dbaccessor.standalone.program.exiting:call_last",
+        "atexit.register",
+        "tests/functional/dbaccessor/standalone/test_exiting.py::test_each_write_during_the_exit_is_stored_once",
+    ),
+    Change(
+        "a commit in __del__ comes after the client has closed",
+        "dbaccessor.standalone.program.exiting:finalize_database_users",
+        "lambda: None",
+        "tests/functional/dbaccessor/standalone/test_exiting.py::test_each_write_during_the_exit_is_stored_once",
+    ),
 )

@@ -1,0 +1,112 @@
+"""Lets a program store its last rows while it exits: in functions of `atexit`, in `logging`, and in `__del__`.
+
+The interpreter calls most finalizers only after it has stopped all other threads, and some after it has emptied the
+modules. No client can work then. So the finalizers that may use a database run earlier, right after `atexit`.
+"""
+
+from __future__ import annotations
+
+import atexit
+import ctypes
+import gc
+import sys
+import types
+from collections.abc import Callable, Iterable
+from typing import Final
+
+_DATABASE_PACKAGES: Final = ("dbaccessor", "sqlite3")
+# A shelf writes its cache in `__del__`, and its file may be redirected. Other standard modules store nothing.
+_STANDARD: Final = sys.stdlib_module_names - {"shelve"}
+# These bound the search from one object. A larger container holds a program's data, and not its connection.
+_MAX_DISTANCE: Final = 12
+_MAX_REFERENCES: Final = 1000
+
+
+def call_last(work: Callable[[], None]) -> None:
+    """Call `work` after all functions of `atexit`, also after those that were registered earlier."""
+    atexit.register(_LastCall(work).arm)
+
+
+class _LastCall:
+    """`atexit` lets go of its functions when it has called them all. Threads still run then."""
+
+    def __init__(self, work: Callable[[], None]) -> None:
+        self._work = work
+        self._is_armed = False
+
+    def arm(self) -> None:
+        self._is_armed = True
+
+    def __del__(self) -> None:
+        if self._is_armed:
+            self._work()
+
+
+def finalize_database_users() -> None:
+    """Call `__del__` of the objects that can reach a database. The interpreter does not call it a second time."""
+    objects = gc.get_objects()
+    kinds = {id(kind): kind for kind in map(type, objects)}  # A metaclass may have its own idea of equality.
+    with_finalizer = {key for key, kind in kinds.items() if _has_own_finalizer(kind)}
+    candidates = [each for each in objects if id(type(each)) in with_finalizer] if with_finalizer else []
+    distances: dict[int, int] = {}
+    fruitless: set[int] = set()
+    for each in candidates:
+        if id(type(each)) not in distances and (distance := _distance_to_database(each, fruitless)) is not None:
+            distances[id(type(each))] = distance
+    users = [each for each in candidates if id(type(each)) in distances]
+    # An owner comes first, because it may write through an object whose finalizer closes the connection.
+    for user in sorted(users, key=lambda user: -distances[id(type(user))]):
+        ctypes.pythonapi.PyObject_CallFinalizer(ctypes.py_object(user))
+
+
+def _has_own_finalizer(kind: type) -> bool:
+    """Return whether the program or one of its libraries has defined `__del__`."""
+    for base in kind.__mro__:
+        if (finalizer := vars(base).get("__del__")) is not None:
+            is_python = isinstance(finalizer, types.FunctionType)
+            return is_python and _package_of(base) not in _STANDARD and _package_of(base) not in _DATABASE_PACKAGES
+    return False
+
+
+def _distance_to_database(start: object, fruitless: set[int]) -> int | None:
+    """Return the number of references from `start` to code of a database. A failed search adds to `fruitless`."""
+    seen = {id(start)}
+    level = [start]
+    for distance in range(_MAX_DISTANCE):
+        further = []
+        for each in level:
+            if (package := _package_of(each)) in _DATABASE_PACKAGES:
+                return distance
+            for found in () if package in _STANDARD else _used_by(each):
+                if id(found) not in seen and id(found) not in fruitless and gc.is_tracked(found):
+                    seen.add(id(found))
+                    further.append(found)
+        level = further
+    fruitless |= seen
+    return None
+
+
+def _used_by(value: object) -> Iterable[object]:
+    """Return what an object refers to. Of a module, a function uses only the names in its code."""
+    if type(value) is types.FunctionType:
+        names = value.__code__.co_names
+        named = [value.__globals__[name] for name in names if name in value.__globals__]
+        modules = [vars(each) for each in named if type(each) is types.ModuleType]
+        modules += [vars(each) for name in names if type(each := sys.modules.get(name)) is types.ModuleType]
+        return [*named, *(module[name] for module in modules for name in names if name in module), value.__closure__]
+    references = [] if type(value) is types.ModuleType else gc.get_referents(value)
+    return references if len(references) <= _MAX_REFERENCES else ()
+
+
+def _package_of(value: object) -> str:
+    """Return the package of a module, a class or a function, and "" for any other object. This runs no foreign code."""
+    name: object = ""
+    if type(value) is types.ModuleType:
+        name = vars(value).get("__name__")
+    elif type(value) is types.FunctionType:
+        name = value.__globals__.get("__name__")
+    elif issubclass(type(value), type):
+        name = type.__getattribute__(value, "__dict__").get("__module__", "builtins")
+    elif type(value) is types.FrameType:
+        name = "builtins"  # A frame refers to whole modules.
+    return name.partition(".")[0] if isinstance(name, str) else ""

@@ -1,0 +1,78 @@
+"""A program's last writes are stored, as they would be in a file."""
+
+import contextlib
+import os
+import subprocess
+import sys
+from pathlib import Path
+
+import dbaccessor
+from plugins import member_processes
+
+LIBRARY = str(Path(dbaccessor.__file__).parents[1])
+LAST_WRITES = """
+import atexit, logging.handlers, sqlite3, sys, weakref
+
+def store(what):
+    with sqlite3.connect("app.db") as db:
+        db.execute("INSERT INTO last VALUES (?)", (what,))
+    db.close()
+
+atexit.register(store, "atexit")
+weakref.finalize(store, store, "weakref")
+
+class Table(logging.Handler):
+    def emit(self, record):
+        with closing.db:
+            closing.db.execute("INSERT INTO last VALUES (?)", (record.getMessage(),))
+
+logging.getLogger("shop").addHandler(logging.handlers.MemoryHandler(9, target=Table()))
+logging.getLogger("shop").warning("buffered log")
+
+import dbaccessor.sqlite3
+dbaccessor.sqlite3.redirect("app.db", "data", sys.argv[1])
+
+class Closing:
+    def __init__(self):
+        self.db = sqlite3.connect("app.db")
+    def __del__(self):
+        self.db.close()
+
+class Owner:
+    def __del__(self):
+        self.closing.db.execute("INSERT INTO last VALUES ('owner')")
+        self.closing.db.commit()
+
+class Connecting:
+    def __del__(self):
+        store("new connection")
+
+class Unrelated:
+    def __del__(self, is_finalizing=sys.is_finalizing, write=__import__("os").write):
+        if not is_finalizing():
+            write(2, b"an object without a database was finalized early")
+
+closing = Closing()
+closing.db.execute("CREATE TABLE last (what)")
+owner = Owner()
+owner.closing = closing
+owner.cycle = owner
+others = Connecting(), Unrelated()
+"""
+
+
+def stored_by(program, folder):
+    """Run a program that starts its own member. Return its error output, and the rows that it has stored."""
+    address = f"127.80.{os.getpid() % 250}.31"
+    line = [*member_processes.SHELL, sys.executable, "-c", program, address]
+    environment = {**os.environ, "PYTHONPATH": LIBRARY}
+    done = subprocess.run(line, cwd=folder, env=environment, capture_output=True, text=True, timeout=50, check=True)
+    try:
+        with contextlib.closing(dbaccessor.connect(folder / "data", address)) as db:
+            return done.stderr, sorted(what for (what,) in db.execute("SELECT what FROM last"))
+    finally:
+        dbaccessor.close_all()
+
+
+def test_each_write_during_the_exit_is_stored_once(tmp_path):
+    assert stored_by(LAST_WRITES, tmp_path) == ("", ["atexit", "buffered log", "new connection", "owner", "weakref"])
