@@ -22,7 +22,7 @@ from dbaccessor.client.aio.namespaces import CONTROLLER
 from dbaccessor.client.local_reads import library, queries, shared_state
 from dbaccessor.client.local_reads.queries import CopyConnection, Definitions
 from dbaccessor.client.local_reads.replica_client import ReplicaClient
-from dbaccessor.client.sync import loop_thread
+from dbaccessor.client.sync import background_logs, loop_thread
 from dbaccessor.client.sync.client import Client
 from dbaccessor.client.sync.session import Limits, Session
 from dbaccessor.dqlite import udf_loader
@@ -187,6 +187,7 @@ class LocalReader:
             if idle.key[0].is_closed or len(self._idle) > _MAX_IDLE:
                 self._idle.pop(0 if idle.key[0].is_closed else -1).connection.close()
 
+    @background_logs.deferred()
     def _attend(self) -> None:
         """Attach when a read has missed the copy. Let go of a withdrawn copy, whose files still take their room."""
         pause = _PAUSE_SECONDS

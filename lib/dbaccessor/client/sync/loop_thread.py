@@ -13,6 +13,8 @@ import threading
 from concurrent.futures import Future
 from typing import TypeVar
 
+from dbaccessor.client.sync import background_logs
+
 _T = TypeVar("_T")
 
 
@@ -32,6 +34,7 @@ class LoopThread:
         self.loop.call_soon_threadsafe(self.loop.stop)
         result(self._ended)
 
+    @background_logs.deferred()
     def _run(self, made: Future[asyncio.AbstractEventLoop]) -> None:
         try:
             loop = asyncio.new_event_loop()  # gevent's sockets belong to the thread that has made them.

@@ -12,6 +12,7 @@ import threading
 from collections.abc import Callable
 from typing import TypeVar
 
+from dbaccessor.client.sync import background_logs
 from dbaccessor.support import interruptions
 
 _T = TypeVar("_T")
@@ -22,7 +23,7 @@ def start(work: Callable[[], None]) -> bool:
     if sys.is_finalizing():  # Python 3.11 would start the thread, and never let it run.
         return False
     try:
-        _thread.start_new_thread(work, ())
+        _thread.start_new_thread(background_logs.deferred()(work), ())
     except RuntimeError as error:
         interruptions.pass_on(error)
         return False

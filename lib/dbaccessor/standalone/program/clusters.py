@@ -11,6 +11,7 @@ from dataclasses import dataclass, field
 
 from dbaccessor import errors
 from dbaccessor.client.local_reads.reader import LocalReader
+from dbaccessor.client.sync import background_logs
 from dbaccessor.client.sync.client import Client
 from dbaccessor.standalone import member_client
 from dbaccessor.standalone.messages import Afterwards
@@ -21,12 +22,14 @@ from dbaccessor.standalone.wait_warnings import WaitWarnings
 from dbaccessor.status import in_member_words
 
 _PAUSE_SECONDS = 0.05
+_LOG_SECONDS = 2.0
 
 
 class Cluster:
     """This process's client of one cluster. It may also have a member's supervisor and a local reader."""
 
     def __init__(self, settings: Settings) -> None:
+        background_logs.watch_loggers()
         connector = settings.connector()
         self.settings = settings
         supervisor = Supervisor(settings, settings.directory) if settings.directory and settings.address else None
@@ -135,9 +138,11 @@ def close_all() -> None:
 
 
 def _close_all(afterwards: Afterwards) -> None:
+    background_logs.flush(_LOG_SECONDS)  # A handler may need the database.
     for cluster in list(_this_process().clusters.values()):
         with contextlib.suppress(errors.DbAccessorError):
             cluster.close(afterwards)
+    background_logs.flush(_LOG_SECONDS)
 
 
 def _leave_at_exit() -> None:

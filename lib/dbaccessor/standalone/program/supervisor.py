@@ -17,7 +17,7 @@ from pathlib import Path
 from typing import Final
 
 from dbaccessor import __version__, errors
-from dbaccessor.client.sync import loop_thread
+from dbaccessor.client.sync import background_logs, loop_thread
 from dbaccessor.dqlite import udf_loader
 from dbaccessor.standalone import member_client, sockets
 from dbaccessor.standalone.member_client import ask as ask
@@ -115,6 +115,7 @@ class Supervisor:
                 stream.close()
         return None if self._member_pid is None else stream
 
+    @background_logs.deferred()
     def _supervise(self) -> None:
         pause = _PAUSE_SECONDS
         while True:
@@ -193,8 +194,7 @@ def stop_if_unused(state_dir: Path) -> None:
 
 
 def _relay(name: str, level: int, text: str) -> None:
-    with contextlib.suppress(Exception):  # A filter or handler of the program must not end this thread.
-        logging.getLogger(name).log(level, "%s", text)
+    background_logs.watch(logging.getLogger(name)).log(level, "%s", text)
 
 
 class _Forks:

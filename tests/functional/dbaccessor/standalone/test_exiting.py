@@ -1,4 +1,4 @@
-"""A program's last writes are stored, as they would be in a file."""
+"""A program's last writes are stored, as they would be in a file. Its log handlers may use the database."""
 
 import contextlib
 import os
@@ -59,6 +59,21 @@ owner.closing = closing
 owner.cycle = owner
 others = Connecting(), Unrelated()
 """
+ROOT_HANDLER = """
+import logging, sys
+import dbaccessor
+
+class Table(logging.Handler):
+    db = None
+    def emit(self, record):
+        if self.db is None:
+            self.db = dbaccessor.connect("data", sys.argv[1], autocommit=True)
+            self.db.execute("CREATE TABLE last (what)")
+        self.db.execute("INSERT INTO last VALUES (?)", (record.name,))
+
+logging.basicConfig(level=logging.DEBUG, handlers=[Table()])
+logging.getLogger("shop").info("first")
+"""
 
 
 def stored_by(program, folder):
@@ -76,3 +91,10 @@ def stored_by(program, folder):
 
 def test_each_write_during_the_exit_is_stored_once(tmp_path):
     assert stored_by(LAST_WRITES, tmp_path) == ("", ["atexit", "buffered log", "new connection", "owner", "weakref"])
+
+
+def test_a_root_log_handler_can_make_the_first_connection(tmp_path):
+    errors, names = stored_by(ROOT_HANDLER, tmp_path)
+
+    assert errors == ""
+    assert {"shop", "asyncio"} <= set(names)
