@@ -55,7 +55,8 @@ class Counters:
         self.changes = result.rows_affected
         if statement.verb not in ("INSERT", "REPLACE") or not result.rows_affected:
             return
-        self.inserted = result
+        if statement.inserts or result._rowid.value != 0:
+            self.inserted = result
         if result._rowid.value != 0:
             self.last_rowid = LastRowid(result)
             transaction.has_inserted = True

@@ -163,6 +163,7 @@ class Transactions:
     def run(self, statement: Statement, values: tuple[Value, ...]) -> Result:
         """Run a statement in the open transaction, or else by itself."""
         transaction = self._session.transaction
+        statement = statement.with_rowid if statement.is_upsert else statement
         if statement.kind is Kind.WRITE and self.settings.values["query_only"]:
             raise errors.Refused(_QUERY_ONLY, code=_READONLY)
         if statement.verb == "CREATE" and statement.temporary and not transaction.is_open:

@@ -19,6 +19,7 @@ CHANGES: Final = "CHANGES"
 # Sets the connection's last_insert_rowid() to its argument.
 FUNCTION: Final = "ha_controller_set_rowid"
 SET_ROWID: Final = f"SELECT {FUNCTION}(?) WHERE last_insert_rowid() = 0"
+CLEAR_ROWID: Final = f"SELECT {FUNCTION}(0)"
 CLEAR_CHANGES: Final = f"DELETE FROM {MARKS} WHERE 0"
 
 

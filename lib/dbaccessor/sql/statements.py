@@ -91,6 +91,10 @@ class Statement:
             return replace(self)
         return replace(self, wants_types=True, width=Width.EXCEEDS if self.width is Width.EXCEEDS else Width.UNKNOWN)
 
+    @property
+    def is_upsert(self) -> bool:
+        return self.verb in ("INSERT", "REPLACE") and not self.inserts
+
     @functools.cached_property
     def with_rowid(self) -> Statement:
         """Return the same upsert, whose result has the rowid of the transaction's last insert, or 0."""

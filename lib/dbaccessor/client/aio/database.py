@@ -215,6 +215,7 @@ class Database:
         deadline = self._writers.deadline(deadline_seconds)
         with Request(self._measured) as request:
             if self._writers.is_busy and not (statement := statements.read(sql)).called_counters:
+                statement = statement.with_rowid if statement.is_upsert else statement
                 call = Call(statement, statement.bind(params))
                 try:
                     result = await self._commit_queue.commit(call, self._route(False, deadline))
@@ -224,7 +225,7 @@ class Database:
                     request.attempt()
                     request.answered()
                     counters = self._counters.begin()
-                    counters.note(statement, result)
+                    result = counters.note(statement, result)
                     self._counters.keep(counters)
                     return result
             return await self._run(lambda tx: tx.execute(sql, params), request, deadline)

@@ -108,8 +108,13 @@ class Transaction:
 
     async def execute(self, sql: str, params: Parameters = ()) -> Result:
         """Run one statement that writes, or a savepoint's statement."""
+        return await self._execute(sql, params, wants_rowid=True)
+
+    async def _execute(self, sql: str, params: Parameters, *, wants_rowid: bool) -> Result:
+        """The rowid of an upsert may cost a further request."""
         async with self._lock:
             statement = self._check(sql, params)
+            statement = statement.with_rowid if wants_rowid and statement.is_upsert else statement
             if statement.kind is Kind.READ:
                 raise errors.Refused(f"run {statement.verb} with query()")
             if self._read_only and statement.kind is Kind.WRITE:
@@ -124,8 +129,7 @@ class Transaction:
             outcome = await self._work.run(call)
         if isinstance(outcome, errors.Refused):
             raise outcome
-        self._counters.note(call.statement, outcome)
-        return outcome
+        return self._counters.note(call.statement, outcome)
 
     def replay_if_lost(self) -> None:
         """From now on, replay the statements after a change of leader, as a block does: `fn` cannot be called again."""
@@ -135,7 +139,8 @@ class Transaction:
         """Run one statement once for each set of values. The result has the sum of the affected rows."""
         if statements.read(sql).returning:
             raise errors.Refused("executemany() returns no rows: run a statement with RETURNING with execute()")
-        return Result(None, sum([(await self.execute(sql, params)).rows_affected for params in many]))
+        counts = [(await self._execute(sql, params, wants_rowid=False)).rows_affected for params in many]
+        return Result(None, sum(counts))
 
     async def executescript(self, script: str) -> None:
         """Run several statements, and discard their rows. None runs unless all pass the client's checks."""

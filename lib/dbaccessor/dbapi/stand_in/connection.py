@@ -132,7 +132,7 @@ class Connection(Sqlite3Rules, sqlite3.Connection):  # type: ignore[misc]
         statement, edits = super()._read(sql)
         if statement.kind in (Kind.CONTROL, Kind.SAVEPOINT) and (problem := failures.syntax_problem(sql)):
             raise errors.Refused(problem, code=errors.ERROR)
-        return statement.with_rowid if statement.verb == "INSERT" and not statement.inserts else statement, edits
+        return statement, edits
 
     def _own_edits(self, sql: str) -> Iterable[rewriting.Edit]:
         return catalog.hide_internal_tables(sql) if catalog.MENTION.search(sql) else ()

@@ -76,6 +76,18 @@ CHANGES = (
         "tests/functional/dbaccessor/standalone/test_exiting.py::test_each_write_during_the_exit_is_stored_once",
     ),
     Change(
+        "an upsert that inserts a row reports no id",
+        "dbaccessor.sql.statements:Statement.is_upsert",
+        "False",
+        "tests/functional/dbaccessor/dbapi/test_upserts.py::test_lastrowid_after_an_upsert_is_that_of_sqlite3",
+    ),
+    Change(
+        "an upsert that only updates reports the id of an earlier statement's row",
+        "dbaccessor.client.aio.task_counters:_CLEAR_ROWID",
+        "statements.read('SELECT 1')",
+        "tests/functional/dbaccessor/dbapi/test_upserts.py::test_an_upsert_with_asyncio_has_an_id_only_if_it_inserts",
+    ),
+    Change(
         "a commit in __del__ comes after the client has closed",
         "dbaccessor.standalone.program.exiting:finalize_database_users",
         "lambda: None",

@@ -139,8 +139,7 @@ def test_rowids_and_counts_are_never_those_of_another_connection(db, connect):
 
     assert db.execute("SELECT total_changes()").scalar() == 1
     with db.transaction():
-        with pytest.raises(dbapi.NotSupportedError, match="use RETURNING"):
-            db.execute("SELECT last_insert_rowid()")
+        assert db.execute("SELECT last_insert_rowid()").scalar() == 5
         db.execute("INSERT INTO t VALUES (6, 'd') ON CONFLICT DO UPDATE SET id = id")
         assert db.execute("SELECT last_insert_rowid(), total_changes()").fetchall() == [(6, 2)]
 

@@ -1,0 +1,45 @@
+"""An upsert reports the id of the row that it has inserted, with each API."""
+
+import asyncio
+import contextlib
+import sqlite3
+
+import pytest
+
+import dbaccessor
+
+TABLES = "CREATE TABLE t (id INTEGER PRIMARY KEY, name UNIQUE, n); CREATE TABLE other (a)"
+UPSERT = "INSERT INTO t (name) VALUES (?) ON CONFLICT DO UPDATE SET n = 1"
+
+
+@pytest.mark.parametrize("isolation_level", ["", None])
+def test_lastrowid_after_an_upsert_is_that_of_sqlite3(empty, isolation_level):
+    def story(db):
+        with contextlib.closing(db):
+            db.executescript(TABLES)
+            for name in "aaba":
+                yield db.execute(UPSERT, (name,)).lastrowid
+            db.commit()
+            yield db.execute(UPSERT, ("a",)).lastrowid
+            yield db.execute("SELECT last_insert_rowid()").fetchone()[0]
+
+    wanted = list(story(sqlite3.connect(":memory:", isolation_level=isolation_level)))
+
+    assert list(story(dbaccessor.connect(**empty, isolation_level=isolation_level))) == wanted
+
+
+def test_an_upsert_with_asyncio_has_an_id_only_if_it_inserts(empty):
+    async def story():
+        async with await dbaccessor.connect_async(**empty) as database:
+            await database.executescript(TABLES)
+            async with database.transaction() as tx:
+                assert (await tx.execute("INSERT INTO other VALUES (0)")).last_insert_id == 1
+                assert [(await tx.execute(UPSERT, [name])).last_insert_id for name in "aaba"] == [1, None, 2, None]
+                assert (await tx.query("SELECT last_insert_rowid()")).scalar() == 2
+                assert (await tx.execute(f"{UPSERT} + last_insert_rowid()", ["a"])).last_insert_id is None
+            assert [(await database.execute(UPSERT, [name])).last_insert_id for name in "ca"] == [3, None]
+            together = await asyncio.gather(*(database.execute(UPSERT, [name]) for name in "daebfc"))
+            ids = dict((await database.read("SELECT name, id FROM t WHERE id > 3")).rows)
+            assert [result.last_insert_id for result in together] == [ids.get(name) for name in "daebfc"]
+
+    asyncio.run(story())
