@@ -410,8 +410,7 @@ class Connection(Extensions):
         edits: list[rewriting.Edit] = []
         if statement.verb == "VACUUM":
             raise errors.Refused(statements.NO_VACUUM)
-        if self._regexp_is_false_for_null:
-            edits += substitutes.regexp_without_null(sql)
+        edits += substitutes.regexp(sql, self._regexp) if self._regexp else ()
         is_case_sensitive = self._transactions.settings.values["case_sensitive_like"]
         if statement.verb not in ("CREATE", "ALTER"):
             transaction = self._session.transaction

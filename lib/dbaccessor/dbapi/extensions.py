@@ -9,7 +9,7 @@ import sqlite3
 from collections.abc import Callable
 from typing import Any, Final, NoReturn
 
-from dbaccessor.dbapi import exceptions, rewriting, substitutes, time_zones
+from dbaccessor.dbapi import exceptions, regexp_proof, rewriting, substitutes, time_zones
 from dbaccessor.dbapi.transactions import LocalQueries
 from dbaccessor.dqlite.protocol.results import Result
 from dbaccessor.sql import parameters, statements, wide_rows
@@ -77,7 +77,7 @@ class Extensions:
         self._local: LocalQueries | None = None
         self._defined: dict[tuple[str, str, tuple[int, ...]], Callable[[sqlite3.Connection], object]] = {}
         self._peewee_dates: set[str] = set()
-        self._regexp_is_false_for_null = False
+        self._regexp: regexp_proof.Search | None = None
         self._tracer: Callable[[str], object] | None = None
 
     def getlimit(self, category: int, /) -> int:
@@ -103,13 +103,14 @@ class Extensions:
     def create_function(self, name: str, narg: int, func: Any, *, deterministic: bool = False) -> None:
         """Only a local read can call the function. Programs define functions by habit, so only a call raises.
 
-        The member's own `regexp` stands in for one that behaves like `re.search`, and SQL for peewee's date functions.
+        The member's own `regexp` stands in for one that only calls `re.search`, and SQL for peewee's date functions.
         """
         if (name.upper(), narg) == (substitutes.REGEXP, 2):
-            for_null = substitutes.results_for_null(func) if substitutes.is_search(func) else []
-            self._regexp_is_false_for_null = for_null == [False, False]
-            if self._regexp_is_false_for_null or for_null == [None, None]:
-                func = None
+            search = regexp_proof.prove(func)
+            if func is not None and (search is None or any(search)):
+                self._refuse_if_in_schema(name)
+            self._regexp = search
+            func = None if search else func
         self._peewee_dates.discard(name.upper())
         if substitutes.is_of_peewee(name, func):
             self._peewee_dates.add(name.upper())

@@ -88,6 +88,18 @@ CHANGES = (
         "tests/functional/dbaccessor/dbapi/test_upserts.py::test_an_upsert_with_asyncio_has_an_id_only_if_it_inserts",
     ),
     Change(
+        "the member's regexp answers for a function that has other flags, or changes the text",
+        "dbaccessor.dbapi.regexp_proof:prove",
+        "lambda function: original(function) or Search(False, False)",
+        "tests/functional/dbaccessor/dbapi/like_sqlite3/test_functions.py::test_a_regexp_that_only_resembles_search_is_not_replaced",
+    ),
+    Change(
+        "a regexp that catches every exception passes for a plain search",
+        "dbaccessor.dbapi.regexp_proof:_Run.look",
+        "def changed(self):\n    raise _Looked",
+        "tests/unit/dbaccessor/test_regexp_proof.py::test_any_other_function_is_not_proven_and_has_no_effect",
+    ),
+    Change(
         "a commit in __del__ comes after the client has closed",
         "dbaccessor.standalone.program.exiting:finalize_database_users",
         "lambda: None",

@@ -22,6 +22,30 @@ def test_a_regexp_that_is_false_for_null_keeps_its_results(same):
     same(story)
 
 
+def test_a_regexp_that_takes_only_text_finds_no_number(same):
+    def story(db):
+        db.create_function("regexp", 2, lambda pattern, text: isinstance(text, str) and bool(re.search(pattern, text)))
+        db.execute("CREATE TABLE t (v)")
+        db.execute("INSERT INTO t VALUES ('1'), (1), (1.5), (x'31'), (NULL)")
+        columns = (
+            "v REGEXP '1', t.v NOT REGEXP '1', regexp('1', v), abs((v)) REGEXP '1', (v || '') REGEXP '1', ? REGEXP v"
+        )
+        cursor = db.execute(f"SELECT {columns} FROM t", [1])
+        yield cursor.fetchall()
+        yield cursor.description
+        yield db.execute("DELETE FROM t WHERE (v) REGEXP ?", ["1"]).rowcount
+
+    same(story)
+
+
+def test_a_regexp_with_other_answers_cannot_replace_the_one_in_the_schema(db):
+    db.execute("CREATE TABLE phone (number CHECK (number REGEXP '^[0-9]+$'))")
+    db.create_function("regexp", 2, lambda pattern, text: bool(re.search(pattern, text)))
+
+    with pytest.raises(dbapi.NotSupportedError, match="phone would keep using"):
+        db.create_function("regexp", 2, lambda pattern, text: bool(re.search(pattern, text.replace("-", ""))))
+
+
 def test_a_regexp_that_reads_null_as_text_is_not_replaced(db):
     db.create_function("regexp", 2, lambda pattern, text: bool(re.search(pattern, text or "")))
 
@@ -37,6 +61,8 @@ def test_a_regexp_that_reads_null_as_text_is_not_replaced(db):
         lambda pattern, text: bool(re.search(pattern, text.lower())),
         lambda pattern, text: bool(re.search(pattern, text.strip())),
         lambda pattern, text: bool(re.search(pattern, text, re.ASCII)),
+        lambda pattern, text: bool(re.search(pattern, text, re.VERBOSE)),
+        lambda pattern, text: bool(re.search(pattern, text.replace("-", ""))),
     ],
 )
 def test_a_regexp_that_only_resembles_search_is_not_replaced(db, regexp):

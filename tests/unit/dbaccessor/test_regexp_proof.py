@@ -1,0 +1,95 @@
+"""The member's `regexp` replaces a program's only if it gives the same answers for all values."""
+
+import functools
+import logging
+import re
+from re import search as imported_search
+
+import pytest
+from django.db.backends.sqlite3._functions import _sqlite_regexp as of_django
+
+from dbaccessor.dbapi.regexp_proof import Search, prove
+
+log = logging.getLogger(__name__)
+calls = []
+override = None
+
+
+@functools.lru_cache
+def compiled(pattern):
+    return re.compile(pattern)
+
+
+def with_import(pattern, text):
+    import re as own
+
+    return None if text is None else own.compile(pattern).search(text) is not None
+
+
+def with_handler(pattern, text):
+    try:
+        return bool(re.search(pattern, text))
+    except Exception as error:
+        log.warning("no match: %s", error)
+        return False
+
+
+def hiding_its_look(pattern, text):
+    try:
+        text = text.replace("-", "")
+    except BaseException:
+        pass
+    return bool(re.search(pattern, text))
+
+
+class Store:
+    def matches(self, pattern, text):
+        return 1 if re.search(pattern, text) else 0
+
+
+@pytest.mark.parametrize(
+    ("function", "is_false_for_null", "takes_only_text"),
+    [
+        (of_django, False, False),
+        (with_import, False, False),
+        (Store().matches, False, False),
+        (lambda p, t: re.search(p, t) is not None, False, False),
+        (lambda p, t, find=imported_search: int(bool(find(p, t, flags=0))), False, False),
+        (lambda p, t: compiled(p).search(t) is not None, False, False),
+        (lambda p, t: t is not None and bool(re.search(p, str(t))), True, False),
+        (lambda p, t: isinstance(t, str) and bool(re.search(p, t)), True, True),
+        (with_handler, True, True),
+    ],
+)
+def test_a_plain_search_is_proven(function, is_false_for_null, takes_only_text):
+    assert prove(function) == Search(is_false_for_null, takes_only_text)
+
+
+@pytest.mark.parametrize(
+    "function",
+    [
+        hiding_its_look,
+        re.search,
+        None,
+        lambda p, t: bool(re.search(p, t, re.VERBOSE)),
+        lambda p, t: bool(re.search(p, t, 64)),
+        lambda p, t: bool(re.search(p, t.replace("-", ""))),
+        lambda p, t: bool(re.search(f"(?x){p}", t)),
+        lambda p, t: bool(re.search(p, t[:1000])),
+        lambda p, t: bool(re.compile(p).search(t, 0, 1000)),
+        lambda p, t: bool(re.search(t, p)),
+        lambda p, t: bool(re.search(p, str(t))),
+        lambda p, t: not re.search(p, t),
+        lambda p, t: t in {"secret"} or bool(re.search(p, t)),
+        lambda p, t: t == "secret" or bool(re.search(p, t)),
+        lambda p, t: t is None or bool(re.search(p, t)),
+        lambda p, t: len(t) < 1000 and bool(re.search(p, t)),
+        lambda p, t: (found := re.search(p, t)) is not None and found.end() < 1000,
+        lambda p, t: bool(re.search(p, t)) if override is None else override,
+        lambda p, t: calls.append(t) or bool(re.search(p, t)),
+        lambda p, t: None if t is None else isinstance(t, str) and bool(re.search(p, t)),
+    ],
+)
+def test_any_other_function_is_not_proven_and_has_no_effect(function):
+    assert prove(function) is None
+    assert calls == []
