@@ -149,9 +149,9 @@ class Connection(Extensions):
     def isolation_level(self, level: str | None) -> None:
         if level is not None and not isinstance(level, str):
             raise TypeError("isolation_level must be str or None")
-        if level is not None and level.upper() not in _LEVELS:
+        if level is not None and str.upper(level) not in _LEVELS:
             raise ValueError("isolation_level string must be '', 'DEFERRED', 'IMMEDIATE', or 'EXCLUSIVE'")
-        self._level = level and level.upper()
+        self._level = level and str.upper(level)
         self._apply_isolation_level()
 
     def _apply_isolation_level(self) -> None:
@@ -169,7 +169,7 @@ class Connection(Extensions):
     @property
     def total_changes(self) -> int:
         """The rows that this connection's statements have changed, without those of triggers and foreign keys."""
-        self._check_open()
+        self._check_open(any_thread=True)
         return self._transactions.counters.total_changes
 
     @property
@@ -280,7 +280,7 @@ class Connection(Extensions):
                     self._transactions.wait_for(self._session.roll_back)
 
     def __enter__(self) -> Connection:
-        self._check_open()
+        self._check_open(any_thread=True)
         interruptions.guard(self, self._abandon)
         self._transactions.accept_failed_commit()
         return self
@@ -357,14 +357,15 @@ class Connection(Extensions):
         if self.in_transaction:
             self.commit()
 
-    def _check_open(self) -> None:
+    def _check_open(self, *, any_thread: bool = False) -> None:
         if self._pid != os.getpid():
             if not self._pid:
                 raise exceptions.ProgrammingError("Base Connection.__init__ not called.")
             raise exceptions.ProgrammingError("Cannot operate on a closed database: connect again after a fork.")
         if self._closed:
             raise exceptions.ProgrammingError("Cannot operate on a closed database.")
-        self._check_thread()
+        if not any_thread:
+            self._check_thread()
 
     def _check_thread(self) -> None:
         if self._thread is not None and self._thread != threading.get_ident():

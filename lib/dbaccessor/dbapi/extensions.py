@@ -40,7 +40,7 @@ _EXPORT: Final = "the database is not in this process; use `dbaccessor export`"
 
 def _unsupported(name: str, reason: str) -> Callable[..., NoReturn]:
     def refuse(self: Extensions, *_: object, **__: object) -> NoReturn:
-        self._check_open()
+        self._check_open(any_thread=name == "interrupt")
         raise exceptions.NotSupportedError(f"{name}() is not possible: {reason}")
 
     refuse.__doc__ = "Raises NotSupportedError."
@@ -133,12 +133,16 @@ class Extensions:
         self._refuse_if(authorizer_callback is not None, "an authorizer")
 
     def set_progress_handler(self, progress_handler: object, n: int) -> None:
-        self._refuse_if(progress_handler is not None, "a progress handler")
+        """Never call the handler. Programs set one to bound a query, which `statement_seconds` does too."""
+        self._check_open()
+        if progress_handler is not None:
+            _warn_of_progress_handler()
 
     def enable_load_extension(self, enable: bool, /) -> None:
-        self._refuse_if(enable, "an extension")
+        """Do nothing. `load_extension` itself is refused."""
+        self._check_open()
 
-    def _check_open(self) -> None:
+    def _check_open(self, *, any_thread: bool = False) -> None:
         raise NotImplementedError
 
     def _query(self, sql: str, *values: str) -> Rows:
@@ -193,6 +197,7 @@ class Extensions:
 
     def _define(self, method: str, name: str, implementation: object, *count: int, **options: bool) -> None:
         self._check_open()
+        name = str.__str__(name)  # A subclass may have its own `upper`.
         key = (method, name.upper(), count)
         self._defined.pop(key, None)
         if implementation is None:
@@ -211,6 +216,13 @@ class Extensions:
 
 def _define_nothing(connection: object) -> None:
     """With any definition, a local read raises its errors itself, instead of leaving the query to the leader."""
+
+
+@functools.cache
+def _warn_of_progress_handler() -> None:
+    log.warning(
+        "a progress handler is never called, because %s: to end long statements, set statement_seconds", _REMOTE
+    )
 
 
 @functools.lru_cache(256)

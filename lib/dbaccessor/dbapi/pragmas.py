@@ -131,7 +131,8 @@ def _tuning_number(name: str, text: str) -> int | None:
 
 
 def _value(name: str, text: str) -> int | str:
-    is_number = re.fullmatch(r"[-+]?[0-9]{1,10}", text)
+    is_number = re.fullmatch(r"([-+]?[0-9]{1,10})(\.[0-9]*)?", text)
+    text = is_number[1] if is_number else text  # SQLite ignores a fraction too.
     if name == "locking_mode":
         return text
     if name == "busy_timeout":

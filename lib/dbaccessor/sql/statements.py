@@ -323,13 +323,24 @@ def _check_pragma(tokens: Sequence[Token]) -> Kind:
 
 def _check_hidden_writes(tokens: Sequence[Token]) -> None:
     """Refuse tables and functions that write inside a SELECT: the node would not replicate such a write."""
-    for token, after in itertools.zip_longest(tokens, tokens[1:]):
+    for at, (token, after) in enumerate(itertools.zip_longest(tokens, tokens[1:])):
         if token.kind not in ("word", "quoted"):
             continue
-        if _PRAGMA_TABLE.fullmatch(token.text) or (
-            token.text.upper() in _FUNCTIONS and after is not None and after.text == "("
-        ):
+        is_call = token.text.upper() in _FUNCTIONS and after is not None and after.text == "("
+        if _PRAGMA_TABLE.fullmatch(token.text) or (is_call and not _is_table_name(tokens, at)):
             raise errors.Refused(f"{token.text.lower()} is not possible here; if it is only text, give it as a value")
+
+
+def _is_table_name(tokens: Sequence[Token], at: int) -> bool:
+    """Return whether SQLite's grammar allows no call of a function at this position."""
+    before = tokens[at - 1]
+    if before.is_word("ON"):
+        is_index = tokens[0].is_word("CREATE") and tokens[1].is_word("INDEX", "UNIQUE")
+        return is_index and not before.depth
+    return before.is_word("INTO", "TABLE", "VIEW", "EXISTS", "REFERENCES") or (before.kind, before.text) == (
+        "other",
+        ".",
+    )
 
 
 def _check_negations(values: Sequence[Value]) -> None:

@@ -111,6 +111,17 @@ def _read_in_another_process(sqlite3, place, **_):
         return subprocess.run([sys.executable, "-c", program], capture_output=True, timeout=60).returncode
 
 
+def _count_reports_of_failing_trace(db, sqlite3, **_):
+    with contextlib.ExitStack() as stack:
+        report = stack.enter_context(mock.patch.object(sys, "unraisablehook"))
+        stack.callback(sqlite3.enable_callback_tracebacks, False)
+        stack.callback(db.set_trace_callback, None)
+        sqlite3.enable_callback_tracebacks(True)
+        db.set_trace_callback(lambda _: 1 / 0)
+        db.execute("SELECT 1").fetchall()
+        return report.call_count
+
+
 _DELETE = "DELETE FROM tag"
 _VERSION = "db.execute('PRAGMA data_version').fetchall()"
 
@@ -121,6 +132,7 @@ DIFFERENCES = {
     "in-process-methods": Difference(_refused(r"\(\) is not possible"), ["db.blobopen('item', 'name', 1)"]),
     "no-file": Difference(_calls("look_for_file"), [_look_for_file]),
     "other-processes": Difference(_calls("another_process"), [_read_in_another_process]),
+    "callback-errors": Difference(_calls("failing_trace"), [_count_reports_of_failing_trace]),
     "attach": Difference(_refused("ATTACH"), _sql("ATTACH ':memory:' AS second")),
     "vacuum": Difference(_refused("VACUUM"), _sql("VACUUM INTO ':memory:'")),
     "temporary-objects": Difference(_refused("temporary"), _sql("CREATE TEMP TABLE t (a)")),

@@ -207,6 +207,7 @@ class _Callbacks:
 
     def _aggregate(self, topic: int, make: Callable[[], object], group: int, arguments: list[Value]) -> bytes:
         method = "__init__"
+        problem = "raised error"
         try:
             if group not in self.groups:
                 if topic == _FINALIZE:
@@ -214,10 +215,11 @@ class _Callbacks:
                 self.groups[group] = make()
             aggregate = self.groups.pop(group) if topic == _FINALIZE else self.groups[group]
             method = _METHODS[topic]
+            problem = problem if hasattr(aggregate, method) else "not defined"
             result = getattr(aggregate, method)(*arguments)
             return _encode(_plain(result) if topic in (_VALUE, _FINALIZE) else None)
         except Exception as error:
-            raise callbacks.failure_of(error, f"user-defined aggregate's '{method}' method raised error") from error
+            raise callbacks.failure_of(error, f"user-defined aggregate's '{method}' method {problem}") from error
 
 
 def _plain(value: Any) -> Value:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import functools
 import importlib
 import logging
@@ -82,7 +83,7 @@ class Connection(Sqlite3Rules, sqlite3.Connection):  # type: ignore[misc]
 
     def iterdump(self, **options: Any) -> Iterator[str]:  # type: ignore[override]
         """Return the database as SQL text. sqlite3 does that in Python, with ordinary queries."""
-        self._check_open()
+        self._check_open(any_thread=True)
         lines: Iterator[str] = importlib.import_module("sqlite3.dump")._iterdump(self, **options)
         return lines
 
@@ -138,10 +139,21 @@ class Connection(Sqlite3Rules, sqlite3.Connection):  # type: ignore[misc]
         return catalog.hide_internal_tables(sql) if catalog.MENTION.search(sql) else ()
 
     def _read_rowid(self, rowid: LastRowid) -> int:
-        try:
-            return rowid.read(self._query) or 0
-        except exceptions.Error:  # For example, the connection is closed. A row 0 is the less likely case.
-            return rowid.nonzero.last_insert_id or 0
+        """Any thread may call this, as any thread may read sqlite3's `lastrowid`."""
+        if rowid.tables_with_zero:
+            with contextlib.suppress(exceptions.Error, errors.DbAccessorError):
+                self._check_open(any_thread=True)
+                with self._lock:
+                    if not self._transactions.is_waiting:
+                        return rowid.read(self._transactions.query_aside) or 0
+        return rowid.nonzero.last_insert_id or 0  # Without an answer, a row 0 is the less likely case.
+
+    def _define(self, method: str, name: str, implementation: object, *count: int, **options: bool) -> None:
+        """Let sqlite3 judge the definition, so that a bad one fails now, and not in a query."""
+        self._check_open()
+        with contextlib.closing(sqlite3.Connection(":memory:")) as judge:
+            getattr(judge, method)(name, *count, implementation, **options)
+        super()._define(method, name, implementation, *count, **options)
 
     def _check_thread(self) -> None:
         if self._thread is not None and self._thread != threading.get_ident():

@@ -6,6 +6,7 @@ import datetime
 import decimal
 import pickle
 import sqlite3
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 import yaml
@@ -13,6 +14,7 @@ import yaml
 import dbaccessor
 from dbaccessor import dbapi
 from dbaccessor import sqlite3 as stand_in
+from dbaccessor.dbapi import extensions
 
 TABLES = """
     CREATE TABLE t (id INTEGER PRIMARY KEY, name TEXT UNIQUE, born DATE, is_new BOOLEAN NOT NULL DEFAULT 0);
@@ -144,6 +146,61 @@ def test_tuning_pragmas_report_what_was_set(same):
     same(
         "PRAGMA cache_size = -64000", "PRAGMA cache_size", "PRAGMA synchronous = NORMAL", "PRAGMA synchronous", "VACUUM"
     )
+
+
+def test_a_fraction_in_a_pragma_is_ignored(same):
+    same("PRAGMA busy_timeout = 2500.7", "PRAGMA busy_timeout", "PRAGMA foreign_keys = 1.0", "PRAGMA foreign_keys")
+
+
+def test_a_table_may_be_named_optimize(same):
+    same(
+        "CREATE TABLE optimize (id INTEGER PRIMARY KEY, parent REFERENCES optimize (id))",
+        *('CREATE TABLE IF NOT EXISTS "optimize" (a)', "CREATE UNIQUE INDEX i ON optimize (parent)"),
+        *("INSERT INTO optimize (id) VALUES (1)", "INSERT INTO main.optimize (id) VALUES (2)"),
+        "SELECT * FROM optimize",
+    )
+
+
+def test_another_thread_may_do_what_sqlite3_lets_it_do(connect):
+    calls = """
+        db.total_changes; db.in_transaction; db.isolation_level; setattr(db, "isolation_level", "IMMEDIATE")
+        setattr(db, "row_factory", None); setattr(db, "text_factory", str); db.__enter__() is db; db.iterdump() and 0
+        cursor.lastrowid; cursor.rowcount; cursor.description; cursor.setinputsizes(1); cursor.connection is db
+        db.cursor(); db.execute("SELECT 1"); db.commit(); db.rollback(); db.close(); db.getlimit(0); cursor.fetchall()
+        db.create_function("f", 0, int); db.set_trace_callback(None); db.set_progress_handler(None, 1); cursor.close()
+    """
+
+    def story(db):
+        cursor = db.executescript(TABLES)
+        for rowid in (7, 0):
+            cursor.execute("INSERT INTO t (id) VALUES (?)", (rowid,))
+        with ThreadPoolExecutor(1) as thread:
+            for call in calls.strip().replace("\n", ";").split(";"):
+                done = thread.submit(eval, call, {"db": db, "cursor": cursor})
+                yield call, str(done.exception()).partition(".")[0] if done.exception() else done.result()
+
+    with contextlib.closing(sqlite3.connect(":memory:")) as local:
+        assert list(story(connect())) == list(story(local))
+
+
+def test_a_progress_handler_is_ignored_with_one_warning(connect, caplog):
+    extensions._warn_of_progress_handler.cache_clear()
+    db = connect()
+
+    for _ in range(2):
+        db.set_progress_handler(lambda: True, 1)
+
+    assert db.execute("SELECT 1").fetchall() == [(1,)]
+    assert caplog.text.count("a progress handler is never called") == 1
+
+
+def test_a_bad_definition_fails_at_once(connect):
+    db = connect()
+
+    with pytest.raises(sqlite3.Error):
+        db.create_function("f", -100, abs)
+    with pytest.raises(TypeError):
+        db.create_collation("c", 42)
 
 
 def test_page_count_falls_when_rows_are_deleted(same):
