@@ -5,15 +5,16 @@ from __future__ import annotations
 import dataclasses
 import math
 import time
-from typing import Final
+from typing import Any, Final
 
 from dbaccessor import errors
-from dbaccessor.client.local_reads import levels
+from dbaccessor.client.local_reads import fetched_copy, levels, queries
 from dbaccessor.client.local_reads.queries import Definitions, OpenResults
 from dbaccessor.client.local_reads.reader import VERBS, LocalReader
 from dbaccessor.client.sync.session import Limits, Session
 from dbaccessor.dqlite.protocol.results import Result, TypedResult
 from dbaccessor.sql import statements, wide_rows
+from dbaccessor.sql.rows import Rows
 from dbaccessor.sql.statements import Kind, Statement
 from dbaccessor.sql.values import Value
 
@@ -55,6 +56,8 @@ class LocalSession(Session):
         deadline = time.monotonic() + self._limits.wait_seconds
         outdated = self.reader.state
         while (result := self._read_copy(statement, values, since, definitions)) is None:
+            if self.reader.state.lasting and (result := self._read_fetched(statement, values, definitions)):
+                break
             if (state := self.reader.state).lasting and state is not outdated:
                 return f"reads are not local: {state.reason}"
             if time.monotonic() >= deadline:
@@ -75,7 +78,21 @@ class LocalSession(Session):
             types, version, _ = super().run(_TYPES, (statement.sql,)).returned.one()
         seconds = self._limits.statement_seconds
         rows = self.reader.read(self._database, statement, values, since, seconds, definitions, schema_version=version)
-        if rows is None:
-            return None
+        return None if rows is None else self._result(statement, rows, types)
+
+    def _read_fetched(self, statement: Statement, values: tuple[Value, ...], definitions: Definitions) -> Result | None:
+        types = None
+        version = None
+        if statement.wants_types:
+            types, version, _ = super().run(_TYPES, (statement.sql,)).returned.one()
+        try:
+            rows = self._guarded(fetched_copy.read, self._route, statement, values, definitions, version)
+        except queries.OtherSchema:
+            raise errors.NotReady("the schema has changed while the query began: repeat it") from None
+        finally:
+            self._left_leader_at = levels.now()
+        return None if rows is None else self._result(statement, rows, types)
+
+    def _result(self, statement: Statement, rows: Rows, types: Any) -> Result:
         self._results.add(rows)
         return TypedResult(None, 0, rows, wide_rows.decode(types)) if statement.wants_types else Result(None, 0, rows)

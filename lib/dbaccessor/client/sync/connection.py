@@ -8,10 +8,11 @@ from __future__ import annotations
 
 import math
 import socket
+import struct
 import threading
 import time
 from collections.abc import Callable, Coroutine
-from typing import Any, TypeVar, cast
+from typing import IO, Any, TypeVar, cast
 
 from dbaccessor.client.aio import pool
 from dbaccessor.client.sync.stream import Disconnected, Stream
@@ -20,9 +21,13 @@ from dbaccessor.dqlite.protocol.base_connection import BaseConnection
 from dbaccessor.dqlite.protocol.connection import SLOW_SECONDS
 from dbaccessor.dqlite.protocol.large_result import Collector
 from dbaccessor.dqlite.protocol.results import Rows, Sink
+from dbaccessor.sql import values
 
 _CHUNK_BYTES = 64 * 1024
 _DEFAULT_SECONDS = 10.0
+# The type of the request Dump, and that of its response.
+_DUMP = 15
+_FILES = 9
 
 _T = TypeVar("_T")
 
@@ -154,6 +159,30 @@ class SyncConnection(BaseConnection):
         collector = Collector()
         rows = await super().read_rows(sink or (lambda part: collector.add(part, self._received_bytes)))
         return collector.result(rows.columns)
+
+    async def dump(self, database: str, files: Callable[[int], IO[bytes]], deadline_seconds: float) -> None:
+        """Write the committed state of a database into `files(0)`, and its write-ahead log into `files(1)`.
+
+        The node does nothing else meanwhile. The answer bypasses the decoder, which would keep it in memory.
+        """
+        name = values.encode_text(database)
+        async with self.conversation(False, deadline_seconds):
+            self.send(wire.HEADER.pack(len(name) // values.WORD, _DUMP, 0, 0) + name)
+            words, kind, *_ = wire.HEADER.unpack(header := self._read(wire.HEADER.size))
+            if kind != _FILES:
+                self._decoder.feed(header + self._read(words * values.WORD))
+                self.expect(await self.receive(), wire.Empty, changes=False)
+                raise wire.ProtocolError("a dump has no files")
+            for number in range(*struct.unpack("<Q", self._read(values.WORD))):
+                while 0 not in self._read(values.WORD):  # The file's name.
+                    pass
+                (size,) = struct.unpack("<Q", self._read(values.WORD))
+                with files(number) as file:
+                    while size:
+                        size -= file.write(self._read(min(size, _CHUNK_BYTES)))
+
+    def _read(self, size: int) -> bytes:
+        return self._stream.receive_exactly(size, self._deadline - time.monotonic())
 
     def _read_what_has_arrived(self) -> None:
         while data := self._stream.receive(_CHUNK_BYTES, 0):

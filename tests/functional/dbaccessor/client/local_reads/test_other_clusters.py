@@ -10,7 +10,6 @@ import pytest
 import dbaccessor
 from clusters.embedded_members import Members
 from clusters.reader_pair import Pair
-from dbaccessor import dbapi
 from samples import releases
 
 
@@ -23,8 +22,8 @@ def test_one_member_says_why_its_reads_go_to_the_leader(tmp_path):
         db.create_function("here", 0, lambda: 1)
 
         assert db.execute("SELECT 1").scalar() == 1
-        with pytest.raises(dbapi.NotSupportedError, match="they need 3 voters, and the cluster has 1"):
-            db.execute("SELECT here()")
+        assert db.execute("SELECT here()").scalar() == 1
+        assert db._session.reader.state.reason == "they need 3 voters, and the cluster has 1"
 
 
 @pytest.mark.long
