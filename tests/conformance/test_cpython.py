@@ -31,8 +31,9 @@ def cpython_tests(tmp_path):
     return root / FOLDER
 
 
-def test_cpython(cpython_tests, follower, tmp_path):
-    line = [sys.executable, HERE / "cpython_suite.py", cpython_tests, json.dumps(follower)]
+@pytest.mark.parametrize("runner", ["cpython_suite.py", "cpython_stand_in.py"], ids=["dbapi", "stand_in"])
+def test_cpython(cpython_tests, follower, tmp_path, runner):
+    line = [sys.executable, HERE / runner, cpython_tests, json.dumps(follower)]
     environment = {**os.environ, "PYTHONPATH": str(HERE.parents[1] / "lib")}
 
     assert subprocess.run(line, cwd=tmp_path, env=environment).returncode == 0

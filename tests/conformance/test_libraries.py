@@ -3,6 +3,7 @@
 HA_CONTROLLER_SUITE_OPTIONS has further options for their pytest, such as `--last-failed`.
 """
 
+import asyncio
 import json
 import os
 import re
@@ -16,6 +17,7 @@ from pathlib import Path
 
 import pytest
 
+import dbaccessor.sqlite3
 from samples import debian_archive
 
 HERE = Path(__file__).parent
@@ -68,6 +70,30 @@ def test_each_exclusion_names_a_documented_difference():
     assert {row for suite in suites.values() for row in suite} <= set(
         re.findall(r"^\| `([\w-]+)` \|", page, re.MULTILINE)
     )
+
+
+def test_aiosqlite(tmp_path):
+    import aiosqlite
+
+    async def story():
+        async with aiosqlite.connect(tmp_path / "app.db") as db:
+            db.row_factory = aiosqlite.Row
+            db.isolation_level = "IMMEDIATE"
+            await db.create_function("twice", 1, lambda n: 2 * n)
+            await db.set_progress_handler(lambda: 0, 1000)
+            await db.execute("CREATE TABLE t (n)")
+            cursor = await db.execute("INSERT INTO t VALUES (21)")
+            assert (cursor.lastrowid, cursor.rowcount, db.total_changes, db.in_transaction) == (1, 1, 1, True)
+            await db.commit()
+            async with db.execute("SELECT twice(n) AS answer FROM t") as cursor:
+                assert [row["answer"] async for row in cursor] == [42]
+            assert 'INSERT INTO "t" VALUES(21);' in [line async for line in db.iterdump()]
+
+    try:
+        with dbaccessor.sqlite3.redirect(tmp_path / "app.db", tmp_path / "data", f"127.81.{os.getpid() % 250}.9"):
+            asyncio.run(story())
+    finally:
+        dbaccessor.close_all()
 
 
 def test_peewee(follower, tmp_path):
