@@ -133,7 +133,7 @@ def test_an_outage_of_lxd_shows_in_the_status_and_loses_nothing(cluster, setting
 def test_the_sweep_deletes_a_container_that_was_created_too_late(cluster, settings, cluster_uuid):
     hactl.ask(cluster.state_dir(0), "add-machine")
     (removed,) = hactl.ask(cluster.state_dir(0), "remove-machine", "0")["machines"]
-    late = Tags(cluster_uuid, model_report(cluster, 0)[0], removed["uuid"], "")
+    late = Tags(cluster_uuid, model_report(cluster, 0)[0], removed["uuid"])
     project = Project(Rest(settings))
     asyncio.run(project.create(late.name, asyncio.run(project.fingerprint(settings.image)), "", late.config))
     copy = f"copy-{cluster_uuid}"
@@ -143,3 +143,34 @@ def test_the_sweep_deletes_a_container_that_was_created_too_late(cluster, settin
 
     wait(cluster, "the sweep", lambda: late.name not in real_lxd.containers(cluster_uuid))
     assert real_lxd.containers(cluster_uuid) == {copy}
+
+
+def test_a_restore_deletes_no_container(cluster, settings, cluster_uuid):
+    here = cluster.state_dir(0)
+    backup = str(cluster.root / "backup.tar")
+    provide(cluster, settings)
+    hactl.ask(here, "add-machine")
+    wait(cluster, "the first machine", lambda: machines(cluster, 0, "state") == ["started"])
+    hactl.ask(here, "backup", backup)
+    hactl.ask(here, "add-machine")
+    hactl.ask(here, "add-model", "later")
+    hactl.ask(here, "add-machine", "--model", "later")
+    wait(cluster, "the later machine", lambda: machines(cluster, 0, "state") == ["started"] * 2)
+    wait(cluster, "the later model's container", lambda: len(real_lxd.containers(cluster_uuid)) == 3)
+    first, _ = machines(cluster, 0, "instance")
+    later = real_lxd.containers(cluster_uuid) - {first}
+    for n in ALL:
+        cluster.terminate(n)
+
+    restored = hactl.ask(here, "restore", backup, "--put-aside", "--force")
+
+    for n in ALL:
+        cluster.start(n)
+    cluster.settled(len(ALL))
+    wait(cluster, "the restored machine", lambda: machines(cluster, 0, "instance") == [first])
+    wait(cluster, "a sweep", lambda: any("spared" in (model_report(cluster, n)[1].get("report") or {}) for n in ALL))
+    hactl.ask(here, "remove-machine", "0")
+    wait(cluster, "the removal", lambda: machines(cluster, 0, "state") == ["stopped"])
+    assert real_lxd.containers(cluster_uuid) == later
+    assert {each["instance"] for each in hactl.ask(here, "machines")["unknown-instances"]} == later
+    assert [name.partition("-")[0] for name in restored["removed"]] == ["model"]

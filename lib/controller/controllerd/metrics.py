@@ -115,7 +115,7 @@ def _machines(models: Report) -> Iterator[Metric]:
     stops = counted({"stopped": "stopped", "failed": "failed-stops"})
     yield counter("machine_stops", "Requests to stop a machine's instance, by result.", stops, "model", "result")
     leaks = {model: r["counters"]["unknown-stopped"] for model, r in reports.items()}
-    yield counter("machine_leaks_stopped", "Instances that belonged to no machine, and were stopped.", leaks, "model")
+    yield counter("machine_leaks_stopped", "Instances of removed machines that were stopped late.", leaks, "model")
     lost = {model: r["counters"]["lost"] for model, r in reports.items()}
     yield counter("machine_lost", "Machines that lost their instance: no provider lists it any more.", lost, "model")
 

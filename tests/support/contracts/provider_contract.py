@@ -45,6 +45,8 @@ async def list_shows_only_instances_of_its_model(make: Maker) -> None:
     await make("d").start(other, SPEC)
 
     assert [i.uuid for i in await make("c").list()] == [mine]
+    by_model = await make("c").list_by_model()
+    assert [[i.uuid for i in by_model[tag]] for tag in "cd"] == [[mine], [other]]
 
 
 async def stop_ignores_instance_with_other_tags(make):
@@ -187,6 +189,8 @@ class RetryingProvider:
         self.name = provider.name
         self.stop = provider.stop
         self.list = provider.list
+        self.list_by_model = provider.list_by_model
+        self.address = provider.address
         self._provider = provider
 
     async def start(self, uuid: str, spec: Spec) -> Instance:

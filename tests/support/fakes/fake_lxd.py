@@ -34,10 +34,12 @@ class FakeLxd:
         self.image = {"fingerprint": "c0ffee", "architecture": platform.machine(), "type": "container"}
         self.command_result = (0, "")
         self.is_down = False
+        self.offline: set[str] = set()  # The containers whose member of LXD's cluster is down.
+        self.addresses = {"inet": "10.0.0.2"}
         self.unanswered = 0  # The request with this number is carried out, but its answer is lost.
 
-    def provider(self, model: str = "model", cluster: str = "cluster", epoch: str = "1-a") -> LxdProvider:
-        return LxdProvider(Project(Rest(self.settings)), self.settings.image, cluster, model, epoch)
+    def provider(self, model: str = "model", cluster: str = "cluster") -> LxdProvider:
+        return LxdProvider(Project(Rest(self.settings)), self.settings.image, cluster, model)
 
     def add(self, name: str, config: dict[str, str]) -> None:
         created = str(len(self.requests))
@@ -64,7 +66,11 @@ class FakeLxd:
             case "GET", "images", "c0ffee":
                 return _result(self.image)
             case "GET", "instances":
-                return _result(list(self.containers.values()))
+                return _result([_bare(name) if name in self.offline else c for name, c in self.containers.items()])
+            case "GET", "instances", name if name in self.offline:
+                return _result(_bare(name))
+            case _, "instances", name, *_ if name in self.offline:
+                return json.dumps({"type": "error", "error_code": 503, "error": "the member is offline"})
             case "POST", "instances" if document["name"] in self.containers:
                 return _operation("This instance already exists")
             case "POST", "instances":
@@ -80,8 +86,8 @@ class FakeLxd:
             case "GET" | "POST files", _:
                 return _result(container)
             case "GET state", status:
-                address = {"family": "inet", "address": "10.0.0.2", "scope": "global"}
-                return _result({"status": status, "network": {"eth0": {"addresses": [address]}}})
+                addresses = [{"family": f, "address": a, "scope": "global"} for f, a in self.addresses.items()]
+                return _result({"status": status, "network": {"eth0": {"addresses": addresses}}})
             case "GET logs out", _:
                 return self.command_result[1]
             case "PUT state", "Stopped" if document["action"] == "start":
@@ -97,6 +103,10 @@ class FakeLxd:
             case _, status:
                 return _operation(f"The instance is {status}")
         return _operation()
+
+
+def _bare(name: str) -> dict[str, Any]:
+    return {"name": name, "status": "Error", "created_at": "0001-01-01T00:00:00Z", "config": None}
 
 
 def _result(metadata: object) -> str:

@@ -91,6 +91,12 @@ class FakeProvider:
         await self._step("after list")
         return found
 
+    async def list_by_model(self) -> dict[str, tuple[Instance, ...]]:
+        return {tag: await FakeProvider(self._cloud, tag).list() for tag in set(self._cloud.tags.values())}
+
+    async def address(self, uuid: str) -> str:
+        return ""
+
 
 async def _no_step(what: str) -> None:
     pass

@@ -16,10 +16,7 @@ from fakes.fake_provider import FakeCloud, FakeProvider
 from fakes.fenced_sqlite import FencedStore, Store
 
 UUIDS = [f"00000000-0000-4000-8000-{n:012d}" for n in range(40)]
-PATCHES = (
-    *("0002-machine.sql", "0003-agents.sql", "0004-enrolment.sql", "0005-machine-provider.sql"),
-    "0006-machine-sweep.sql",
-)
+PATCHES = ("0002-machine.sql", "0003-agents.sql", "0004-enrolment.sql", "0005-machine-provider.sql")
 STRANGER = "11111111-0000-4000-8000-000000000000"
 
 
@@ -35,7 +32,6 @@ class World:
     cloud: FakeCloud = field(default_factory=FakeCloud)
     provider: bool = True
     pace: Pace = field(default_factory=Pace)
-    epoch: int = 1
     is_unused: bool = False
     turns: asyncio.Semaphore | None = None
     wake: asyncio.Event = field(default_factory=asyncio.Event)
@@ -52,7 +48,6 @@ class World:
             lambda m: Spec(f"machine-{m.number}"),
             no_api,
             self.wake,
-            lambda: self.epoch,
             self.is_unused,
             self.pace,
             self.turns,

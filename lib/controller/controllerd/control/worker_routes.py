@@ -16,6 +16,8 @@ from controller.domain.addresses.controller_config import ControllerConfig
 from controller.domain.addresses.spaces import SpaceService
 from controller.domain.history import recorder
 from controller.domain.history.recorder import Recorder
+from controller.domain.machines import provider_tracker
+from controller.domain.machines.provider_tracker import ProviderTracker
 from controller.domain.machines.service import Machines
 from controller.domain.models.model import CONTROLLER
 from controller.domain.models.service import Models
@@ -76,6 +78,15 @@ ROUTES: Final = (
     Route("POST", "/models/add", "models", Models.add, (_NAME, ("uuid", str, ""))),
     Route("POST", "/models/destroy", "models", Models.destroy, (_MODEL,)),
     Route("POST", "/machines", "machines", Machines.with_agents, (_OF_MODEL,), key="machines", reads=True),
+    Route(
+        "POST",
+        "/machines/unknown",
+        provider_tracker.NAME,
+        ProviderTracker.unknown_instances,
+        (_OF_MODEL,),
+        key="instances",
+        reads=True,
+    ),
     Route("POST", "/machines/add", "machines", Machines.add, _ADD_MACHINES, key="machines"),
     Route("POST", "/machines/remove", "machines", Machines.remove, (_NUMBERS, _OF_MODEL), key="machines"),
     Route("POST", "/machines/retry", "machines", Machines.retry, (_NUMBERS, _OF_MODEL), key="machines"),

@@ -75,7 +75,6 @@ def _undertaker(get: Getter) -> Undertaker:
 
 def _provisioner(get: Getter, turns: asyncio.Semaphore) -> ComputeProvisioner:
     watch = get("model", ModelWatch)
-    models = get("models", Models)
     database = get("model-database", FencedDatabase)
     providers = get("provider-tracker", ProviderTracker)
     enrolment = get("enrolment", Enrolment)
@@ -85,10 +84,6 @@ def _provisioner(get: Getter, turns: asyncio.Semaphore) -> ComputeProvisioner:
     async def find() -> Provider | None:
         return await providers.find(model.uuid, f"controller {held.holder}, token {held.token}")
 
-    def epoch() -> int:
-        known = models.databases.epoch
-        return max(held.token.epoch, known.number if known else 0)
-
     return ComputeProvisioner(
         database,
         held.check,
@@ -96,7 +91,6 @@ def _provisioner(get: Getter, turns: asyncio.Semaphore) -> ComputeProvisioner:
         lambda machine: agent_files.spec(machine, model.uuid),
         lambda: enrolment.draft(model.uuid),
         watch.machines_changed,
-        epoch,
         is_unused=not watch.had_machines,
         turns=turns,
     )

@@ -3,6 +3,8 @@
 When another controller becomes responsible, this controller's writes to the database fail (`controller.leases.fence`).
 Its last requests may still reach the provider. docs/explanation/engine.md says why they do no harm, and why the new
 responsible controller may repeat them.
+
+An instance is stopped only if its row says that the machine was removed. A missing row is no reason.
 """
 
 from __future__ import annotations
@@ -10,16 +12,15 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections import Counter
-from collections.abc import Awaitable, Callable, Coroutine, Iterable
+from collections.abc import Awaitable, Callable, Coroutine, Iterable, Mapping
 from typing import Any
 
 from msgspec.structs import replace
 
-from controller.domain.machines import enrolment, lifecycle, tables
+from controller.domain.machines import enrolment, instance_addresses, lifecycle, tables
 from controller.domain.machines.enrolment import Draft
 from controller.domain.machines.lifecycle import Machine, State, Want
 from controller.domain.machines.schedule import Pace, Schedule
-from controller.domain.machines.unknown_instances import UnknownInstances
 from controller.domain.providers.interface import Instance, NotDone, Provider, ProviderError, Refused, Spec, TryAgain
 from controller.domain.providers.lxd import provider as lxd
 from controller.transactor import Transactor
@@ -34,7 +35,8 @@ NO_PROVIDER = (
 )
 ANOTHER_PROVIDER = "{0} may have an instance of this machine: run hactl controller-config local-provider={0}"
 ANOTHER_LXD = "LXD may have an instance of this machine: set lxd-url={} lxd-project={}, and unset local-provider"
-LOST = "the provider no longer lists instance {}: remove the machine and add another"
+LOST = "the provider no longer lists instance {}: if it is gone for good, remove the machine and add another"
+UNREACHABLE = "unreachable: the provider cannot tell the state of instance {}: check the host that it runs on"
 
 _COUNTED = ("started", "adopted", "failed-starts", "stopped", "failed-stops", "unknown-stopped", "lost")
 
@@ -54,7 +56,6 @@ class ComputeProvisioner:
         spec: Callable[[Machine], Spec],
         draft: Callable[[], Awaitable[Draft | None]],  # Returns the template for agent.conf, or None if TLS is off.
         wake: asyncio.Event,  # Set when machines or settings are about to change.
-        epoch: Callable[[], int],  # The cluster's epoch. Each forced reconfiguration or restore raises it.
         is_unused: bool = False,
         pace: Pace | None = None,
         turns: asyncio.Semaphore | None = None,  # Limits how many provisioners open their databases at a time.
@@ -66,7 +67,6 @@ class ComputeProvisioner:
         self._pace = pace or Pace()
         self._draft = draft
         self._wake = wake
-        self._epoch = epoch
         self._turns = turns or asyncio.Semaphore()
         self._is_unused = is_unused
         self._schedule = Schedule(self._pace, wake)
@@ -74,7 +74,7 @@ class ComputeProvisioner:
         # For each machine that waits for a retry: the number of the last attempt, and the time of the next attempt.
         self._due: dict[str, tuple[int, float]] = {}
         self._unswept = False
-        # The provider, if there is nothing to do, and the last sweep found exactly the started machines' instances.
+        # The provider, if there is nothing to do, and the last sweep found no instance missing or left to stop.
         self._settled: Provider | None = None
         self._seen_started: frozenset[str] = frozenset()
         self._end: Exception | None = None
@@ -84,14 +84,16 @@ class ComputeProvisioner:
         # The uuids of the instances that the provider has listed or started. A start request for one of them creates
         # nothing new, so it is counted as "adopted" instead of "started".
         self._listed: set[str] = set()
-        self._unknown = UnknownInstances(database, epoch, self._pace.spare)
+        self._unreachable: set[str] = set()
+        # The ids of the instances without a row, by uuid.
+        self._unknown: dict[str, str] = {}
         self._counters = Counter(dict.fromkeys(_COUNTED, 0))
 
     async def run(self) -> None:
         """Start and stop instances until cancelled. Raises Lost or Fenced if the model's lease is lost."""
         schedule = self._schedule
         if self._is_unused:
-            await schedule.until_needed(self._find_provider, may_lack_rows=self._epoch() > 1)
+            await schedule.until_needed(self._find_provider)
         schedule.begin()
         try:
             while True:
@@ -107,7 +109,7 @@ class ComputeProvisioner:
                 if self._trouble:
                     await asyncio.sleep(self._pace.trouble)
                 elif self._settled is not None:
-                    await schedule.until_changed(self._settled, self._listed)
+                    await schedule.until_changed(self._settled, self._listed, self._unreachable)
                 else:
                     await schedule.rest(seconds)
         finally:
@@ -119,7 +121,7 @@ class ComputeProvisioner:
             "waiting": self._waiting,
             "machines": {state.value: count for state, count in self._machines.items()},
             "counters": dict(self._counters),
-            **({"spared": {i.uuid: i.id for i in self._unknown.spared.values()}} if self._unknown.spared else {}),
+            **({"spared": self._unknown} if self._unknown else {}),
             **({"trouble": self._trouble} if self._trouble else {}),
         }
 
@@ -134,13 +136,13 @@ class ComputeProvisioner:
         unheard = None
         agrees = False
         if provider is None:
-            self._unknown.begin_anew()
+            self._unknown = {}
         elif now >= self._schedule.next_sweep or self._unswept:
             self._unswept = False
             self._schedule.plan_sweep()
             try:
                 await self._sweep(provider)
-                agrees = self._listed == self._seen_started
+                agrees = self._listed - self._unknown.keys() == self._seen_started
             except ProviderError as error:
                 unheard = error  # Raised below. First try the starts and stops, so that their rows show the error.
             todo = await self._to_do()
@@ -251,16 +253,11 @@ class ComputeProvisioner:
             self._counters["stopped"] += 1
             log.info("machine %d is stopped", machine.number)
 
-    async def _stop_unknown(self, provider: Provider, instance: Instance) -> None:
-        async def is_unknown(tx: Transaction) -> bool:
-            machine = await tables.of_uuid(tx, instance.uuid)
-            return machine is None or machine.state is State.STOPPED
-
-        if not await self._database.run(is_unknown, read_only=True):
-            return
+    async def _stop_late(self, provider: Provider, machine: Machine) -> None:
+        """Stop an instance that a paused controller has created after the removal of its machine."""
         self._check()
-        log.warning("instance %s (%s) belongs to no machine: deleting it", instance.id, instance.uuid)
-        await provider.stop(instance.uuid)
+        log.warning("machine %d was removed, but has an instance: deleting it", machine.number)
+        await provider.stop(machine.uuid)
         self._counters["unknown-stopped"] += 1
 
     async def _write(self, before: Machine, after: Machine) -> bool:
@@ -276,31 +273,56 @@ class ComputeProvisioner:
         return await self._database.run(write)
 
     async def _sweep(self, provider: Provider) -> None:
+        async def read(tx: Transaction) -> tuple[dict[str, Machine], dict[str, Machine]]:
+            provided = await tables.provided(tx)
+            return provided, await tables.stopped_among(tx, listed.keys() - provided.keys())
+
         # List the instances before reading the rows. A row is always written before its instance is created, so an
         # instance in this list without a row belongs to no machine.
         listed = {instance.uuid: instance for instance in await provider.list()}
         self._listed = set(listed)
-        rows = await self._database.run(tables.provided, read_only=True)
+        self._unreachable = {uuid for uuid, instance in listed.items() if instance.is_unreachable}
+        rows, removed = await self._database.run(read, read_only=True)
         self._schedule.has_instances = bool(rows or listed)
-        unknown = {uuid: listed[uuid] for uuid in listed.keys() - rows.keys()}
-        for uuid in unknown if await self._unknown.may_be_stopped(provider.name, unknown) else ():
-            if not self._begin(uuid, lambda i=listed[uuid]: self._stop_unknown(provider, i)):  # type: ignore[misc]
+        self._note_unknown([listed[uuid] for uuid in listed.keys() - rows.keys() - removed.keys()])
+        for uuid in removed.keys() - self._unreachable:
+            if not self._begin(uuid, lambda m=removed[uuid]: self._stop_late(provider, m)):  # type: ignore[misc]
                 self._unswept = True  # This stop cannot begin yet. Sweep again when a running request ends.
-        for uuid, machine in rows.items():
+        await self._compare(provider, rows, listed)
+        # A row is the only record of a removal, so it must stay until the instance is gone.
+        if self._machines[State.STOPPED] > 2 * self._pace.keep and not removed:
+            await self._database.run(lambda tx: tables.forget_stopped(tx, self._pace.keep))
+
+    def _note_unknown(self, instances: Iterable[Instance]) -> None:
+        unknown = {instance.uuid: instance.id for instance in instances}
+        for uuid in unknown.keys() - self._unknown.keys():
+            log.warning("instance %s (%s) belongs to no machine: keeping it", unknown[uuid], uuid)
+        self._unknown = unknown
+
+    async def _compare(self, provider: Provider, rows: Mapping[str, Machine], listed: Mapping[str, Instance]) -> None:
+        """Write into the rows of started and lost machines what the provider reports about their instances now."""
+        running = [m for m in rows.values() if m.state in (State.STARTED, State.LOST) and m.is_for(provider.name)]
+        present = [listed[machine.uuid] for machine in running if machine.uuid in listed]
+        addresses = await instance_addresses.current(provider, present, self._pace.calls)
+        for machine in running:
+            if machine.uuid in listed:
+                await self._record_report(machine, listed[machine.uuid], addresses.get(machine.uuid, machine.address))
             # The provider may have created an instance after it made the list. So an instance counts as missing only if
             # its machine was already started at the previous sweep.
-            missing = machine.is_for(provider.name) and uuid not in listed and uuid in self._seen_started
-            if machine.state is State.STARTED and missing:
+            elif machine.state is State.STARTED and machine.uuid in self._seen_started:
                 after = lifecycle.lost(machine, LOST.format(machine.instance))
                 if await self._write(machine, after):
                     self._counters["lost"] += 1
                     log.warning("machine %d is lost: %s", machine.number, after.reason)
-            elif machine.state is State.LOST and uuid in listed:
-                await self._write(machine, lifecycle.found(machine))
-                log.info("machine %d is no longer lost: %s runs", machine.number, machine.instance)
         self._seen_started = frozenset(uuid for uuid, machine in rows.items() if machine.state is State.STARTED)
-        if self._machines[State.STOPPED] > 2 * self._pace.keep:
-            await self._database.run(lambda tx: tables.forget_stopped(tx, self._pace.keep))
+
+    async def _record_report(self, machine: Machine, instance: Instance, address: str) -> None:
+        reason = UNREACHABLE.format(machine.instance) if instance.is_unreachable else ""
+        after = lifecycle.reported(machine, address, reason)
+        if after != machine and await self._write(machine, after):
+            level = logging.WARNING if reason else logging.INFO
+            log.log(level, "machine %d: %s", machine.number, reason or f"{machine.instance} runs at {address}")
+            self._wake.set()  # Look again soon, because an instance that boots gets one address after the other.
 
     async def _to_do(self) -> tuple[Machine, ...]:
         async def ask(tx: Transaction) -> tuple[tuple[Machine, ...], dict[State, int]]:

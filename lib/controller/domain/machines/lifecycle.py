@@ -153,10 +153,13 @@ def lost(machine: Machine, reason: str) -> Machine:
     return replace(machine, state=State.LOST, reason=reason)
 
 
-def found(machine: Machine) -> Machine:
-    """Return a lost machine marked `started`: the provider lists it again, for example after a setting was fixed."""
-    _require(machine, machine.state is State.LOST, "be found")
-    return replace(machine, state=State.STARTED, reason="")
+def reported(machine: Machine, address: str, reason: str) -> Machine:
+    """Return a machine whose instance the provider lists. It is `started`, even if it was lost before.
+
+    An unreachable machine has only a `reason`, and no state of its own, because earlier releases read the row too.
+    """
+    _require(machine, machine.state in (State.STARTED, State.LOST) and not machine.manual, "be reported")
+    return replace(machine, state=State.STARTED, reason=reason, address=address)
 
 
 def waits(machine: Machine, reason: str) -> Machine:

@@ -12,11 +12,10 @@ from pathlib import Path
 from typing import Final
 
 from controller.domain.addresses.controller_config import LOCAL_PROVIDER, LOCAL_PROVIDER_CA, ControllerConfig
-from controller.domain.machines import agent_files
+from controller.domain.machines import agent_files, unknown_instances
 from controller.domain.models import store
-from controller.domain.providers.interface import Provider, ProviderError
+from controller.domain.providers.interface import Instance, Provider, ProviderError
 from controller.domain.providers.local import LocalProvider
-from controller.domain.providers.lxd import orphans
 from controller.domain.providers.lxd.project import Project
 from controller.domain.providers.lxd.provider import LxdProvider
 from controller.domain.providers.lxd.rest import Rest
@@ -69,7 +68,11 @@ class ProviderTracker:
         await self._loaded.wait()
         if self._project is None or self._settings is None:
             return None
-        return LxdProvider(self._project, self._settings.image, cluster, model, self._epoch(), agent_files.SELF_TEST)
+        return LxdProvider(self._project, self._settings.image, cluster, model, agent_files.SELF_TEST)
+
+    async def unknown_instances(self, model: str) -> list[Instance]:
+        """Return the instances that belong to no machine. `model` is a name or a uuid. Raises NotReady and Refused."""
+        return await unknown_instances.find(self._databases, lambda uuid: self.find(uuid, "hactl"), model)
 
     async def run(self) -> None:
         await self._load()
@@ -123,16 +126,8 @@ class ProviderTracker:
             self.note = OVERRIDDEN
         else:
             self.note = None
-            await orphans.sweep(project, self._databases.identity.cluster_uuid, self._model_uuids, self._epoch)
+            await project.containers()  # A credential may see the images, and yet not open the project.
             await project.fingerprint(settings.image)
-
-    async def _model_uuids(self) -> set[str]:
-        found = await self._databases.database(CONTROLLER).read("SELECT uuid FROM model")
-        return {str(uuid) for (uuid,) in found.rows}
-
-    def _epoch(self) -> str:
-        epoch = self._databases.epoch
-        return "" if epoch is None else f"{epoch.number}-{epoch.tag}"
 
 
 def _logged(error: Exception, previous: str | None) -> str:

@@ -31,7 +31,6 @@ class Pace:
     sweep: float = 15.0  # The pause between two sweeps. A sweep compares the provider's instances with the rows.
     idle: float = 600.0  # The longest pause between two reads of the rows, and between two sweeps.
     trouble: float = 0.5  # The pause after an error.
-    spare: float = 600.0  # How long instances without a row keep running after a restore or a forced reconfiguration.
     calls: int = 8  # The maximum number of concurrent requests to the provider.
     keep: int = 100  # The number of stopped machines whose rows are kept.
 
@@ -78,8 +77,8 @@ class Schedule:
             async with asyncio.timeout(seconds):
                 await self._wake.wait()
 
-    async def until_changed(self, provider: Provider, listed: set[str]) -> None:
-        """Wait until the provider lists other uuids than `listed`, at most for `pause`. A sweep is due afterwards."""
+    async def until_changed(self, provider: Provider, listed: set[str], unreachable: set[str]) -> None:
+        """Wait until the provider reports other uuids than these, at most for `pause`. A sweep is due afterwards."""
         end = _now() + self.pause()
         while True:
             self.next_sweep = min(self.next_sweep, end)
@@ -87,20 +86,16 @@ class Schedule:
             if self._wake.is_set() or self.next_sweep >= end:
                 return
             try:
-                if {instance.uuid for instance in await provider.list()} != listed:
-                    return
+                instances = await provider.list()
             except ProviderError:
                 return  # The sweep reports the error.
+            if {i.uuid for i in instances} != listed or {i.uuid for i in instances if i.is_unreachable} != unreachable:
+                return
             self.plan_sweep()
 
-    async def until_needed(
-        self, find_provider: Callable[[], Awaitable[Provider | None]], *, may_lack_rows: bool
-    ) -> None:
-        """Wait until a model that never had a machine gets one, or the provider lists an instance.
-
-        With `may_lack_rows`, as after a restore, the provider is first asked within one sweep interval.
-        """
-        interval = self._pace.sweep if may_lack_rows else self._pace.idle
+    async def until_needed(self, find_provider: Callable[[], Awaitable[Provider | None]]) -> None:
+        """Wait until a model that never had a machine gets one, or the provider lists an instance."""
+        interval = self._pace.idle
         # A controller may become responsible for hundreds of models at once. Spread their requests to the provider.
         seconds = random.uniform(0, interval)
         while not self._wake.is_set():
@@ -113,9 +108,6 @@ class Schedule:
                     return
             except (errors.DbAccessorError, ProviderError) as error:
                 log.debug("cannot find out whether the provider has instances: %s", error)
-                interval = min(2 * interval, self._pace.idle)
-            else:
-                interval = self._pace.idle
             seconds = interval
 
 

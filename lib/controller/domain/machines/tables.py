@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Collection, Sequence
 from typing import Any
 
 import msgspec
@@ -46,6 +46,13 @@ async def provided(tx: Transaction) -> dict[str, Machine]:
     return {machine.uuid: machine for machine in await _select(tx, "WHERE state != 'stopped' AND manual = 0")}
 
 
+async def stopped_among(tx: Transaction, uuids: Collection[str]) -> dict[str, Machine]:
+    """Return those of these machines that were removed and are stopped, by uuid."""
+    wanted = "WHERE state = 'stopped' AND uuid IN (SELECT value FROM json_each(?))"
+    found = await _select(tx, wanted, msgspec.json.encode(list(uuids)).decode()) if uuids else ()
+    return {machine.uuid: machine for machine in found}
+
+
 async def counted(tx: Transaction) -> dict[State, int]:
     """Return the number of machines in each state, 0 for a state without machines."""
     found = (await tx.query("SELECT state, count(*) FROM machine GROUP BY state")).rows
@@ -68,24 +75,6 @@ async def forget_stopped(tx: Transaction, keep: int) -> None:
         "DELETE FROM machine WHERE state = 'stopped' AND number NOT IN "
         "(SELECT number FROM machine WHERE state = 'stopped' ORDER BY number DESC LIMIT ?)",
         (keep,),
-    )
-
-
-async def swept_epoch(tx: Transaction, provider: str) -> int:
-    """Return the latest epoch whose grace period for this provider's unknown instances is over, or 1 if there is none.
-
-    An unknown instance has no row in the table `machine`. `UnknownInstances` does not stop it during the grace period.
-    """
-    rows = (await tx.query("SELECT epoch FROM machine_sweep WHERE provider = ?", (provider,))).rows
-    return int(rows[0][0]) if rows else 1
-
-
-async def note_swept(tx: Transaction, provider: str, epoch: int) -> None:
-    """Record that this epoch's grace period is over, so this provider's instances without a row may be stopped."""
-    await tx.execute(
-        "INSERT INTO machine_sweep (provider, epoch) VALUES (?, ?)"
-        " ON CONFLICT (provider) DO UPDATE SET epoch = excluded.epoch",
-        (provider, epoch),
     )
 
 

@@ -5,7 +5,8 @@ a request, the next responsible controller sends the same request again. A provi
 
 - A uuid has at most one instance at a time, however often it is started, and by however many callers at once.
 - A repeated start completes a half-made instance, and leaves the files of a complete one alone.
-- An instance is listed from its creation until it is stopped. Instances of other clusters or models are never touched.
+- An instance is listed from its creation until it is stopped, even while its host is down.
+- Instances of other clusters or models are never touched.
 
 A start may arrive after the stop of its uuid. A provider that remembers stops raises Gone. Any other provider creates
 the instance, and the provisioner's sweep stops it again.
@@ -13,6 +14,7 @@ the instance, and the provisioner's sweep stops it again.
 
 from __future__ import annotations
 
+from collections.abc import Mapping, Sequence
 from typing import Protocol
 
 import msgspec
@@ -65,12 +67,14 @@ class Spec(msgspec.Struct, frozen=True):
 class Instance(msgspec.Struct, frozen=True):
     """The instance that runs the machine with this `uuid`. `id` is the provider's own name for the instance.
 
-    A list of instances may leave out their addresses.
+    A list of instances may leave out their addresses. `is_unreachable` says that the instance exists, but that the
+    provider cannot tell its state, for example because its host is down.
     """
 
     uuid: str
     id: str = msgspec.field(name="instance")
     address: str = ""
+    is_unreachable: bool = msgspec.field(default=False, name="unreachable")
 
 
 class Provider(Protocol):
@@ -95,4 +99,12 @@ class Provider(Protocol):
 
     async def list(self) -> tuple[Instance, ...]:
         """Return this model's instances, including those that are starting or stopping. Raises TryAgain or Refused."""
+        ...
+
+    async def list_by_model(self) -> Mapping[str, Sequence[Instance]]:
+        """Return the instances of all models of this cluster, by the model's uuid. Raises TryAgain or Refused."""
+        ...
+
+    async def address(self, uuid: str) -> str:
+        """Return the current address of this uuid's instance, "" if it has none. Raises TryAgain or Refused."""
         ...

@@ -10,7 +10,8 @@ import functools
 import ssl
 import time
 import urllib.parse
-from collections.abc import Mapping
+from collections import defaultdict
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from typing import TypeVar
 
@@ -91,8 +92,12 @@ def warning_for(url: str) -> str | None:
     return f"{url}: the first secrets of new machines travel unencrypted; if the provider has TLS, use https://"
 
 
+class _Tagged(Instance, frozen=True):
+    tags: dict[str, str] = msgspec.field(default_factory=dict)
+
+
 class _Listed(msgspec.Struct, frozen=True):
-    instances: tuple[Instance, ...]
+    instances: tuple[_Tagged, ...]
 
 
 class _Refusal(msgspec.Struct, frozen=True):
@@ -116,16 +121,28 @@ class LocalProvider:
 
     async def start(self, uuid: str, spec: Spec) -> Instance:
         document = {**msgspec.structs.asdict(spec), "tags": self._tags}
-        made = _decoded(await self._ask("PUT", f"/{uuid}", START_SECONDS, document), Instance)
-        return Instance(made.uuid, plain(made.id, MAX_REASON_CHARACTERS), plain(made.address, MAX_REASON_CHARACTERS))
+        return _plain(_decoded(await self._ask("PUT", f"/{uuid}", START_SECONDS, document), Instance))
 
     async def stop(self, uuid: str) -> None:
         # The tags protect another cluster's instances. A restored backup of that cluster contains their uuids.
         await self._ask("DELETE", f"/{uuid}?{urllib.parse.urlencode(self._tags)}", STOP_SECONDS)
 
     async def list(self) -> tuple[Instance, ...]:
-        answer = await self._ask("GET", f"?{urllib.parse.urlencode(self._tags)}", LIST_SECONDS)
-        return _decoded(answer, _Listed).instances
+        return tuple(map(_plain, await self._list(self._tags)))
+
+    async def list_by_model(self) -> Mapping[str, Sequence[Instance]]:
+        found = defaultdict(list)
+        for instance in await self._list({key: value for key, value in self._tags.items() if key != "model"}):
+            if "model" in instance.tags:
+                found[instance.tags["model"]].append(_plain(instance))
+        return found
+
+    async def address(self, uuid: str) -> str:
+        """Return "", because this service reports addresses only in its list."""
+        return ""
+
+    async def _list(self, tags: Mapping[str, str]) -> tuple[_Tagged, ...]:
+        return _decoded(await self._ask("GET", f"?{urllib.parse.urlencode(tags)}", LIST_SECONDS), _Listed).instances
 
     async def _ask(self, method: str, target: str, limit_seconds: float, document: object = None) -> bytes:
         failure: type[TryAgain] = NotDone
@@ -178,6 +195,11 @@ class LocalProvider:
         finally:
             # Abort, because close() first sends the buffered data, and would hang if the service does not read.
             transports.abort(writer.transport)
+
+
+def _plain(instance: Instance) -> Instance:
+    address = plain(instance.address, MAX_REASON_CHARACTERS)
+    return Instance(instance.uuid, plain(instance.id, MAX_REASON_CHARACTERS), address)
 
 
 def _decoded(body: bytes, kind: type[_T]) -> _T:

@@ -29,9 +29,8 @@ _PART_SECONDS = 630.0
 
 # `hactl restore` and `hactl recover` print this warning, because the data may be older than some running instances.
 UNKNOWN_INSTANCES = (
-    "if machines were added after this data was saved, their instances are deleted ten minutes after the start; "
-    "hactl engine names them, and hactl controller-config local-provider= keeps them running; "
-    "LXD containers are deleted with their disks, unless you reset the option lxd-url"
+    "if machines were added after this data was saved, their instances keep running, but their agents cannot log in;"
+    " hactl machines names them"
 )
 
 # `hactl restore` warns about instances only if the database "controller" has this table. A program that embeds only
@@ -166,8 +165,7 @@ def restore(
     This controller begins a new epoch as a cluster of one, and the other controllers then join it. On a unit, this
     command stops controllerd and starts it afterwards. Elsewhere, stop controllerd first. While the backup's
     controllers still serve, it needs --new-cluster or --force. The new data replaces the old data only after a check.
-    The restored data does not contain machines that were made after the backup. Ten minutes after the start, their
-    instances are deleted, unless you unset local-provider and lxd-url.
+    The instances of machines that were made after the backup keep running, and `hactl machines` names them.
 
     \b
     Examples:

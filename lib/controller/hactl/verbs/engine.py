@@ -109,7 +109,7 @@ def _workers(report: Report, now: datetime.datetime) -> Iterator[str]:
 
 
 def _note(report: Any) -> str:
-    """Return a note from a worker's report: whether its lease is held, which instances it will stop soon, or ""."""
+    """Return a note from a worker's report: whether its lease is held, which unknown instances it keeps, or ""."""
     match report:
         case {"holds": True, "token": str(token)}:
             return f"yes, by {token}"
@@ -117,6 +117,6 @@ def _note(report: Any) -> str:
             return "no"
         case {"spared": dict(spared)}:
             named = ", ".join(map(str, spared.values()))
-            return f"within ten minutes, deletes instances that belong to no machine: {named}"
+            return f"keeps instances that belong to no machine: {named}"
         case _:
             return ""

@@ -11,6 +11,7 @@ from controller import local_machine
 from controller.domain.machines.lifecycle import ListedMachine, Machine
 from controller.domain.models.model import CONTROLLER, new_uuid
 from controller.domain.providers import local
+from controller.domain.providers.interface import Instance
 from controller.hactl import output
 from controller.hactl.output import Format, FormatOption, columns
 from controller.unit import control_client
@@ -18,6 +19,7 @@ from controller.unit.failure import Failure
 
 _Settings = dict[str, dict[str, str]]
 ModelOption = Annotated[str, typer.Option("--model", "-m", help="The model's name or uuid.")]
+_UNKNOWN = "these instances belong to no machine, and are kept until you delete them at the provider:"
 _AGENT_REASONS = {
     "lost": "no controller reports its agent: check the machine, and the log of agentd there",
     "not-seen": "its agent has not connected yet; if this stays, see the log of agentd on the machine",
@@ -34,14 +36,28 @@ def machines(
     """Which machines does a model have?
 
     Also shows what each machine waits for, and whether its agent is connected. Every controller gives the same answer,
-    because it asks the leader.
+    because it asks the leader. Instances that belong to no machine follow the table.
     """
     answer = control_client.ask(context.obj, "POST", "/machines", {"model": model}, control_client.DATABASE_SECONDS)
     found = control_client.decoded(answer, dict[str, tuple[ListedMachine, ...]])["machines"]
     shown = tuple(machine for machine in found if all or machine.state != "stopped")
     head = ("MACHINE", "STATE", "INSTANCE", "ADDRESS", "AGENT", "CONTROLLER", "REASON")
-    rows = map(_row, shown)
-    output.print_result(format, {"model": model, "machines": shown}, columns(head, rows))
+    unknown = _unknown_instances(context.obj, model)
+    lines = [*columns(head, map(_row, shown))]
+    if unknown:
+        lines += ["", _UNKNOWN, *(f"  {instance.id}" for instance in unknown)]
+    output.print_result(format, {"model": model, "machines": shown, "unknown-instances": unknown}, lines)
+
+
+def _unknown_instances(state_dir: Path, model: str) -> tuple[Instance, ...] | None:
+    """Return None if they cannot be listed. The table matters most just when the provider is down."""
+    try:
+        body = {"model": model}
+        answer = control_client.ask(state_dir, "POST", "/machines/unknown", body, control_client.DATABASE_SECONDS)
+        return control_client.decoded(answer, dict[str, tuple[Instance, ...]])["instances"]
+    except Failure as error:
+        output.warn(f"instances that belong to no machine cannot be listed: {error}")
+        return None
 
 
 def add_machine(

@@ -5,7 +5,7 @@ from mutation.change import Change
 _LXD = "controller.domain.providers.lxd"
 _TESTS = "tests/unit/controller/domain/providers/lxd"
 _PROVIDER = f"{_TESTS}/test_provider.py"
-_ORPHANS = f"{_TESTS}/test_orphans.py::test_only_our_containers_of_models_that_were_destroyed_in_this_epoch_are_deleted"
+_SWEEPS = "tests/unit/controller/domain/machines/test_sweeps.py"
 
 CHANGES = (
     Change(
@@ -34,21 +34,20 @@ CHANGES = (
     ),
     Change(
         "the sweep keeps an LXD container that was created after its machine had stopped",
-        "controller.domain.machines.tables:provided",
-        "async def changed(tx):\n    return {machine.uuid: machine for machine in await listed(tx)}",
-        "tests/unit/controller/domain/machines/test_sweeps.py"
-        "::test_sweep_stops_an_instance_that_was_created_after_its_machine_had_stopped",
+        "controller.domain.machines.tables:stopped_among",
+        "async def changed(tx, uuids):\n    return {}",
+        f"{_SWEEPS}::test_sweep_stops_an_instance_that_was_created_after_its_machine_had_stopped",
     ),
     Change(
-        "the sweep deletes the LXD containers of a model that a restore has lost",
-        f"{_LXD}.orphans:_is_orphan",
-        "lambda container, models, epoch: container.model not in models",
-        _ORPHANS,
+        "the sweep deletes an instance whose row a restore has lost",
+        "controller.domain.machines.tables:stopped_among",
+        "async def changed(tx, uuids):\n    return {uuid: Machine(uuid, 0, State.STOPPED) for uuid in uuids}",
+        f"{_SWEEPS}::test_instance_without_a_row_is_kept_and_named_once",
     ),
     Change(
-        "the sweep deletes the LXD containers of a living model",
-        f"{_LXD}.orphans:_is_orphan",
-        "lambda container, models, epoch: original(container, (), epoch)",
-        _ORPHANS,
+        "a container counts as lost while its member of LXD's cluster is down",
+        f"{_LXD}.provider:LxdProvider._named_in",
+        "lambda self, container: None",
+        f"{_PROVIDER}::test_a_container_whose_host_is_down_is_listed_as_unreachable_and_its_requests_wait",
     ),
 )

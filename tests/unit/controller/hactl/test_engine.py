@@ -84,4 +84,4 @@ def test_instances_that_a_provisioner_spares_are_named():
     report = parsed(in_models(**{"compute-provisioner": manifold(calls=0, spared={"uuid-1": "i-7", "uuid-2": "i-9"})}))
 
     (line,) = [line for line in engine.lines(report, NOW) if "compute-provisioner" in line]
-    assert line.endswith("within ten minutes, deletes instances that belong to no machine: i-7, i-9")
+    assert line.endswith("keeps instances that belong to no machine: i-7, i-9")

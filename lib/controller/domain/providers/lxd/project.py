@@ -27,6 +27,11 @@ class Container(msgspec.Struct, frozen=True):
     created_at: str
     config: dict[str, str] | None = None
 
+    @property
+    def is_unreachable(self) -> bool:
+        """Whether LXD cannot tell the state. While a member of its cluster is down, it also leaves out `config`."""
+        return self.status == "Error"
+
 
 class _Alias(msgspec.Struct, frozen=True):
     target: str
@@ -118,14 +123,22 @@ class Project:
             case _:
                 raise TryAgain(f"LXD has not recorded how a command in {name} ended")
 
-    async def address(self, name: str) -> str:
-        """Wait until the container has an address, and return it. IPv4 is preferred."""
-        while (state := await self._rest.get(f"{_INSTANCES}/{name}/state", _State)).status == "Running":
-            addresses = (address for card in (state.network or {}).values() for address in card.addresses or ())
-            if usable := [address for address in addresses if address.scope == "global"]:
-                return plain(min(usable, key=lambda address: address.family != "inet").address, MAX_REASON_CHARACTERS)
+    async def address(self, name: str) -> str | None:
+        """Return the container's address, "" if it has none yet, and None if it does not run. IPv4 is preferred."""
+        state = await self._rest.get(f"{_INSTANCES}/{name}/state", _State)
+        if state.status != "Running":
+            return None
+        addresses = (address for card in (state.network or {}).values() for address in card.addresses or ())
+        if usable := [address for address in addresses if address.scope == "global"]:
+            return plain(min(usable, key=lambda address: address.family != "inet").address, MAX_REASON_CHARACTERS)
+        return ""
+
+    async def await_address(self, name: str) -> str:
+        while (address := await self.address(name)) == "":  # noqa: ASYNC110 - This polls a server.
             await asyncio.sleep(_POLL_SECONDS)
-        raise TryAgain(f"the container {name} has stopped: see `lxc info --show-log {name}`")
+        if address is None:
+            raise TryAgain(f"the container {name} has stopped: see `lxc info --show-log {name}`")
+        return address
 
     async def _is_changing(self, name: str) -> bool:
         by_status = await self._rest.get("/1.0/operations?recursion=1", dict[str, list[Operation]])

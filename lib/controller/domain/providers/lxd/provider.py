@@ -13,7 +13,8 @@ import json
 import re
 import secrets
 import sysconfig
-from collections.abc import AsyncIterator
+from collections import defaultdict
+from collections.abc import AsyncIterator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Final
 
@@ -54,7 +55,6 @@ class LxdProvider:
     image: str
     cluster: str
     model: str
-    epoch: str = ""
     self_test: tuple[str, ...] = ("true",)
 
     @property
@@ -71,23 +71,45 @@ class LxdProvider:
         async with _step(f"the agent was not installed in {name}", "see `lxc operation list`"):
             await self._install(container, spec)
         async with _step(f"{name} got no address", "check the network in the project's profile `default`"):
-            return Instance(uuid, name, await self.project.address(name))
+            return Instance(uuid, name, await self.project.await_address(name))
 
     async def stop(self, uuid: str) -> None:
         if not _UUID.fullmatch(uuid):
             return
         name = self._tags(uuid).name
         async with _step(f"LXD has not deleted {name}", "see `lxc operation list`"):
-            container = await self.project.find(name)
+            container = await self._find(name)
             if container is not None and self._machine_of(container) == uuid:
                 await self.project.delete(container)
 
     async def list(self) -> tuple[Instance, ...]:
-        containers = await self.project.containers()
-        return tuple(Instance(uuid, each.name) for each in containers if (uuid := self._machine_of(each)))
+        found = ((self._machine_of(each) or self._named_in(each), each) for each in await self.project.containers())
+        return tuple(Instance(uuid, each.name, is_unreachable=each.is_unreachable) for uuid, each in found if uuid)
+
+    async def list_by_model(self) -> Mapping[str, Sequence[Instance]]:
+        found = defaultdict(list)
+        for container in await self.project.containers():
+            if own := tags.of_own(container, self.cluster):
+                found[own.model].append(Instance(own.machine, container.name, is_unreachable=container.is_unreachable))
+        return found
+
+    async def address(self, uuid: str) -> str:
+        return await self.project.address(self._tags(uuid).name) or ""
 
     def _tags(self, uuid: str) -> Tags:
-        return Tags(self.cluster, self.model, uuid, self.epoch)
+        return Tags(self.cluster, self.model, uuid)
+
+    def _named_in(self, container: Container) -> str | None:
+        """Return the machine in the name of a container whose tags LXD cannot read. That never permits a deletion."""
+        uuid = container.name.removeprefix(self._tags("").name)
+        return uuid if container.is_unreachable and uuid != container.name and _UUID.fullmatch(uuid) else None
+
+    async def _find(self, name: str) -> Container | None:
+        """Return the container with its tags, or None if there is none. Raises TryAgain."""
+        container = await self.project.find(name)
+        if container is not None and container.is_unreachable and not container.config:
+            raise TryAgain(f"LXD cannot tell the state of {name}: check its host with `lxc cluster list`")
+        return container
 
     def _machine_of(self, container: Container) -> str | None:
         found = tags.of_own(container, self.cluster)
@@ -96,13 +118,13 @@ class LxdProvider:
     async def _find_or_create(self, uuid: str, spec: Spec) -> Container:
         wanted = self._tags(uuid)
         try:
-            container = await self.project.find(wanted.name)
+            container = await self._find(wanted.name)
             fingerprint = await self.project.fingerprint(self.image) if container is None else None
         except TryAgain as error:
             raise NotDone(str(error)) from None
         if fingerprint is not None:
             await self.project.create(wanted.name, fingerprint, spec.hostname, wanted.config)
-            container = await self.project.find(wanted.name)
+            container = await self._find(wanted.name)
         if container is None:
             raise TryAgain(f"the new container {wanted.name} was deleted")
         if self._machine_of(container) != uuid:

@@ -13,12 +13,11 @@ _PREFIX: Final = "user.ha-controller."
 
 @dataclass(frozen=True)
 class Tags:
-    """The uuids of a container's cluster, model and machine, and the cluster's epoch at its creation."""
+    """The uuids of a container's cluster, model and machine."""
 
     cluster: str
     model: str
     machine: str
-    epoch: str
 
     @property
     def name(self) -> str:

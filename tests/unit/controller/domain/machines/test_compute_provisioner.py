@@ -14,7 +14,7 @@ from dbaccessor import errors
 from fakes import jumping_loop
 from fakes.fake_provider import FakeCloud
 from fakes.fenced_sqlite import Fenced
-from fakes.provisioner_world import STRANGER, UUIDS, World, working
+from fakes.provisioner_world import UUIDS, World, working
 
 
 def test_machines_are_started_and_removed_ones_are_stopped():
@@ -224,16 +224,14 @@ def test_report_counts_calls_and_machines():
         # One was started by a holder that never wrote so.
         await world.add(3)
         world.cloud.make(UUIDS[0], "model")
-        world.cloud.make(STRANGER, "model")
         world.cloud.stop_troubles = [TryAgain("no answer")]
         provisioner = world.holder()
         async with working(provisioner):
             await world.until_states("started", "started", "started")
             await world.remove(1)
             await world.until_states("started", "stopped", "started")
-            await world.until(
-                lambda: provisioner.report()["counters"]["unknown-stopped"] == 1, "the unknown instance to stop"
-            )
+            world.cloud.make(UUIDS[1], "model")
+            await world.until(lambda: provisioner.report()["counters"]["unknown-stopped"] == 1, "the late instance")
             await world.until(lambda: provisioner.report()["machines"]["stopped"] == 1, "the counts of rows")
             told = provisioner.report()
         counters = told["counters"]

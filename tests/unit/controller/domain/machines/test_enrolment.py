@@ -61,7 +61,7 @@ class World:
 
         database = FencedStore(self.store, token, step)
         spec = lambda m: Spec(f"machine-{m.number}")  # noqa: E731
-        return ComputeProvisioner(database, lambda: None, find, spec, self.draft, asyncio.Event(), lambda: 1)
+        return ComputeProvisioner(database, lambda: None, find, spec, self.draft, asyncio.Event())
 
     async def apart(self, body):
         return await FencedStore(self.store, self.store.fence).run(body)

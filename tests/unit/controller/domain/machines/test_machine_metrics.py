@@ -15,7 +15,7 @@ PAGE = Path(__file__).parents[5] / "docs" / "reference" / "metrics.md"
 
 def provisioner(**counted: int) -> dict[str, Any]:
     """Return the report of a new provisioner with these counters."""
-    told = ComputeProvisioner(*(None,) * 7).report()  # type: ignore[arg-type]
+    told = ComputeProvisioner(*(None,) * 6).report()  # type: ignore[arg-type]
     counters = {word: counted.pop(word.replace("-", "_"), 0) for word in told["counters"]}  # type: ignore[attr-defined]
     assert not counted, "there is no such count"
     return {**told, "counters": counters}

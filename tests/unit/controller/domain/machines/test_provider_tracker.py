@@ -10,15 +10,16 @@ import pytest
 
 from contracts.provider_contract import SPEC, fresh
 from controller.domain.addresses.controller_config import LOCAL_PROVIDER, ControllerConfig
-from controller.domain.machines import agent_files, provider_tracker
+from controller.domain.machines import agent_files, provider_tracker, tables
 from controller.domain.models import store
 from controller.unit import lxd_settings
-from dbaccessor.epoch import Epoch
-from fakes import fake_lxd
+from dbaccessor import errors
+from fakes import fake_lxd, sqlite_database
 from fakes.provisioner_world import working
 from fakes.sqlite_database import CONTROLLER, SqliteDatabase
 
 MODEL = fresh()
+KNOWN = fresh()
 
 
 @pytest.fixture(autouse=True)
@@ -34,7 +35,9 @@ async def tracking(state_dir: Path):
     await database.run(lambda tx: store.add(tx, MODEL, "staging", ""))
     await database.run(lambda tx: store.announce_machine_changes(tx, MODEL))
     identity = SimpleNamespace(cluster_uuid="cluster")
-    databases = SimpleNamespace(identity=identity, epoch=Epoch(1, "a"), database=lambda _: database)
+    of_model = SqliteDatabase(*sqlite_database.MODEL)
+    await of_model.run(lambda tx: tables.add(tx, [KNOWN]))
+    databases = SimpleNamespace(identity=identity, database=lambda name: database if name == "controller" else of_model)
     tracker = provider_tracker.ProviderTracker(state_dir, databases, ControllerConfig(database))
     async with fake_lxd.served() as lxd:
         (state_dir / lxd_settings.FILE_NAME).write_bytes(msgspec.json.encode(lxd.settings))
@@ -89,17 +92,24 @@ def test_a_bad_file_keeps_the_settings_and_a_deleted_one_wakes_the_provisioners(
     asyncio.run(story())
 
 
-def test_a_late_container_of_a_destroyed_model_is_deleted(tmp_path: Path):
+def test_containers_without_a_machine_or_a_model_are_kept_and_named(tmp_path: Path):
     async def story():
         async with tracking(tmp_path) as (tracker, lxd, database):
-            await database.run(lambda tx: store.add(tx, destroyed, "old", ""))
-            kept = await (await tracker.find(MODEL, "")).start(fresh(), SPEC)
-            late = await (await tracker.find(destroyed, "")).start(fresh(), SPEC)
+            await database.run(store.make_controller_model)
+            staging = await tracker.find(MODEL, "")
+            await staging.start(KNOWN, SPEC)
+            without_machine = await staging.start(fresh(), SPEC)
+            without_model = await (await tracker.find(fresh(), "")).start(fresh(), SPEC)
+            await lxd.provider(cluster="another").start(fresh(), SPEC)
+            checks = lxd.requests.count(last := "GET /1.0/images/c0ffee?project=machines")
+            await until(lambda: lxd.requests.count(last) > checks + 1)
 
-            database.sqlite.execute("DELETE FROM model WHERE name = 'old'")
+            assert [found.id for found in await tracker.unknown_instances("staging")] == [without_machine.id]
+            assert [found.id for found in await tracker.unknown_instances("controller")] == [without_model.id]
+            assert len(lxd.containers) == 4
 
-            await until(lambda: late.id not in lxd.containers)
-            assert list(lxd.containers) == [kept.id]
+            lxd.is_down = True
+            with pytest.raises(errors.NotReady, match="cannot reach LXD"):
+                await tracker.unknown_instances("staging")
 
-    destroyed = fresh()
     asyncio.run(story())

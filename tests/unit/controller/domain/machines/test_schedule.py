@@ -6,13 +6,11 @@ import asyncio
 import contextlib
 import random
 from collections import Counter
-from unittest.mock import AsyncMock
 
 import pytest
 
 from controller.domain.machines import tables
-from controller.domain.machines.schedule import Pace, Schedule
-from controller.domain.providers.interface import TryAgain
+from controller.domain.machines.schedule import Pace
 from fakes import jumping_loop
 from fakes.fenced_sqlite import FencedStore
 from fakes.provisioner_world import UUIDS, World, working
@@ -73,14 +71,15 @@ def test_the_database_of_an_idle_model_with_machines_is_rarely_read(provider, ma
     jumping_loop.run(story())
 
 
-def test_instance_is_stopped_when_its_row_vanishes_unannounced():
+def test_instance_is_kept_when_its_row_vanishes_unannounced():
     async def story() -> None:
         world = World()
         await world.add(2)
         async with working(world.holder()):
             await asyncio.sleep(3600)
             await FencedStore(world.store, world.store.fence).run(lambda tx: tx.execute("DELETE FROM machine"))
-            await world.until(lambda: not world.cloud.instances, "the stop", Pace().idle + 1)
+            await asyncio.sleep(3 * Pace().idle)
+            assert len(world.cloud.instances) == 2
 
     jumping_loop.run(story())
 
@@ -168,18 +167,3 @@ def test_late_first_turn_does_not_slow_the_sweeps():
             await world.until(lambda: world.states() == {0: "lost"}, "the loss", Pace().sweep)
 
     jumping_loop.run(story())
-
-
-@pytest.mark.parametrize("failures", [0, 2])
-def test_restored_unused_model_rests_after_one_successful_list(failures):
-    provider = AsyncMock()
-    provider.list.side_effect = [TryAgain("down")] * failures + [()]
-
-    async def story() -> None:
-        waiting = Schedule(Pace(), asyncio.Event()).until_needed(AsyncMock(return_value=provider), may_lack_rows=True)
-        with pytest.raises(TimeoutError):
-            await asyncio.wait_for(waiting, Pace().idle / 2)
-
-    jumping_loop.run(story())
-
-    assert provider.list.await_count == failures + 1

@@ -37,14 +37,14 @@ async def a_story(world: World) -> AsyncIterator[None]:
 def told(world: World) -> bool:
     """Return whether the machines and instances are in their final state."""
     return list(world.states().values()) == ["started", "stopped", "started", "started"] and (
-        sorted(world.cloud.instances) == [UUIDS[0], UUIDS[2], UUIDS[3]]
+        sorted(world.cloud.instances) == [UUIDS[0], UUIDS[2], UUIDS[3], STRANGER]
     )
 
 
 def judge(world: World) -> None:
     assert told(world)
     assert sorted(world.cloud.made) == sorted([STRANGER, *UUIDS[:4]]), "a machine had more than one instance"
-    assert sorted(world.cloud.ended) == sorted([STRANGER, UUIDS[1]])
+    assert world.cloud.ended == [UUIDS[1]]
 
 
 def _steps() -> list[str]:

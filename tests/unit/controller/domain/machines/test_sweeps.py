@@ -3,95 +3,100 @@
 from __future__ import annotations
 
 import asyncio
+from unittest.mock import AsyncMock
+
+import pytest
 
 from controller.domain.machines.schedule import Pace
+from controller.domain.providers.interface import Instance
 from fakes import jumping_loop
-from fakes.fake_provider import FakeCloud
+from fakes.fake_provider import FakeCloud, FakeProvider
 from fakes.provisioner_world import STRANGER, UUIDS, World, working
 
 
-def test_sweep_stops_unknown_instances_of_its_own_model_only():
+def test_instance_without_a_row_is_kept_and_named_once(caplog):
     async def story() -> None:
         world = World()
         await world.add(1)
-        world.cloud.make(STRANGER, "model")
+        stranger = world.cloud.make(STRANGER, "model")
         world.cloud.make("22222222-0000-4000-8000-000000000000", "another model")
-        async with working(world.holder()) as task:
-            await world.until_states("started")
-            await world.until(lambda: world.cloud.ended == [STRANGER], "the unknown instance to stop")
-            world.cloud.make(UUIDS[9], "model")
-            await world.until(lambda: UUIDS[9] in world.cloud.ended, "one that came later, too", Pace().sweep + 1)
-            assert len(world.cloud.instances) == 2
-            assert not task.done()
-
-    jumping_loop.run(story())
-
-
-def test_new_epoch_spares_unknown_instances_for_ten_minutes():
-    async def story() -> None:
-        world = World(epoch=2)
-        await world.add(1)
-        world.cloud.make(STRANGER, "model")
-        provisioner = world.holder(1)
+        provisioner = world.holder()
         async with working(provisioner):
             await world.until_states("started")
-            await asyncio.sleep(Pace().spare - 2 * Pace().sweep)
-            assert world.cloud.ended == []
-            assert list(provisioner.report()["spared"]) == [STRANGER]
-        begun = asyncio.get_running_loop().time()
-        provisioner = world.holder(2)
-        async with working(provisioner):
-            await world.until(lambda: world.cloud.ended == [STRANGER], "it is stopped then", 2 * Pace().spare)
-            assert asyncio.get_running_loop().time() - begun >= Pace().spare, "a new holder restarts the wait"
-            assert "spared" not in provisioner.report()
-        world.cloud.make(UUIDS[9], "model")
-        async with working(world.holder(3)):
-            await world.until(lambda: UUIDS[9] in world.cloud.ended, "sparing has ended", Pace().sweep)
-            world.epoch = 3
-            world.cloud.make(UUIDS[8], "model")
-            await asyncio.sleep(Pace().spare - Pace().sweep)
-            assert UUIDS[8] in world.cloud.instances, "a new epoch spares unknown instances again"
+            await asyncio.sleep(3 * Pace().idle)
+            assert provisioner.report()["spared"] == {STRANGER: stranger.id}
+        assert world.cloud.ended == []
+        assert caplog.text.count("belongs to no machine") == 1
 
     jumping_loop.run(story())
 
 
-def test_time_without_a_provider_does_not_count_towards_sparing():
+def test_one_sweep_stops_more_late_instances_than_the_call_limit():
     async def story() -> None:
-        world = World(epoch=2)
-        world.cloud.make(STRANGER, "model")
-        async with working(world.holder()):
-            await asyncio.sleep(Pace().spare / 2)
-            world.provider = False
-            await asyncio.sleep(2 * Pace().spare)
-            world.provider = True
-            world.wake.set()
-            await asyncio.sleep(Pace().spare - 2 * Pace().sweep)
-            assert world.cloud.ended == []
-            await world.until(lambda: world.cloud.ended == [STRANGER], "the time to be up")
-
-    jumping_loop.run(story())
-
-
-def test_sparing_ends_at_once_if_all_instances_have_rows():
-    async def story() -> None:
-        world = World(epoch=2)
-        await world.add(1)
-        async with working(world.holder()):
-            await world.until_states("started")
-            await asyncio.sleep(2 * Pace().sweep)
-            world.cloud.make(STRANGER, "model")
-            await world.until(lambda: world.cloud.ended == [STRANGER], "the unknown instance to stop", 2 * Pace().sweep)
-
-    jumping_loop.run(story())
-
-
-def test_one_sweep_stops_more_unknown_instances_than_the_call_limit():
-    async def story() -> None:
-        world = World()
+        world = World(pace=Pace(keep=2))
+        await world.add(30)
+        await world.remove(*range(30))
         for uuid in UUIDS[:30]:
             world.cloud.make(uuid, "model")
         async with working(world.holder()):
             await world.until(lambda: not world.cloud.instances, "all of them to go", Pace().sweep)
+
+    jumping_loop.run(story())
+
+
+def test_machine_whose_host_is_down_is_unreachable_until_the_host_returns():
+    async def story() -> None:
+        world = World()
+        await world.add(1)
+        async with working(world.holder()):
+            await world.until_states("started")
+            await asyncio.sleep(3600)
+            sound = world.cloud.instances[UUIDS[0]]
+
+            world.cloud.instances[UUIDS[0]] = Instance(sound.uuid, sound.id, is_unreachable=True)
+
+            await world.until(lambda: world.reasons() != {""}, "the reason", Pace().sweep + 1)
+            await asyncio.sleep(3600)
+            ((state, reason, address),) = world.store.rows("SELECT state, reason, address FROM machine")
+            assert (state, address) == ("started", sound.address)
+            assert reason.startswith("unreachable") and "remove" not in reason
+            world.cloud.instances[UUIDS[0]] = sound
+            await world.until(lambda: world.reasons() == {""}, "its return", Pace().sweep + 1)
+
+    jumping_loop.run(story())
+
+
+@pytest.mark.parametrize("is_listed", [True, False], ids=["in the list", "on request"])
+def test_a_later_address_replaces_the_first(monkeypatch, is_listed):
+    async def story() -> None:
+        world = World()
+        await world.add(1)
+        async with working(world.holder()):
+            await world.until_states("started")
+
+            world.cloud.instances[UUIDS[0]] = Instance(UUIDS[0], "i-1", "10.9.9.9" if is_listed else "")
+            monkeypatch.setattr(FakeProvider, "address", AsyncMock(return_value="10.9.9.9"))
+
+            await asyncio.sleep(Pace().sweep + 1)
+            assert list(world.store.rows("SELECT address FROM machine")) == [("10.9.9.9",)]
+
+    jumping_loop.run(story())
+
+
+def test_a_provider_that_tells_no_address_delays_no_start(monkeypatch):
+    async def story() -> None:
+        world = World()
+        await world.add(1)
+        async with working(world.holder()):
+            await world.until_states("started")
+            world.cloud.instances[UUIDS[0]] = Instance(UUIDS[0], "i-1")
+            monkeypatch.setattr(FakeProvider, "address", lambda *_: asyncio.Event().wait())
+            await asyncio.sleep(Pace().sweep + 1)
+
+            await world.add(1, first=1)
+
+            await world.until(lambda: world.states()[1] == "started", "the start", 5)
+            assert list(world.store.rows("SELECT address FROM machine WHERE number = 0")) == [("10.0.0.1",)]
 
     jumping_loop.run(story())
 
@@ -188,20 +193,5 @@ def test_machines_of_a_former_lxd_are_not_lost_and_their_removal_names_it():
 
             assert world.states() == {0: "stopping", 1: "started"}
             assert "lxd-url=https://old:8443 lxd-project=machines" in max(world.reasons())
-
-    jumping_loop.run(story())
-
-
-def test_restored_model_without_machines_names_its_instance_promptly_and_spares_it(caplog):
-    async def story() -> None:
-        world = World(epoch=2, is_unused=True)
-        world.cloud.make(STRANGER, "model")
-        provisioner = world.holder()
-        async with working(provisioner):
-            await world.until(lambda: "spared" in provisioner.report(), "the report", Pace().sweep + 1)
-            assert "is deleted only in" in caplog.text
-            await asyncio.sleep(Pace().spare - 1)
-            assert world.cloud.ended == []
-            await world.until(lambda: world.cloud.ended == [STRANGER], "the deletion", 2 * Pace().sweep)
 
     jumping_loop.run(story())

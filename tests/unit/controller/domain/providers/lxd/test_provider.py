@@ -7,7 +7,7 @@ from msgspec.structs import replace
 
 from contracts import provider_contract
 from contracts.provider_contract import SPEC, RetryingProvider, fresh
-from controller.domain.providers.interface import NotDone, Refused, TryAgain
+from controller.domain.providers.interface import Instance, NotDone, Refused, TryAgain
 from controller.domain.providers.lxd import guest
 from controller.domain.providers.lxd.tags import Tags
 from fakes import fake_lxd
@@ -49,7 +49,7 @@ def test_a_start_that_is_cut_at_any_request_is_completed():
 def test_a_container_with_our_name_but_without_our_tags_is_not_touched():
     async def story(lxd):
         uuid = fresh()
-        lxd.add(Tags("cluster", "model", uuid, "").name, {})
+        lxd.add(Tags("cluster", "model", uuid).name, {})
 
         await lxd.provider().stop(uuid)
         with pytest.raises(Refused, match="lacks our tags"):
@@ -60,9 +60,40 @@ def test_a_container_with_our_name_but_without_our_tags_is_not_touched():
     play(story)
 
 
+def test_a_container_whose_host_is_down_is_listed_as_unreachable_and_its_requests_wait():
+    async def story(lxd):
+        uuid = fresh()
+        started = await lxd.provider().start(uuid, SPEC)
+        await lxd.provider("another model").start(fresh(), SPEC)
+        lxd.add(fresh(), {})
+        lxd.offline = set(lxd.containers)
+
+        assert await lxd.provider().list() == (Instance(uuid, started.id, is_unreachable=True),)
+        for request in (lxd.provider().start(uuid, SPEC), lxd.provider().stop(uuid)):
+            with pytest.raises(TryAgain, match="check its host"):
+                await request
+
+        lxd.offline = set()
+        assert await lxd.provider().list() == (Instance(uuid, started.id),)
+
+    play(story)
+
+
+def test_a_later_ipv4_address_is_preferred():
+    async def story(lxd):
+        lxd.addresses = {"inet6": "fd00::7"}
+        started = await lxd.provider().start(fresh(), SPEC)
+
+        lxd.addresses["inet"] = "10.0.0.7"
+
+        assert (started.address, await lxd.provider().address(started.uuid)) == ("fd00::7", "10.0.0.7")
+
+    play(story)
+
+
 def test_an_operators_copy_of_our_container_is_not_listed():
     async def story(lxd):
-        lxd.add("copy", Tags("cluster", "model", fresh(), "").config)
+        lxd.add("copy", Tags("cluster", "model", fresh()).config)
 
         assert await lxd.provider().list() == ()
 
