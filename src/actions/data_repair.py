@@ -30,7 +30,8 @@ def restore(unit: str, file: str, *, new_cluster: bool, apply: bool, log: Callab
     if apply:
         answer = hactl_process.run(words, [file], log)
         count = len(answer["rows"])
-        return {"done": f"{file} is restored: {count} databases, {sum(answer['rows'].values())} rows", **_after(unit)}
+        done = f"{file} is restored: {count} databases, {sum(answer['rows'].values())} rows"
+        return {"done": done, **_removed(answer), **_after(unit)}
     plan = hactl_process.run([*words, "--dry-run"], [file], log)
     saved = plan["archive"]
     workers = ", ".join(plan.get("workers", ()))
@@ -39,6 +40,7 @@ def restore(unit: str, file: str, *, new_cluster: bool, apply: bool, log: Callab
         **({"careful": careful} if workers else {}),
         "would-do": f"replace the data of all units with {len(saved['databases'])} databases from {file}",
         "lost": f"everything that was written after {saved['made']}",
+        **_removed(plan),
         "next": _again(unit, "restore-backup", {"new-cluster": new_cluster, "file": file}),
     }
 
@@ -63,6 +65,10 @@ def recover(
     # If the action would be refused without force, name no next command: the last warning says what to do instead.
     steps = _after(unit) if apply else {} if answer["needs-force"] else {"next": _again(unit, "recover-cluster", given)}
     return {key: text for key, text in (results | steps).items() if text}
+
+
+def _removed(answer: Mapping[str, str]) -> dict[str, str]:
+    return {"removed": warning} if (warning := answer.get("removal-warning")) else {}
 
 
 def _after(unit: str) -> dict[str, str]:

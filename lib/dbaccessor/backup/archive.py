@@ -23,6 +23,7 @@ from typing import IO, Any
 
 import msgspec
 
+from dbaccessor.backup import file_kinds
 from dbaccessor.epoch import Epoch
 from dbaccessor.sql import page_check, statements
 from dbaccessor.support import decoding
@@ -65,6 +66,8 @@ class Manifest(msgspec.Struct, frozen=True, rename="kebab", kw_only=True):
     index: int = 0
     port: int = 0  # On which the members listen, 0 if unknown.
     databases: tuple[Entry, ...] = ()
+    # The cluster's other databases. A whole backup has no such key, so that all releases compute the same digest of it.
+    left_out: tuple[str, ...] | msgspec.UnsetType = msgspec.UNSET
 
 
 def header(name: str, size: int) -> bytes:
@@ -122,7 +125,8 @@ def unpack(
                 else:
                     raise BadArchive(f"{path} holds {member.name!r}, which no backup has")
     except (tarfile.TarError, EOFError, UnicodeError, zlib.error, gzip.BadGzipFile, lzma.LZMAError) as error:
-        raise BadArchive(f"{path} is no backup, or its end is missing: {str(error).splitlines()[0]}") from error
+        unknown = f"is no backup, or its end is missing: {str(error).splitlines()[0]}"
+        raise BadArchive(f"{path} {file_kinds.why_no_backup(path) or unknown}") from error
     manifest = _manifest(path, texts)
     for entry in manifest.databases:
         if entry.name not in files:

@@ -7,6 +7,7 @@ moment. They contain everything that was committed before the marker transaction
 from __future__ import annotations
 
 import contextlib
+import itertools
 import os
 import sqlite3
 import struct
@@ -79,7 +80,37 @@ def write_marked(directory: Path, into: Path, mark: int) -> Content:
     raise MarkMissing("the copied log ends too early, because too much was written meanwhile: try again")
 
 
-def write_snapshot(path: Path, into: Path) -> dict[str, Path]:
+def write_newest(directory: Path, into: Path, name: str) -> Path | None:
+    """Write one database into a folder, as it is at the end of the log. Return None if the log does not have it.
+
+    The last entries may not be committed, so this is no backup. Raises OSError and ValueError.
+    """
+    listing = Listing.of(directory)
+    _, snapshot_index, _, snapshot = listing.snapshot
+    path = (write_snapshot(directory / snapshot, into, name) if snapshot else {}).get(name, into / "new.sqlite")
+    path.touch()
+    # Entries that the snapshot has already do no harm, because all later ones are written over them.
+    segments = [segment for _, last, segment in listing.closed if last > snapshot_index]
+    with path.open("r+b") as file:
+        for segment in (*segments, *(segment for _, segment in listing.opened)):
+            for entry in _whole_transactions(directory / segment):
+                changed, pages = decode(memoryview(entry))
+                for number, page in pages if changed == name else ():
+                    os.pwrite(file.fileno(), page, (number - 1) * len(page))
+    return path if path.stat().st_size else None
+
+
+def _whole_transactions(segment: Path) -> Iterator[bytes]:
+    """Yield the transactions of a segment, up to a batch that is torn or damaged."""
+    with segment.open("rb", buffering=0) as file:
+        fd = file.fileno()
+        for batch in itertools.takewhile(lambda batch: batch.is_whole(fd), file_format.batches(fd)):
+            for _, kind, size, offset in batch.entries:
+                if is_transaction(kind, entry := os.pread(fd, size, offset)):
+                    yield entry
+
+
+def write_snapshot(path: Path, into: Path, only: str | None = None) -> dict[str, Path]:
     """Write the snapshot's databases into a folder, and return their files by name. Raises OSError and ValueError."""
     state = _Reader(snapshot_file.decompressed(path))
     databases = {}
@@ -88,13 +119,18 @@ def write_snapshot(path: Path, into: Path) -> dict[str, Path]:
         raise ValueError(f"{path.name} has the unknown format {version}")
     for number in range(count):
         name = state.text()
-        databases[name] = file = into / f"{number}.sqlite"
         size, log_size = state.words(2)
+        if only not in (None, name):
+            state.copy(size + log_size, Path(os.devnull))
+            continue
+        databases[name] = file = into / f"{number}.sqlite"
         state.copy(size, file)
         if log_size:  # Only snapshots of libdqlite 1.18.1 contain a write-ahead log. Merge it into the database.
             state.copy(log_size, file.with_name(f"{file.name}-wal"))
             with contextlib.closing(sqlite3.connect(file)) as database:
                 database.execute("PRAGMA wal_checkpoint(TRUNCATE)")
+        if only is not None:
+            break
     return databases
 
 

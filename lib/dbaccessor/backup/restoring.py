@@ -5,17 +5,18 @@ from __future__ import annotations
 import dataclasses
 import hashlib
 import uuid
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Collection, Iterable
 from dataclasses import dataclass
 from pathlib import Path
 
 import msgspec
 
-from dbaccessor.backup import archive, checking, source_check, sqlite_files
+from dbaccessor.backup import archive, checking, removed_databases, source_check, sqlite_files
 from dbaccessor.backup.archive import Manifest
 from dbaccessor.backup.progress import Progress
 from dbaccessor.backup.recover import comparison, force_new_cluster
 from dbaccessor.backup.recover.force_new_cluster import CannotRecover, Target
+from dbaccessor.backup.removed_databases import Removal
 from dbaccessor.client.aio.namespaces import CONTROLLER
 from dbaccessor.dqlite import local_node, node
 from dbaccessor.dqlite.raft import new_log
@@ -32,6 +33,7 @@ class Restored:
     identity: Identity
     rows: dict[str, dict[str, int]]
     warnings: tuple[str, ...]
+    removal: Removal
 
 
 def restore(
@@ -46,13 +48,14 @@ def restore(
     keep_name: bool = False,
     inquiry: Inquiry | None = None,
     shown: Progress | None = None,
+    present: Collection[str] | None = None,
 ) -> Restored:
     """Restore `file` into the state directory `into`, which the caller has locked.
 
     If `into` has no controller.conf, the data goes to the controller `member`, by default to the one that made `file`.
     With `keep_name`, a new cluster may have the name of the backup's, and differ from it only by its id. Pass the
     `inquiry` of an earlier `prepare`, so that a silent member is waited for only once. `progress` gets warnings, and
-    `shown` the current step.
+    `shown` the current step. For `present`, see `removal`.
 
     Raises BadArchive, CannotRecover or OSError. After an error, nothing has changed. The only exception is a
     CannotRecover whose text says that the restore stopped half way.
@@ -70,6 +73,7 @@ def restore(
         skims=True,
         inquiry=inquiry,
     )
+    removed = removal(manifest, where, present)
     rows: dict[str, dict[str, int]] = {}
     warnings: list[str] = []
 
@@ -96,7 +100,22 @@ def restore(
     restored = force_new_cluster.begin_anew(
         where, "restore", number, build, f"{file} cannot be restored", backup=digest
     )
-    return Restored(restored, rows, tuple(warnings))
+    return Restored(restored, rows, tuple(warnings), removed)
+
+
+def removal(manifest: Manifest, where: Target, present: Collection[str] | None) -> Removal:
+    """Return which databases the restore removes. `present` are the cluster's, if the caller has asked its leader.
+
+    Otherwise they are read from the target's files. Without files, other members may still have the cluster's data.
+    """
+    if present is None and where.store.has_files():
+        present = removed_databases.listed_in(where.store.data_dir)
+    elif present is None and not where.cluster_id:
+        present = ()  # A new cluster begins.
+    if present is not None and not manifest.epoch.number:
+        # An import never has this database, and a cluster without the charm keeps nothing of a user's in it.
+        present = set(present) - {CONTROLLER}
+    return removed_databases.compare(manifest, present)
 
 
 def _left_behind(members: Iterable[Known], manifest: Manifest, where: Target, force: bool) -> tuple[Known, ...]:
@@ -141,6 +160,8 @@ def prepare(
     would refuse. For `skims`, see `archive.unpack`.
     """
     manifest, members = read(file, with_members=not (new_cluster or force), skims=skims)
+    if not any(entry.size for entry in manifest.databases):
+        raise CannotRecover(f"{file} has no data, and would only empty the cluster: name another backup")
     saved = _identity_of(manifest, member)
     where = _new_cluster(into, saved, keep_name) if new_cluster else _same_cluster(into, saved, force)
     if member and force_new_cluster.configuration_of(into) is None:

@@ -35,6 +35,7 @@ def to_backup(source: Path, name: str, manifest: Manifest, folder: Path) -> Path
         _copy(source.resolve(), copy)
         _vacuum_if_possible(name, copy)
         with closing(sqlite3.connect(copy, isolation_level=None)) as database:
+            _refuse_empty(database)
             _refuse_nul(database)
             _adapt(database)
     except (sqlite3.Error, UnicodeError, errors.Refused, archive.BadArchive) as error:
@@ -81,6 +82,11 @@ def _vacuum_if_possible(name: str, path: Path) -> None:
                     f"{error}; in its own program, send PRAGMA page_size = {archive.PAGE_BYTES} and VACUUM"
                 ) from error
         archive.check_database(name, path)
+
+
+def _refuse_empty(database: sqlite3.Connection) -> None:
+    if not database.execute("SELECT 1 FROM sqlite_schema").fetchone():
+        raise errors.Refused("it has no tables: if it is a copy, also copy the original's file that ends in -wal")
 
 
 def _refuse_nul(database: sqlite3.Connection) -> None:

@@ -48,7 +48,7 @@ async def stream(
     """Yield the archive part by part. Always close the iterator, even after an error. Raises DbAccessorError.
 
     `local_data` is the data directory of this controller, which may be the leader. If a database in `listed` has no
-    content yet, its file in the archive is empty. This function adds `index` and `databases` to `manifest`.
+    content yet, its file in the archive is empty. This function completes `manifest`.
     """
     progress = progress or Progress()
     with _temporary_folder() as folder:
@@ -69,7 +69,9 @@ async def stream(
             yield archive.padding(size)
             entries.append(Entry(name=name, size=size, sha256=digest.hexdigest(), patches=_patches(path)))
         progress.set("checking the backup")
-        yield archive.ending(msgspec.structs.replace(manifest, index=content.index, databases=tuple(entries)))
+        left_out = tuple(name for name in listed if name not in wanted) or msgspec.UNSET
+        done = msgspec.structs.replace(manifest, index=content.index, databases=tuple(entries), left_out=left_out)
+        yield archive.ending(done)
 
 
 def _read_part(file: IO[bytes], add_to_digest: Callable[[bytes], None]) -> bytes:

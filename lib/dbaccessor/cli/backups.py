@@ -18,7 +18,17 @@ from typing import cast
 import msgspec
 
 from dbaccessor import __version__, errors
-from dbaccessor.backup import archive, checking, pipes, progress, retention, sqlite_files, streaming, work_folder
+from dbaccessor.backup import (
+    archive,
+    checking,
+    pipes,
+    progress,
+    removed_databases,
+    retention,
+    sqlite_files,
+    streaming,
+    work_folder,
+)
 from dbaccessor.backup.archive import Manifest
 from dbaccessor.backup.progress import Progress
 from dbaccessor.backup.recover import force_new_cluster
@@ -71,6 +81,8 @@ def check(file: Path) -> None:
     with _sigterm_as_interrupt(), pipes.reading(file) as path, progress.on_terminal("checking the backup"):
         manifest = checking.check(path)
     print(f"{pipes.input_name(file)} is whole, and has the databases {_names(manifest)}")
+    if warning := removed_databases.left_out(manifest):
+        print(warning)
 
 
 def export(source: Path, file: Path, database: str) -> None:

@@ -12,7 +12,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from dbaccessor import conf, errors
-from dbaccessor.backup import pipes, progress, restoring, sqlite_files, target_member
+from dbaccessor.backup import file_kinds, pipes, progress, restoring, sqlite_files, target_member
 from dbaccessor.backup.recover import force_new_cluster
 from dbaccessor.cli import backups, interrupts, recovery, table
 from dbaccessor.client.aio import namespaces
@@ -60,15 +60,19 @@ def restore(directory: Path, file: Path, target: Target) -> str:
         if name != namespaces.CONTROLLER
     ]
     next_step = f"start member {done.identity.controller_id} in {directory}, and the others once it runs"
-    return "\n".join([*counts, *done.warnings, next_step])
+    return "\n".join(filter(None, [*counts, *done.warnings, done.removal.warning, next_step]))
 
 
 def import_file(directory: Path, file: Path, database: str, cluster: str | None, target: Target) -> str:
     namespaces.check_name(database)
-    if pipes.is_stream(file):  # A SQLite file has no checksum, and even an empty one is valid.
+    if pipes.is_stream(file):  # A SQLite file has no checksum.
         raise errors.Refused(
             f"import cannot tell whether {pipes.input_name(file)} is complete: save it as a file first"
         )
+    if not file.is_file():
+        raise errors.Refused(f"{file} cannot be imported: there is no such file")
+    if problem := file_kinds.why_no_database(file):
+        raise errors.Refused(f"{file} {problem}")
     known = force_new_cluster.configuration_of(directory)
     member = known.controller_id if known else target.member
     if member is None:

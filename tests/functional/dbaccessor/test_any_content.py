@@ -62,6 +62,8 @@ def play(seed: int, folder: Path, kind: type[carriers.Nodes | carriers.Services]
         )
         for sql, values in script.take(choose((1, statements))):
             run(reference, sql, values)
+        if not reference.execute("SELECT 1 FROM sqlite_schema").fetchall():  # Such a file would be refused.
+            reference.execute("CREATE TABLE only_table (n)")
         carrier.import_file(folder / "source")
         compare("import")
         write()

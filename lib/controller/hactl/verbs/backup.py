@@ -16,8 +16,9 @@ from controller.hactl import output, unit_service
 from controller.hactl.output import Format, FormatOption
 from controller.unit import control_client, unix_http
 from controller.unit.failure import Failure
-from dbaccessor.backup import archive, checking, pipes, progress
+from dbaccessor.backup import archive, checking, pipes, progress, removed_databases
 from dbaccessor.backup.archive import BadArchive, Manifest
+from dbaccessor.backup.removed_databases import Removal
 from dbaccessor.cli import interrupts
 from dbaccessor.support import files
 
@@ -26,6 +27,7 @@ if TYPE_CHECKING:  # At run time, `hactl backup` must not load the C library.
 
 # The timeout for one part of the archive. The first part takes longest, because controllerd first copies all databases.
 _PART_SECONDS = 630.0
+_LIST_SECONDS = 3.0
 
 # `hactl restore` and `hactl recover` print this warning, because the data may be older than some running instances.
 UNKNOWN_INSTANCES = (
@@ -87,7 +89,8 @@ def lines(file: Path | str, manifest: Manifest, checked: bool) -> list[str]:
         f"made {manifest.made} by controller {manifest.controller_id} ({manifest.version})"
     )
     patches = ("" if e.patches is None else f", schema patch {e.patches}" for e in manifest.databases)
-    return [head, *(f"  {e.name}: {e.size} bytes{p}" for e, p in zip(manifest.databases, patches, strict=True))]
+    saved = (f"  {e.name}: {e.size} bytes{p}" for e, p in zip(manifest.databases, patches, strict=True))
+    return [head, *saved, *filter(None, [removed_databases.left_out(manifest)])]
 
 
 def _write(state_dir: Path, file: Path, namespaces: list[str] | None, unlisted: bool) -> Manifest:
@@ -189,10 +192,11 @@ def restore(
         )
         if workers := _workers_in(file):
             output.warn(f"the backup has workers, which every controller will run: {', '.join(workers)}")
+        present = _databases_of_cluster(place)
         if dry_run:
             if not new_cluster and _has_models(file):
                 output.warn(UNKNOWN_INSTANCES)
-            _print_plan(source, manifest, where, workers, format)
+            _print_plan(source, manifest, where, workers, restoring.removal(manifest, where, present), format)
             return
         place.mkdir(mode=0o700, parents=True, exist_ok=True)
         interrupts.describe(force_new_cluster.outcome_in(place))
@@ -205,6 +209,7 @@ def restore(
                 force=force,
                 progress=output.warn,
                 inquiry=inquiry,
+                present=present,
             )
             text = f"restore {source.name}, made {manifest.made} by {manifest.version}"
             events.spool(place, events.new(events.Kind.RESTORE, text, unix_http.actor()))
@@ -218,6 +223,7 @@ def restore(
         "cluster-uuid": done.identity.cluster_uuid,
         "epoch": msgspec.to_builtins(done.identity.epoch),
         "rows": {name: sum(tables.values()) for name, tables in done.rows.items()},
+        **_removal_fields(done.removal),
     }
     if not new_cluster and _MODELS in done.rows.get("controller", ()):
         output.warn(UNKNOWN_INSTANCES)
@@ -226,7 +232,24 @@ def restore(
         f"epoch {done.identity.epoch}"
     )
     rows = (f"  {name}: {count} rows, as in the archive" for name, count in document["rows"].items())
-    output.print_result(format, document, [head, *rows, unit_service.next_step()])
+    output.print_result(format, document, [head, *rows, *_removal_lines(done.removal), unit_service.next_step()])
+
+
+def _databases_of_cluster(state_dir: Path) -> tuple[str, ...] | None:
+    """Return the leader's list, or None without an answer. The files of a stand-by or a spare may be out of date."""
+    try:
+        answer = control_client.ask(state_dir, "GET", "/databases", {"deadline-seconds": _LIST_SECONDS})
+        return control_client.decoded(answer, dict[str, tuple[str, ...]])["databases"]
+    except Failure:
+        return None
+
+
+def _removal_fields(removal: Removal) -> dict[str, object]:
+    return {"removed": removal.names, "removal-warning": removal.warning or ""}
+
+
+def _removal_lines(removal: Removal) -> list[str]:
+    return [] if removal.warning is None else [f"  {removal.warning}"]
 
 
 def _workers_in(file: Path) -> list[str]:
@@ -259,19 +282,23 @@ def require_access(directories: Iterable[Path]) -> None:
             pass  # The caller reports a path that is missing or is not a directory.
 
 
-def _print_plan(file: Path, manifest: Manifest, where: Target, workers: list[str], format: Format) -> None:
+def _print_plan(
+    file: Path, manifest: Manifest, where: Target, workers: list[str], removal: Removal, format: Format
+) -> None:
     document = {
         "workers": workers,
         "into": str(where.store.state_dir),
         "controller-id": where.controller_id,
         "cluster-uuid": where.cluster_uuid,
         "archive": msgspec.to_builtins(manifest),
+        **_removal_fields(removal),
     }
     lines = [
         f"would restore {file} into {where.store.state_dir}, in a new epoch:",
         f"  controller {where.controller_id} alone, cluster {where.cluster_uuid}",
         f"  {len(manifest.databases)} databases, saved {manifest.made} by controller {manifest.controller_id}",
         f"  lost: everything that was written after {manifest.made}",
+        *_removal_lines(removal),
         "  each other controller puts its data aside and rejoins",
         "nothing was changed; do it without --dry-run",
     ]

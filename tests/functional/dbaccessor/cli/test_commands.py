@@ -114,14 +114,16 @@ def test_sql_loads_a_dump_keeps_cr_in_texts_and_names_the_line_of_an_error(run, 
 def test_wrong_files_and_names_change_nothing(run, directory, tmp_path):
     (tmp_path / "text").write_text("not a database " * 100)
     new = ("import", tmp_path / "new")
+    with contextlib.closing(sqlite3.connect(tmp_path / "plain")) as plain:
+        plain.execute("CREATE TABLE t (n)")
 
-    assert "add --member" in run(*new, tmp_path / "text", status=1)
-    assert "not a database" in run(*new, tmp_path / "text", "--member", "127.0.0.1", status=1)
+    assert "add --member" in run(*new, tmp_path / "plain", status=1)
+    assert "is no SQLite file" in run(*new, tmp_path / "text", "--member", "127.0.0.1", status=1)
     assert "cannot be imported" in run(*new, tmp_path / "missing", "--member", "127.0.0.1", status=1)
     assert "exists: name a new file" in run("export", directory, tmp_path / "text", status=1)
     assert "there is no database maim" in run("export", directory, tmp_path / "out", "--database", "maim", status=1)
     assert "stop it first" in run("restore", directory, tmp_path / "text", "--put-aside", status=1)
-    assert sorted(path.name for path in tmp_path.rglob("*")) == ["new", "text"]
+    assert sorted(path.name for path in tmp_path.rglob("*")) == ["plain", "text"]
 
 
 @pytest.mark.long

@@ -1,7 +1,9 @@
 """`dbaccessor serve` and `dbaccessor ready`, as a service manager or a container runs them."""
 
+import contextlib
 import os
 import socket
+import sqlite3
 import subprocess
 import sys
 import time
@@ -224,8 +226,9 @@ def test_serve_with_a_secret_warns_once_that_it_bootstraps_alone(serve, tmp_path
 
 @pytest.mark.long
 def test_serve_warns_of_another_members_data(serve, tmp_path):
-    (tmp_path / "empty.sqlite").touch()
-    assert entry_point.main(["import", str(tmp_path / "b"), str(tmp_path / "empty.sqlite"), "--member", "a"]) == 0
+    with contextlib.closing(sqlite3.connect(tmp_path / "plain.sqlite")) as plain:
+        plain.execute("CREATE TABLE t (n)")
+    assert entry_point.main(["import", str(tmp_path / "b"), str(tmp_path / "plain.sqlite"), "--member", "a"]) == 0
 
     serve(tmp_path / "b", "--address", NETWORK + "2", "--members", f"a={NETWORK}1,b={NETWORK}2")
 

@@ -7,6 +7,25 @@ _SERVING = _MISTAKES + "test_a_restored_member_that_finds_the_others_serving_nev
 
 CHANGES = (
     Change(
+        "a dry run does not name the databases that the backup lacks",
+        "dbaccessor.backup.removed_databases:compare",
+        "lambda manifest, present: Removal((), None)",
+        "tests/unit/controller/hactl/test_backup.py::test_dry_run_names_the_leaders_databases_that_the_backup_lacks",
+    ),
+    Change(
+        "a restore overlooks the databases of a stopped member",
+        "dbaccessor.backup.removed_databases:listed_in",
+        "lambda data_dir: (CONTROLLER,)",
+        "tests/functional/dbaccessor/backup/test_removed_databases.py"
+        "::test_restore_and_import_name_the_databases_that_the_file_lacks",
+    ),
+    Change(
+        "an import replaces the data by a file without tables",
+        "dbaccessor.backup.sqlite_files:_refuse_empty",
+        "lambda database: None",
+        "tests/unit/dbaccessor/backup/test_file_kinds.py::test_empty_or_foreign_file_is_refused_with_the_remedy",
+    ),
+    Change(
         "a backup deletes the work folder of a running one",
         "dbaccessor.backup.work_folder:_is_abandoned",
         "lambda *_: True",

@@ -92,6 +92,16 @@ def test_restore_runs_when_apply_names_the_unit(machine: Machine, hactl: Hactl, 
     assert replacing in machine.context.unit_status_history, "juju status must show the restore while it runs"
 
 
+@pytest.mark.parametrize("apply", ["", "control/0"])
+def test_restore_names_the_databases_that_it_removes(machine: Machine, hactl: Hactl, tmp_path: Path, apply: str):
+    (tmp_path / "ha.tar").touch()
+    hactl.answers({"archive": ARCHIVE, "rows": {}, "removal-warning": "app-blog is removed"})
+
+    results = run(machine, "restore-backup", file=str(tmp_path / "ha.tar"), apply=apply)
+
+    assert results["removed"] == "app-blog is removed"
+
+
 @pytest.mark.parametrize("action", ["restore-backup", "recover-cluster"])
 @pytest.mark.parametrize("apply", ["true", "control/1"])
 def test_apply_must_name_the_unit_that_runs_the_action(machine: Machine, hactl: Hactl, action: str, apply: str):

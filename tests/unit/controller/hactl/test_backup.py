@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import hashlib
+import json
 import sqlite3
 import subprocess
 import sys
@@ -13,7 +14,6 @@ from contextlib import closing
 from pathlib import Path
 
 import pytest
-from msgspec.structs import replace
 from typer.testing import CliRunner
 
 from controller.hactl.app import app
@@ -85,7 +85,12 @@ def test_backup_to_a_directory_is_a_usage_error(short: Path, words: tuple[str, .
     assert (done.exit_code, "is a directory" in done.output) == (2, True), done.output
 
 
-def empty_archive(path: Path) -> Path:
+def small_archive(path: Path, table: str = "orders", names: tuple[str, ...] = ("controller",), **more) -> Path:
+    with closing(sqlite3.connect(path.with_suffix(".db"))) as database:
+        database.executescript(f"PRAGMA journal_mode = WAL; CREATE TABLE {table} (uuid)")
+    content = path.with_suffix(".db").read_bytes()
+    path.with_suffix(".db").unlink()
+    digest = hashlib.sha256(content).hexdigest()
     manifest = Manifest(
         made="t",
         version="1",
@@ -94,15 +99,17 @@ def empty_archive(path: Path) -> Path:
         cluster_uuid=ME.cluster_uuid,
         epoch=archive.Epoch(ME.epoch.number, ME.epoch.tag),
         index=1,
-        databases=(),
+        databases=tuple(archive.Entry(name=name, size=len(content), sha256=digest) for name in names),
+        **more,
     )
-    path.write_bytes(archive.ending(manifest))
+    files = b"".join(archive.header(name, len(content)) + content for name in names)
+    path.write_bytes(files + archive.ending(manifest))
     return path
 
 
 @pytest.mark.parametrize("force", [(), ("--force",)])
 def test_restore_with_unreadable_members_file_changes_nothing(tmp_path: Path, force: tuple[str, ...]):
-    file = empty_archive(tmp_path / "b.tar")
+    file = small_archive(tmp_path / "b.tar")
     store = Store(tmp_path / "state")
     store.save_identity(ME)
     store.make_data_dir(ME.dqlite_id)
@@ -119,13 +126,7 @@ def test_restore_with_unreadable_members_file_changes_nothing(tmp_path: Path, fo
 
 @pytest.mark.parametrize(("table", "warns"), [("model", True), ("orders", False)])
 def test_dry_run_warns_about_instances_if_the_backup_has_models(tmp_path: Path, table: str, warns: bool):
-    with closing(sqlite3.connect(tmp_path / "db")) as database:
-        database.executescript(f"PRAGMA journal_mode = WAL; CREATE TABLE {table} (uuid)")
-    content = (tmp_path / "db").read_bytes()
-    entry = archive.Entry(name="controller", size=len(content), sha256=hashlib.sha256(content).hexdigest())
-    file = empty_archive(tmp_path / "b.tar")
-    manifest = replace(archive.unpack(file, None)[0], databases=(entry,))
-    file.write_bytes(archive.header("controller", len(content)) + content + archive.ending(manifest))
+    file = small_archive(tmp_path / "b.tar", table)
 
     done = CliRunner().invoke(app, ["restore", str(file), "--into", str(tmp_path / "state"), "--dry-run"])
 
@@ -133,8 +134,38 @@ def test_dry_run_warns_about_instances_if_the_backup_has_models(tmp_path: Path, 
     assert (backup.UNKNOWN_INSTANCES in done.output) == warns
 
 
+def test_dry_run_names_the_leaders_databases_that_the_backup_lacks(short: Path, tmp_path: Path):
+    file = small_archive(tmp_path / "b.tar", names=("controller", "app-shop"))
+    listed = b'{"databases": ["controller", "app-shop", "app-blog"]}'
+    words = ["restore", str(file), "--into", str(short), "--dry-run"]
+
+    with unix_http.serving(short / unix_http.CONTROL, {("GET", "/databases"): lambda _: (200, "text/json", listed)}):
+        text = CliRunner().invoke(app, words).stdout
+        document = json.loads(CliRunner().invoke(app, [*words, "--format", "json"]).stdout)
+
+    assert "are removed, because the file lacks them: app-blog\n" in text
+    assert document["removed"] == ["app-blog"]
+
+
+def test_dry_run_says_what_stays_if_the_clusters_databases_are_unknown(tmp_path: Path):
+    file = small_archive(tmp_path / "b.tar", names=("app-shop",), left_out=("app-blog",))
+
+    done = CliRunner().invoke(app, ["restore", str(file), "--into", str(tmp_path / "state"), "--dry-run"])
+
+    assert "all are removed except app-shop" in done.stdout
+    assert "does not keep them: app-blog" in done.stdout
+
+
+def test_a_backup_without_data_is_not_restored(tmp_path: Path):
+    file = small_archive(tmp_path / "b.tar", names=())
+
+    done = CliRunner().invoke(app, ["restore", str(file), "--into", str(tmp_path / "state")])
+
+    assert (done.exit_code, "has no data" in done.output) == (1, True)
+
+
 def test_a_backup_goes_to_stdout_alone_and_is_read_from_stdin(short: Path, tmp_path: Path):
-    content = empty_archive(tmp_path / "b.tar").read_bytes()
+    content = small_archive(tmp_path / "b.tar").read_bytes()
 
     def hactl(*words: str, stdin: bytes = b"") -> subprocess.CompletedProcess[bytes]:
         line = [sys.executable, "-m", "controller.cli", "--state-dir", str(short), *words]

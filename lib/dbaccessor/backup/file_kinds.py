@@ -1,0 +1,45 @@
+"""Tells from its first bytes what a file is, so that a command which cannot take it names the right one."""
+
+from __future__ import annotations
+
+import re
+from pathlib import Path
+from typing import Final
+
+_HEAD_BYTES: Final = 1024
+_SQLITE: Final = b"SQLite format 3\0"
+_TAR: Final = re.compile(rb".{257}ustar", re.DOTALL)
+_COMPRESSED: Final = (b"\x1f\x8b", b"BZh", b"\xfd7zXZ\0", b"\x28\xb5\x2f\xfd", b"PK\3\4")  # With zstd and zip.
+_SQL: Final = re.compile(rb"(\xef\xbb\xbf)?\s*(--|/\*|(PRAGMA|BEGIN|CREATE|INSERT|DROP)\b)", re.IGNORECASE)
+
+_EMPTY: Final = "is empty: check the command that has written or downloaded it"
+_DUMP: Final = "is SQL text: make a database of it with `sqlite3 NEW_FILE < FILE`, and give that to `dbaccessor import`"
+
+
+def why_no_database(path: Path) -> str | None:
+    """Return why this is no SQLite file, to follow its name; None if it is one. Raises OSError."""
+    head = _head(path)
+    if head.startswith(_SQLITE):
+        return None
+    if _TAR.match(head):
+        return "is a tar archive: if it is a backup, use `dbaccessor restore`"
+    if head.startswith(_COMPRESSED):
+        return "is compressed: unpack it first; if it is a backup, use `dbaccessor restore`"
+    return _empty_or_dump(head) or "is no SQLite file, or is encrypted: check that it is the right file"
+
+
+def why_no_backup(path: Path) -> str | None:
+    """Return what this file is instead of a backup, to follow its name; None if that is unknown. Raises OSError."""
+    head = _head(path)
+    return "is a SQLite file: use `dbaccessor import`" if head.startswith(_SQLITE) else _empty_or_dump(head)
+
+
+def _empty_or_dump(head: bytes) -> str | None:
+    if not head:
+        return _EMPTY
+    return _DUMP if _SQL.match(head) else None
+
+
+def _head(path: Path) -> bytes:
+    with path.open("rb") as file:
+        return file.read(_HEAD_BYTES)

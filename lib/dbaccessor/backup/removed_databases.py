@@ -1,0 +1,58 @@
+"""Finds out which databases a restore removes from the cluster, and says so in words."""
+
+from __future__ import annotations
+
+import contextlib
+import sqlite3
+from collections.abc import Collection
+from dataclasses import dataclass
+from pathlib import Path
+
+from dbaccessor import errors
+from dbaccessor.backup import archive, log_content
+from dbaccessor.backup.archive import Manifest
+from dbaccessor.client.aio.namespaces import CONTROLLER
+from dbaccessor.support.sanitize import plain
+
+
+@dataclass(frozen=True)
+class Removal:
+    """The cluster's databases that a backup lacks, None if the cluster's are not known. `warning` may be None too."""
+
+    names: tuple[str, ...] | None
+    warning: str | None
+
+
+def compare(manifest: Manifest, present: Collection[str] | None) -> Removal:
+    """Return what restoring this backup removes from a cluster with the databases `present`, None if unknown."""
+    saved = [entry.name for entry in manifest.databases]
+    if present is None:
+        warning = f"the cluster's databases cannot be listed here: all are removed except {_listing(saved)}"
+        return Removal(None, "; ".join(filter(None, (warning, left_out(manifest)))))
+    if names := tuple(sorted(set(present) - set(saved))):
+        return Removal(names, f"these databases are removed, because the file lacks them: {_listing(names)}")
+    return Removal((), left_out(manifest))
+
+
+def left_out(manifest: Manifest) -> str | None:
+    """Return a sentence with the databases that a backup of chosen databases lacks, or None."""
+    if not manifest.left_out:
+        return None
+    return f"the backup leaves out these databases, and a restore does not keep them: {_listing(manifest.left_out)}"
+
+
+def listed_in(data_dir: Path) -> tuple[str, ...] | None:
+    """Return the databases that a node's files list, or None if they cannot tell. The files are only read."""
+    with (
+        contextlib.suppress(OSError, ValueError, sqlite3.Error, errors.DbAccessorError),
+        archive.scratch_folder() as folder,
+    ):
+        if (file := log_content.write_newest(data_dir, Path(folder), CONTROLLER)) is not None:
+            with contextlib.closing(archive.open_database(file)) as controller:
+                rows = controller.execute("SELECT namespace FROM namespace_list").fetchall()
+            return (CONTROLLER, *(str(name) for (name,) in rows))
+    return None
+
+
+def _listing(names: Collection[str]) -> str:
+    return plain(", ".join(names), None)

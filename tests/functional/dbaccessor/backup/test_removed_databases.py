@@ -1,0 +1,39 @@
+"""A restore and an import name the databases that they remove from a stopped member's real files."""
+
+import sqlite3
+from contextlib import closing
+
+from clusters.loopback import Cluster
+from clusters.offline import hactl, json_output
+from dbaccessor.backup import removed_databases
+from dbaccessor.cli import entry_point
+from dbaccessor.state.store import Store
+
+
+def test_restore_and_import_name_the_databases_that_the_file_lacks(tmp_path, capsys):
+    backup = tmp_path / "part.tar"
+    with Cluster(tmp_path) as cluster:
+        cluster.form(1)
+        here = cluster.state_dir(0)
+        cluster.wait(lambda: hactl("--state-dir", here, "add-model", "blog").returncode == 0, "a model")
+        listed = cluster.request(0, "GET", "/databases", 20)[1]["databases"]
+        made = hactl("--state-dir", here, "backup", backup, "--namespace", "controller", "--namespace", "leases")
+        cluster.terminate(0)
+        models = sorted(set(listed) - {"controller", "leases"})
+        assert models and f"does not keep them: {', '.join(models)}" in made.stdout
+
+        restore = ("--state-dir", here, "restore", backup, "--put-aside", "--format", "json")
+        assert json_output(hactl(*restore, "--dry-run"))["removed"] == models
+        assert json_output(hactl(*restore))["removed"] == models
+
+    # The list is now in a snapshot, and no longer in the log.
+    with closing(sqlite3.connect(tmp_path / "plain")) as plain:
+        plain.execute("CREATE TABLE t (n)")
+    assert entry_point.main(["import", str(here), str(tmp_path / "plain"), "--put-aside"]) == 0
+    assert f"because the file lacks them: leases, {', '.join(models)}\n" in capsys.readouterr().out
+
+    data = Store(here).data_dir
+    assert removed_databases.listed_in(data) == ("controller", "main")
+    (snapshot,) = (path for path in data.glob("snapshot-*") if path.suffix != ".meta")
+    snapshot.write_bytes(snapshot.read_bytes()[:100])
+    assert removed_databases.listed_in(data) is None
