@@ -51,6 +51,14 @@ class Order:
     memory_mib: int = DEFAULT_MEMORY_MIB
     attempt: int = 1
 
+    @property
+    def ends_at_return(self) -> bool:
+        """Whether the work is done when the function returns.
+
+        A job without a schedule, and so without a timeout, may go on in its threads until it is stopped.
+        """
+        return self.timeout_seconds is not None
+
 
 @dataclass(frozen=True)
 class Ending:

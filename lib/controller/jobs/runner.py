@@ -32,6 +32,7 @@ from controller.jobs.run import Run
 from controller.jobs.socket_channel import SocketChannel
 
 _NICE: Final = 5
+_CANCEL_SECONDS: Final = 3.0
 # The supervisor cuts the error much shorter, but only after it has taken the secrets out.
 _MAX_ERROR_CHARACTERS: Final = 200_000
 
@@ -48,8 +49,9 @@ def main(order_file: int, dial: int, ending_file: int, stacks_file: int, lifelin
     _prepare(order)
     stacks.dump_at_signal(stacks_file)
     home_mib = shutil.disk_usage(".").total >> 20
+    loop = asyncio.Runner()
     try:
-        ending = _run(order, socket.socket(fileno=dial)) if order.name else Ending(result=_describe(order))
+        ending = _run(order, socket.socket(fileno=dial), loop) if order.name else Ending(result=_describe(order))
     except (Stopped, asyncio.CancelledError):
         ending = Ending("it was sent SIGTERM, or its task was cancelled")
     except BaseException as error:  # noqa: BLE001 - Whatever ends the function is the outcome of the run.
@@ -59,6 +61,9 @@ def main(order_file: int, dial: int, ending_file: int, stacks_file: int, lifelin
         traceback.print_exception(error)
     if os.getpid() == pid:  # The job may have forked.
         os.pwrite(ending_file, messages.line(ending), 0)
+    # Close the loop only now, because that waits for its other tasks and its threads, which may never end.
+    with contextlib.suppress(Exception):
+        loop.close()
     if ending.error is not None or not order.name:
         _flush()
         os._exit(int(ending.error is not None))  # Only a run that went well waits for its threads.
@@ -90,7 +95,7 @@ def _stop(*_: object) -> None:
     raise Stopped(1)
 
 
-def _run(order: Order, dial: socket.socket) -> Ending:
+def _run(order: Order, dial: socket.socket, loop: asyncio.Runner) -> Ending:
     job = _load(order.entry_points[order.name])
     run = Run(
         order.name,
@@ -105,7 +110,7 @@ def _run(order: Order, dial: socket.socket) -> Ending:
     with run.checking_writes():
         try:
             if inspect.isawaitable(result := job.call(run)):
-                asyncio.run(_until_stopped(result))
+                loop.run(_until_stopped(result))
         except SystemExit as error:
             if error.code not in (None, 0):  # click and argparse end even a good command with sys.exit.
                 raise
@@ -116,6 +121,11 @@ async def _until_stopped(result: Awaitable[object]) -> None:
     task = asyncio.ensure_future(result)
     asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, task.cancel)
     await task
+    # End the other tasks now, so that `checking_writes` sees what they leave undone. One of them may refuse to end.
+    if others := asyncio.all_tasks() - {asyncio.current_task()}:
+        for other in others:
+            other.cancel()
+        await asyncio.wait(others, timeout=_CANCEL_SECONDS)
 
 
 def _describe(order: Order) -> dict[str, Any]:

@@ -10,6 +10,8 @@ The job must be gone by the deadline of its lease, whatever hangs:
 | this process hangs | the kernel kills it at the deadline (`processes.KillTimer`) |
 | this process dies | the kernel kills the job's process group, and systemd whatever has left that group |
 
+A scheduled run has succeeded once its function has returned, however its process ends afterwards.
+
 `controller.jobs.messages` has the protocol.
 """
 
@@ -36,11 +38,17 @@ from dbaccessor.support.sanitize import MAX_REASON_CHARACTERS, plain
 _TICK_SECONDS: Final = 0.25
 # After its timeout, a job has this long to write its stacks, before SIGTERM unwinds them.
 _STACKS_SECONDS: Final = 0.5
+# After its function has returned, the threads and exit handlers of a scheduled run have this long to end.
+_LINGER_SECONDS: Final = 10.0
 _ORDER_SECONDS: Final = 30.0
 # This process kills the job so long before the kernel would kill this process.
 _EARLY_SECONDS: Final = 0.05
 _PATH: Final = "/usr/local/bin:/usr/bin:/bin"
 _LEASE_ENDED: Final = Ending("the lease has ended", was_stopped=True)
+_LINGERED: Final = (
+    "the function has returned, but its process did not end, and was stopped: if its threads have work to finish, join"
+    " them before the function returns"
+)
 
 
 class Supervisor:
@@ -57,6 +65,8 @@ class Supervisor:
         self._deadline = 0.0
         self._kill_at = math.inf
         self._verdict: Ending | None = None  # Why this process has told the job to stop.
+        self._ending_file = os.memfd_create("ending")
+        self._was_signalled = False  # Whether the function got SIGTERM before it had ended.
 
     def run(self, order_file: int, dial: int) -> Ending:
         """Return when no process of the job is left."""
@@ -66,13 +76,12 @@ class Supervisor:
         if self._verdict is not None or self._deadline - _EARLY_SECONDS <= processes.boottime():
             return self._verdict or _LEASE_ENDED
         home = tempfile.mkdtemp(prefix="job-")
-        ending_file = os.memfd_create("ending")
         stacks_file = os.memfd_create("stacks")
         try:
-            status = self._run_process(home, (order_file, dial, ending_file, stacks_file))
+            status = self._run_process(home, (order_file, dial, self._ending_file, stacks_file))
         finally:
             shutil.rmtree(home, ignore_errors=True)
-        ending = self._judge(status, os.pread(ending_file, messages.MAX_ENDING_BYTES, 0))
+        ending = self._judge(status)
         if ending.error is None:
             return Ending(result=ending.result, output=self._log.tail)
         dump = os.pread(stacks_file, stacks.MAX_DUMP_BYTES, 0).decode(errors="replace")
@@ -112,6 +121,8 @@ class Supervisor:
             while data := os.read(output, 1 << 16):
                 self._log.feed(data)
         self._log.finish()
+        if self._verdict is not None and self._has_succeeded():
+            self._log.append([_LINGERED], journal.WARNING)
         return process.returncode
 
     def _watch(self, pid: int, output: int) -> None:
@@ -122,6 +133,7 @@ class Supervisor:
         too_long_at = now + (self._order.timeout_seconds or math.inf)
         look_at = now + _TICK_SECONDS
         tell_at = 0.0  # The earliest time for SIGTERM.
+        lingers_at = math.inf
         while True:
             until = min(self._deadline - _EARLY_SECONDS, self._kill_at, look_at)
             ready = select.select([control, output, ended], [], [], max(0.0, until - processes.boottime()))[0]
@@ -139,7 +151,10 @@ class Supervisor:
                 os.kill(pid, stacks.SIGNAL)
                 tell_at = now + _STACKS_SECONDS
                 self._kill_at += _STACKS_SECONDS
+            if now >= lingers_at:
+                self._stop(Ending(_LINGERED))
             if self._verdict is not None and now >= tell_at:
+                self._was_signalled = self._written() is None
                 os.killpg(pid, signal.SIGTERM)
                 tell_at = math.inf
             if now >= look_at:
@@ -147,6 +162,8 @@ class Supervisor:
                 if processes.use_more_memory_than(self._order.memory_mib << 20):
                     self._verdict = Ending(f"it has used more than its memory_mib of {self._order.memory_mib}")
                     return
+                if lingers_at == math.inf and self._has_succeeded():
+                    lingers_at = now + _LINGER_SECONDS
                 look_at = processes.boottime() + _TICK_SECONDS
             if output in ready:
                 self._log.feed(os.read(output, 1 << 12))
@@ -173,13 +190,27 @@ class Supervisor:
             self._timer.set(max(self._deadline, processes.boottime() + _EARLY_SECONDS))
         return bool(data)
 
-    def _judge(self, status: int, written: bytes) -> Ending:
-        if self._verdict is not None:
-            return self._verdict  # Even if the function has returned: it may have left its work half done.
+    def _written(self) -> Ending | None:
+        """Return how the function has ended, None if the job's process has not written that."""
         with contextlib.suppress(ValueError, TypeError):
-            said = Ending(**json.loads(written))
-            if said.error is not None or status == 0:
-                return Ending(said.error and str(said.error), False, said.result)
+            said = Ending(**json.loads(os.pread(self._ending_file, messages.MAX_ENDING_BYTES, 0)))
+            return Ending(said.error and str(said.error), False, said.result)
+        return None
+
+    def _has_succeeded(self) -> bool:
+        """Return whether a scheduled run has returned by itself. After SIGTERM, its work may be half done."""
+        if not self._order.ends_at_return or self._was_signalled:
+            return False
+        return (said := self._written()) is not None and said.error is None
+
+    def _judge(self, status: int) -> Ending:
+        said = self._written()
+        if said is not None and self._has_succeeded():
+            return said
+        if self._verdict is not None:
+            return self._verdict
+        if said is not None and (said.error is not None or status == 0):
+            return said
         if status < 0:
             return Ending(f"its process was ended by signal {-status} ({signal.strsignal(-status)})")
         return Ending(f"its process has exited with status {status}")

@@ -8,6 +8,12 @@ _RUNS = "tests/unit/controller/scheduler/test_runs.py"
 
 CHANGES = (
     Change(
+        "a run that has returned counts as interrupted, and is repeated",
+        "controller.jobs.messages:Order.ends_at_return",
+        "property(lambda self: False)",
+        f"{_LAUNCHER}::test_run_that_has_returned_succeeds_although_it_is_stopped_afterwards",
+    ),
+    Change(
         "a job outlives its lease while controllerd hangs",
         "controller.jobs.messages:deadline_line",
         "lambda boottime: original(boottime + 30)",

@@ -168,6 +168,60 @@ def test_stop_lets_the_job_clean_up_and_ends_its_threads(trial, head, wait):
     assert ending.was_stopped and not job_files.is_alive(*trial.pids())
 
 
+LINGERS = "threading.Thread(target=time.sleep, args=(60,)).start()"
+# Tells the test that the function has returned, because only then does the main thread end.
+LINGERS_AND_TELLS = """
+    def linger():
+        threading.main_thread().join()
+        open(run.settings["pids"], "w").close()
+        time.sleep(60)
+    threading.Thread(target=linger).start()
+"""
+
+
+def test_run_that_has_returned_succeeds_although_it_is_stopped_afterwards(trial):
+    body = f"import atexit; atexit.register(print, 'flushed'){LINGERS_AND_TELLS}"
+
+    ending = trial.run(body, lambda: setattr(trial, "stops", True), timeout_seconds=60)
+
+    assert ending.error is None
+    assert "flushed" in ending.output and "join them before the function returns" in ending.output
+
+
+@pytest.mark.parametrize(
+    ("head", "body"),
+    [
+        ("def", "import atexit; atexit.register(os.abort)"),
+        ("async def", "asyncio.get_running_loop().run_in_executor(None, time.sleep, 60)"),
+    ],
+    ids=["crash at the exit", "thread of the event loop"],
+)
+def test_run_that_has_returned_succeeds_however_its_process_ends(trial, head, body):
+    assert trial.run(body, head=head, timeout_seconds=2.5).error is None
+
+
+@pytest.mark.long
+def test_threads_of_a_run_that_has_returned_get_some_seconds_and_not_the_whole_timeout(trial):
+    began = time.monotonic()
+
+    ending = trial.run(f"{LINGERS}; threading.Timer(2, print, ['sent']).start()", timeout_seconds=3600)
+
+    assert (ending.error, ending.output.split()[0]) == (None, "sent")
+    assert time.monotonic() - began < 30
+
+
+def test_run_that_returns_because_of_sigterm_is_interrupted(trial):
+    body = """
+    try:
+        open(run.settings["pids"], "w").close()
+        time.sleep(60)
+    except SystemExit:
+        return
+    """
+
+    assert trial.run(body, lambda: setattr(trial, "stops", True), timeout_seconds=60).was_stopped
+
+
 def test_job_that_ignores_sigterm_is_killed_after_its_timeout(trial):
     ending = trial.run(SPREADS + "    time.sleep(60)", timeout_seconds=1.5)
 
