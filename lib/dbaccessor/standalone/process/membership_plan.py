@@ -83,7 +83,7 @@ def plan(request: Request, facts: Facts) -> Plan:
             " it with connect or serve; or change `members` and `departed`, and restart the members one at a time"
         )
     if request.command == "add-member":
-        comes = request.new_id or facts.listed_at(request.address) or request.address
+        comes = request.new_id or _id_at(request.address, facts)
         return Plan("", comes, _add(comes, request.address, facts))
     if request.command == "remove-member":
         return Plan(goes, "", _remove(goes, facts))
@@ -112,13 +112,31 @@ def _find(word: str, facts: Facts) -> str:
     raise errors.Refused(f"there is no member {word}; there are {', '.join(natural_order.sort(listed))}")
 
 
+def _id_at(address: str, facts: Facts) -> str:
+    """Return the id for an address that was given without one, and at which no member has answered with its own."""
+    if listed := facts.listed_at(address):
+        return listed
+    port = facts.conf.dqlite_port
+    place = host_port.comparable(address, port)
+    removed = {i: _last_address(i, facts) for i in facts.conf.departed}
+    former = [i for i, last in removed.items() if last and host_port.comparable(last, port) == place]
+    if former := [i for i in former if host_port.comparable(i, port) != place]:
+        # A removed member does not answer. If it is started again, it can join only under its own id.
+        member = natural_order.sort(former)[-1]
+        raise errors.Refused(
+            f"{address} was the address of the removed member {member}: give {member}={address} if the member there"
+            f" has that id, or {address}={address} if it has none"
+        )
+    return address
+
+
 def _replace(goes: str, request: Request, facts: Facts) -> Plan:
     if goes in facts.answering:
         raise errors.Refused(f"member {goes} still runs: first use add-member for the new one, and then remove-member")
     address = request.address or _last_address(goes, facts)
     if not address:
         raise errors.Refused(f"member {goes} was removed: give the new machine's address")
-    comes = request.new_id or (facts.listed_at(address) or address if request.address else goes)
+    comes = request.new_id or (_id_at(address, facts) if request.address else goes)
     if comes == goes:  # The leader removes the old node when the new one joins.
         return Plan("", comes, _add(comes, address, facts))
     return Plan(goes, comes, _add(comes, address, facts, goes) | _remove(goes, facts))

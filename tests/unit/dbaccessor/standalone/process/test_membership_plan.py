@@ -21,6 +21,7 @@ REMOVED = {
     "changes": Changes("c", {"2": Change(4, "10.0.0.12", removed=True)}),
 }
 GONE = {**REMOVED, **DOWN, "nodes": TWO, "voters": TWO}
+GONE_WITHOUT_ID = {"conf": conf(departed=(NEW,)), "changes": Changes("c", {NEW: Change(4, NEW, removed=True)})}
 TYPO = {
     "conf": conf(db_bind_addresses={**NAMED.db_bind_addresses, "3": "10.0.0.31"}),
     "changes": Changes("c", {"3": Change(1, "10.0.0.31")}),
@@ -46,6 +47,8 @@ def replace(member, new_id="", address=""):
         (add("", "10.0.0.12:17666"), {}, {}),
         (add("3", NEW), TYPO, {"3": Change(2, NEW, False, 1)}),
         (add("2", "10.0.0.12"), GONE, {"2": Change(5, "10.0.0.12", False, 1)}),
+        (add("10.0.0.12", "10.0.0.12"), GONE, {"10.0.0.12": Change(1, "10.0.0.12", False, 1)}),
+        (add("", NEW), GONE_WITHOUT_ID, {NEW: Change(5, NEW, False, 1)}),
         (remove("3"), TYPO, {"3": Change(2, "", True, 1)}),
         (remove("10.0.0.12"), DOWN, {"2": Change(1, "10.0.0.12", True, 1)}),
         (remove("2"), {"earlier": frozenset("2")}, {"2": Change(1, "10.0.0.12", True, 1)}),
@@ -70,6 +73,8 @@ def test_command_changes_only_what_is_not_so_yet(request_, facts, changes):
         (remove("7"), {}, "there is no member 7; there are 0, 1, 2"),
         (add("3", NEW), {"earlier": frozenset("1")}, "member 1 would not learn of the change"),
         (add("3", "10.0.0.11"), {}, "is the address of member 1"),
+        (add("", "10.0.0.12:17666"), GONE, "removed member 2: give 2=10.0.0.12:17666"),
+        (replace("2", "", "10.0.0.12"), GONE, "removed member 2: give 2=10.0.0.12"),
         (add("1", NEW), {}, "belongs to the machine at 10.0.0.11"),
         (add("2", NEW), GONE, "belongs to the machine at 10.0.0.12"),
         (add("3", NEW), {"departed": frozenset("3")}, "is in `departed`"),
