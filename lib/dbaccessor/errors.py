@@ -95,6 +95,11 @@ LEADERSHIP_LOST: Final = IOERR | 41 << 8
 # also mean a query with several statements, but not here: `dbaccessor.sql.statements` never lets one through.
 _LOST_MEANWHILE = frozenset({"nonempty statement tail", "barrier error"})
 
+# libdqlite 1.18.1 passes raft's code on if a leader that hands over refuses to append an entry. SQLite has the same
+# code for "out of memory", but then has that text. Here the text is left over from the statement's successful step.
+_RAFT_NOT_LEADER = 7
+_NO_SQLITE_ERROR = frozenset({"no more rows available", "not an error"})
+
 _TOO_LARGE = (
     "the transaction was rolled back, because it is too large to replicate: the limit is 120 MiB of changed pages, and"
     " 2 MiB more for each ms of network-latency-ms above 60, up to 480 MiB, or 2 GiB for a single member; write less"
@@ -150,6 +155,8 @@ def from_failure(code: int, text: str, *, changes: bool) -> DbAccessorError:
     message = f"{text} (code {code})"
     if code == NOT_LEADER:
         return NotLeader(message, code=code)
+    if code == _RAFT_NOT_LEADER and text in _NO_SQLITE_ERROR:
+        return NotLeader(f"the node is handing its leadership over (code {code})", code=NOT_LEADER)
     if code & 0xFF == BUSY or code in (NOT_FOUND, INTERRUPT):
         # NOT_FOUND: a change of leader closed the connection's database.
         # INTERRUPT: Dqlite cancelled the statement while it closed a connection. Even a BEGIN can get this error.

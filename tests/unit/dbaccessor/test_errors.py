@@ -142,6 +142,14 @@ def test_query_overtaken_by_lost_leadership_is_not_ready(text: str):
     assert type(errors.from_failure(1, f"near {text!r}: syntax error", changes=False)) is errors.Refused
 
 
+@pytest.mark.parametrize("changes", [True, False])
+def test_rafts_code_for_not_leader_is_told_from_sqlites_for_no_memory(changes):
+    error = errors.from_failure(7, "no more rows available", changes=changes)
+
+    assert (type(error), error.code) == (errors.NotLeader, errors.NOT_LEADER)
+    assert type(errors.from_failure(7, "out of memory", changes=changes)) is errors.Refused
+
+
 def test_a_full_database_names_both_limits_before_the_remedy():
     text = str(errors.from_failure(errors.FULL, "database or disk is full", changes=True))
 
