@@ -274,14 +274,18 @@ def _join(view: View, conf: ControllerConf, *, resuming: bool) -> Join | Wait:
             f"the members are in rival epochs, {newest} and {rivals[0].epoch}",
             f"decide which data counts, with {_recover(view)}",
         )
+    # A new member that took the epoch of a cluster which is stopping for good would wait for that cluster for ever.
+    stopping = {p.name for p in members if p.retiring} if conf.mode is Mode.STANDALONE and not resuming else set()
     for peer in members:
-        if peer.leader and peer.epoch is not None and peer.epoch == newest:
+        if peer.leader and peer.epoch is not None and peer.epoch == newest and not stopping & {peer.name, peer.leader}:
             verb = "resumes joining" if resuming else "joins"
             return Join(peer.leader, f"{verb} cluster {conf.cluster_uuid} through its leader {peer.leader}")
     names = ", ".join(p.controller_id for p in members)
     remedy = "revive the other members"
     if not conf.has_rule(Rule.TRUST_EMPTY_MEMBERS):
         remedy += "; if this member had data, mount its disk"
+        if all(p.empty for p in members) and all(p.answers for p in view.peers):
+            remedy += "; if their cluster is gone for good, stop all members, and move their state directories away"
     return Wait("join", f"no leader among the members that answer: controller {names}", remedy)
 
 

@@ -67,6 +67,7 @@ class Peer:
     - `distrusted`: it runs, but one of the two refuses the other's certificate. This too only words the status
     - `last_epoch`: its epoch of this cluster before it went silent; None if it has provably stopped
     - `tentative_epoch`: the epoch that it wants to announce, after a restore
+    - `retiring`: it is about to stop or to leave
     """
 
     controller_id: str
@@ -88,6 +89,7 @@ class Peer:
     distrusted: bool = False
     last_epoch: Epoch | None = None
     tentative_epoch: Epoch | None = None
+    retiring: bool = False
 
 
 @dataclass(frozen=True)

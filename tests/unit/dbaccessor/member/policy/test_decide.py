@@ -8,6 +8,7 @@ import itertools
 import msgspec
 import pytest
 
+from dbaccessor.conf import Changes
 from dbaccessor.dqlite.raft.disk_log import LastEntry
 from dbaccessor.epoch import Epoch
 from dbaccessor.member.policy.actions import (
@@ -40,6 +41,8 @@ from samples.situations import (
     silent,
 )
 
+STANDALONE = conf(application="", changes=Changes())
+
 
 def test_missing_configuration_waits_unless_the_node_already_runs():
     assert decide(View(conf=None)).topic == "bind-address"  # type: ignore[union-attr]
@@ -52,6 +55,25 @@ def test_configuration_without_an_own_address_waits_with_a_remedy():
     assert action.topic == "bind-address"
     assert "gives controller 0 no address" in action.reason
     assert "binding" in action.remedy
+
+
+@pytest.mark.parametrize("stopping", ["1", "2"], ids=["the leader", "its follower"])
+def test_new_standalone_member_does_not_join_on_the_word_of_a_member_that_stops(stopping):
+    leader = member("1", name=NAMES[1], leader=NAMES[1] if stopping == "1" else "")
+    follower = member("2", name=NAMES[2], leader=NAMES[1])
+    view = View(conf=STANDALONE, peers=(leader, follower))
+    peers = tuple(dataclasses.replace(peer, retiring=peer.controller_id == stopping) for peer in view.peers)
+
+    assert isinstance(decide(view), Join)
+    assert isinstance(decide(dataclasses.replace(view, peers=peers)), Wait)
+    assert isinstance(decide(View(conf=conf(), peers=peers)), Join), "the charm's last unit may wait for a successor"
+
+
+@pytest.mark.parametrize("third", [member("2", empty=True), member("2"), silent("2")])
+def test_a_new_start_is_advised_only_if_all_members_answer_without_data(third):
+    action = decide(View(conf=STANDALONE, peers=(member("1", empty=True), third)))
+
+    assert ("move their state directories away" in action.remedy) == third.empty
 
 
 # Bootstrap
