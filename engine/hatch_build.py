@@ -24,6 +24,8 @@ _REASON_PATH = "dbaccessor/dqlite/no_engine.txt"
 
 class EngineHook(BuildHookInterface):  # type: ignore[misc]
     def initialize(self, version: str, build_data: dict[str, Any]) -> None:
+        if self.metadata.name == "dbaccessor":
+            _refuse_to_break_the_controller(self.metadata.version)
         self._scratch = tempfile.TemporaryDirectory()
         try:
             library = _choose_library()
@@ -65,6 +67,18 @@ def _refuse_to_replace_an_engine(reason: Unavailable) -> None:
             f"engine: cannot be built, because {reason}. The installed version stays, because it brings its own"
             " SQLite, and this machine's may be too old for your data. Fix the cause, or install a wheel."
         )
+
+
+def _refuse_to_break_the_controller(version: str) -> None:
+    """The distribution ha-controller has this package too, and its programs need the internals of their own version."""
+    site = Path(sysconfig.get_path("purelib"))
+    # An editable installation has no files here that could be replaced.
+    for installed in site.glob("ha_controller-*.dist-info") if (site / "controller").is_dir() else ():
+        if (other := installed.stem.partition("-")[2]) != version:
+            sys.exit(
+                f"ha-controller {other} is installed, and this library would break its programs hactl and agentd."
+                " Upgrade that package instead, with `pip install .`; or first run `pip uninstall ha-controller`."
+            )
 
 
 def _say(line: str) -> None:

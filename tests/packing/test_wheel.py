@@ -216,6 +216,20 @@ def test_without_a_compiler_pip_falls_back_but_never_replaces_an_engine(wheel, c
     assert "The engine was not built, because there is no C compiler" in member.stderr
 
 
+def test_pip_does_not_put_the_library_over_another_version_of_the_controller(checkout, tmp_path):
+    subprocess.run([sys.executable, "-m", "venv", "--without-pip", tmp_path / "venv"], check=True)
+    (site,) = tmp_path.glob("venv/lib/*/site-packages")
+    (site / "controller").mkdir()
+    (record := site / "ha_controller-0.4.0.dist-info").mkdir()
+    (record / "METADATA").write_text("Metadata-Version: 2.1\nName: ha-controller\nVersion: 0.4.0\n")
+    install = [sys.executable, "-m", "pip", "--python", tmp_path / "venv", "install", "--no-deps", checkout / "lib"]
+
+    refused = subprocess.run(install, env=outside(), capture_output=True, text=True, check=False)
+
+    assert "ha-controller 0.4.0 is installed" in refused.stderr
+    assert not (site / "dbaccessor").exists()
+
+
 def test_a_wheel_with_the_machine_s_libdqlite_has_the_pinned_sqlite_also_for_local_reads(checkout, tmp_path):
     if not releases.machine_has_libdqlite():
         pytest.skip("this needs `scripts/setup --system-libdqlite`")
