@@ -215,6 +215,7 @@ class PeerWatch:
             copied=answer.copied,
             gave_up_data=answer.gave_up_data,
             tentative_epoch=answer.tentative_epoch,
+            retiring=answer.retiring,
         )
 
     async def _ask(self, controller_id: str, address: str) -> None:
