@@ -28,9 +28,13 @@ class DiskOf:
 
     def __init__(self) -> None:
         self.free = self.problem = ""
+        self.failure = None
 
     def poll(self) -> None:
         self.problem = self.free
+
+    def record_start(self) -> None:
+        self.failure = None
 
 
 class RefusedNode:

@@ -150,6 +150,9 @@ class NodeThatRuns:
         self._stops = stops
         self._worker = worker
 
+    def disk_failure(self) -> None:
+        return None
+
     def stop(self) -> None:
         """Record the worker's state during the stop, and whether it still retries dials to its peers."""
         hurried = self._worker._advertisement.raft_dialer._closing.is_set()
