@@ -44,9 +44,10 @@ def prove(function: object) -> Search | None:
     """Return None unless the member's `regexp` can give each answer of this function."""
     answers: dict[tuple[type, type], tuple[object, ...]] = {}
     for kinds in itertools.product(_PATTERNS, _TEXTS):
-        runs = [_Run(is_found) for is_found in (True, False)]
-        answer = tuple(run.answer(function, *kinds) for run in runs)
-        if any(run.has_looked for run in runs):
+        runs = [_Run(is_found, is_cached) for is_cached in (False, True) for is_found in (True, False)]
+        all_answers = tuple(run.answer(function, *kinds) for run in runs)
+        answer = all_answers[:2]
+        if any(run.has_looked for run in runs) or answer != all_answers[2:]:
             return None
         if answer != (Exception, Exception):  # Where the function fails, it has no answer that could be missed.
             answers[kinds] = answer
@@ -78,9 +79,29 @@ class _Sealed:
         return vars(self)["_kind"]  # `isinstance` asks for this.
 
 
-class _Match(_Sealed):
+class _True(_Sealed):
+    """A match or a compiled pattern."""
+
     def __bool__(self) -> bool:
         return True
+
+
+class _Cache(_Sealed):
+    """A dict in which a function keeps its compiled patterns. It may use only the entry of the call's pattern."""
+
+    def __init__(self, run: _Run) -> None:
+        super().__init__(run, dict, get=run.cached, setdefault=run.cache)
+
+    def __contains__(self, pattern: object) -> bool:
+        return vars(self)["get"](pattern) is not None
+
+    def __getitem__(self, pattern: object) -> object:
+        if pattern not in self:
+            raise KeyError
+        return vars(self)["get"](pattern)
+
+    def __setitem__(self, pattern: object, compiled: object) -> None:
+        vars(self)["setdefault"](pattern, compiled)
 
 
 for _name in _LOOKS.split():
@@ -103,11 +124,14 @@ class _Names(dict[str, object]):
 
 
 class _Run:
-    """One call of the copied function, in which the search succeeds or does not."""
+    """One call of the copied function, in which the search succeeds or not, and the pattern is in a cache or not."""
 
-    def __init__(self, is_found: bool) -> None:
+    def __init__(self, is_found: bool, is_cached: bool) -> None:
         self.has_looked = False  # The function may catch `_Looked`.
         self._is_found = is_found
+        self._is_cached = is_cached
+        self._cache: object = None
+        self._compiled = _True(self, re.Pattern, search=self._search_in)
         self._pattern: object = None
         self._text: object = None
         self._as_text = _Sealed(self, str)
@@ -140,6 +164,9 @@ class _Run:
             return _imitate_str(self)
         if real is logging or isinstance(real, logging.Logger):
             return _Sealed(self, object, **dict.fromkeys(_LOG_METHODS, _ignore))
+        if type(real) is dict and _has_only_compiled_patterns(real) and (self._cache is None or self._cache is real):
+            self._cache = real
+            return _Cache(self)
         if type(real) is _LRU_CACHE:
             return self.imitate(real.__wrapped__)
         if type(real) is types.MethodType:
@@ -147,6 +174,17 @@ class _Run:
         if type(real) is types.FunctionType:
             return self._copy(real)
         return real if isinstance(real, type) and issubclass(real, BaseException) else self.look()
+
+    def cached(self, pattern: object, default: object = None) -> object:
+        if pattern is not self._pattern:
+            self.look()
+        return self._compiled if self._is_cached and pattern is not None else default
+
+    def cache(self, pattern: object, compiled: object = None) -> object:
+        if pattern is None or pattern is not self._pattern or compiled is not self._compiled:
+            self.look()
+        self._is_cached = True
+        return compiled
 
     def import_module(self, name: str, *_: object) -> object:
         return self.imitate(re) if name == "re" else self.look()
@@ -175,7 +213,7 @@ class _Run:
             self.look()
         if pattern is None:
             raise TypeError
-        return _Sealed(self, re.Pattern, search=self._search_in)
+        return self._compiled
 
     def _search(self, pattern: object, string: object, flags: object = 0) -> object:
         self._compile(pattern, flags)
@@ -186,7 +224,14 @@ class _Run:
             self.look()
         if string is not self._as_text:
             raise TypeError
-        return _Match(self, re.Match) if self._is_found else None
+        return _True(self, re.Match) if self._is_found else None
+
+
+def _has_only_compiled_patterns(cache: dict[object, object]) -> bool:
+    return all(
+        isinstance(compiled, re.Pattern) and (compiled.pattern, compiled.flags) == (pattern, re.UNICODE)
+        for pattern, compiled in cache.copy().items()
+    )
 
 
 def _imitate_str(run: _Run) -> type:

@@ -13,6 +13,8 @@ from dbaccessor.dbapi.regexp_proof import Search, prove
 log = logging.getLogger(__name__)
 calls = []
 override = None
+patterns = {"a+": re.compile("a+")}
+aliases = {"digit": re.compile(r"\d")}
 
 
 @functools.lru_cache
@@ -34,6 +36,20 @@ def with_handler(pattern, text):
         return False
 
 
+def with_dict(pattern, text):
+    if pattern not in patterns:
+        patterns[pattern] = re.compile(pattern)
+    return patterns[pattern].search(text) is not None
+
+
+def with_default(pattern, text, cache={}):  # noqa: B006
+    try:
+        found = cache[pattern]
+    except KeyError:
+        found = cache[pattern] = re.compile(pattern)
+    return bool(found.search(text))
+
+
 def hiding_its_look(pattern, text):
     try:
         text = text.replace("-", "")
@@ -52,6 +68,9 @@ class Store:
     [
         (of_django, False, False),
         (with_import, False, False),
+        (with_dict, False, False),
+        (with_default, False, False),
+        (lambda p, t: bool((patterns.get(p) or patterns.setdefault(p, re.compile(p))).search(t)), False, False),
         (Store().matches, False, False),
         (lambda p, t: re.search(p, t) is not None, False, False),
         (lambda p, t, find=imported_search: int(bool(find(p, t, flags=0))), False, False),
@@ -86,6 +105,10 @@ def test_a_plain_search_is_proven(function, is_false_for_null, takes_only_text):
         lambda p, t: len(t) < 1000 and bool(re.search(p, t)),
         lambda p, t: (found := re.search(p, t)) is not None and found.end() < 1000,
         lambda p, t: bool(re.search(p, t)) if override is None else override,
+        lambda p, t: bool((aliases.get(p) or re.compile(p)).search(t)),
+        lambda p, t: bool(patterns.setdefault(p, re.compile(p, re.IGNORECASE)).search(t)),
+        lambda p, t: p not in patterns and bool(re.search(p, t)),
+        lambda p, t: t in patterns or bool(re.search(p, t)),
         lambda p, t: calls.append(t) or bool(re.search(p, t)),
         lambda p, t: None if t is None else isinstance(t, str) and bool(re.search(p, t)),
     ],
