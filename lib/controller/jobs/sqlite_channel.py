@@ -45,7 +45,7 @@ class SqliteChannel:
         cursor = connection.execute(sql, statement.as_given(values))
         rows = Rows(tuple(column[0] for column in cursor.description or ()), tuple(cursor))
         count = connection.execute("SELECT changes()").fetchone()[0] if statement.counts_rows else 0
-        return Result(cursor.lastrowid if statement.inserts and count else None, count, rows)
+        return Result(cursor.lastrowid if statement.verb in ("INSERT", "REPLACE") and count else None, count, rows)
 
     def _connect(self) -> sqlite3.Connection:
         self._connection = sqlite3.connect(
