@@ -143,7 +143,9 @@ def encode(request: Request) -> bytes:
         schema = int(len(request.parameters) > _MAX_SHORT_PARAMETERS)
         body += values.encode_parameters(request.parameters, schema)
     if len(body) > MAX_BODY_BYTES:
-        raise ProtocolError(f"a request of {len(body)} bytes is larger than {MAX_BODY_BYTES}")
+        raise ProtocolError(
+            f"a request of {len(body)} bytes is larger than {MAX_BODY_BYTES}: store a large value in parts"
+        )
     return HEADER.pack(len(body) // WORD, request.type, schema, request.mark) + body
 
 
