@@ -176,13 +176,17 @@ class Session:
         """Make one attempt at a confirmed query outside a transaction."""
         route = self._route
         connection = route.borrow(deadline, writes=False)
+        ends_at = route.statement_deadline()
         try:
-            outcome = await route.leader_check.run(
-                connection, call, route.statement_deadline(), self._limits.wait_seconds
-            )
-        except (errors.NotReady, errors.NotLeader):
+            outcome = await route.leader_check.run(connection, call, ends_at, self._limits.wait_seconds)
+        except (errors.NotReady, errors.NotLeader) as error:
             self._client.distrust(connection.name)
             route.close_borrowed()
+            seconds = self._limits.statement_seconds
+            # If the member has led meanwhile, the query is the cause, and would take as long again.
+            if connection.is_late and connection.led_at > connection.asked_at and time.monotonic() >= ends_at:
+                problem = f"{error}: the query has run for statement_seconds ({seconds:g} s)"
+                raise errors.NotReady(problem, code=errors.NOT_RESENT) from error
             raise
         route.release(connection)
         return outcome

@@ -255,6 +255,14 @@ def test_a_query_ends_at_its_limit(empty):
         db.execute(endless)
 
 
+def test_a_query_that_has_used_up_its_time_on_a_live_leader_is_not_repeated(empty):
+    endless = "WITH RECURSIVE c(x) AS (SELECT 1 UNION ALL SELECT x + 1 FROM c) SELECT count(*) FROM c"
+    db = dbaccessor.connect(**empty, statement_seconds=1, wait_seconds=3600)
+
+    with pytest.raises(dbapi.Unavailable, match=r"has run for statement_seconds \(1 s\)"):
+        db.execute(endless)
+
+
 def test_a_query_does_not_wait_for_minutes_on_a_frozen_leader(alone, empty, monkeypatch):
     monkeypatch.setattr(pool, "_LEADERLESS_SECONDS", 0.1)
     dbaccessor.connect(**empty).execute("SELECT 1")
