@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import sqlite3
+import sys
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Any
 
@@ -74,9 +75,18 @@ class Creation(creation.BaseDatabaseCreation):
 
     def _create_test_db(self, verbosity: int, autoclobber: bool, keepdb: bool = False) -> str:
         name: str = self._get_test_db_name()
-        if not keepdb:
-            self._destroy_test_db(name, verbosity)
+        if keepdb:
+            return name
+        question = f"The database {name!r} has tables. Type 'yes' to delete it for the tests, or 'no' to cancel: "
+        if not autoclobber and self._has_tables(name) and input(question) != "yes":
+            sys.exit("Tests cancelled.")
+        self._destroy_test_db(name, verbosity)
         return name
+
+    def _has_tables(self, name: str) -> bool:
+        with contextlib.closing(dbapi.connect(**self.connection.get_connection_params() | {"database": name})) as db:
+            tables = db.execute("SELECT sql FROM sqlite_schema WHERE type = 'table'").fetchall()
+        return not all(internal_tables.is_own(str(table[0])) for table in tables)
 
     def _destroy_test_db(self, test_database_name: str, verbosity: int) -> None:
         cluster = connecting.start(**self.connection.get_connection_params())

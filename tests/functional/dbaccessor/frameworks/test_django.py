@@ -6,6 +6,7 @@ import sys
 
 import pytest
 
+from clusters.embedded_members import Members
 from plugins import library_version
 
 # Django is configured once for each process.
@@ -55,6 +56,23 @@ with transaction.atomic():
     ask("INSERT INTO t VALUES (2)")
 assert other.execute("SELECT a FROM t").fetchall() == [(1,), (2,)]
 """
+OLD_TEST_DATABASE = """
+import builtins
+name = connection.settings_dict["TEST"]["NAME"] = "test_old"
+old = lambda: connection.Database.connect(**{**json.loads(sys.argv[1]), "database": name}, autocommit=True)
+builtins.input = lambda question: sys.exit("there is nothing to ask about")
+connection.creation._create_test_db(0, autoclobber=False)
+old().execute("CREATE TABLE kept (a)")
+builtins.input = lambda question: "no"
+try:
+    connection.creation._create_test_db(0, autoclobber=False)
+    raise AssertionError("the tests go on")
+except SystemExit:
+    old().execute("SELECT * FROM kept")
+builtins.input = lambda question: "yes"
+connection.creation._create_test_db(0, autoclobber=False)
+old().execute("CREATE TABLE kept (a)")
+"""
 LARGE_TABLE = """
 from dbaccessor.dqlite.workarounds import size_limits
 from dbaccessor.frameworks.django import schema
@@ -101,6 +119,15 @@ assert ask("SELECT * FROM app_note") == [(1, 1, "5%", 0)]
 )
 def test_django(empty, story):
     line = [sys.executable, "-c", SET_UP + story, json.dumps(empty)]
+
+    done = subprocess.run(line, capture_output=True, text=True, timeout=120)
+
+    assert done.returncode == 0, done.stderr
+
+
+def test_an_old_test_database_is_deleted_only_after_a_yes(tmp_path):
+    member = Members(tmp_path, count=1).arguments(0)
+    line = [sys.executable, "-c", SET_UP + OLD_TEST_DATABASE, json.dumps(member)]
 
     done = subprocess.run(line, capture_output=True, text=True, timeout=120)
 
