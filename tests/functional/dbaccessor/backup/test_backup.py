@@ -170,7 +170,7 @@ def test_restored_cluster_has_the_backup_rows_and_grows(cluster, tmp_path: Path)
     unasked = hactl("restore", file, "--into", cluster.state_dir(0))
     assert (unasked.returncode, "--put-aside" in unasked.stderr) == (1, True)
     ran = hactl("restore", file, "--into", cluster.state_dir(0), "--put-aside", "--format", "json")
-    assert "hactl controller-config local-provider= keeps them running" in ran.stderr
+    assert "their instances keep running" in ran.stderr
     done = json_output(ran)
     assert done["cluster-uuid"] == "loopback"
     assert done["epoch"]["number"] == 2
