@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from clusters.dqlite_nodes import InProcess
+from clusters.dqlite_nodes import Processes
 from dbaccessor import errors
 from dbaccessor.backup import archive, log_content
 from dbaccessor.dqlite.protocol import wire
@@ -44,8 +44,8 @@ def rows(path: Path) -> list[tuple[object, ...]]:
 @library_version.vacuum
 def test_copied_log_has_every_database_as_of_the_mark(tmp_path: Path):
     """One database grows, one shrinks, and one is new: two begin in the snapshot."""
-    cluster = InProcess(tmp_path)
-    cluster.make(0)
+    cluster = Processes(tmp_path, 1, guarded=False)  # A member refuses VACUUM, but older ones ran it for any client.
+    cluster.directory(0).mkdir()
     begun = {name: seeded(tmp_path / name) for name in ("controller", "shrinks")}
     new_log.write(cluster.directory(0), cluster.ids[0], cluster.name(0), begun)
     copied, into = tmp_path / "copied", tmp_path / "into"

@@ -155,7 +155,7 @@ def test_recover_from_an_older_log_reports_what_is_lost(cluster):
     done = hactl("recover", *directories, "--use", directories[0], "--apply")
     assert done.returncode == 0, done.stderr
     assert f"{loss['entries']} entries" in done.stdout
-    assert "local-provider= keeps them" in " ".join(done.stdout.split()), (
+    assert "their instances keep running" in " ".join(done.stdout.split()), (
         "the output must explain machines that only the lost data knew"
     )
     cluster.start(behind)
