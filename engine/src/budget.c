@@ -196,6 +196,13 @@ static bool admit(int64_t bytes)
 	return take(account, bytes, written_bytes);
 }
 
+/* Return what an allocation takes from the heap. A parse tree or a schema consists of allocations so small that our
+ * header and malloc's add about half. */
+static int64_t heap_bytes(int64_t bytes)
+{
+	return ((int64_t)(sizeof(struct header) + sizeof(size_t)) + bytes + 15) & ~15;
+}
+
 static void *reallocate(void *old, int bytes)
 {
 	struct header *header = old == NULL ? NULL : (struct header *)old - 1;
@@ -203,7 +210,7 @@ static void *reallocate(void *old, int bytes)
 	struct account *account = current.account;
 	/* An allocation passes to the account that resizes it. */
 	bool keeps_account = before.account == account;
-	int64_t added_bytes = keeps_account ? bytes - before.bytes : bytes;
+	int64_t added_bytes = heap_bytes(bytes) - (old != NULL && keeps_account ? heap_bytes(before.bytes) : 0);
 
 	if (!admit(added_bytes)) {
 		return NULL;
@@ -216,7 +223,7 @@ static void *reallocate(void *old, int bytes)
 		return NULL;
 	}
 	if (!keeps_account && before.account != NULL) {
-		give_back(before.account, before.bytes, false);
+		give_back(before.account, heap_bytes(before.bytes), false);
 	}
 	*header = (struct header){ account, bytes };
 	return header + 1;
@@ -231,7 +238,7 @@ static void release(void *memory)
 {
 	struct header *header = (struct header *)memory - 1;
 	if (header->account != NULL) {
-		give_back(header->account, header->bytes, false);
+		give_back(header->account, heap_bytes(header->bytes), false);
 	}
 	free(header);
 }
