@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import dataclasses
+import itertools
 import re
 from collections.abc import Iterator, Sequence
 from typing import Final
@@ -27,13 +28,14 @@ _CLAUSES: Final = (
     *("SELECT", "FROM", "WHERE", "GROUP", "HAVING", "WINDOW", "ORDER", "LIMIT", "SET", "VALUES", "RETURNING"),
     *("UNION", "INTERSECT", "EXCEPT"),
 )
+_ROWID_NAMES: Final = ("ROWID", "_ROWID_", "OID")
 _JOIN_WORDS: Final = ("JOIN", "NATURAL", "LEFT", "RIGHT", "FULL", "INNER", "CROSS", "ON", "USING", "INDEXED", "NOT")
 
 
 def hide_internal_tables(sql: str) -> Iterator[Edit]:
     """Filter each list of tables that the statement reads."""
     found = tokens.split(sql)
-    needs_rowid = any(token.text.upper() in ("ROWID", "_ROWID_", "OID") for token in found)
+    needs_rowid = any(token.text.upper() in _ROWID_NAMES for token in found)
     padded = [*found, *[Token("end", "", 0, len(sql), len(sql))] * 4]
     for at, name in enumerate(found):
         if (column := _NAME_COLUMNS.get(name.text.upper())) is None:
@@ -49,8 +51,26 @@ def hide_internal_tables(sql: str) -> Iterator[Edit]:
             # A subquery has no rowid. This join keeps the table itself, and adds no column to it.
             end = (alias or found[last]).end
             yield Edit(end, end, f" CROSS JOIN (SELECT DISTINCT {column} {visible}) USING ({column})")
+            table = alias or name
+            yield from _qualify_rowids(found, sql[table.start : table.end])
         else:
             yield Edit(start, found[last].end, f"(SELECT * {visible})" + ("" if alias else f" AS {name.text}"))
+
+
+def _qualify_rowids(found: Sequence[Token], table: str) -> Iterator[Edit]:
+    """Name the table of each bare rowid, if the statement has only this one.
+
+    Debian builds SQLite 3.40 so that a subquery has a rowid too, which makes the bare name ambiguous.
+    """
+    sources = [at for at in range(len(found)) if _is_source(found, at)]
+    if len(sources) != 1 or not found[0].is_word("SELECT") or sum(token.is_word("SELECT") for token in found) != 1:
+        return
+    if any(token.text.upper() in _ROWID_NAMES and before.is_word("AS") for before, token in itertools.pairwise(found)):
+        return  # The name may mean this alias.
+    for before, token in itertools.pairwise(found):
+        follows_operator = before.is_word("SELECT", "WHERE", "BY", "AND", "OR") or before.text in ("(", ",")
+        if token.is_word(*_ROWID_NAMES) and follows_operator:
+            yield Edit(token.start, token.start, f"/*rowid*/{table}.")
 
 
 def shows_types(sql: str) -> bool:

@@ -90,6 +90,7 @@ def test_the_schema_reads_as_it_was_declared(same):
         "SELECT type, name, sql FROM sqlite_master",
         'SELECT count(*) FROM "main"."sqlite_master" WHERE sqlite_master.type = \'table\'',
         "SELECT name FROM sqlite_master ORDER BY rowid DESC",
+        "SELECT count(rowid) FROM sqlite_master m WHERE rowid > 0",
         "SELECT m.name FROM sqlite_master m WHERE m.rowid > 0 ORDER BY m.rowid",
         "SELECT m.name, c.type FROM sqlite_master AS m, pragma_table_info(m.name) c",
         "SELECT a.name FROM (SELECT 1), [sqlite_master] a LEFT JOIN sqlite_master USING (name)",
