@@ -10,6 +10,7 @@ from dbaccessor import ownconf
 from dbaccessor.cli import entry_point
 from dbaccessor.standalone import settings
 from dbaccessor.standalone.process import member_conf
+from samples import awkward_content
 from samples.situations import NAMED
 
 
@@ -45,13 +46,15 @@ def test_command_names_what_decides_about_these_members(
 @pytest.mark.parametrize("directory", ["new/data", "empty", "volume"])
 @pytest.mark.parametrize("words", [["restore", "b.tar"], ["import", "a.sqlite"]])
 def test_root_makes_no_file_where_another_user_runs_the_service(tmp_path, capsys, directory, words):
+    awkward_content.write(tmp_path / "a.sqlite", "CREATE TABLE t (a)")
     (tmp_path / "empty").mkdir()
     ownconf.write(tmp_path / "volume", "127.0.0.1", {"127.0.0.1": "127.0.0.1"}, cluster="c")
     for path in (tmp_path, tmp_path / "empty", tmp_path / "volume" / "controller.conf"):
         os.chown(path, 65534, 65534)
     before = set(tmp_path.rglob("*"))
+    file = str(tmp_path / words[1])
 
-    assert entry_point.main([words[0], str(tmp_path / directory), words[1], "--member", "127.0.0.1"]) == 1
+    assert entry_point.main([words[0], str(tmp_path / directory), file, "--member", "127.0.0.1"]) == 1
 
     assert "run this as the user that owns" in capsys.readouterr().err
     assert set(tmp_path.rglob("*")) == before
