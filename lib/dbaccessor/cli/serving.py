@@ -60,7 +60,9 @@ def serve(options: argparse.Namespace) -> NoReturn:
     parsed.directory.mkdir(mode=0o700, parents=True, exist_ok=True)
     with contextlib.ExitStack() as locks:
         _take_directory(parsed.directory, locks)
-        (parsed.directory / launcher.CRASH_FILE).unlink(missing_ok=True)  # Clients would take it for this member's.
+        # Clients would take this file for this member's. If the disk fails, the member must still start, and say so.
+        with contextlib.suppress(OSError):
+            (parsed.directory / launcher.CRASH_FILE).unlink()
         asyncio.run(_run(parsed, parsed.directory, locks, databases, monitored))
 
 
