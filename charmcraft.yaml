@@ -41,7 +41,7 @@ parts:
       - LICENSE
       - README.md
       - icon.svg
-      - licenses
+      - engine/licenses
 
   # The same recipe as for the wheel and the tests. A charm has no fallback: without the pinned sources, packing fails.
   engine:

@@ -10,12 +10,12 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from localjuju.client import Client
 
 from clusters import charm_run
 from fault_run import client, nemesis, verdict
 from fault_run.clients import OPS, Clients
 from fault_run.on_localjuju import JujuStage
+from localjuju.client import Client
 
 # The seeds of a run follow each other on one cluster: what costs most are the hooks of new units. The first one has a
 # pause, both kinds of cuts, a power cut and a removal within a few seconds.

@@ -7,12 +7,12 @@ import time
 from pathlib import Path
 
 import pytest
-from localjuju.client import Client
 
 from clusters import charm_run
 from fault_run import machine_verdict, nemesis, on_machines
 from fault_run.clients import Clients
 from fault_run.on_machines import MachineStage, Operator
+from localjuju.client import Client
 
 # One in every run of the suite; the others with `tox -e long`, and whichever are asked for.
 _LONG = [pytest.param(seed, 60, 20.0, marks=pytest.mark.long) for seed in (1, 2, 3)]

@@ -7,9 +7,9 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from localjuju.client import Client
 
 from clusters import charm_run
+from localjuju.client import Client
 from plugins import capabilities
 from plugins.work_order import pytest_collection_modifyitems as pytest_collection_modifyitems
 from plugins.work_order import pytest_xdist_make_scheduler as pytest_xdist_make_scheduler

@@ -22,10 +22,10 @@ from pathlib import Path
 
 import msgspec
 import pytest
-from localjuju.client import Client
 
 from clusters import pulse_run
 from controller.unit.failure import DEGRADED, HEALTHY, NO_QUORUM
+from localjuju.client import Client
 from programs.agent_fleet import Fleet
 from system import crowding
 

@@ -11,11 +11,11 @@ from pathlib import Path
 
 import msgspec
 import pytest
-from localjuju.client import Client
 
 from clusters import charm_run, pulse_run
 from clusters.agentd_process import LIB, Agentd
 from clusters.outsider import Outsider
+from localjuju.client import Client
 from programs import api_load
 from programs.api_load import LoadReport
 

@@ -7,9 +7,9 @@ from concurrent.futures import ThreadPoolExecutor
 from typing import Any
 
 import pytest
-from localjuju.client import Client
 
 from clusters import charm_run
+from localjuju.client import Client
 
 FOLDER = "ha-controller-backups"
 

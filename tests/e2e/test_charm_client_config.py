@@ -7,10 +7,10 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from localjuju.client import Client
 
 from clusters.outsider import Outsider
 from controller.api import registration
+from localjuju.client import Client
 
 UNIT = "controller/0"
 PASSWORD = "correct horse battery"

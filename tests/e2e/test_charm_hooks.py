@@ -6,9 +6,9 @@ import time
 from typing import Any
 
 import pytest
-from localjuju.client import Client
 
 from clusters.charm_run import APP, ROOT, has_voters
+from localjuju.client import Client
 
 UNITS = [f"{APP}/{n}" for n in range(3)]
 # What the charm may change on a unit's host: its files, with content and time of change.

@@ -6,10 +6,9 @@ import json
 import subprocess
 from typing import Any
 
+from clusters import charm_run, pulse_run
 from localjuju.client import Client
 from localjuju.provider import cloud_log
-
-from clusters import charm_run, pulse_run
 
 UNIT = "controller/0"
 

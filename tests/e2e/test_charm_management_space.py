@@ -15,13 +15,13 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from localjuju.client import Client
 
 from clusters import charm_run, pulse_run
 from clusters.agentd_process import Agentd
 from clusters.outsider import Outsider
 from controller.api.agent.conf_file import AgentConfFile
 from controller.api.client.store import Store
+from localjuju.client import Client
 
 ROOT = Path(__file__).parents[2]
 APP = "controller"

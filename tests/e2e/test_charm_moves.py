@@ -5,6 +5,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+
 from localjuju.client import Client, ClientError
 
 ROOT = Path(__file__).parents[2]

@@ -7,9 +7,9 @@ import time
 from collections.abc import Callable, Iterator
 
 import pytest
-from localjuju.client import Client, ClientError
 
 from clusters import charm_run
+from localjuju.client import Client, ClientError
 
 UNITS = [f"{charm_run.APP}/{n}" for n in range(3)]
 

@@ -13,14 +13,14 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from localjuju import charm_files
-from localjuju.client import Client
 
 from clusters import charm_run
 from fault_run import client as askers
 from fault_run import verdict
 from fault_run.clients import DEFAULT, Clients
 from fault_run.on_localjuju import JujuStage
+from localjuju import charm_files
+from localjuju.client import Client
 from samples import releases
 from system.typed_commands import Terminal, commands
 

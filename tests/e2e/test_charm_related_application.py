@@ -9,9 +9,9 @@ from typing import Any
 
 import pytest
 import yaml
-from localjuju.client import Client
 
 from clusters import charm_run, pulse_run
+from localjuju.client import Client
 from system.typed_commands import Terminal, commands
 
 CHARM = Path(__file__).parents[1] / "support" / "charms" / "modelcount"

@@ -7,8 +7,8 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from localjuju.client import Client
 
+from localjuju.client import Client
 from system.typed_commands import Terminal, commands
 
 APP = "controller"

@@ -6,9 +6,9 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 
 import pytest
-from localjuju.client import Client
 
 from clusters import charm_run
+from localjuju.client import Client
 
 UNITS = [f"{charm_run.APP}/{n}" for n in range(3)]
 # On an idle machine it takes less than ten seconds.

@@ -5,10 +5,10 @@ from __future__ import annotations
 import itertools
 
 import pytest
-from localjuju.client import Client
 
 from clusters import charm_run
 from clusters.charm_run import APP, ROOT
+from localjuju.client import Client
 
 NEW = "second"
 

@@ -7,9 +7,9 @@ import sys
 from typing import Any
 
 import pytest
-from localjuju.client import Client
 
 from clusters.charm_run import APP, has_voters
+from localjuju.client import Client
 
 TLS = "/var/lib/ha-controller/tls"
 # What somebody without a certificate gets who speaks the preamble in clear: all that comes, as hexadecimal digits.

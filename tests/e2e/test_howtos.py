@@ -15,10 +15,10 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from localjuju.client import Client
 
 from clusters import charm_run
 from clusters.pulse_run import until
+from localjuju.client import Client
 from system import prometheus_server
 from system.typed_commands import ROOT, Terminal, block, commands
 

@@ -5,9 +5,9 @@ import json
 import random
 
 import pytest
-from localjuju.client import Client, ClientError
 
 from clusters import pulse_run
+from localjuju.client import Client, ClientError
 
 FAILING = ("", "config-changed", "stop", "db-cluster-relation-departed", "update-status")
 VERBS = (

@@ -8,9 +8,9 @@ import sys
 from pathlib import Path
 
 import pytest
-from localjuju.client import Client
 
 from clusters import pulse_run
+from localjuju.client import Client
 from system import preloaded
 from system.typed_commands import Terminal
 
@@ -20,7 +20,7 @@ ROOT = Path(__file__).parents[2]
 @pytest.fixture
 def juju(tmp_path):
     home = tmp_path / "home"
-    environment = {**os.environ, "PYTHONPATH": str(ROOT)}
+    environment = {**os.environ, "PYTHONPATH": str(ROOT / "tools")}
 
     def call(*words, code=0):
         done = preloaded.Run("localjuju.cli", ["--home", str(home), *words], environment).end(60)

@@ -12,13 +12,13 @@ import uuid
 from pathlib import Path
 
 import pytest
-from localjuju.provider import cloud_log
 
 from clusters import pulse_run
+from localjuju.provider import cloud_log
 from system import network_of, preloaded
 
 ROOT = Path(__file__).parents[2]
-PATHS = os.pathsep.join(str(ROOT / folder) for folder in ("lib", "tests/support", "."))
+PATHS = os.pathsep.join(str(ROOT / folder) for folder in ("lib", "tests/support", "tools"))
 SERVICE = (
     "[Service]\nExecStart=/var/lib/cloud/python3 -c 'import time, yaml; time.sleep(4714)'\nRestart=always\n"
     "[Install]\nWantedBy=multi-user.target\n"
@@ -96,7 +96,7 @@ def test_instance_is_reachable_from_units_and_is_cleaned_up(run):
         network_of.ask(run.process(0), lambda: socket.create_connection(("10.77.0.100", 9), timeout=5))
 
     words = ["--home", str(run.client.home.path), "cloud"]
-    text = preloaded.Run("localjuju.cli", words, {**os.environ, "PYTHONPATH": str(ROOT)}).end(60).stdout
+    text = preloaded.Run("localjuju.cli", words, {**os.environ, "PYTHONPATH": str(ROOT / "tools")}).end(60).stdout
     assert text.startswith("http://10.77.0.1:17999\n") and "i-2" in text and one in text
 
     spaces = pulse_run.Spaces()

@@ -8,9 +8,9 @@ import os
 import signal
 
 import pytest
-from localjuju.client import ClientError
 
 from clusters import pulse_run
+from localjuju.client import ClientError
 
 
 @pytest.fixture

@@ -9,9 +9,9 @@ import zipfile
 from pathlib import Path
 
 import pytest
-from localjuju import charm_files
 
 from clusters import pulse_run
+from localjuju import charm_files
 
 
 @pytest.fixture
@@ -80,9 +80,9 @@ def test_a_socket_starts_a_service_with_a_user_of_its_own_for_each_connection(ru
 
 def test_checkout_below_tmp_works_despite_private_tmp(tmp_path):
     # As somebody has it who clones into /tmp; on this machine pytest's folder usually is there, too.
-    root = Path(charm_files.__file__).parent.parent
+    root = Path(charm_files.__file__).parents[2]
     clone = tmp_path / "clone"
-    shutil.copytree(root / "localjuju", clone / "localjuju", ignore=shutil.ignore_patterns("__pycache__"))
+    shutil.copytree(root / "tools/localjuju", clone / "tools/localjuju", ignore=shutil.ignore_patterns("__pycache__"))
     shutil.copytree(pulse_run.CHARM, clone / "charm")
     (clone / "venv/bin").mkdir(parents=True)
     (clone / "venv/bin/python").symlink_to(Path(sys.executable).resolve())
@@ -108,7 +108,7 @@ def test_checkout_below_tmp_works_despite_private_tmp(tmp_path):
     )
     done = subprocess.run(
         [clone / "venv/bin/python", "-c", program],
-        env={"PYTHONPATH": str(clone), "PATH": os.environ["PATH"]},
+        env={"PYTHONPATH": str(clone / "tools"), "PATH": os.environ["PATH"]},
         capture_output=True,
         text=True,
         timeout=110,

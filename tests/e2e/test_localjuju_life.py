@@ -7,9 +7,9 @@ import sys
 from pathlib import Path
 
 import pytest
-from localjuju.client import Client, ClientError, NotRunning
 
 from clusters import pulse_run
+from localjuju.client import Client, ClientError, NotRunning
 
 
 @pytest.fixture

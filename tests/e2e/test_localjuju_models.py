@@ -1,11 +1,11 @@
 """A controller has several models. They share nothing, and end with it."""
 
 import pytest
+
+from clusters import pulse_run
 from localjuju import charmcraft
 from localjuju.client import ClientError
 from localjuju.models import Models
-
-from clusters import pulse_run
 
 
 def charm_runs(status):

@@ -5,9 +5,9 @@ import subprocess
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
-from localjuju.client import ClientError
 
 from clusters import pulse_run
+from localjuju.client import ClientError
 from system import network_of
 
 

@@ -8,8 +8,8 @@ from dataclasses import dataclass
 from pathlib import Path
 
 import pytest
-from localjuju import versions
 
+from localjuju import versions
 from recorder import recordings
 
 ROOT = Path(__file__).parents[2]

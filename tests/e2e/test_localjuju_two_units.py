@@ -6,9 +6,9 @@ import subprocess
 from pathlib import Path
 
 import pytest
-from localjuju.client import ClientError
 
 from clusters import pulse_run
+from localjuju.client import ClientError
 from system.typed_commands import Terminal
 
 

@@ -5,10 +5,10 @@ import sys
 from pathlib import Path
 
 import pytest
-from localjuju.client import Client, ClientError
-from localjuju.models import Models
 
 from clusters import pulse_run
+from localjuju.client import Client, ClientError
+from localjuju.models import Models
 from system.typed_commands import Terminal
 
 ROOT = Path(__file__).parents[2]

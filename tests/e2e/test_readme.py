@@ -3,9 +3,9 @@
 import re
 
 import pytest
-from localjuju.client import Client
 
 from clusters import charm_run
+from localjuju.client import Client
 from system.typed_commands import ROOT, Terminal
 
 

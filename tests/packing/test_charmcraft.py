@@ -9,10 +9,10 @@ from pathlib import Path
 
 import pytest
 import yaml
-from localjuju.client import Client
 
 from clusters import charm_run
 from clusters.pulse_run import until
+from localjuju.client import Client
 from system.typed_commands import Terminal, commands
 
 ROOT = Path(__file__).parents[2]

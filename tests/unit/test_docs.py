@@ -63,9 +63,7 @@ def missing(named: set[str]) -> list[str]:
 def exists(name: str) -> bool:
     if "/" in name:
         return (ROOT / name).exists()
-    return (ROOT / name).exists() or any(
-        any((ROOT / tree).rglob(name)) for tree in ("src", "lib", "localjuju", "demo", "tests")
-    )
+    return (ROOT / name).exists() or any(any((ROOT / tree).rglob(name)) for tree in ("src", "lib", "tools", "tests"))
 
 
 @pytest.mark.parametrize("page", PAGES, ids=lambda page: str(page.relative_to(ROOT)))
@@ -93,7 +91,7 @@ def test_the_reference_of_files_names_every_file_under_the_state_directory():
 
 
 def test_the_pages_that_code_and_messages_name_exist():
-    trees = ("src", "lib", "localjuju", "demo", "bench", "scripts", "terraform", ".github")
+    trees = ("src", "lib", "tools", "scripts", "terraform", ".github")
     sources = [*ROOT.glob("*.yaml"), ROOT / "tox.ini", *(path for tree in trees for path in (ROOT / tree).rglob("*"))]
     texts = (
         path.read_text()

@@ -1,4 +1,4 @@
-"""The rules for imports that .importlinter cannot state.
+"""The rules for imports that import-linter cannot state.
 
 import-linter reads only packages, which src/ is not. It also does not count the `__init__.py` of a module's parents.
 """
@@ -17,7 +17,7 @@ import pytest
 
 ROOT = Path(__file__).parents[2]
 # Where each top-level name of ours lives. Those of src/ have no common package: src/ itself is on the charm's path.
-TREES = {"dbaccessor": "lib", "controller": "lib", "localjuju": ".", "demo": ".", "bench": "."}
+TREES = {"dbaccessor": "lib", "controller": "lib", "localjuju": "tools", "demo": "tools", "bench": "tools"}
 
 
 @functools.cache

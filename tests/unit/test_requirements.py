@@ -10,10 +10,11 @@ from pathlib import Path
 import pytest
 from packaging.requirements import Requirement
 from packaging.utils import canonicalize_name
-from scripts import lock_export
+
+import lock_export
 
 ROOT = Path(__file__).parents[2]
-FILES = ["requirements.txt", "requirements-dev.txt", "requirements-integration.txt"]
+FILES = ["requirements.txt", "tests/requirements.txt", "tests/integration/requirements.txt"]
 
 
 def lines(name: str) -> list[str]:
@@ -33,7 +34,7 @@ def pins(name: str) -> dict[str, str]:
 
 @pytest.mark.parametrize("name", FILES)
 def test_every_requirement_is_one_exact_version(name: str):
-    odd = [line for line in lines(name) if not re.fullmatch(r"-r requirements\.txt|[\w.-]+==[\w.]+", line)]
+    odd = [line for line in lines(name) if not re.fullmatch(r"-r [./]+requirements\.txt|[\w.-]+==[\w.]+", line)]
 
     assert odd == []
 
@@ -78,13 +79,15 @@ def test_the_lock_file_names_no_server():
 
 @pytest.mark.parametrize("name", FILES[1:])
 def test_the_test_environments_add_to_the_runtime_and_change_nothing_in_it(name: str):
-    assert lines(name)[0] == "-r requirements.txt"
+    included = (ROOT / name).parent / lines(name)[0].removeprefix("-r ")
+
+    assert included.resolve() == ROOT / "requirements.txt"
     assert pins("requirements.txt").keys() & pins(name).keys() == set()
 
 
 def test_the_frozen_files_name_every_package_that_their_packages_need():
     """scripts/setup installs exactly these files, without looking at what a package asks for."""
-    frozen = pins("requirements.txt") | pins("requirements-dev.txt")
+    frozen = pins("requirements.txt") | pins("tests/requirements.txt")
     frozen["pip"] = "99"  # Comes with Python. charmcraft needs a newer one to pack, which no test does.
 
     missing = {
@@ -99,6 +102,6 @@ def test_the_frozen_files_name_every_package_that_their_packages_need():
 
 
 def test_pytest_operator_and_what_it_breaks_stay_apart():
-    assert "pytest-operator" not in pins("requirements-dev.txt")
-    assert "pytest-asyncio" not in pins("requirements-dev.txt")
-    assert tuple(map(int, pins("requirements-integration.txt")["pytest"].split(".")[:2])) < (9, 2)
+    assert "pytest-operator" not in pins("tests/requirements.txt")
+    assert "pytest-asyncio" not in pins("tests/requirements.txt")
+    assert tuple(map(int, pins("tests/integration/requirements.txt")["pytest"].split(".")[:2])) < (9, 2)

@@ -7,7 +7,8 @@ import sys
 from pathlib import Path
 
 import pytest
-from scripts import testrun
+
+import testrun
 
 ROOT = Path(__file__).parents[2]
 TOX_INI = """
@@ -133,7 +134,7 @@ def test_a_run_ends_with_the_times_and_the_sum_of_all_tests(tmp_path: Path):
     (tmp_path / "test_two.py").write_text("def test_good(): pass\n\ndef test_bad(): assert False, 'the reason'\n")
 
     ran = subprocess.run(
-        [sys.executable, ROOT / "scripts" / "testrun.py"], cwd=tmp_path, capture_output=True, text=True, timeout=60
+        [sys.executable, ROOT / "tools" / "testrun.py"], cwd=tmp_path, capture_output=True, text=True, timeout=60
     )
 
     assert ran.returncode == 1, ran.stdout + ran.stderr

@@ -1,6 +1,7 @@
 """The parts of the bench that use `dbaccessor.connect` work, in one short round."""
 
 import pytest
+
 from bench import busy_program
 from bench.drivers import application, comparison, workloads
 

@@ -12,13 +12,13 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from localjuju.provider.cloud import BadSpec
 from prometheus_client.parser import text_string_to_metric_families
 
 from clusters import hactl
 from clusters.loopback import Cluster
 from controller.unit import unix_http
 from fakes import hostless_cloud
+from localjuju.provider.cloud import BadSpec
 
 
 @dataclass

@@ -8,10 +8,10 @@ from collections.abc import Iterator
 from typing import Any
 
 import pytest
-from demo import pace
 
 from clusters import hactl
 from clusters.loopback import Cluster
+from demo import pace
 
 PROMISED_SECONDS = 5.0
 

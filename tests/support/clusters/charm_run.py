@@ -7,9 +7,8 @@ import subprocess
 from pathlib import Path
 from typing import Any
 
-from localjuju.client import Client
-
 from clusters import offline
+from localjuju.client import Client
 
 ROOT = Path(__file__).parents[3]
 APP = "controller"

@@ -6,11 +6,10 @@ import asyncio
 import subprocess
 from pathlib import Path
 
-from localjuju.hosts.network import Cut, Network
-from localjuju.state import spaces
-
 from clusters.loopback import Cluster
 from dbaccessor.modes import Mode
+from localjuju.hosts.network import Cut, Network
+from localjuju.state import spaces
 
 
 class CutCluster(Cluster):

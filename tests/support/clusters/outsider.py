@@ -9,7 +9,6 @@ from pathlib import Path
 from typing import Any
 
 from localjuju.client import Client
-
 from system import preloaded
 
 _SECONDS = 60

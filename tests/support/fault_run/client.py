@@ -24,13 +24,12 @@ from collections.abc import Awaitable, Callable
 from pathlib import Path
 from typing import Any
 
-from demo import history
-
 from dbaccessor import errors
 from dbaccessor.client.aio.database import Database, Transaction
 from dbaccessor.client.connectors import OutsideConnector
 from dbaccessor.client.sync import client as blocking
 from dbaccessor.network.tls import tls_contexts
+from demo import history
 from fault_run import dbapi_writes
 
 _OP_SECONDS = 5.0  # Longer than most pauses: a question that waited in a stopped leader must count.

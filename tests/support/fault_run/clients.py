@@ -13,12 +13,11 @@ from pathlib import Path
 from typing import Any
 
 from demo import history
-
 from fault_run import verdict
 from system import preloaded
 
 ROOT = Path(__file__).parents[3]
-PATHS = (ROOT, ROOT / "lib", ROOT / "tests" / "support")
+PATHS = (ROOT / "tools", ROOT / "lib", ROOT / "tests" / "support")
 
 # Enough to overlap, few enough not to be the load that the run is about.
 DEFAULT = {

@@ -27,10 +27,9 @@ from pathlib import Path
 from typing import Any
 
 from bench import etcd
-from demo import history
-
 from clusters.cut_cluster import CutCluster
 from clusters.loopback import Cluster
+from demo import history
 from fault_run.writer import Writer
 
 _FROZEN_SECONDS = 25.0

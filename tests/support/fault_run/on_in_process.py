@@ -11,11 +11,10 @@ import time
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
-from demo import history
-
 from dbaccessor import authority
 from dbaccessor.dqlite.raft import disk_log
 from dbaccessor.state.store import Store
+from demo import history
 from fault_run.clients import WITH_DBAPI, Clients
 from fault_run.in_process_cluster import MixedModeCluster
 from system import preloaded

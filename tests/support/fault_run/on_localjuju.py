@@ -10,11 +10,10 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
-from demo import history
-from localjuju.client import Client, ClientError
-
 from controller.unit import unix_http
+from demo import history
 from fault_run.clients import ROOT, Clients
+from localjuju.client import Client, ClientError
 
 APP = "controller"
 _MAX_MEMBERS = 5

@@ -11,12 +11,11 @@ import time
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
-from demo import history
-
 from clusters.loopback import Cluster
 from dbaccessor.dqlite.raft import disk_log
 from dbaccessor.dqlite.raft.disk_log import LastEntry
 from dbaccessor.network.tls import cert_files
+from demo import history
 from fault_run.clients import FROZEN, Clients
 
 _MAX_MEMBERS = 5

@@ -13,12 +13,11 @@ from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
 from typing import Any
 
+from controller.unit import unix_http
 from demo import machine_log
+from fault_run.on_localjuju import Fault, JujuStage
 from localjuju.client import Client, ClientError
 from localjuju.provider import cloud_log
-
-from controller.unit import unix_http
-from fault_run.on_localjuju import Fault, JujuStage
 
 MakeFault = Callable[[random.Random, str], Fault]
 

@@ -9,7 +9,6 @@ from dataclasses import dataclass
 from typing import Any
 
 from demo import history
-
 from fault_run import linearizable
 from fault_run.linearizable import NEVER, Op
 

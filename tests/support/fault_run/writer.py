@@ -8,11 +8,10 @@ import threading
 import time
 from collections.abc import Iterator, Sequence
 
-from demo import history
-
 from clusters.loopback import Cluster
 from dbaccessor import errors
 from dbaccessor.client.aio.database import Database, Transaction
+from demo import history
 
 
 class Writer:

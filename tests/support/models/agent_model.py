@@ -26,7 +26,6 @@ from localjuju.server.agent import Agent
 from localjuju.server.verbs import Verbs
 from localjuju.state.entities import ModelSettings, Unit
 from localjuju.state.model import Model
-
 from models.localjuju_model import CHARM
 
 APP = "controller"

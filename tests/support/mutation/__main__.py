@@ -28,7 +28,7 @@ from mutation.changes import CHANGES
 from samples.releases import ENGINE
 
 ROOT = Path(__file__).parents[3]
-TREES = ("lib", "src", ".")
+TREES = ("lib", "src", "tools", ".")
 AT_ONCE = 2
 WIDTH = 80
 TEST_SECONDS = 60

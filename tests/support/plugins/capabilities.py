@@ -12,6 +12,7 @@ import shutil
 from typing import NoReturn
 
 import pytest
+
 from localjuju import namespaces, prerequisites
 
 STRICT_VARIABLE = "HA_CONTROLLER_REQUIRE_ALL"

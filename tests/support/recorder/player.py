@@ -17,6 +17,7 @@ from pathlib import Path
 from typing import Any
 
 import yaml
+
 from localjuju.client import Client
 
 CHARM = Path(__file__).parents[1] / "charms" / "recorder"

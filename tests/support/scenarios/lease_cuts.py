@@ -31,7 +31,7 @@ from pathlib import Path
 from typing import Any
 
 ROOT = Path(__file__).parents[3]
-PATHS = [ROOT, ROOT / "src", ROOT / "lib", ROOT / "tests" / "support"]
+PATHS = [ROOT / "tools", ROOT / "src", ROOT / "lib", ROOT / "tests" / "support"]
 sys.path[:0] = [str(path) for path in PATHS]
 
 from clusters.bystander import Bystander  # noqa: E402

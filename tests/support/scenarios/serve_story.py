@@ -12,7 +12,7 @@ import urllib.request
 from pathlib import Path
 
 ROOT = Path(__file__).parents[3]
-sys.path[:0] = [str(ROOT), str(ROOT / "lib"), str(ROOT / "src"), str(ROOT / "tests" / "support")]
+sys.path[:0] = [str(ROOT / "tools"), str(ROOT / "lib"), str(ROOT / "src"), str(ROOT / "tests" / "support")]
 
 import pytest  # noqa: E402
 import yaml  # noqa: E402

@@ -23,7 +23,7 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from pathlib import Path
 
 _ROOT = Path(__file__).parents[3]
-_PATHS = (_ROOT / "lib", _ROOT / "tests" / "support", _ROOT)
+_PATHS = (_ROOT / "lib", _ROOT / "tests" / "support", _ROOT / "tools")
 _NAMESPACES = ("unshare", "--net", "--mount", "--pid", "--fork", "--kill-child", "--mount-proc")
 _FILE_BYTES = 4000
 _ONLY_FILES = "passwd: files\ngroup: files\nhosts: files"

@@ -11,7 +11,7 @@ import sys
 from pathlib import Path
 
 _ROOT = Path(__file__).parents[3]
-_PATHS = (_ROOT / "lib", _ROOT / "src", _ROOT / "tests" / "support", _ROOT)
+_PATHS = (_ROOT / "lib", _ROOT / "src", _ROOT / "tests" / "support", _ROOT / "tools")
 
 
 def address(change: str, address: str) -> None:

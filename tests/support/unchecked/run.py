@@ -19,12 +19,12 @@ from pathlib import Path
 from typing import NoReturn
 
 import pytest
-from demo import history
 
 from clusters import rows
 from clusters.loopback import Cluster
 from dbaccessor.network.tls import cert_files, grants, signing
 from dbaccessor.network.tls.tls_contexts import Keyring
+from demo import history
 from fault_run.writer import Writer
 from samples.certificate_authority import NOW, put
 from system.sanitizer import Sanitizer

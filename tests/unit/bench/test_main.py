@@ -13,11 +13,12 @@ from types import SimpleNamespace
 from typing import Any, cast
 
 import pytest
+from rich.console import Console
+from typer.testing import CliRunner
+
 from bench import __main__ as command
 from bench import busy_program, etcd, promises, table
 from bench.drivers import application, comparison
-from rich.console import Console
-from typer.testing import CliRunner
 
 
 class Said:

@@ -185,8 +185,8 @@ def packed(tmp_path_factory: pytest.TempPathFactory) -> Path:
 
 
 def script() -> Any:
-    """scripts/assemble.py as a module."""
-    spec = importlib.util.spec_from_file_location("assemble", ROOT / "scripts" / "assemble.py")
+    """tools/assemble.py as a module."""
+    spec = importlib.util.spec_from_file_location("assemble", ROOT / "tools" / "assemble.py")
     assert spec is not None and spec.loader is not None
     module = importlib.util.module_from_spec(spec)
     spec.loader.exec_module(module)
@@ -194,7 +194,7 @@ def script() -> Any:
 
 
 def checkout(root: Path) -> Path:
-    for name in ("src", "lib", "licenses"):
+    for name in ("src", "lib", "engine/licenses"):
         # Byte code in the making has a name that is gone at the next moment.
         shutil.copytree(ROOT / name, root / name, symlinks=True, ignore=shutil.ignore_patterns("*.pyc.*"))
     for path in (*ROOT.glob("*.yaml"), *(ROOT / n for n in ("requirements.txt", "icon.svg", "LICENSE", "README.md"))):
@@ -234,7 +234,7 @@ def test_assembled_charm_matches_the_charmcraft_recipe(packed: Path, project: "P
     expected = primed(project, checkout(tmp_path / "checkout"), tmp_path)
 
     assert {name: data for name, data in files.items() if not name.startswith(built_elsewhere)} == expected
-    assert {"licenses/libdqlite.txt", "licenses/libuv.txt", "icon.svg"} <= expected.keys()
+    assert {"engine/licenses/libdqlite.txt", "engine/licenses/libuv.txt", "icon.svg"} <= expected.keys()
 
 
 def test_assembled_charm_holds_the_libraries_and_a_manifest(packed: Path):

@@ -13,11 +13,10 @@ import tarfile
 import time
 from pathlib import Path
 
-from localjuju.systemd import unit_file
-
 from controller.domain.machines import agent_files, lifecycle
 from controller.domain.providers import local
 from controller.domain.providers.lxd import provider as lxd
+from localjuju.systemd import unit_file
 from system import preloaded
 
 LIB = Path(__file__).parents[3] / "lib"

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import pytest
+
 from demo import history
 from demo.history import Attempt, Outage, Outcome
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 from xml.etree import ElementTree as ET
 
 import pytest
+
 from demo import picture
 from demo.history import Attempt
 from demo.picture import Mark

@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
+from rich.console import Console
+
 from demo import history
 from demo.report import Findings, as_data, as_table
 from demo.telling import Check
-from rich.console import Console
 
 KEPT = history.judge([history.Attempt(1, "acknowledged", 0.0, 0.1)], {1: 1})
 LOST = history.judge([history.Attempt(1, "acknowledged", 0.0, 0.1)], {})

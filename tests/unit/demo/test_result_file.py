@@ -7,10 +7,11 @@ import os
 from pathlib import Path
 
 import pytest
-from demo import __main__ as main
-from demo import result_file
 from rich.console import Console
 from typer.testing import CliRunner
+
+from demo import __main__ as main
+from demo import result_file
 
 
 @pytest.mark.parametrize("option", ["--json", "--history", "--html"])

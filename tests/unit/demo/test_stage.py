@@ -3,8 +3,9 @@
 import json
 
 import pytest
-from demo import stage, telling
 from rich.console import Console
+
+from demo import stage, telling
 
 
 def test_an_outdated_map_of_the_same_size_is_read_again(monkeypatch: pytest.MonkeyPatch):

@@ -5,8 +5,9 @@ from __future__ import annotations
 import io
 
 import pytest
-from demo import telling
 from rich.console import Console
+
+from demo import telling
 
 
 def told(*, terminal: bool) -> str:

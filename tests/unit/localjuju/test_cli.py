@@ -6,6 +6,7 @@ from pathlib import Path
 
 import pytest
 import yaml
+
 from localjuju import as_juju, cli, home
 from localjuju.client import Client, ClientError
 from localjuju.juju_command import options

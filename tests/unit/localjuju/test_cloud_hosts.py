@@ -8,6 +8,7 @@ import tarfile
 from pathlib import Path
 
 import pytest
+
 from localjuju.provider.cloud import BadSpec
 from localjuju.provider.instances import write_files
 

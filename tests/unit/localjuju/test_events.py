@@ -3,6 +3,7 @@
 import dataclasses
 
 import pytest
+
 from localjuju.state import events
 from localjuju.state.events import Facts, Hook, RelationFacts, Seen
 

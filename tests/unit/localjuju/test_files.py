@@ -3,11 +3,11 @@
 import zipfile
 
 import pytest
+
+from clusters import pulse_run
 from localjuju import charm_files, home
 from localjuju.state import actions
 from localjuju.systemd import unit_file
-
-from clusters import pulse_run
 
 
 def test_a_source_tree_is_staged_as_charmcraft_would_pack_it(tmp_path):

@@ -5,6 +5,8 @@ import json
 from pathlib import Path
 
 import pytest
+from ops import hookcmds
+
 from localjuju import tool_wire
 from localjuju.debug_log import DebugLog
 from localjuju.hooks import tool_args
@@ -14,8 +16,6 @@ from localjuju.state.entities import ModelSettings
 from localjuju.state.events import Hook, SeenRelation
 from localjuju.state.model import Model
 from localjuju.storages import Range
-from ops import hookcmds
-
 from models import localjuju_model as models
 
 

@@ -5,6 +5,7 @@ import json
 from pathlib import Path
 
 import pytest
+
 from localjuju.client import ClientError
 from localjuju.juju_command import options
 from localjuju.juju_command.__main__ import main

@@ -3,6 +3,7 @@
 import dataclasses
 
 import pytest
+
 from localjuju import versions
 from localjuju.hooks.context import HookContext, ToolError
 from localjuju.state.entities import ModelSettings
@@ -10,7 +11,6 @@ from localjuju.state.events import SeenRelation
 from localjuju.state.leadership import Lease
 from localjuju.state.model import Model, Refused
 from localjuju.storages import Range
-
 from models.localjuju_model import CHARM, add
 
 

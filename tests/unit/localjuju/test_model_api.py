@@ -9,6 +9,8 @@ import json
 import ssl
 
 import pytest
+from websockets.asyncio.client import connect
+
 from localjuju import client
 from localjuju.model_api import client_files, shapes, watching
 from localjuju.model_api.runs import Controller, ModelRun
@@ -17,8 +19,6 @@ from localjuju.server import view
 from localjuju.server.verbs import Verbs
 from localjuju.state.entities import ModelSettings
 from localjuju.state.model import Model
-from websockets.asyncio.client import connect
-
 from models.localjuju_model import CHARM, add
 
 UUID = "5c0ffee5-0000-4000-8000-000000000000"

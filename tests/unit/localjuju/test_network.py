@@ -4,6 +4,7 @@ import asyncio
 import ipaddress
 
 import pytest
+
 from localjuju.hosts import network
 from localjuju.hosts.network import OUTSIDE, Cut
 from localjuju.state import spaces

@@ -3,6 +3,7 @@
 import re
 
 import pytest
+
 from localjuju import versions
 from localjuju.storages import BadStorage, Range, StorageRequest, Storages, parse_range, parse_request
 

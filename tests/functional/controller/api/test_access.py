@@ -15,7 +15,6 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from demo import pace
 
 from clusters.api_cluster import PORT, form, opened, register
 from clusters.loopback import Cluster
@@ -29,6 +28,7 @@ from controller.unit import unix_http
 from dbaccessor import errors
 from dbaccessor.client.connectors import OutsideConnector
 from dbaccessor.network.tls.tls_contexts import Keyring
+from demo import pace
 from fakes.fake_domain import Fakes
 
 ROOT = Path(__file__).parents[4]

@@ -8,13 +8,13 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from demo import pace
 
 from clusters import hactl
 from clusters.api_cluster import PORT, api, form, log_in, opened, register
 from clusters.loopback import Cluster
 from controller.api.connection import Connection
 from controller.api.messages import RPCError
+from demo import pace
 
 REVOKED = "it ended the connection: this login is not valid any more: log in again"
 

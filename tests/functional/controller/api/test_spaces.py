@@ -7,10 +7,10 @@ from collections.abc import Iterator
 from typing import Any
 
 import pytest
-from demo import pace
 
 from clusters import hactl
 from clusters.loopback import Cluster
+from demo import pace
 
 
 @pytest.fixture(scope="module")

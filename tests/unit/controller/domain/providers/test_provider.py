@@ -21,8 +21,6 @@ from cryptography import x509
 from cryptography.hazmat.primitives import hashes
 from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat
-from localjuju.provider.cloud import Full, LaunchFailed
-from localjuju.provider.cloud_log import read
 
 from contracts import provider_contract
 from controller.domain.providers import local
@@ -30,6 +28,8 @@ from controller.domain.providers.interface import Archive, File, Gone, NotDone, 
 from controller.domain.providers.local import Endpoint, LocalProvider, parse_ca, parse_url, warning_for
 from fakes.fake_provider import FakeCloud, FakeProvider
 from fakes.hostless_cloud import NoHosts, served
+from localjuju.provider.cloud import Full, LaunchFailed
+from localjuju.provider.cloud_log import read
 
 
 @pytest.mark.parametrize("check", provider_contract.LOCAL_CHECKS, ids=lambda c: c.__name__)

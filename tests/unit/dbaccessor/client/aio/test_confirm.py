@@ -5,12 +5,12 @@ from __future__ import annotations
 import asyncio
 
 import pytest
-from demo import pace
 
 from dbaccessor import errors
 from dbaccessor.client.aio import voter_poll
 from dbaccessor.client.aio.database import Database, Transaction
 from dbaccessor.client.aio.leader_check import AsyncLeaderCheck
+from demo import pace
 from fakes.fake_node import END, SILENCE, FakeNode, failure, leader, result, rows
 from fakes.fake_voters import (
     SPARE,

@@ -15,7 +15,7 @@ from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import Any
 
-_LIB = Path(__file__).parents[1] / "lib"
+_LIB = Path(__file__).parents[2] / "lib"
 _COMMAND_SECONDS = 60.0
 
 

@@ -26,7 +26,7 @@ from localjuju.models import Models
 # What charm authors' tools call, and our modules that stand in for it.
 PROGRAMS = {"juju": "localjuju.juju_command", "charmcraft": "localjuju.charmcraft"}
 _HOST = "127.0.0.1"
-_ROOT = Path(__file__).parents[1]
+_TOOLS = Path(__file__).parents[1]
 
 
 def run(
@@ -86,11 +86,11 @@ def _environment(client: Client, folder: Path) -> dict[str, str]:
     for program, module in PROGRAMS.items():
         path = folder / "bin" / program
         path.parent.mkdir(exist_ok=True)
-        path.write_text(f'#!/bin/sh\nPYTHONPATH={_ROOT} exec {sys.executable} -m {module} "$@"\n')
+        path.write_text(f'#!/bin/sh\nPYTHONPATH={_TOOLS} exec {sys.executable} -m {module} "$@"\n')
         path.chmod(0o755)
     inherited = {key: value for key, value in os.environ.items() if not key.startswith("JUJU_")}
-    # scripts/localjuju adds our own folder, in which the command could find `tests` or `src` before its own.
-    paths = [path for path in inherited.pop("PYTHONPATH", "").split(os.pathsep) if path not in ("", str(_ROOT))]
+    # scripts/localjuju adds our own folder, in which the command could find `demo` or `bench` before its own.
+    paths = [path for path in inherited.pop("PYTHONPATH", "").split(os.pathsep) if path not in ("", str(_TOOLS))]
     if paths:
         inherited["PYTHONPATH"] = os.pathsep.join(paths)
     return {

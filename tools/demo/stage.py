@@ -17,7 +17,6 @@ from pathlib import Path
 from typing import IO, Any, Self
 
 import msgspec
-from localjuju.client import Client, ClientError
 
 from controller.unit import control_client, unix_http
 from controller.unit.failure import Failure
@@ -26,8 +25,9 @@ from dbaccessor.status import Status
 from demo import history
 from demo.telling import Teller
 from demo.visitors import Visitors
+from localjuju.client import Client, ClientError
 
-ROOT = Path(__file__).parents[1]
+ROOT = Path(__file__).parents[2]
 APP = "controller"
 
 _SERVICE = "ha-controller.service"
@@ -220,7 +220,7 @@ class Stage:
     def _start_outsider(self) -> None:
         self._events_file = tempfile.TemporaryFile()  # noqa: SIM115 (closed by __exit__)
         self._outsider = subprocess.Popen(
-            self._client.inside(["env", f"PYTHONPATH={ROOT}", sys.executable, "-m", "demo.outsider"]),
+            self._client.inside([sys.executable, "-m", "demo.outsider"]),
             stdin=subprocess.PIPE,
             stdout=self._events_file,
             cwd=ROOT,

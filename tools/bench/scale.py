@@ -23,11 +23,10 @@ import time
 from collections.abc import Callable
 from pathlib import Path
 
-from demo import pace
-
 from bench import agents, more_leases
 from bench.cluster import ROOT, BenchError
 from bench.controllers import Controllers
+from demo import pace
 
 _SAMPLES = 5
 # The times to add a model rise and fall in waves, as the write-ahead logs grow. The last models cover a whole wave.

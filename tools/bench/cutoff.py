@@ -17,7 +17,7 @@ from bench.cluster import ROOT, BenchError
 
 NAME = "black-holed-peer"
 _TOOLS = ("ip", "nft", "nsenter", "setpriv", "unshare")
-_PATHS = (ROOT, ROOT / "lib", ROOT / "src", ROOT / "tests" / "support")
+_PATHS = (ROOT / "tools", ROOT / "lib", ROOT / "src", ROOT / "tests" / "support")
 
 
 def available() -> str | None:

@@ -14,7 +14,6 @@ from pathlib import Path
 from typing import Annotated, Any
 
 import typer
-from demo import pace, result_file
 from rich.console import Console
 
 from bench import busy_program, cutoff, etcd, growth, promises, scale, steal, table, wakeups
@@ -22,6 +21,7 @@ from bench.cluster import BenchError, Cluster
 from bench.drivers import application, comparison
 from bench.numbers import ratio, spread
 from dbaccessor.dqlite import native
+from demo import pace, result_file
 
 # Without markup, an error is one plain line, and the command in it can be copied.
 app = typer.Typer(add_completion=False, pretty_exceptions_enable=False, rich_markup_mode=None)

@@ -22,7 +22,7 @@ import yaml
 
 ENGINE = "lib/dbaccessor/dqlite/libdqlite.so.0"
 LIBRARIES = ("libdqlite.so", "libuv.so")
-FOLDERS = ("src", "lib/charms", "lib/controller", "lib/dbaccessor", "licenses")
+FOLDERS = ("src", "lib/charms", "lib/controller", "lib/dbaccessor", "engine/licenses")
 FILES = ("metadata.yaml", "config.yaml", "actions.yaml", "LICENSE", "README.md", "icon.svg")
 NOT_PACKED = shutil.ignore_patterns("__pycache__", "*.egg-info", "*.pyc")
 OTHER_SERVICES = re.compile(r"(botocore|boto3)/data/(?!s3/)[^/]+/")  # As in charmcraft.yaml.

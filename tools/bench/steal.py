@@ -86,7 +86,7 @@ def _loop(processor: int, seconds: float) -> Iterator[subprocess.Popen[str]]:
         stdout=subprocess.PIPE,
         text=True,
         cwd=ROOT,
-        env={**os.environ, "PYTHONPATH": f"{ROOT}:{ROOT / 'lib'}:{ROOT / 'src'}"},
+        env={**os.environ, "PYTHONPATH": f"{ROOT / 'tools'}:{ROOT / 'lib'}:{ROOT / 'src'}"},
     )
     try:
         yield process

@@ -12,8 +12,6 @@ from pathlib import Path
 from typing import Annotated, NoReturn
 
 import typer
-from localjuju import home as homes
-from localjuju import prerequisites
 from rich.console import Console
 
 from demo import history, next_steps, picture, result_file
@@ -22,6 +20,8 @@ from demo.report import Findings, as_data, as_table
 from demo.stage import ROOT, Failed, Stage
 from demo.story import Story
 from demo.telling import Check, Recording, Teller, teller
+from localjuju import home as homes
+from localjuju import prerequisites
 
 # Without markup, an error is one plain line, and the command in it can be copied.
 app = typer.Typer(add_completion=False, pretty_exceptions_enable=False, rich_markup_mode=None)

@@ -16,7 +16,7 @@ import yaml
 
 from dbaccessor.network.tls import cert_files, signing
 
-ROOT = Path(__file__).parents[1]
+ROOT = Path(__file__).parents[2]
 _COUNT = 3
 
 
@@ -114,7 +114,7 @@ class Cluster:
                 stderr=log,
                 text=True,
                 cwd=ROOT,
-                env={**os.environ, "PYTHONPATH": f"{ROOT}:{ROOT / 'lib'}:{self._plugins}"},
+                env={**os.environ, "PYTHONPATH": f"{ROOT / 'tools'}:{ROOT / 'lib'}:{self._plugins}"},
             )
         if wait:
             self._until_ready(n)

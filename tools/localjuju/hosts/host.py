@@ -215,5 +215,5 @@ class Host:
 
 def _visible() -> list[str]:
     """Folders of the machine that a unit needs, if they lie below a folder that its host replaces."""
-    wanted = {Path(p).resolve() for p in (sys.prefix, sys.base_prefix, Path(__file__).parents[2])}
+    wanted = {Path(p).resolve() for p in (sys.prefix, sys.base_prefix, Path(__file__).parents[3])}
     return [str(p) for p in sorted(wanted) if any(p.is_relative_to(m) for m in _REPLACED)]
