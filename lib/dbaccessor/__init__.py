@@ -18,7 +18,7 @@ if TYPE_CHECKING:
     from dbaccessor.client.aio.transaction import Transaction
     from dbaccessor.client.aio.watch import Change, Watch
     from dbaccessor.client.connectors import OutsideConnector
-    from dbaccessor.client.local_reads.levels import one_proof, read_barrier
+    from dbaccessor.client.local_reads.freshness import one_proof, read_barrier
     from dbaccessor.dbapi.connecting import connect, connect_async
     from dbaccessor.dqlite.protocol.results import Result
     from dbaccessor.errors import (
@@ -83,8 +83,8 @@ _HOMES = {
     "close_all": "dbaccessor.standalone.program.clusters",
     "connect": "dbaccessor.dbapi.connecting",
     "connect_async": "dbaccessor.dbapi.connecting",
-    "one_proof": "dbaccessor.client.local_reads.levels",
-    "read_barrier": "dbaccessor.client.local_reads.levels",
+    "one_proof": "dbaccessor.client.local_reads.freshness",
+    "read_barrier": "dbaccessor.client.local_reads.freshness",
 }
 
 # A program may use these documented modules without importing them, because earlier releases loaded them anyway.

@@ -1,4 +1,4 @@
-"""When this process has last written, through any connection. No local read may be older (`local_reads.levels`)."""
+"""When this process has last written, through any connection. No local read may be older (`local_reads.freshness`)."""
 
 from __future__ import annotations
 

@@ -11,7 +11,7 @@ from typing import Any, Unpack
 
 from dbaccessor import errors
 from dbaccessor.client.aio.database import Database
-from dbaccessor.client.local_reads import levels
+from dbaccessor.client.local_reads import freshness
 from dbaccessor.client.local_reads.database import LocalDatabase
 from dbaccessor.client.local_reads.session import LocalSession
 from dbaccessor.client.sync import shield
@@ -72,7 +72,7 @@ def connect(
         return cluster
 
     try:
-        levels.check_staleness(stale_seconds)
+        freshness.check_staleness(stale_seconds)
         cluster = shield.run(reach_cluster)
     except errors.DbAccessorError as error:
         raise exceptions.translate(error) from error
@@ -124,7 +124,7 @@ async def connect_async(
     **options: Unpack[Options],
 ) -> Database:
     """Do what `connect` does, but return a `Database` for this event loop. It raises the errors of `dbaccessor`."""
-    levels.check_staleness(stale_seconds)
+    freshness.check_staleness(stale_seconds)
     cluster = await asyncio.to_thread(clusters.get, settings.parse(directory, address, members, **options))
     await asyncio.to_thread(cluster.prepare, database, start_seconds)
     gate = functools.partial(_require, cluster, database)

@@ -15,7 +15,7 @@ from dbaccessor.client import retry
 from dbaccessor.client.aio import pool
 from dbaccessor.client.aio.database import Connector, Consistency, Database, Transaction
 from dbaccessor.client.aio.watch import Watch
-from dbaccessor.client.local_reads import levels
+from dbaccessor.client.local_reads import freshness
 from dbaccessor.client.local_reads.queries import Part, Streamed
 from dbaccessor.client.local_reads.reader import LocalReader
 from dbaccessor.dqlite.protocol import results
@@ -55,13 +55,13 @@ class LocalDatabase(Database):
         try:
             return await super().read(sql, params, consistency=consistency, deadline_seconds=retry.left(deadline))
         finally:
-            self._left_leader_at = levels.now()
+            self._left_leader_at = freshness.now()
 
     async def stream(self, sql: str, params: Parameters = (), *, deadline_seconds: float = 300) -> AsyncIterator[Row]:
         deadline = self._writers.deadline(deadline_seconds)
         if (rows := await self._read_here(sql, params, deadline, lambda rows: rows)) is None:
             async for row in super().stream(sql, params, deadline_seconds=retry.left(deadline)):
-                self._left_leader_at = levels.now()
+                self._left_leader_at = freshness.now()
                 yield row
             return
         parts = rows.parts if isinstance(rows, Streamed) else iter([rows.rows])
@@ -83,7 +83,7 @@ class LocalDatabase(Database):
             async with super()._transact(*arguments, **options) as transaction:
                 yield transaction
         finally:
-            self._left_leader_at = levels.now()
+            self._left_leader_at = freshness.now()
 
     async def _read_here(
         self, sql: str, params: Parameters, deadline: float, finish: Callable[[Rows], Rows | None]
@@ -93,13 +93,13 @@ class LocalDatabase(Database):
         statement = statements.read(sql)
         # No cheaper level knows what a GroupCommit has read, or the position from which a Watch resumes.
         is_strict = self._committers or self._is_watched
-        since = levels.now() if is_strict else max(levels.moment(self._stale_seconds), self._left_leader_at)
-        ends_at = levels.now() + retry.left(deadline)
+        since = freshness.now() if is_strict else max(freshness.moment(self._stale_seconds), self._left_leader_at)
+        ends_at = freshness.now() + retry.left(deadline)
         is_given_up = asyncio.Event()
         read = functools.partial(self._reader.read, self.name, statement, statement.bind(params), since)
 
         def work() -> Rows | None:
-            rows = read(ends_at - levels.now(), is_given_up=is_given_up.is_set)
+            rows = read(ends_at - freshness.now(), is_given_up=is_given_up.is_set)
             return None if rows is None else finish(rows)
 
         try:

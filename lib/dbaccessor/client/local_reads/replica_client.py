@@ -15,7 +15,7 @@ from typing import Final
 
 import msgspec
 
-from dbaccessor.client.local_reads import levels, proof, shared_state
+from dbaccessor.client.local_reads import freshness, proof, shared_state
 from dbaccessor.client.local_reads.shared_state import Offer, SharedState
 from dbaccessor.client.sync import dialing
 from dbaccessor.client.sync.stream import Disconnected, Stream
@@ -118,7 +118,7 @@ class ReplicaClient:
             return answer
 
     def _prove(self) -> bool:
-        began = levels.now()
+        began = freshness.now()
         offer = self._offer
         self._leader.send_at_once(raft_terms.QUESTION)
         for witness in self._witnesses.values():
@@ -146,7 +146,7 @@ class ReplicaClient:
         data = b""
         while len(data) < read_index.ANSWER.size:
             more = self._leader.receive(read_index.ANSWER.size - len(data), _LOOK_SECONDS)
-            if not more and (levels.now() >= deadline or self._shared.newest_term != local_term):
+            if not more and (freshness.now() >= deadline or self._shared.newest_term != local_term):
                 raise Disconnected("the leader does not answer")
             data += more
         return _decode(data)

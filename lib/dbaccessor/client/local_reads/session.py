@@ -8,7 +8,7 @@ import time
 from typing import Any, Final
 
 from dbaccessor import errors
-from dbaccessor.client.local_reads import fetched_copy, levels, queries
+from dbaccessor.client.local_reads import fetched_copy, freshness, queries
 from dbaccessor.client.local_reads.queries import Definitions, OpenResults
 from dbaccessor.client.local_reads.reader import VERBS, LocalReader
 from dbaccessor.client.sync.session import Limits, Session
@@ -36,13 +36,13 @@ class LocalSession(Session):
 
     def run(self, statement: Statement, values: tuple[Value, ...]) -> Result:
         if statement.kind is Kind.READ and not self.transaction.is_open:
-            since = max(levels.moment(self._stale_seconds), self._left_leader_at)
+            since = max(freshness.moment(self._stale_seconds), self._left_leader_at)
             if (result := self._read_copy(statement, values, since, ())) is not None:
                 return result
         try:
             return super().run(statement, values)
         finally:
-            self._left_leader_at = levels.now()
+            self._left_leader_at = freshness.now()
 
     def close_results(self) -> None:
         """End the queries whose rows are not all fetched."""
@@ -52,7 +52,7 @@ class LocalSession(Session):
         """Run a query that needs the program's own functions, and so waits for the copy. Or return why it cannot."""
         if statement.verb not in VERBS:
             return f"{statement.verb} runs on the leader"
-        since = max(levels.moment(self._stale_seconds), self._left_leader_at)
+        since = max(freshness.moment(self._stale_seconds), self._left_leader_at)
         deadline = time.monotonic() + self._limits.wait_seconds
         outdated = self.reader.state
         while (result := self._read_copy(statement, values, since, definitions)) is None:
@@ -90,7 +90,7 @@ class LocalSession(Session):
         except queries.OtherSchema:
             raise errors.NotReady("the schema has changed while the query began: repeat it") from None
         finally:
-            self._left_leader_at = levels.now()
+            self._left_leader_at = freshness.now()
         return None if rows is None else self._result(statement, rows, types)
 
     def _result(self, statement: Statement, rows: Rows, types: Any) -> Result:

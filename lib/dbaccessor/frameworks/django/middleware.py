@@ -8,7 +8,7 @@ from typing import Any
 from asgiref.sync import iscoroutinefunction
 from django.utils.decorators import sync_and_async_middleware
 
-from dbaccessor.client.local_reads import levels
+from dbaccessor.client.local_reads import freshness
 
 
 @sync_and_async_middleware
@@ -16,10 +16,10 @@ def read_barrier(get_response: Callable[[Any], Any]) -> Callable[[Any], Any]:
     """Let the local reads of each request share one request to the leader."""
 
     async def respond_async(request: object) -> object:
-        with levels.read_barrier():
+        with freshness.read_barrier():
             return await get_response(request)
 
-    return respond_async if iscoroutinefunction(get_response) else levels.read_barrier()(get_response)
+    return respond_async if iscoroutinefunction(get_response) else freshness.read_barrier()(get_response)
 
 
 one_proof = read_barrier  # Its name in 0.4.0, which stands in users' settings.

@@ -14,7 +14,7 @@ import pytest
 import dbaccessor
 from dbaccessor.client import last_write
 from dbaccessor.client.aio.batch_writer import Batch
-from dbaccessor.client.local_reads import levels, shared_state
+from dbaccessor.client.local_reads import freshness, shared_state
 from dbaccessor.client.local_reads.replica_client import ReplicaClient
 
 
@@ -105,9 +105,9 @@ def test_connect_async_reads_the_writes_of_a_shared_commit(pair):
         async with db.transaction():
             writes = asyncio.gather(*(db.execute("UPDATE t SET a = a + 1") for _ in range(2)))
             await asyncio.sleep(0)
-        ended_at = levels.now()
+        ended_at = freshness.now()
         await writes
-        assert levels.moment(3600) > ended_at
+        assert freshness.moment(3600) > ended_at
         return await db.scalar("SELECT a FROM t")
 
     with asyncio.Runner() as loop:

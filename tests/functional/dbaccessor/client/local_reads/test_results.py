@@ -20,7 +20,7 @@ import sqlalchemy
 import dbaccessor
 from clusters.reader_pair import Pair
 from dbaccessor import dbapi
-from dbaccessor.client.local_reads import levels, library
+from dbaccessor.client.local_reads import freshness, library
 from dbaccessor.client.local_reads.callbacks import Guard
 from dbaccessor.client.local_reads.queries import CopyConnection
 from dbaccessor.dqlite import native
@@ -194,7 +194,7 @@ def test_declared_types_are_those_of_the_rows_if_a_migration_comes_between(pair,
 
     def migrate_and_read(database, statement, values, since, *more, **options):
         pair.remote.executescript("DROP TABLE t; CREATE TABLE t (a MONEY); INSERT INTO t VALUES (5)")
-        pair.until_local(lambda: read(database, statement, values, levels.now(), *more))
+        pair.until_local(lambda: read(database, statement, values, freshness.now(), *more))
         return read(database, statement, values, since, *more, **options)
 
     assert pair.until_local(lambda: session.run(query, ())).declared_types == ("",)

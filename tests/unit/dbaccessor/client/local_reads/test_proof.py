@@ -6,7 +6,7 @@ from collections.abc import Container, Iterable, Iterator
 
 import pytest
 
-from models.copy_model import CopyWorld, read_locally
+from models.replica_model import CopyWorld, read_locally
 from models.raft_model import Entry, read
 
 ALL = range(100)

@@ -13,7 +13,7 @@ from pathlib import Path
 import pytest
 
 from dbaccessor import timing
-from dbaccessor.client.local_reads import levels, replica_client, shared_state
+from dbaccessor.client.local_reads import freshness, replica_client, shared_state
 from dbaccessor.client.local_reads.replica_client import ReplicaClient
 from dbaccessor.client.sync import dialing
 from dbaccessor.dqlite.raft.read_index import ReadIndex
@@ -59,7 +59,7 @@ class Machine:
             self.replica.dial(LEADER)
         for name, stream in self.others.items():
             stream.send(answer.encode() if name == LEADER else raft_terms.ANSWER.pack(*TermReport(witness_term)))
-        return self.replica.is_fresh(levels.now())
+        return self.replica.is_fresh(freshness.now())
 
 
 @pytest.fixture
@@ -137,7 +137,7 @@ def test_a_late_answer_of_the_leader_confirms_no_later_read(machine: Machine, mo
     machine.replica.dial(LEADER)
     monkeypatch.setattr(replica_client, "_LEADER_SECONDS", 0)
 
-    assert not machine.replica.is_fresh(levels.now())
+    assert not machine.replica.is_fresh(freshness.now())
     with pytest.raises(BrokenPipeError):
         machine.is_fresh()
 
