@@ -164,7 +164,7 @@ class ControllerCharm(ops.CharmBase):
         certificate_secret.track_newest_revision(event)
         if settings_file.is_for_jobs(self.model, event.secret) or lxd_options.is_credential(self.model, event.secret):
             self._reconciler.reconcile(event)
-        with self._reconciler.status.writing():
+        with self._reconciler.status.going_on_after_a_failed_write():
             s3_relation.sync(self, self._reconciler.s3_library)
 
     def _on_secret_remove(self, event: ops.SecretRemoveEvent) -> None:

@@ -277,6 +277,12 @@ def digest(configuration: conf.ControllerConf) -> str:
     return hashlib.sha256(text.encode()).hexdigest()[:16]
 
 
+def rendered_keys(on_disk: conf.ControllerConf) -> dict[str, str]:
+    """Return the part of a unit's databag that says which controller.conf the unit has."""
+    bag = UnitBag(rendered=on_disk.generation, digest=digest(on_disk)).dump()
+    return {key: bag[key] for key in ("rendered", "rendered-digest")}
+
+
 def assigned_id(unit: str, app: AppBag) -> str:
     """Return the id for a new controller: its unit's number, because Juju never uses a unit number twice.
 

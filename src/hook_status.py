@@ -40,7 +40,7 @@ class HookStatus:
         self.of_unit = [unit_status.one_line(status)]
 
     @contextlib.contextmanager
-    def writing(self) -> Iterator[None]:
+    def going_on_after_a_failed_write(self) -> Iterator[None]:
         """Report a full or broken disk in the status, and go on with the hook. The next hook writes again."""
         try:
             yield

@@ -1,57 +1,69 @@
-"""Writes this unit's databag, its certificates and controller.conf, from the facts of a hook."""
+"""Shares this unit's address and state over the `db-cluster` relation, and installs the certificates it finds there."""
 
 from __future__ import annotations
 
 import dataclasses
 import datetime
 import json
-import logging
 from dataclasses import dataclass
 
 import ops
 
 import control_socket
-import controller_conf
 import db_cluster
 import leader
 import paths
 import unit_status
 import workload
-from controller.unit import hold, unix_http
+from controller.unit import hold
 from dbaccessor.status import Cluster
 from hook_facts import Facts
 from hook_status import HookStatus
 from removal import early_join
 from tls import certificate_files
 
-logger = logging.getLogger(__name__)
-
 
 @dataclass(frozen=True)
-class Published:
-    """`has_news`: the node has a new controller.conf or its first certificate. `certified`: it has a certificate."""
+class Shared:
+    """What the relation holds for this unit, after the unit has shared its address."""
 
-    has_news: bool = False
-    certified: bool = False
+    # The controllers that the leader has published. None while controller.conf cannot be rendered from them.
+    app: db_cluster.AppBag | None = None
+    has_certificate: bool = False
+    certificate_changed: bool = False
 
 
-def publish(charm: ops.CharmBase, facts: Facts, address: str, status: HookStatus) -> Published:
-    """Write this unit's databag, its certificates and controller.conf. The leader also writes the app databag."""
+def share_address(charm: ops.CharmBase, facts: Facts, address: str, status: HookStatus) -> Shared:
+    """Write this unit's databag, and install its certificates. The leader also writes the app databag."""
     if facts.relation is None:
         status.add(ops.WaitingStatus("waiting for the db-cluster peer relation"))
-        return Published()
+        return Shared()
     if awaited := _awaited_units(facts, address):
         # Of several waiting statuses, Juju gets the first. This one is the cause of those that follow.
         status.add(unit_status.awaiting_units(awaited))
+    own = _own_bag(facts, address)
+    with status.going_on_after_a_failed_write():
+        own = dataclasses.replace(own, request=certificate_files.request(paths.STATE_DIR))
+    has_certificate = False
+    certificate_changed = False
+    with status.going_on_after_a_failed_write():
+        installed = _certify(charm.model, facts, own.request, status)
+        own = dataclasses.replace(own, certificate=installed.uses)
+        has_certificate = bool(installed.uses)
+        certificate_changed = installed.changed
+    app = _decisions(charm, facts, own, status)
+    db_cluster.write(facts.relation.data[charm.unit], own.dump())
+    return Shared(app=app, has_certificate=has_certificate, certificate_changed=certificate_changed)
+
+
+def _own_bag(facts: Facts, address: str) -> db_cluster.UnitBag:
+    """Return this unit's databag as it should be now, apart from its certificate and its controller.conf."""
     # During a refresh, the other units wait without a limit for a unit that has published the new code's digest.
     # So publish no digest while an operator keeps controllerd stopped. Then they wait at most ten minutes.
     code = "" if hold.is_held(paths.STATE_DIR) else workload.installed_code()
     # Clear `serves_with` while a restart is due: controllerd may fail to start, even with code that it has run before.
     is_kept = facts.own.serves_with == code and workload.due_seconds() is None
-    request = facts.own.request
-    with status.writing():
-        request = certificate_files.request(paths.STATE_DIR)
-    own = dataclasses.replace(
+    return dataclasses.replace(
         facts.own,
         schema=db_cluster.SCHEMA,
         code=code,
@@ -62,28 +74,8 @@ def publish(charm: ops.CharmBase, facts: Facts, address: str, status: HookStatus
         candidates=facts.network.candidates,
         cluster_uuid=facts.disk.cluster_uuid or facts.own.cluster_uuid,
         db_state=facts.node_state or facts.own.db_state,
-        request=request,
         management=_subnets(facts),
     )
-    installed = certificate_files.Installed(facts.own.certificate)
-    certified = False
-    with status.writing():
-        installed = _certify(charm.model, facts, request, status)
-        certified = bool(installed.uses)
-    own = dataclasses.replace(own, certificate=installed.uses)
-    app = _decisions(charm, facts, own, status)
-    changed = False
-    with status.writing():
-        changed = app is not None and _render(charm, facts, app, address, status)
-    if installed.changed and not changed:
-        unix_http.reload(paths.STATE_DIR)
-    if on_disk := controller_conf.read(paths.STATE_DIR):
-        own = dataclasses.replace(own, rendered=on_disk.generation, digest=db_cluster.digest(on_disk))
-    db_cluster.write(facts.relation.data[charm.unit], own.dump())
-    # `has_news` makes the hook wait until the node serves. Set it for the first certificate, which lets the node start.
-    # Do not set it for a renewed certificate: the wait could be in vain, because the cluster may have no quorum until a
-    # later hook writes a new controller.conf.
-    return Published(changed or (installed.changed and not facts.own.certificate), certified)
 
 
 def _awaited_units(facts: Facts, address: str) -> frozenset[str]:
@@ -142,32 +134,6 @@ def _decisions(
     ):
         status.add(ops.WaitingStatus(app.missing_address(own.address)))
     return app
-
-
-def _render(charm: ops.CharmBase, facts: Facts, app: db_cluster.AppBag, address: str, status: HookStatus) -> bool:
-    """Write controller.conf and notify controllerd. Return whether the file changed."""
-    view = app.conf(
-        facts.controller_id,
-        network_latency_ms=facts.options.latency_ms,
-        lease_seconds=facts.options.lease_seconds,
-        extra=facts.on_disk.extra if facts.on_disk else {},
-        application=charm.app.name,
-        dying=facts.goal.dying if facts.goal is not None else (),
-        metrics=facts.metrics,
-        provisional_address=early_join.provisional_address(facts, app, address),
-        failure_domain=facts.zone,
-    )
-    try:
-        changed = controller_conf.write(view, paths.STATE_DIR)
-    except controller_conf.NotRendered as error:
-        logger.warning("controller.conf stays as it is: %s", error)
-        status.add(ops.WaitingStatus(f"controller.conf not written: {error}"))
-        return False
-    if changed:
-        heard = unix_http.reload(paths.STATE_DIR)
-        reader = "reads it" if heard else "does not run yet"
-        logger.info("controller.conf has generation %s, and controllerd %s", view.generation, reader)
-    return changed
 
 
 def publish_state(charm: ops.CharmBase, facts: Facts) -> None:

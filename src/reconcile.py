@@ -17,6 +17,7 @@ import hook_facts
 import lxd_options
 import paths
 import publish
+import rendering
 import storage
 import unit_status
 import workload
@@ -45,6 +46,8 @@ class Reconciler:
         self._unit = charm.unit
         self._node: control_socket.Status | None = None
         self._has_seen_node = False
+        self._backup_note: str | None = None
+        self._api_note: str | None = None
         self.status = HookStatus()
         self.s3_library = s3_relation.requirer(charm)
 
@@ -56,65 +59,24 @@ class Reconciler:
         workload.clear_predecessor(self._unit.name)
         facts = hook_facts.read(self._charm, event)
         if facts.leaving:
-            logger.info("this unit is leaving: nothing is published or rendered")
-            self.status.add(ops.MaintenanceStatus(_LEAVING))
-            self._revive(facts.disk)
-            control_socket.unit_leaves(paths.STATE_DIR)
+            self._keep_voting_until_removed(facts)
             return
-        with self.status.writing():
-            if storage.adopt(self._charm.model) or storage.sync(self._charm.model, facts.own):
-                facts = hook_facts.read(self._charm, event)
+        facts = self._adopt_storage(event, facts)
         if absence := storage.absence(self._charm.model):
             self.status.add(absence)
             return
-        with self.status.writing():
-            if storage.is_used():
-                facts = old_data.take_over(self._charm.model, facts)
-        restart_due = False
-        with self.status.writing():
-            restart_due = workload.install(self._charm.charm_dir, self._unit.name, facts.options)
-        backup_note = None
-        with self.status.writing():
-            backup_note = hook_work.sync(self._charm, self.s3_library, facts.options)
-        problems = facts.options.against(facts.ports)
-        with self.status.writing():
-            problems += tuple(settings_file.sync(self._charm.model))
-            problems += tuple(lxd_options.sync(self._charm.model))
-        # `juju expose` shows these ports to the world. Dqlite's is not among them: units reach each other without it.
-        self._unit.set_ports(facts.ports.api, *endpoint.open_ports(facts.metrics))
-        relations.publish(self._charm, facts.metrics)
-        if problems:
-            self.status.add(ops.BlockedStatus("; ".join(problems)))
-        shared = self._shared_address(facts)
-        self._show_management_space(facts)
-        published = publish.publish(self._charm, facts, shared, self.status)
-        changed = self._run_controllerd(event, facts, restart_due, resumes) or published.has_news
-        if changed and _is_named() and published.certified:
-            self._node = control_socket.wait_until_serving(paths.STATE_DIR, control_socket.SERVING_TIMEOUT_SECONDS)
-            publish.publish_state(self._charm, facts)
-        else:
-            self._node = control_socket.status(paths.STATE_DIR)
-        publish.publish_node(self._charm, facts, self._node)
-        clients = client_relation.sync(self._charm, self._node, self.status)
-        if not databases.sync(self._charm, facts, self.status, serves=self._node is not None and self._node.serves):
-            clients = ""  # controllerd then requests another hook.
-        api_note = None
-        with self.status.writing():
-            api_note = api_certificate.sync(self._charm, facts.app.pki, self._node, facts.options.hostnames)
-        if not isinstance(event, ops.InstallEvent):
-            if storage.is_used() and (about_old_data := old_data.status(facts, self._node)):
-                self.status.add(about_old_data)
-            notes = (storage.unused(self._charm.model), old_data.note(self._node), backup_note, api_note)
-            self.status.add(unit_status.of_node(self._node, *notes, workload.confinement_note()))
-            control_socket.has_shown(paths.STATE_DIR, self._node, of_cluster=self._unit.is_leader(), clients=clients)
-            self._has_seen_node = True
-            today = datetime.datetime.now(datetime.UTC).date()
-            self.status.previous_note = unit_status.after_loss(facts.app.previous, self._node, today)
-        if self._node is not None and self._node.version:
-            self._unit.set_workload_version(self._node.version)
-        if hold.is_held(paths.STATE_DIR):
-            # Show only this status. All others can wait until the operator starts controllerd again.
-            self.status.replace(unit_status.held(self._unit.name))
+        facts = self._take_over_old_data(facts)
+        restart_due = self._install_controllerd(facts)
+        self._apply_options(facts)
+
+        address = self._choose_bind_address(facts)
+        shared = publish.share_address(self._charm, facts, address, self.status)
+        has_new_conf = rendering.render_controller_conf(self._charm, facts, address, shared, self.status)
+
+        is_starting = self._run_controllerd(event, facts, restart_due=restart_due, resumes=resumes)
+        self._observe_node(facts, waits=(is_starting or has_new_conf) and shared.has_certificate)
+        clients = self._serve_relations(facts)
+        self._show_status(event, facts, clients)
 
     def stop(self, relation: ops.Relation | None = None) -> None:
         """Leave the cluster for good, and stop controllerd. Waits while this unit may hold the last copy.
@@ -170,8 +132,49 @@ class Reconciler:
             return unit_status.held(self._unit.name)
         return unit_status.one_line(unit_status.of_cluster(self._node, self.status.notes))
 
-    def _shared_address(self, facts: Facts) -> str:
-        """Return the address to publish, and report any problem of the binding in the status."""
+    def _keep_voting_until_removed(self, facts: Facts) -> None:
+        logger.info("this unit is leaving: nothing is published or rendered")
+        self.status.add(ops.MaintenanceStatus(_LEAVING))
+        self._revive(facts.disk)
+        control_socket.unit_leaves(paths.STATE_DIR)
+
+    def _adopt_storage(self, event: ops.EventBase, facts: Facts) -> Facts:
+        """Keep the state in Juju's storage, if the unit has one. Return the facts that hold afterwards."""
+        with self.status.going_on_after_a_failed_write():
+            if storage.adopt(self._charm.model) or storage.sync(self._charm.model, facts.own):
+                return hook_facts.read(self._charm, event)
+        return facts
+
+    def _take_over_old_data(self, facts: Facts) -> Facts:
+        """Take over the data that another unit has left in the storage. Return the facts that hold afterwards."""
+        with self.status.going_on_after_a_failed_write():
+            if storage.is_used():
+                return old_data.take_over(self._charm.model, facts)
+        return facts
+
+    def _install_controllerd(self, facts: Facts) -> bool:
+        """Install controllerd's code and service, and return whether it must restart to use them."""
+        restart_due = False
+        with self.status.going_on_after_a_failed_write():
+            restart_due = workload.install(self._charm.charm_dir, self._unit.name, facts.options)
+        return restart_due
+
+    def _apply_options(self, facts: Facts) -> None:
+        """Set up backups, jobs, LXD, ports and monitoring. Block the unit if an option is invalid."""
+        with self.status.going_on_after_a_failed_write():
+            self._backup_note = hook_work.sync(self._charm, self.s3_library, facts.options)
+        problems = facts.options.against(facts.ports)
+        with self.status.going_on_after_a_failed_write():
+            problems += tuple(settings_file.sync(self._charm.model))
+            problems += tuple(lxd_options.sync(self._charm.model))
+        # `juju expose` shows these ports to the world. Dqlite's is not among them: units reach each other without it.
+        self._unit.set_ports(facts.ports.api, *endpoint.open_ports(facts.metrics))
+        relations.publish(self._charm, facts.metrics)
+        if problems:
+            self.status.add(ops.BlockedStatus("; ".join(problems)))
+
+    def _choose_bind_address(self, facts: Facts) -> str:
+        """Return the unique local-cloud address. Report problems of the binding and the space in the status."""
         match facts.network.choice:
             case bind_address.Ambiguous() | bind_address.NoneLocal() as choice:
                 self.status.add(ops.BlockedStatus(choice.reason(self._charm.app.name)))
@@ -181,6 +184,7 @@ class Reconciler:
                 self.status.add(ops.WaitingStatus(facts.network.failure))
             case bind_address.Unique():
                 pass
+        self._show_management_space(facts)
         return bind_address.share(facts.network.choice, facts.own.address)
 
     def _show_management_space(self, facts: Facts) -> None:
@@ -190,22 +194,73 @@ class Reconciler:
         if facts.management.waiting:
             self.status.add(ops.WaitingStatus(facts.management.waiting))
 
-    def _run_controllerd(self, event: ops.EventBase, facts: Facts, restart_due: bool, resumes: bool) -> bool:
+    def _run_controllerd(self, event: ops.EventBase, facts: Facts, *, restart_due: bool, resumes: bool) -> bool:
         """Start or restart controllerd if that is due. Return whether its node is starting as a result."""
         # While controller.conf has no address for this controller, its node can only wait, so most hooks do not start
         # controllerd. The events below start it anyway, so that the status shows why the node waits.
         expected = isinstance(event, ops.StartEvent | ops.UpdateStatusEvent | ops.ActionEvent)
         if isinstance(event, ops.InstallEvent) or not (expected or _is_named() or restart_due):
             return False
-        permitted = False
-        with self.status.writing():
-            permitted = workload.permit_start()
+        permitted = self._permit_start()
         may_restart = (
             restart_due
             and workload.is_running()
             and rolling_restart.is_its_turn(self._unit, facts, self.status, resumes=resumes)
         )
         return self._start(restart=may_restart) or permitted
+
+    def _observe_node(self, facts: Facts, *, waits: bool) -> None:
+        """Read the node's status, and publish it. If `waits` is true, first give a starting node time to serve."""
+        if waits and _is_named():
+            self._node = control_socket.wait_until_serving(paths.STATE_DIR, control_socket.SERVING_TIMEOUT_SECONDS)
+            publish.publish_state(self._charm, facts)
+        else:
+            self._node = control_socket.status(paths.STATE_DIR)
+        publish.publish_node(self._charm, facts, self._node)
+
+    def _serve_relations(self, facts: Facts) -> str | None:
+        """Give related applications their addresses and databases, and the API its certificate.
+
+        Return what the clients' relations now show, for `has_shown`. It is "" if a database is still missing, because
+        controllerd then requests another hook.
+        """
+        clients = client_relation.sync(self._charm, self._node, self.status)
+        serves = self._node is not None and self._node.serves
+        is_complete = databases.sync(self._charm, facts, self.status, serves=serves)
+        with self.status.going_on_after_a_failed_write():
+            self._api_note = api_certificate.sync(self._charm, facts.app.pki, self._node, facts.options.hostnames)
+        return clients if is_complete else ""
+
+    def _show_status(self, event: ops.EventBase, facts: Facts, clients: str | None) -> None:
+        if not isinstance(event, ops.InstallEvent):
+            self._show_node(facts)
+            control_socket.has_shown(paths.STATE_DIR, self._node, of_cluster=self._unit.is_leader(), clients=clients)
+        if self._node is not None and self._node.version:
+            self._unit.set_workload_version(self._node.version)
+        if hold.is_held(paths.STATE_DIR):
+            # Show only this status. All others can wait until the operator starts controllerd again.
+            self.status.replace(unit_status.held(self._unit.name))
+
+    def _show_node(self, facts: Facts) -> None:
+        if storage.is_used() and (about_old_data := old_data.status(facts, self._node)):
+            self.status.add(about_old_data)
+        notes = (
+            storage.unused(self._charm.model),
+            old_data.note(self._node),
+            self._backup_note,
+            self._api_note,
+            workload.confinement_note(),
+        )
+        self.status.add(unit_status.of_node(self._node, *notes))
+        self._has_seen_node = True
+        today = datetime.datetime.now(datetime.UTC).date()
+        self.status.previous_note = unit_status.after_loss(facts.app.previous, self._node, today)
+
+    def _permit_start(self) -> bool:
+        permitted = False
+        with self.status.going_on_after_a_failed_write():
+            permitted = workload.permit_start()
+        return permitted
 
     def _start(self, *, restart: bool) -> bool:
         try:
@@ -228,9 +283,7 @@ class Reconciler:
         """
         if not disk.cluster_uuid or not paths.UNIT_FILE.exists():
             return False
-        permitted = False
-        with self.status.writing():
-            permitted = workload.permit_start()
+        permitted = self._permit_start()
         return self._start(restart=False) or permitted
 
 

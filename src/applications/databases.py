@@ -68,7 +68,7 @@ def sync(charm: ops.CharmBase, facts: Facts, status: HookStatus, *, serves: bool
         for relation in relations:
             db_cluster.write(relation.data[charm.app], _describe(accesses.get(relation.id), peers))
     related = {relation.id for relation in charm.model.relations[client_relation.ENDPOINT]}
-    with status.writing():
+    with status.going_on_after_a_failed_write():
         _write_grants([accesses[i] for i in sorted(related & accesses.keys())], facts.options.application_mib)
     return is_complete
 

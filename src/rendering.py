@@ -1,0 +1,66 @@
+"""Renders controller.conf from the `db-cluster` relation, and tells controllerd and the other units about it."""
+
+from __future__ import annotations
+
+import logging
+
+import ops
+
+import controller_conf
+import db_cluster
+import paths
+from controller.unit import unix_http
+from hook_facts import Facts
+from hook_status import HookStatus
+from publish import Shared
+from removal import early_join
+
+logger = logging.getLogger(__name__)
+
+
+def render_controller_conf(
+    charm: ops.CharmBase, facts: Facts, address: str, shared: Shared, status: HookStatus
+) -> bool:
+    """Bring controller.conf up to date, and return whether the node may now start or join.
+
+    That is true for a new controller.conf, and for the first certificate. It is false for a renewed certificate,
+    because the cluster may then have no quorum until a later hook writes a new controller.conf.
+    """
+    if facts.relation is None:
+        return False
+    changed = False
+    if shared.app is not None:
+        with status.going_on_after_a_failed_write():
+            changed = _write(charm, facts, shared.app, address, status)
+    if shared.certificate_changed and not changed:
+        unix_http.reload(paths.STATE_DIR)
+    if on_disk := controller_conf.read(paths.STATE_DIR):
+        db_cluster.write(facts.relation.data[charm.unit], db_cluster.rendered_keys(on_disk))
+    is_first_certificate = shared.certificate_changed and not facts.own.certificate
+    return changed or is_first_certificate
+
+
+def _write(charm: ops.CharmBase, facts: Facts, app: db_cluster.AppBag, address: str, status: HookStatus) -> bool:
+    """Write controller.conf and notify controllerd. Return whether the file changed."""
+    view = app.conf(
+        facts.controller_id,
+        network_latency_ms=facts.options.latency_ms,
+        lease_seconds=facts.options.lease_seconds,
+        extra=facts.on_disk.extra if facts.on_disk else {},
+        application=charm.app.name,
+        dying=facts.goal.dying if facts.goal is not None else (),
+        metrics=facts.metrics,
+        provisional_address=early_join.provisional_address(facts, app, address),
+        failure_domain=facts.zone,
+    )
+    try:
+        changed = controller_conf.write(view, paths.STATE_DIR)
+    except controller_conf.NotRendered as error:
+        logger.warning("controller.conf stays as it is: %s", error)
+        status.add(ops.WaitingStatus(f"controller.conf not written: {error}"))
+        return False
+    if changed:
+        heard = unix_http.reload(paths.STATE_DIR)
+        reader = "reads it" if heard else "does not run yet"
+        logger.info("controller.conf has generation %s, and controllerd %s", view.generation, reader)
+    return changed
