@@ -3,15 +3,13 @@
 Further arguments are names of modules, classes or tests, such as `test_hooks.CollationTests`, for a partial run.
 """
 
-import fnmatch
 import json
 import sys
 import tomllib
 import types
-import unittest
 from pathlib import Path
 
-import test
+import cpython_verdict
 from databases import Databases
 
 from dbaccessor import sqlite3 as stand_in
@@ -26,43 +24,18 @@ EXCLUDED = tomllib.loads(Path(__file__).with_name("exclusions.toml").read_text()
 databases = Databases(json.loads(sys.argv[2]))
 
 
-class Result(unittest.TestResult):
-    def stopTest(self, test):
-        super().stopTest(test)
-        databases.abandon_all()
-
-
-def cases(suite):
-    for each in suite:
-        yield from cases(each) if isinstance(each, unittest.TestSuite) else [each]
-
-
-def name(case):
-    return ".".join(getattr(case, "test_case", case).id().split(".")[-2:])
-
-
 def main():
     databases.connect(":memory:").execute("SELECT 1")  # Our own modules import the real sqlite3 now.
     path = sys.modules["sqlite3"].__path__
     sys.modules["sqlite3"] = ours = types.ModuleType("sqlite3")
     vars(ours).update(connect=databases.connect, __path__=path, __getattr__=lambda name: getattr(stand_in, name))
-    test.__path__.insert(0, sys.argv[1])  # This Python may bring tests of another patch release.
-    names = [f"test.test_sqlite3.{each}" for each in sys.argv[3:] or MODULES.split()]
-    found = list(cases(unittest.defaultTestLoader.loadTestsFromNames(names)))
-    result = unittest.TestSuite(found).run(Result())
-
-    failures = {name(case): text for case, text in result.errors + result.failures}
-    patterns = [pattern for row in EXCLUDED.values() for pattern in row.split()]
-    excluded = {each for pattern in patterns for each in fnmatch.filter(failures, pattern)}
-    # Each exclusion must fail, so that the list never outlives its reasons.
-    needless = [] if sys.argv[3:] else [pattern for pattern in patterns if not fnmatch.filter(failures, pattern)]
-    for each in sorted(failures.keys() - excluded):
-        print(f"FAILED {each}\n{failures[each]}")
-    for pattern in needless:
-        print(f"EXCLUDED, but does not fail: {pattern}")
-    passed = len(found) - len(failures) - len(result.skipped)
-    print(f"{passed} passed, {len(excluded)} excluded, {len(result.skipped)} skipped by CPython")
-    return bool(failures.keys() - excluded or needless or not passed)
+    chosen = sys.argv[3:]
+    return cpython_verdict.run(
+        chosen or MODULES.split(),
+        exclusions=EXCLUDED.values(),
+        after_each=databases.abandon_all,
+        is_complete=not chosen,
+    )
 
 
 if __name__ == "__main__":

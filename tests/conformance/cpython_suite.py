@@ -2,16 +2,14 @@
 
 import collections
 import contextlib
-import fnmatch
 import itertools
 import json
 import os
 import sqlite3
 import sys
 import types
-import unittest
 
-import test
+import cpython_verdict
 
 from dbaccessor import dbapi
 
@@ -57,40 +55,16 @@ def connect(database, **options):
     return connection
 
 
-class Result(unittest.TestResult):
-    def stopTest(self, test):
-        super().stopTest(test)
-        _opened.close()
-        _files.clear()
-
-
-def cases(suite):
-    for each in suite:
-        yield from cases(each) if isinstance(each, unittest.TestSuite) else [each]
+def close_all():
+    _opened.close()
+    _files.clear()
 
 
 def main():
     connect(":memory:").execute("SELECT 1")  # Our own modules import the real sqlite3 now.
     sys.modules["sqlite3"] = ours = types.ModuleType("sqlite3")
     vars(ours).update(connect=connect, Row=sqlite3.Row, __getattr__=lambda name: getattr(dbapi, name))
-    test.__path__.insert(0, sys.argv[1])  # This Python may bring tests of another patch release.
-    found = list(cases(unittest.defaultTestLoader.loadTestsFromNames(f"test.test_sqlite3.{name}" for name in MODULES)))
-    result = unittest.TestSuite(found).run(Result())
-
-    def name(case):
-        return ".".join(getattr(case, "test_case", case).id().split(".")[-2:])
-
-    failures = {name(case): text for case, text in result.errors + result.failures}
-    patterns = [pattern for names in EXCLUDED.values() for pattern in names.split()]
-    excluded = {each for pattern in patterns for each in fnmatch.filter(failures, pattern)}
-    needless = [pattern for pattern in patterns if not fnmatch.filter(failures, pattern)]
-    for each in sorted(failures.keys() - excluded):
-        print(f"FAILED {each}\n{failures[each]}")
-    for pattern in needless:
-        print(f"EXCLUDED, but does not fail: {pattern}")
-    passed = len(found) - len(failures) - len(result.skipped)
-    print(f"{passed} passed, {len(excluded)} excluded, {len(result.skipped)} skipped by CPython")
-    return bool(failures.keys() - excluded or needless or not passed)
+    return cpython_verdict.run(MODULES, exclusions=EXCLUDED.values(), after_each=close_all)
 
 
 if __name__ == "__main__":
