@@ -100,6 +100,12 @@ CHANGES = (
         "tests/unit/dbaccessor/test_regexp_proof.py::test_any_other_function_is_not_proven_and_has_no_effect",
     ),
     Change(
+        "the proof of a regexp tries only one size of its cache",
+        "dbaccessor.dbapi.regexp_proof:_Size.__lt__",
+        "lambda self, other: False",
+        "tests/unit/dbaccessor/test_regexp_proof.py::test_any_other_function_is_not_proven_and_has_no_effect",
+    ),
+    Change(
         "a commit in __del__ comes after the client has closed",
         "dbaccessor.standalone.program.exiting:finalize_database_users",
         "lambda: None",
