@@ -15,7 +15,17 @@ from types import EllipsisType
 from typing import Any, Final, TypeVar, cast
 
 from dbaccessor import errors
-from dbaccessor.dbapi import batching, conversion, dumps, exceptions, pragmas, rewriting, substitutes, time_zones
+from dbaccessor.dbapi import (
+    batching,
+    conversion,
+    dumps,
+    exceptions,
+    peewee_dates,
+    pragmas,
+    rewriting,
+    substitutes,
+    time_zones,
+)
 from dbaccessor.dbapi.block import Block
 from dbaccessor.dbapi.cursor import Cursor
 from dbaccessor.dbapi.extensions import Extensions
@@ -24,6 +34,7 @@ from dbaccessor.dqlite.protocol.results import Result, Rows, TypedResult
 from dbaccessor.sql import statements, tokens
 from dbaccessor.sql.parameters import Parameters
 from dbaccessor.sql.statements import Kind, Statement
+from dbaccessor.sql.values import Value
 from dbaccessor.support import interruptions
 
 log = logging.getLogger(__name__)
@@ -311,7 +322,7 @@ class Connection(Extensions):
         values = self._bind(statement, parameters)
         self._begin_for(statement, in_script=in_script)
         if self._tracer is not None:
-            self._trace(rewriting.expanded(sql, statement, values))
+            self._trace(rewriting.expanded(sql, values))
         if statement.kind is Kind.CONTROL:
             self._transactions.control(statement.verb, sql)
             return _NOTHING, False
@@ -381,6 +392,9 @@ class Connection(Extensions):
         """Run a query of our own, which the program's trace and factories do not see."""
         return self._transactions.query_aside(sql, *values)
 
+    def _run_own(self, statement: Statement, values: tuple[Value, ...]) -> Result:
+        return self._transactions.run(statement, values)
+
     def _read_counters(self) -> dict[str, int | None]:
         return self._transactions.counters.read(self._transactions.query_aside)
 
@@ -420,7 +434,7 @@ class Connection(Extensions):
             edits += rewriting.case_sensitive_like(sql) if is_case_sensitive else ()
             edits += dumps.without_unistr(sql)
             edits += self._own_edits(sql)
-            edits += substitutes.peewee_dates(sql, self._peewee_dates) if self._peewee_dates else ()
+            edits += peewee_dates.edits(sql, self._peewee_dates) if self._peewee_dates else ()
         elif is_case_sensitive and rewriting.has_like(sql):
             raise exceptions.NotSupportedError(_STORED_LIKE.format("this definition"))
         if edits:

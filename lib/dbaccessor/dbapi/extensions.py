@@ -9,7 +9,7 @@ import sqlite3
 from collections.abc import Callable
 from typing import Any, Final, NoReturn
 
-from dbaccessor.dbapi import exceptions, regexp_proof, rewriting, substitutes, time_zones
+from dbaccessor.dbapi import declared_types, exceptions, peewee_dates, regexp_proof, rewriting, substitutes, time_zones
 from dbaccessor.dbapi.transactions import LocalQueries
 from dbaccessor.dqlite.protocol.results import Result
 from dbaccessor.sql import parameters, statements, wide_rows
@@ -112,7 +112,7 @@ class Extensions:
             self._regexp = search
             func = None if search else func
         self._peewee_dates.discard(name.upper())
-        if substitutes.is_of_peewee(name, func):
+        if peewee_dates.is_original(name, func):
             self._peewee_dates.add(name.upper())
         self._define("create_function", name, func, narg, deterministic=deterministic)
 
@@ -148,6 +148,9 @@ class Extensions:
     def _query(self, sql: str, *values: str) -> Rows:
         raise NotImplementedError
 
+    def _run_own(self, statement: Statement, values: tuple[Value, ...]) -> Result:
+        raise NotImplementedError
+
     def _refuse_if_in_schema(self, name: str) -> None:
         """Refuse to replace a built-in that a statement may use without naming it, as through a column or a trigger."""
         for user, sql in self._query("SELECT name, sql FROM sqlite_schema WHERE instr(upper(sql), ?)", name.upper()):
@@ -174,12 +177,21 @@ class Extensions:
 
     def _run_with_python(self, name: str, statement: Statement, values: tuple[Value, ...], *, is_alone: bool) -> Result:
         """Run a query that calls `name`. `is_alone` is false if it belongs to a transaction."""
-        assert self._local is not None
-        definitions = tuple(self._defined.values())
-        outcome = self._local.run_here(statement, values, definitions) if is_alone else "this is a transaction"
-        if isinstance(outcome, str):
-            raise exceptions.NotSupportedError(f"{name} is defined in Python, and needs a local read, but {outcome}")
-        return outcome
+        local = self._local
+        assert local is not None
+
+        def run(statement: Statement) -> Result:
+            definitions = tuple(self._defined.values())
+            outcome = local.run_here(statement, values, definitions) if is_alone else "this is a transaction"
+            if isinstance(outcome, str):
+                raise exceptions.NotSupportedError(
+                    f"{name} is defined in Python, and needs a local read, but {outcome}"
+                )
+            return outcome
+
+        if statement.wants_types and is_alone:
+            return declared_types.run_with_types(statement, self._callables, run, self._run_own)
+        return run(statement)
 
     def _run_in_own_time_zone(self, statement: Statement, values: tuple[Value, ...], *, is_alone: bool) -> Result:
         if self._local is not None and is_alone and statement.kind is Kind.READ:

@@ -12,7 +12,6 @@ from typing import Final
 
 from dbaccessor.dbapi.exceptions import NotSupportedError
 from dbaccessor.sql import tokens
-from dbaccessor.sql.statements import Statement
 from dbaccessor.sql.tokens import Token
 from dbaccessor.sql.values import Value
 
@@ -110,19 +109,27 @@ def called(sql: str, names: Collection[str]) -> str | None:
     return None
 
 
-def expanded(sql: str, statement: Statement, values: Sequence[Value]) -> str:
+def expanded(sql: str, values: Sequence[Value]) -> str:
     """Return the statement with its values in place of the parameters, for a trace."""
     if not values:
         return sql
-    edits = []
+    marks = numbered_parameters(tokens.split(sql))
+    return apply(sql, [Edit(token.start, token.end, literal(values[number - 1])) for token, number in marks])
+
+
+def numbered_parameters(found: Iterable[Token]) -> Iterator[tuple[Token, int]]:
+    """Yield each parameter of a statement, with the number that SQLite gives it."""
+    numbers_of_names: dict[str, int] = {}
     highest = 0
-    for token in tokens.split(sql):
-        if token.kind in ("named", "mark"):
-            is_named = token.kind == "named"
-            number = statement.parameters.index(token.text) + 1 if is_named else int(token.text[1:] or highest + 1)
-            highest = max(highest, number)
-            edits.append(Edit(token.start, token.end, literal(values[number - 1])))
-    return apply(sql, edits)
+    for token in found:
+        if token.kind == "named":
+            number = numbers_of_names.setdefault(token.text, highest + 1)
+        elif token.kind == "mark":
+            number = int(token.text[1:] or highest + 1)
+        else:
+            continue
+        highest = max(highest, number)
+        yield token, number
 
 
 def literal(value: Value) -> str:
@@ -155,6 +162,17 @@ def skip_pattern(padded: Sequence[Token], at: int, remedy: str) -> int:
         if not (_is(padded[at], "|") and _is(padded[at + 1], "|")):
             return at
         at += 2
+
+
+def call_with_two_arguments(found: Sequence[Token], at: int) -> tuple[Token, Token] | None:
+    """If the name at this position is such a call, return its comma and its closing parenthesis."""
+    commas: list[Token] = []
+    for token in found[at + 1 :]:
+        if token.depth <= found[at].depth:
+            return (commas[0], token) if len(commas) == 1 else None
+        if (token.kind, token.text, token.depth) == ("other", ",", found[at].depth + 1):
+            commas.append(token)
+    return None
 
 
 def _is(token: Token, signs: str) -> bool:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterator
+from collections.abc import Iterator
 from typing import Final
 
 from dbaccessor.dbapi import rewriting
@@ -31,23 +31,6 @@ _BEFORE_OPERAND: Final = (
     "ELSE",
 )
 
-_UNITS: Final = ("year", "month", "day", "hour", "minute", "second")
-# For each of peewee's functions, the type of its result, and a format of strftime for each unit.
-_PEEWEE: Final = {
-    "DATE_PART": ("INTEGER", ("%Y", "%m", "%d", "%H", "%M", "%S")),
-    "DATE_TRUNC": (
-        "TEXT",
-        (
-            *("%Y-01-01 00:00:00", "%Y-%m-01 00:00:00", "%Y-%m-%d 00:00:00"),
-            *("%Y-%m-%d %H:00:00", "%Y-%m-%d %H:%M:00", "%Y-%m-%d %H:%M:%S"),
-        ),
-    ),
-}
-
-
-def is_of_peewee(name: str, function: object) -> bool:
-    return name.upper() in _PEEWEE and getattr(function, "__module__", None) == "peewee"
-
 
 def regexp(sql: str, search: Search) -> Iterator[Edit]:
     """Let each REGEXP treat values that are not text as the program's function does.
@@ -60,7 +43,7 @@ def regexp(sql: str, search: Search) -> Iterator[Edit]:
         if found[0].is_word("CREATE", "ALTER"):
             raise NotSupportedError(_PLAIN_REGEXP)
         is_negated = found[at - 1].is_word("NOT")
-        if call := _call_with_two_arguments(found, at):
+        if call := rewriting.call_with_two_arguments(found, at):
             if search.takes_only_text:
                 yield from _only_text(call[0].end, call[1].start)
             if search.is_false_for_null:
@@ -97,28 +80,3 @@ def _start_of_operand(found: list[Token], last: int) -> int:
     if not (before.is_word(*_BEFORE_OPERAND) or (before.kind == "other" and before.text in "(,")):
         raise NotSupportedError(_PLAIN_REGEXP)
     return at
-
-
-def peewee_dates(sql: str, names: Collection[str]) -> Iterator[Edit]:
-    """Replace peewee's functions for `.year` and `.truncate()`. As they do, ignore what follows the seconds."""
-    found = tokens.split(sql) if "DATE_" in sql.upper() else []
-    for at, name in enumerate(found):
-        if name.is_word(*names) and (call := _call_with_two_arguments(found, at)):
-            comma, closing = call
-            kind, formats = _PEEWEE[name.text]
-            cases = " ".join(f"WHEN '{unit}' THEN '{form}'" for unit, form in zip(_UNITS, formats, strict=True))
-            # The + removes the affinity of CAST, because the result of a function has none.
-            yield Edit(name.start, found[at + 1].end, f"(+CAST(/*{name.text}*/strftime(CASE ")
-            yield Edit(comma.start, comma.end, f" {cases} END, substr(")
-            yield Edit(closing.start, closing.end, f", 1, 19)) AS {kind}))")
-
-
-def _call_with_two_arguments(found: list[Token], at: int) -> tuple[Token, Token] | None:
-    """If the name at this position is such a call, return its comma and its closing parenthesis."""
-    commas: list[Token] = []
-    for token in found[at + 1 :]:
-        if token.depth <= found[at].depth:
-            return (commas[0], token) if len(commas) == 1 else None
-        if (token.kind, token.text, token.depth) == ("other", ",", found[at].depth + 1):
-            commas.append(token)
-    return None

@@ -52,7 +52,7 @@ def _uses_time_zone(statement: Statement, values: Sequence[Value]) -> bool:
     """Return whether one of the modifiers is an argument of a date function. As plain data, 'UTC' is common too."""
     if any(isinstance(value, str) and value[:10].lower() in _MODIFIERS for value in values):
         shortened = [value[:10] if isinstance(value, str) else None for value in values]
-        return _has_modifier(rewriting.expanded(statement.sql, statement, shortened))
+        return _has_modifier(rewriting.expanded(statement.sql, shortened))
     return _has_modifier(statement.sql)
 
 

@@ -1,7 +1,9 @@
 """A program's own functions, collations and time zone give sqlite3's results, or an error."""
 
 import datetime
+import functools
 import re
+import textwrap
 import time
 
 import pytest
@@ -72,25 +74,56 @@ def test_a_regexp_that_only_resembles_search_is_not_replaced(db, regexp):
         db.execute("SELECT 'A' REGEXP 'a'")
 
 
-def test_the_date_functions_of_peewee_work_in_a_transaction(same):
-    def date_part(unit, text):
-        return text and getattr(datetime.datetime.fromisoformat(text), unit)
+@pytest.fixture
+def peewee():
+    """Functions with the names and the answers of peewee's."""
+    source = """
+        def parse(text):
+            is_time = text[2] == ":"
+            return datetime.datetime.fromisoformat(f"1900-01-01 {text}" if is_time else text)
+        def _sqlite_date_part(unit, text):
+            return getattr(parse(text), unit) if text else None
+        def _sqlite_date_trunc(unit, text):
+            return f"{parse(text):%Y-%m}-01 00:00:00" if text else None
+    """
+    names = {"__name__": "peewee", "datetime": datetime}
+    exec(textwrap.dedent(source), names)
+    return {"date_part": names["_sqlite_date_part"], "date_trunc": names["_sqlite_date_trunc"]}
 
-    def date_trunc(unit, text):
-        return text and f"{text[:7]}-01 00:00:00"
+
+def test_the_date_functions_of_peewee_work_in_a_transaction(same, peewee):
+    texts = ["2020-12-31 23:59:59.999999-02:00", "2021-03-04", "2021-03-04T05:06", "23:30:01+02:00", "07:08", "", None]
 
     def story(db):
-        for function in (date_part, date_trunc):
-            function.__module__ = "peewee"
-            db.create_function(function.__name__, 2, function)
+        for name, function in peewee.items():
+            db.create_function(name, 2, function)
         db.execute("CREATE TABLE t (a)")
-        db.execute("INSERT INTO t VALUES ('2020-12-31 23:59:59.999999-02:00'), ('2021-03-04'), (NULL)")
+        db.executemany("INSERT INTO t VALUES (?)", [(text,) for text in texts])
         for unit in ("year", "month", "day", "hour", "minute", "second"):
             cursor = db.execute("SELECT date_part(?, a), date_part(?1, date_trunc('month', a)) FROM t", (unit,))
             yield cursor.fetchall()
             yield cursor.description
+        yield db.execute("SELECT date_part(?, max(a, ?)), ? FROM t", ("year", "2021-01-01", 7)).fetchall()
+        yield db.execute("SELECT date_part('year', max(a)) FROM t").fetchall()
 
     same(story)
+
+
+@pytest.mark.parametrize("text", ["2021-3-4", "20210304", "2021-03-04 05:06+02:00", "now"])
+def test_a_date_that_only_peewee_may_understand_is_an_error(db, peewee, text):
+    db.create_function("date_part", 2, peewee["date_part"])
+
+    with pytest.raises(dbapi.OperationalError, match=f"date_part.*{re.escape(text)}"):
+        db.execute("SELECT date_part('hour', ?)", [text])
+
+
+def test_a_function_that_only_comes_from_peewee_is_not_replaced(db, peewee):
+    in_utc = functools.wraps(peewee["date_part"])(lambda unit, text: 0)
+
+    for function in (in_utc, peewee["date_trunc"]):
+        db.create_function("date_part", 2, function)
+        with pytest.raises(dbapi.NotSupportedError, match="date_part is defined in Python"):
+            db.execute("SELECT date_part('hour', '2021-03-04')")
 
 
 def test_a_collation_that_a_column_has_cannot_be_replaced(connect):

@@ -1,0 +1,71 @@
+"""SQL in place of peewee's `date_part` and `date_trunc`, which implement `.year` and `.truncate()` in Python."""
+
+from __future__ import annotations
+
+import types
+from collections.abc import Collection, Iterator, Sequence
+from typing import Final
+
+from dbaccessor.dbapi import rewriting
+from dbaccessor.dbapi.rewriting import Edit
+from dbaccessor.sql import tokens
+from dbaccessor.sql.tokens import Token
+
+_RESULT_TYPES: Final = {"DATE_PART": "INTEGER", "DATE_TRUNC": "TEXT"}
+# For each function and unit, the format of strftime.
+_FORMATS: Final = {
+    "DATE_PART": {"year": "%Y", "month": "%m", "day": "%d", "hour": "%H", "minute": "%M", "second": "%S"},
+    "DATE_TRUNC": {
+        "year": "%Y-01-01 00:00:00",
+        "month": "%Y-%m-01 00:00:00",
+        "day": "%Y-%m-%d 00:00:00",
+        "hour": "%Y-%m-%d %H:00:00",
+        "minute": "%Y-%m-%d %H:%M:00",
+        "second": "%Y-%m-%d %H:%M:%S",
+    },
+}
+# The rest of a CASE that gives strftime the moment that peewee would read. peewee ignores what follows the seconds,
+# and gives a time the date of `strptime`. Its versions differ in the other forms, so these raise an error. SQL has no
+# function for that, but the error for a bad JSON path quotes the path.
+_MOMENT: Final = (
+    ", '') IN ('', 0) THEN NULL"
+    " WHEN {value} GLOB '????-??-??[ T]??:??:??*' OR {value} GLOB '????-??-??[ T]??:??' OR {value} GLOB '????-??-??'"
+    " THEN substr({value}, 1, 19)"
+    " WHEN {value} GLOB '??:??:??*' OR {value} GLOB '??:??' THEN '1900-01-01 ' || substr({value}, 1, 8)"
+    " ELSE json_extract('0', '{name} needs the form YYYY-MM-DD HH:MM:SS on a cluster, not ' || {value}) END"
+)
+
+
+def is_original(name: str, function: object) -> bool:
+    """Return whether this is peewee's own function of that name. A wrapper copies only its name and its module."""
+    return (
+        name.upper() in _FORMATS
+        and isinstance(function, types.FunctionType)
+        and function.__globals__.get("__name__") == "peewee"
+        and function.__code__.co_name == f"_sqlite_{name.lower()}"
+    )
+
+
+def edits(sql: str, names: Collection[str]) -> Iterator[Edit]:
+    """Replace each call of the functions with these names."""
+    found = tokens.split(sql) if "DATE_" in sql.upper() else []
+    for at, name in enumerate(found):
+        if name.is_word(*names) and (call := rewriting.call_with_two_arguments(found, at)):
+            comma, closing = call
+            cases = " ".join(f"WHEN '{unit}' THEN '{form}'" for unit, form in _FORMATS[name.text].items())
+            value = _repeatable(sql, found, comma.end, closing.start)
+            moment = _MOMENT.format(value=rewriting.apply(value, edits(value, names)), name=name.text.lower())
+            # The + removes the affinity of CAST, because the result of a function has none.
+            yield Edit(name.start, found[at + 1].end, f"(+CAST(/*{name.text}*/strftime(CASE ")
+            yield Edit(comma.start, comma.end, f" {cases} END, CASE WHEN coalesce(")
+            yield Edit(closing.start, closing.end, f"{moment}) AS {_RESULT_TYPES[name.text]}))")
+
+
+def _repeatable(sql: str, found: Sequence[Token], start: int, end: int) -> str:
+    """Return this expression with a number at each `?`, so that a copy of it takes no further value."""
+    numbers = [
+        Edit(token.start - start, token.end - start, f"?{number}")
+        for token, number in rewriting.numbered_parameters(found)
+        if token.text == "?" and start <= token.start < end
+    ]
+    return f"({rewriting.apply(sql[start:end], numbers)})"
