@@ -22,6 +22,8 @@ NOT_HA = "not HA: may lose 0"  # How `Cluster.advice` begins if the cluster is h
 PROVIDER_ADVICE = "see `hactl machines`"
 
 _VOTERS = 3
+# The alert HAControllerDatabaseNearlyFull has the same threshold.
+NEARLY_FULL_PERCENT = 80
 
 Health = Literal["healthy", "degraded", "no-quorum", "down"]
 # Why a controller stops in order. "stop" is any other SIGTERM, which may be followed by a start or not.
@@ -117,6 +119,18 @@ class Workers(msgspec.Struct, frozen=True):
     provider_problem: str | None = msgspec.field(default=None, name="provider-problem")
 
 
+class DatabaseSize(msgspec.Struct, frozen=True, rename="kebab"):
+    """How much of a database is in use, and the size at which its writes fail."""
+
+    name: str
+    size_bytes: int
+    limit_bytes: int
+
+    @property
+    def is_nearly_full(self) -> bool:
+        return 100 * self.size_bytes >= NEARLY_FULL_PERCENT * self.limit_bytes
+
+
 class Handover(msgspec.Struct, frozen=True):
     """How the handover of leadership and vote ended: "done", "kept-vote" (no member could take them) or "too-late"."""
 
@@ -163,6 +177,7 @@ class Status(msgspec.Struct, frozen=True, rename="kebab", kw_only=True):
     last_handover: Handover | None = None
     log_frames: int | None = None
     disk_free_bytes: int | None = None
+    nearly_full: Sequence[DatabaseSize] = []  # The fullest database comes first.
     certificate_expiry: str | None = None
     conf: Conf = Conf()
     cluster: Cluster | None = None

@@ -7,7 +7,7 @@ from collections.abc import Iterable, Iterator
 from typing import Final, NamedTuple
 
 from dbaccessor.cli.table import Line, columns
-from dbaccessor.member.policy import tentative_epoch
+from dbaccessor.member.policy import remedies, tentative_epoch
 from dbaccessor.status import NOT_HA, Cluster, Member, Status, with_noun, without_node_ids
 from dbaccessor.support import natural_order
 
@@ -118,6 +118,8 @@ def _problems(status: Status, now: datetime.datetime) -> Iterator[tuple[str, str
     workers = status.workers
     if workers.problem and not (cluster is not None and workers.problem in cluster.problem):
         yield workers.problem, "see `hactl engine`"
+    if status.nearly_full:
+        yield remedies.nearly_full(status.nearly_full)
     yield workers.note or "", ""
     if conf.problem:
         yield f"a newer controller.conf was refused: {conf.problem}", ""

@@ -11,6 +11,7 @@ from dbaccessor import __version__, timing
 from dbaccessor.dqlite.local_node import MemberFact
 from dbaccessor.dqlite.roles.manager import RoleManager
 from dbaccessor.member.cluster_view import ClusterView
+from dbaccessor.member.database_sizes import DatabaseSizes
 from dbaccessor.member.node_manager import NodeManager
 from dbaccessor.member.peer_watch import PeerWatch
 from dbaccessor.member.policy import remedies, situation
@@ -39,6 +40,7 @@ class Monitor:
     peers: PeerWatch
     roles: RoleManager
     departure: Departure
+    database_sizes: DatabaseSizes
     start_permit: StartPermit
     cluster_view: Callable[[], ClusterView]
     workers: Callable[[], Workers]
@@ -94,6 +96,7 @@ class Monitor:
             roles=RolesReport(health.lagging, self.roles.pending, health.left_behind, health.lags, health.refusing),
             version=__version__,
             workers=self.workers(),
+            nearly_full=self.database_sizes.nearly_full,
             copied=self._copied(),
             gave_up_data=self.identity is None and self.advertisement.cluster.name in self.roster.known.members.held,
             dropped=tuple(known.name for known in self.roster.known.dropped),

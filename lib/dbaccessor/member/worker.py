@@ -41,6 +41,7 @@ from dbaccessor.member.address_watch import AddressWatch
 from dbaccessor.member.cluster_view import ClusterView
 from dbaccessor.member.commands import Commands
 from dbaccessor.member.commit_barrier import CommitBarrier
+from dbaccessor.member.database_sizes import DatabaseSizes
 from dbaccessor.member.executor import Executor
 from dbaccessor.member.known_members import KnownMembers
 from dbaccessor.member.leader import local_leader
@@ -103,7 +104,7 @@ class Worker:
         gate = ChangeGate(lambda: local_leader.connect(self._node))
         raft_guards = guard_choice.choose(store.data_dir, gate.is_changing)
         self._node = node = NodeManager(store.data_dir, raft_guards)
-        self.metrics = metrics = Metrics()
+        self.metrics = metrics = Metrics(lambda: self.database_sizes.known.values())
         disk = Disk(state_dir)
         view = self._cluster_view
 
@@ -133,6 +134,9 @@ class Worker:
             metrics.databases,
             application,
             epoch=lambda: advertisement.identity and advertisement.identity.epoch,
+        )
+        self.database_sizes: DatabaseSizes = DatabaseSizes(
+            connector=connector, cluster_view=view, commit_index=node.commit_index
         )
         database = self.databases.database(CONTROLLER)
         self._records = records = MemberRecords(
@@ -164,6 +168,7 @@ class Worker:
             peers=peers,
             roles=roles,
             departure=departure,
+            database_sizes=self.database_sizes,
             start_permit=StartPermit(start_permit, store.data_dir),
             cluster_view=view,
             workers=workers,
@@ -206,6 +211,7 @@ class Worker:
             node=node,
             disk=disk,
             wal=wal,
+            database_sizes=self.database_sizes,
             drain=drain,
             status_record=status_record,
             cluster_view=view,
@@ -224,7 +230,7 @@ class Worker:
         snapshots = SnapshotWriting(store.data_dir, node.pace_snapshots)
         loops: tuple[Watch, ...] = *guards.watches(node.ask), watchdog.Watchdog(lambda: node.local)
         parts: tuple[Watch, ...] = (peers, self._addresses, roles, records, duties, self.charm_hooks, wal, snapshots)
-        self._beside = (*parts, *loops)
+        self._beside = (*parts, self.database_sizes, *loops)
 
     async def run(self) -> None:
         """Run the node until cancelled. Raises only errors that need an operator or a new process."""

@@ -34,7 +34,7 @@ from dbaccessor.dqlite.raft.entries import Entry, LastEntry
 from dbaccessor.network.processes import Process
 from dbaccessor.network.tls.tls_contexts import Peer
 from dbaccessor.state.identity import Epoch
-from dbaccessor.status import Workers
+from dbaccessor.status import DatabaseSize, Workers
 from dbaccessor.support import decoding
 
 MAGIC = b"HAC1"
@@ -145,6 +145,7 @@ class Answer(msgspec.Struct, frozen=True, rename="kebab", kw_only=True):
     - `tentative_epoch`: the epoch that the controller wants to announce (`dbaccessor.member.policy.tentative_epoch`).
     - `backup`: the digest of the backup from which the controller has begun its epoch, or "".
     - `had_leader`: true if the node has had a leader within the last ten seconds.
+    - `nearly_full`: the databases that are close to their limits (`dbaccessor.member.database_sizes`).
     """
 
     accepted: bool
@@ -173,6 +174,7 @@ class Answer(msgspec.Struct, frozen=True, rename="kebab", kw_only=True):
     dropped: tuple[str, ...] = ()
     version: str = ""
     workers: Workers = Workers()
+    nearly_full: tuple[DatabaseSize, ...] = ()
     # In the JSON, this field is still called "bereft-at", because earlier versions know only that name.
     log_end_without_leader: LastEntry | None = msgspec.field(default=None, name="bereft-at")
     entry: Entry | None = None

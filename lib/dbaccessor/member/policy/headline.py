@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections import Counter
 from typing import Final
 
+from dbaccessor.member.policy import remedies
 from dbaccessor.status import NOT_HA, Cluster, Headline, Line, Status, without_node_ids
 
 # A faulty disk or a failure to listen needs an operator, so the unit shows "blocked" even if it seems to serve.
@@ -23,7 +24,7 @@ def of(status: Status) -> Headline:
         return Headline(local, Line("waiting", "no cluster yet"))
     if not _serves(status) or any(wait.for_ == "listen" for wait in status.waits):
         return Headline(local, local)  # This controller cannot judge the cluster now, so repeat its own line.
-    return Headline(local, Line("active", _cluster(cluster)))
+    return Headline(local, Line("active", "; ".join([_cluster(cluster), *_fullness(status)])))
 
 
 def _serves(status: Status) -> bool:
@@ -73,6 +74,10 @@ def _cluster(cluster: Cluster) -> str:
     if cluster.advice:
         parts.append(cluster.advice)
     return "; ".join(parts)
+
+
+def _fullness(status: Status) -> tuple[str, ...]:
+    return remedies.nearly_full(status.nearly_full) if status.nearly_full else ()
 
 
 def _sentence(reason: str, remedy: str) -> str:

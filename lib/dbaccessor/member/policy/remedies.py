@@ -12,7 +12,9 @@ from dataclasses import dataclass
 from typing import Final
 
 from dbaccessor.conf import ControllerConf
+from dbaccessor.dqlite.workarounds import size_limits
 from dbaccessor.modes import Mode
+from dbaccessor.status import NEARLY_FULL_PERCENT, DatabaseSize
 from dbaccessor.support import natural_order
 
 _ABSENT: Final = {
@@ -205,3 +207,16 @@ def no_address(conf: ControllerConf) -> tuple[str, str]:
 def of(conf: ControllerConf | None) -> Remedies:
     """Return the remedies of the member's mode. Without controller.conf, those are the charm's."""
     return CHARM if conf is None else _BY_MODE[conf.mode]
+
+
+def nearly_full(databases: Sequence[DatabaseSize]) -> tuple[str, str]:
+    """Return the problem and its remedy for databases that are close to their limits. Neither names a present size."""
+    named = ", ".join(sorted(f"{database.name} (limit {database.limit_bytes >> 20} MiB)" for database in databases))
+    if len(databases) == 1:
+        problem = f"database {named} is over {NEARLY_FULL_PERCENT}% full"
+    else:
+        problem = f"databases {named} are over {NEARLY_FULL_PERCENT}% full"
+    # Only a related application has a lower limit.
+    if any(database.limit_bytes < size_limits.MAX_DATABASE_BYTES for database in databases):
+        return problem, "delete rows, or raise application-database-mib"
+    return problem, "delete rows, or move tables to another database"

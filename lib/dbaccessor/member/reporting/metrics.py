@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import datetime
 from collections import Counter, defaultdict
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from contextlib import contextmanager
 from typing import Any
 
@@ -23,7 +23,7 @@ from prometheus_client.metrics_core import (
 
 from dbaccessor.client.instruments import Namespace
 from dbaccessor.state.backup_times import BackupTimes
-from dbaccessor.status import Cluster, Status
+from dbaccessor.status import Cluster, DatabaseSize, Status
 from dbaccessor.support.sanitize import plain
 
 CONTENT_TYPE = CONTENT_TYPE_PLAIN_0_0_4
@@ -49,7 +49,8 @@ Values = Mapping[Any, float] | float
 class Metrics:
     """The counts of one worker. The proxy's thread calls `refused`. Call the other methods on the worker's loop."""
 
-    def __init__(self) -> None:
+    def __init__(self, database_sizes: Callable[[], Collection[DatabaseSize]] = tuple) -> None:
+        self._database_sizes = database_sizes
         self.databases: defaultdict[str, Namespace] = defaultdict(Namespace)
         self._actions = Counter({(action, "done"): 0 for action in _ACTIONS})
         self._refused: Counter[str] = Counter()
@@ -82,6 +83,7 @@ class Metrics:
         confirmed = "Rounds in which other voters were asked to confirm reads."
         counted = (
             *_database_families(dict(self.databases)),
+            *_sizes(self._database_sizes()),
             counter("db_actions", "What the worker did to its node.", self._actions, "action", "result"),
             counter("db_connections_refused", "Connections that were refused or closed.", refused, "reason"),
             counter("db_log_relieved", relieved, self._relieved, "how"),
@@ -131,6 +133,13 @@ def of_backups(times: BackupTimes) -> Iterator[Metric]:
     if times.due is not None:
         what = "When the next backup is due, by the schedule."
         yield gauge("backup_due_timestamp_seconds", what, times.due.timestamp())
+
+
+def _sizes(databases: Collection[DatabaseSize]) -> Iterator[Metric]:
+    sizes = {database.name: database.size_bytes for database in databases}
+    limits = {database.name: database.limit_bytes for database in databases}
+    yield gauge("db_size_bytes", "The part of a database that is in use.", sizes, "namespace")
+    yield gauge("db_size_limit_bytes", "The size at which writes to a database fail.", limits, "namespace")
 
 
 def _cluster(cluster: Cluster | None) -> Iterator[Metric]:

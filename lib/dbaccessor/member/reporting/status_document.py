@@ -17,6 +17,7 @@ from dbaccessor.dqlite import quorum
 from dbaccessor.dqlite.protocol.connection import Role
 from dbaccessor.dqlite.workarounds.wal_watch import WalWatch
 from dbaccessor.member.cluster_view import ClusterView
+from dbaccessor.member.database_sizes import DatabaseSizes
 from dbaccessor.member.node_manager import NodeManager
 from dbaccessor.member.policy import remedies
 from dbaccessor.member.proxy.drain import Drain
@@ -41,6 +42,7 @@ class StatusDocument:
     disk: Disk
     wal: WalWatch
     drain: Drain
+    database_sizes: DatabaseSizes
     status_record: StatusRecord
     cluster_view: Callable[[], ClusterView]
     workers: Callable[[], Workers] = Workers
@@ -74,6 +76,7 @@ class StatusDocument:
             controller_id=conf.controller_id if conf is not None else "",
             log_frames=self.wal.frames,
             disk_free_bytes=self.disk.free_bytes,
+            nearly_full=list(self.database_sizes.nearly_full) if section is not None else [],
             certificate_expiry=expiry.isoformat() if expiry is not None else None,
             conf=in_force,
             cluster=section,

@@ -6,6 +6,7 @@ import fcntl
 import itertools
 import socket
 import struct
+from collections import defaultdict
 
 import msgspec
 import pytest
@@ -13,7 +14,11 @@ import sqlalchemy
 
 import dbaccessor
 from clusters.loopback import Cluster
+from controller.unit import unix_http
 from dbaccessor import dbapi, errors
+from dbaccessor.client.aio.leader_check import AsyncLeaderCheck
+from dbaccessor.client.aio.namespaces import Databases
+from dbaccessor.client.instruments import Namespace
 from dbaccessor.client.sync.dialing import read_exactly
 from dbaccessor.dqlite import native
 from dbaccessor.dqlite.protocol import wire
@@ -328,6 +333,33 @@ def test_the_size_limit_holds_until_the_grant_raises_it(shop, cluster):
     assert link.execute(insert).code == errors.FULL
     publish(cluster, msgspec.structs.replace(shop.grant, max_mib=2))
     assert isinstance(shop.opened().execute(insert), wire.Result)
+
+
+@pytest.mark.long
+def test_every_member_names_a_nearly_full_database_until_rows_are_deleted(shop, cluster):
+    def named_by():
+        return [n for n in MEMBERS if shop.database in cluster.status(n)["headline"]["cluster"]["text"]]
+
+    async def create():
+        connector = cluster.connector(*MEMBERS)
+        leader_check = AsyncLeaderCheck(connector)
+        databases = Databases(connector, leader_check, defaultdict(Namespace))
+        with contextlib.closing(leader_check), contextlib.closing(databases):
+            await databases.create(shop.database)
+
+    asyncio.run(create())
+    link = shop.opened()
+    link.execute("CREATE TABLE t (x)")
+    link.execute("INSERT INTO t VALUES (zeroblob(900000))")
+
+    cluster.wait(lambda: named_by() == list(MEMBERS), "all members name the database")
+    for n in MEMBERS:
+        (size,) = cluster.status(n)["nearly-full"]
+        assert 900_000 < size["size-bytes"] < size["limit-bytes"] == 1 << 20
+        page = unix_http.request(cluster.state_dir(n) / unix_http.CONTROL, "GET", "/metrics")[1].decode()
+        assert f'ha_controller_db_size_bytes{{namespace="{shop.database}"}} {size["size-bytes"]}' in page
+    shop.opened().execute("DELETE FROM t")
+    cluster.wait(lambda: not named_by(), "the warning ends")
 
 
 def test_slow_reads_leave_threads_for_writers_and_for_other_databases(shop, cluster, tmp_path, stack):

@@ -299,6 +299,15 @@ def test_node_names_of_members_with_host_names_are_hidden_too():
     assert "controller db-3.new says no" in shown
 
 
+def test_nearly_full_databases_are_named():
+    full = [{"name": name, "size-bytes": 5000 << 20, "limit-bytes": 5 << 30} for name in ("shop", "blog")]
+
+    shown = text(**{"nearly-full": full})
+
+    assert "shop" in shown
+    assert "blog" in shown
+
+
 def test_an_unused_restore_has_dropped_no_member():
     wait = {"for": "restore", "since": "2026-11-22T10:00:00Z", "reason": "the restored data is not used", "remedy": ""}
 

@@ -16,6 +16,7 @@ from dbaccessor import errors
 from dbaccessor.client import instruments
 from dbaccessor.client.aio.database import Database, Transaction
 from dbaccessor.member.reporting.metrics import Metrics
+from dbaccessor.status import DatabaseSize
 from fakes.fake_node import FakeNode, failure, healthy_leader
 from samples.statuses import typed
 
@@ -303,7 +304,7 @@ def test_gauges_with_unknown_values_are_omitted():
 
 
 def test_exported_series_match_the_metrics_reference():
-    counted = Metrics()
+    counted = Metrics(lambda: [DatabaseSize("data", 1, 2)])
     counted.databases["data"]
     counted.refused("epoch")
     found = {re.sub(r"_(bucket|count|sum)$", "", key[0]) for key in page(counted, status(member("1", leader=True)))}

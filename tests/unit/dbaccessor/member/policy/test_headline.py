@@ -129,3 +129,18 @@ def test_there_is_no_cluster_before_the_first_configuration():
 
     assert shown.controller == Line("waiting", "there is no controller configuration file yet")
     assert shown.cluster == Line("waiting", "no cluster yet")
+
+
+@pytest.mark.parametrize(("limit_mib", "names_option"), [(1024, True), (5120, False)])
+def test_nearly_full_database_is_named_in_a_line_that_its_growth_does_not_change(limit_mib: int, names_option: bool):
+    def line(size_mib: int) -> Line:
+        database = {"name": "shop", "size-bytes": size_mib << 20, "limit-bytes": limit_mib << 20}
+        return lines(**{"nearly-full": [database]}).cluster
+
+    shown = line(limit_mib - 100)
+
+    assert shown == line(limit_mib - 50)
+    assert shown.level == "active"
+    assert "shop" in shown.text
+    assert f"{limit_mib} MiB" in shown.text
+    assert ("application-database-mib" in shown.text) == names_option

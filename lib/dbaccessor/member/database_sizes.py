@@ -1,0 +1,146 @@
+"""Measures how full each database is, for the metrics and the status.
+
+Only the leader can open a database, so only the leader measures. It tells the other members which databases are nearly
+full (`Answer.nearly_full`). So every member can warn, and the warning outlasts a change of leader.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import math
+from collections.abc import Callable
+from contextlib import closing
+from dataclasses import dataclass
+from typing import Final
+
+from dbaccessor import errors
+from dbaccessor.client import retry
+from dbaccessor.client.aio.namespaces import CONTROLLER
+from dbaccessor.client.connectors import Connector
+from dbaccessor.dqlite.protocol.results import Rows
+from dbaccessor.dqlite.workarounds import size_limits
+from dbaccessor.member.cluster_view import ClusterView
+from dbaccessor.status import DatabaseSize
+from dbaccessor.support import ticks
+
+log = logging.getLogger(__name__)
+
+_TICK_SECONDS: Final = 2.0
+ROUND_SECONDS: Final = 10.0
+_QUERY_SECONDS: Final = 2.0
+# Each measurement needs a new connection, and a controller may have a thousand databases. So a round measures only the
+# fullest ones, and the next few of the others.
+_FULLEST_PER_ROUND: Final = 4
+_OTHERS_PER_ROUND: Final = 12
+# The list is part of every answer to another member, so it has to stay short.
+MAX_NEARLY_FULL: Final = 8
+
+_NAMES: Final = "SELECT namespace FROM namespace_list"
+# Free pages do not count, because SQLite reuses them before the database grows.
+_SIZE: Final = (
+    "SELECT (page_count - freelist_count) * page_size FROM pragma_page_count, pragma_freelist_count, pragma_page_size"
+)
+
+
+@dataclass(kw_only=True)
+class DatabaseSizes:
+    """Keeps the latest known sizes. `commit_index` returns None if the library does not tell it.
+
+    `known` has every measured database on the leader, and only the nearly full ones on another member.
+    `nearly_full` has the fullest first.
+    """
+
+    connector: Connector
+    cluster_view: Callable[[], ClusterView]
+    commit_index: Callable[[], int | None]
+
+    def __post_init__(self) -> None:
+        self.known: dict[str, DatabaseSize] = {}
+        self.nearly_full: tuple[DatabaseSize, ...] = ()
+        # The commit index at each database's last measurement. The database that has waited longest comes first.
+        self._measured_at: dict[str, int | None] = {}
+
+    async def measure(self, name: str, *, deadline_seconds: float = _QUERY_SECONDS) -> DatabaseSize:
+        """Ask the leader for the present size of a database that exists. Raises DbAccessorError."""
+        rows = await self._query(name, _SIZE, deadline_seconds)
+        return DatabaseSize(name, int(rows.scalar()), self._limits().get(name, size_limits.MAX_DATABASE_BYTES))
+
+    async def run(self) -> None:
+        loop = asyncio.get_running_loop()
+        due = -math.inf
+        while True:
+            await ticks.next_tick(_TICK_SECONDS)
+            view = self.cluster_view()
+            if view.leader_answer is not None:
+                self._measured_at.clear()
+                self._keep({size.name: size for size in view.leader_answer.nearly_full})
+            elif view.leading and loop.time() >= due:
+                due = ticks.following(loop.time(), ROUND_SECONDS)
+                await self.measure_round()
+
+    async def measure_round(self) -> None:
+        """Measure the databases whose turn it is. Send no query if nothing was committed since all were measured."""
+        index = self.commit_index()
+        sizes = {name: size.size_bytes for name, size in self.known.items()}
+        if index is None or set(self._measured_at.values()) != {index}:
+            await self._list_databases()
+            for name in self._choose(index):
+                # A database that cannot be read goes to the end of the line too, so that it does not delay the others.
+                del self._measured_at[name]
+                self._measured_at[name] = None
+                try:
+                    sizes[name] = (await self.measure(name)).size_bytes
+                    self._measured_at[name] = index
+                except errors.DbAccessorError as error:
+                    log.debug("cannot measure the database %s: %s", name, error)
+        limits = self._limits()  # A limit can change without a commit.
+        self._keep(
+            {
+                name: DatabaseSize(name, size_bytes, limits.get(name, size_limits.MAX_DATABASE_BYTES))
+                for name, size_bytes in sizes.items()
+                if name in self._measured_at
+            }
+        )
+
+    async def _list_databases(self) -> None:
+        """Put new databases at the front of the line, and forget deleted ones. After an error, keep the known ones."""
+        try:
+            rows = await self._query(CONTROLLER, _NAMES, _QUERY_SECONDS)
+            names = {CONTROLLER, *(str(row[0]) for row in rows.rows)}
+        except errors.DbAccessorError as error:
+            log.debug("cannot list the databases: %s", error)
+            names = {*self._measured_at, *self.known}
+        new = dict.fromkeys(sorted(names - self._measured_at.keys()))
+        self._measured_at = new | {name: index for name, index in self._measured_at.items() if name in names}
+
+    def _choose(self, index: int | None) -> list[str]:
+        """Return the databases for this round, among those that may have changed."""
+        outdated = [name for name, measured_at in self._measured_at.items() if index is None or measured_at != index]
+        by_fullness = sorted((self.known[name] for name in outdated if name in self.known), key=_share, reverse=True)
+        fullest = [size.name for size in by_fullness[:_FULLEST_PER_ROUND]]
+        others = [name for name in outdated if name not in fullest]
+        return fullest + others[:_OTHERS_PER_ROUND]
+
+    def _keep(self, sizes: dict[str, DatabaseSize]) -> None:
+        self.known = sizes
+        nearly_full = sorted((size for size in sizes.values() if size.is_nearly_full), key=_share, reverse=True)
+        self.nearly_full = tuple(nearly_full[:MAX_NEARLY_FULL])
+
+    def _limits(self) -> dict[str, int]:
+        """Return the limits of the related applications' databases, in bytes."""
+        keyring = self.connector.dialer.keyring
+        if keyring is None:
+            return {}
+        return {grant.database: grant.max_mib << 20 for grant in keyring.grants()}
+
+    async def _query(self, database: str, sql: str, seconds: float) -> Rows:
+        """Use no pool, because a pool would keep the connection open, and count the query as one of the program's."""
+        deadline = asyncio.get_running_loop().time() + seconds
+        with closing(await self.connector.to_leader(deadline=deadline)) as connection:
+            await connection.open_database(database, deadline_seconds=retry.left(deadline))
+            return await connection.query(sql, deadline_seconds=retry.left(deadline))
+
+
+def _share(size: DatabaseSize) -> float:
+    return size.size_bytes / size.limit_bytes
