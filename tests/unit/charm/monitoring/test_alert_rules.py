@@ -10,10 +10,12 @@ from typing import Any
 import pytest
 import yaml
 
+from dbaccessor import status
 from monitoring import relations
 from system import prometheus_server
 
 DAY = 24 * 3600
+NEARLY_FULL = status.NEARLY_FULL_PERCENT / 100
 TOPOLOGY = {
     "model": "prod",
     "model_uuid": "8d0e0000-0000-4000-8000-000000000000",
@@ -32,14 +34,19 @@ HEALTHY: Series = {
         "db_has_leader": 1,
         "db_leading": int(n == 0),
         "db_quorum_margin": 1,
+        "db_members_answering": 3,
         "disk_free_bytes": 5 << 30,
         "certificate_expiry_timestamp_seconds": 300 * DAY,
         "backup_due_timestamp_seconds": DAY,
     }.items()
-} | {f'ha_controller_db_member_answers{{controller_id="{n}",instance="0"}}': 1 for n in range(3)}
+}
+HEALTHY |= {f'ha_controller_db_member_answers{{controller_id="{n}",instance="0"}}': 1 for n in range(3)}
+HEALTHY |= {f'ha_controller_db_role{{role="voter",instance="{n}"}}': 1 for n in range(3)}
+HEALTHY |= {f'ha_controller_db_members{{role="voter",instance="{n}"}}': 3 for n in range(3)}
 WITHOUT_QUORUM = {name: value for name, value in HEALTHY.items() if 'instance="1"' in name} | {
     'ha_controller_db_has_leader{instance="1"}': 0,
     'ha_controller_db_quorum_margin{instance="1"}': -1,
+    'ha_controller_db_members_answering{instance="1"}': 1,
 }
 
 BACKUP_DUE = [f'ha_controller_backup_due_timestamp_seconds{{instance="{n}"}}' for n in range(3)]
@@ -56,13 +63,26 @@ def agents(state: str, *values: float | str) -> Series:
     return {f'ha_controller_agents{{model="web",state="{state}",instance="{n}"}}': v for n, v in enumerate(values)}
 
 
+def database(*shares: float | str) -> Series:
+    """Return what each controller tells of a database whose limit is 1."""
+    labels = [f'{{namespace="shop",instance="{n}"}}' for n in range(len(shares))]
+    sizes = {f"ha_controller_db_size_bytes{label}": share for label, share in zip(labels, shares, strict=True)}
+    return sizes | {f"ha_controller_db_size_limit_bytes{label}": 1 for label in labels}
+
+
+def without(instance: int, series: Series) -> Series:
+    return {name: value for name, value in series.items() if f'instance="{instance}"' not in name}
+
+
 SITUATIONS: dict[str, tuple[Series, set[str]]] = {
     "healthy": (HEALTHY, set()),
     "an election": (HEALTHY | {'ha_controller_db_has_leader{instance="1"}': "1 1 0 1+0x20"}, set()),
     "all down": ({}, {"HAControllerAllDown"}),
     "two of three down": (WITHOUT_QUORUM, {"HAControllerNoLeader"}),
     "a stand-by down": (
-        HEALTHY | {'ha_controller_db_member_answers{controller_id="3",instance="0"}': 0},
+        HEALTHY
+        | {'ha_controller_db_member_answers{controller_id="3",instance="0"}': 0}
+        | {f'ha_controller_db_members{{role="stand-by",instance="{n}"}}': 1 for n in range(3)},
         {"HAControllerMemberDown"},
     ),
     "a cluster of two": (
@@ -91,6 +111,10 @@ SITUATIONS: dict[str, tuple[Series, set[str]]] = {
         HEALTHY | {'ha_controller_disk_free_bytes{instance="2"}': 500 << 20},
         {"HAControllerDiskNearlyFull"},
     ),
+    "a database with room": (HEALTHY | database(NEARLY_FULL - 0.01), set()),
+    "a nearly full database": (HEALTHY | database(*[NEARLY_FULL] * 3), {"HAControllerDatabaseNearlyFull"}),
+    "a database that was cleaned up": (HEALTHY | database("0.9+0x9 0.1+0x10", "0.9+0x9 stale"), set()),
+    "a follower is not scraped": (without(2, HEALTHY), {"HAControllerMemberNotScraped"}),
     "no scheduled backups": ({name: value for name, value in HEALTHY.items() if name not in BACKUP_DUE}, set()),
     "an overdue backup": (OVERDUE, {"HAControllerBackupOverdue"}),
     "a backup by another unit": (OVERDUE | {BACKUP_DUE[1]: DAY}, set()),
@@ -101,6 +125,18 @@ SITUATIONS: dict[str, tuple[Series, set[str]]] = {
         {"HAControllerCertificateExpiresSoon"},
     ),
 }
+# Each alert that relies on the leader also fires without the leader's metrics.
+for situation in (
+    "healthy",
+    "a stand-by down",
+    "a cluster of two",
+    "a model without a holder",
+    "an overdue job",
+    "old news of a job on one controller",
+    "a nearly full database",
+):
+    told, expected = SITUATIONS[situation]
+    SITUATIONS[f"{situation}, leader not scraped"] = without(0, told), expected | {"HAControllerMemberNotScraped"}
 
 
 def story(name: str, labels: str = "") -> dict[str, Any]:
