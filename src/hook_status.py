@@ -2,9 +2,8 @@
 
 from __future__ import annotations
 
-import contextlib
 import logging
-from collections.abc import Iterator
+from dataclasses import dataclass
 
 import ops
 
@@ -39,14 +38,29 @@ class HookStatus:
     def replace(self, status: ops.StatusBase) -> None:
         self.of_unit = [unit_status.one_line(status)]
 
-    @contextlib.contextmanager
-    def going_on_after_a_failed_write(self) -> Iterator[None]:
-        """Report a full or broken disk in the status, and go on with the hook. The next hook writes again."""
-        try:
-            yield
-        except OSError as error:
-            status = unit_status.of_disk(error, paths.STATE_DIR)
-            if status is None:
-                raise
-            logger.error("%s", status.message)
-            self.add(status)
+    def going_on_after_a_failed_write(self) -> _FailedWrite:
+        """Return a context that reports a full or broken disk in the status, and then lets the hook go on.
+
+        The next hook writes again.
+        """
+        return _FailedWrite(self)
+
+
+@dataclass(frozen=True)
+class _FailedWrite:
+    """A class instead of a generator, so that type checkers see that the context may suppress an error."""
+
+    hook: HookStatus
+
+    def __enter__(self) -> None:
+        pass
+
+    def __exit__(self, kind: object, error: BaseException | None, traceback: object) -> bool:
+        if not isinstance(error, OSError):
+            return False
+        status = unit_status.of_disk(error, paths.STATE_DIR)
+        if status is None:
+            return False
+        logger.error("%s", status.message)
+        self.hook.add(status)
+        return True

@@ -154,10 +154,9 @@ class Reconciler:
 
     def _install_controllerd(self, facts: Facts) -> bool:
         """Install controllerd's code and service, and return whether it must restart to use them."""
-        restart_due = False
         with self.status.going_on_after_a_failed_write():
-            restart_due = workload.install(self._charm.charm_dir, self._unit.name, facts.options)
-        return restart_due
+            return workload.install(self._charm.charm_dir, self._unit.name, facts.options)
+        return False
 
     def _apply_options(self, facts: Facts) -> None:
         """Set up backups, jobs, LXD, ports and monitoring. Block the unit if an option is invalid."""
@@ -221,8 +220,8 @@ class Reconciler:
     def _serve_relations(self, facts: Facts) -> str | None:
         """Give related applications their addresses and databases, and the API its certificate.
 
-        Return what the clients' relations now show, for `has_shown`. It is "" if a database is still missing, because
-        controllerd then requests another hook.
+        Return the `clients` of `control_socket.has_shown`. If a database is still missing, return "", which makes
+        controllerd request another hook.
         """
         clients = client_relation.sync(self._charm, self._node, self.status)
         serves = self._node is not None and self._node.serves
@@ -257,10 +256,9 @@ class Reconciler:
         self.status.previous_note = unit_status.after_loss(facts.app.previous, self._node, today)
 
     def _permit_start(self) -> bool:
-        permitted = False
         with self.status.going_on_after_a_failed_write():
-            permitted = workload.permit_start()
-        return permitted
+            return workload.permit_start()
+        return False
 
     def _start(self, *, restart: bool) -> bool:
         try:
