@@ -12,6 +12,11 @@ _TAR: Final = re.compile(rb".{257}ustar", re.DOTALL)
 _COMPRESSED: Final = (b"\x1f\x8b", b"BZh", b"\xfd7zXZ\0", b"\x28\xb5\x2f\xfd", b"PK\3\4")  # With zstd and zip.
 _SQL: Final = re.compile(rb"(\xef\xbb\xbf)?\s*(--|/\*|(PRAGMA|BEGIN|CREATE|INSERT|DROP)\b)", re.IGNORECASE)
 
+# The marker of `redirect` is a SQLite file. Its text may differ between versions, so this number identifies it.
+MARKER_APPLICATION_ID: Final = b"dbAc"
+_APPLICATION_ID_OFFSET: Final = 68
+
+_MARKER: Final = "only marks a database that is on a cluster, and has no data: get the data with `dbaccessor export`"
 _EMPTY: Final = "is empty: check the command that has written or downloaded it"
 _DUMP: Final = "is SQL text: make a database of it with `sqlite3 NEW_FILE < FILE`, and give that to `dbaccessor import`"
 
@@ -20,7 +25,7 @@ def why_no_database(path: Path) -> str | None:
     """Return why this is no SQLite file, to follow its name; None if it is one. Raises OSError."""
     head = _head(path)
     if head.startswith(_SQLITE):
-        return None
+        return _MARKER if _is_marker(head) else None
     if _TAR.match(head):
         return "is a tar archive: if it is a backup, use `dbaccessor restore`"
     if head.startswith(_COMPRESSED):
@@ -32,6 +37,20 @@ def why_no_backup(path: Path) -> str | None:
     """Return what this file is instead of a backup, to follow its name; None if that is unknown. Raises OSError."""
     head = _head(path)
     return "is a SQLite file: use `dbaccessor import`" if head.startswith(_SQLITE) else _empty_or_dump(head)
+
+
+def is_sqlite(path: Path) -> bool:
+    """Raises OSError."""
+    return _head(path).startswith(_SQLITE)
+
+
+def is_marker(path: Path) -> bool:
+    """Raises OSError."""
+    return _is_marker(_head(path))
+
+
+def _is_marker(head: bytes) -> bool:
+    return head.startswith(MARKER_APPLICATION_ID, _APPLICATION_ID_OFFSET)
 
 
 def _empty_or_dump(head: bytes) -> str | None:

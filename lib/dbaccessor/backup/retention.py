@@ -36,4 +36,8 @@ def _is_of_cluster(path: Path, manifest: Manifest) -> bool:
         found, _ = archive.unpack(path, None, skims=True)
     except (BadArchive, OSError):
         return False
-    return found.cluster_uuid == manifest.cluster_uuid and found.epoch.cluster_id == manifest.epoch.cluster_id
+    return is_same_cluster(found, manifest)
+
+
+def is_same_cluster(one: Manifest, other: Manifest) -> bool:
+    return one.cluster_uuid == other.cluster_uuid and one.epoch.cluster_id == other.epoch.cluster_id

@@ -19,7 +19,7 @@ from typing import IO
 import msgspec
 
 from dbaccessor import errors
-from dbaccessor.backup import archive, checking, log_content
+from dbaccessor.backup import archive, checking, earlier_file, log_content
 from dbaccessor.backup.archive import Entry, Manifest
 from dbaccessor.backup.log_content import Content
 from dbaccessor.backup.progress import Progress
@@ -84,6 +84,7 @@ async def to_file(file: Path, parts: AsyncIterator[bytes]) -> Manifest:
 
     Raises OSError, BadArchive, or what reading `parts` raises.
     """
+    earlier_file.refuse_database(file)
     with files.replacing(file) as out:
         with ThreadPoolExecutor(1) as thread:  # It writes one part while the next is read and hashed.
             writing = thread.submit(out.flush)
@@ -92,7 +93,9 @@ async def to_file(file: Path, parts: AsyncIterator[bytes]) -> Manifest:
                 writing = thread.submit(_append, out, part)
             await asyncio.wrap_future(writing)
         await asyncio.to_thread(os.fsync, out.fileno())  # Otherwise the fsync in `replacing` would block the loop.
-        return await asyncio.to_thread(checking.check, Path(out.name), file.parent)
+        manifest = await asyncio.to_thread(checking.check, Path(out.name), file.parent)
+        await asyncio.to_thread(earlier_file.keep_if_of_another_cluster, file, manifest)
+        return manifest
 
 
 def _append(file: IO[bytes], part: bytes) -> None:

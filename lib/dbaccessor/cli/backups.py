@@ -41,7 +41,7 @@ from dbaccessor.client.instruments import Namespace
 from dbaccessor.dqlite import native
 from dbaccessor.epoch import Epoch
 from dbaccessor.standalone import settings
-from dbaccessor.state import backup_times
+from dbaccessor.state import backup_times, directory_lock
 from dbaccessor.support import files
 from dbaccessor.support.sanitize import plain
 
@@ -158,6 +158,11 @@ def _make(directory: Path, file: Path, only: str | None = None) -> Manifest:
     try:
         with progress.on_terminal("waiting for the leader") as shown:
             return asyncio.run(_download(directory, file, only, shown))
+    except errors.NotReady as error:
+        if directory_lock.is_owned(directory):
+            raise
+        remedy = "start its program, or `dbaccessor serve`"
+        raise errors.NotReady(f"the member in {directory} does not run: {remedy} ({error})") from error
     except OSError as error:
         if error.errno not in (errno.ENOSPC, errno.EDQUOT):
             raise

@@ -16,14 +16,13 @@ import sqlite3
 from pathlib import Path
 from typing import Final
 
+from dbaccessor.backup import file_kinds
+
 REASON: Final = (
     "this file only marks a database that is on a cluster: call dbaccessor.sqlite3.redirect in this process too, or"
     " replace the file with the output of `dbaccessor export`"
 )
 _BYTES: Final = 1024
-# Markers of other versions may have another text, so only this number in the header identifies one.
-_APPLICATION_ID: Final = b"dbAc"
-_APPLICATION_ID_OFFSET: Final = 68
 _NOTE: Final = "README"
 _NOTE_TEXT: Final = (
     "This folder keeps SQLite from creating a local database at a path that dbaccessor.sqlite3.redirect has sent to a"
@@ -43,7 +42,7 @@ def is_marker(path: Path) -> bool:
     if size(path) != _BYTES:  # Closing a real database's file would release this process's locks on it.
         return False
     with contextlib.suppress(OSError):
-        return path.read_bytes().startswith(_APPLICATION_ID, _APPLICATION_ID_OFFSET)
+        return file_kinds.is_marker(path)
     return False
 
 
@@ -98,7 +97,7 @@ def _log_of(path: Path) -> Path:
 def _content() -> bytes:
     with contextlib.closing(sqlite3.connect(":memory:", isolation_level=None)) as db:
         db.execute(f"PRAGMA page_size = {_BYTES}")
-        db.execute(f"PRAGMA application_id = {int.from_bytes(_APPLICATION_ID)}")
+        db.execute(f"PRAGMA application_id = {int.from_bytes(file_kinds.MARKER_APPLICATION_ID)}")
         db.execute("PRAGMA writable_schema = ON")
         db.execute("INSERT INTO sqlite_master VALUES ('table', ?, '', 0, 'no SQL')", (REASON,))
         return db.serialize()

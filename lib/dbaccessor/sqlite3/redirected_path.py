@@ -48,8 +48,9 @@ class RedirectedPath:
             elif self._was_empty:
                 marker.place(path)
             elif marker.is_marker(path):
-                # The user has deleted the member's directory, perhaps in order to start over.
+                # The user may have deleted the member's directory in order to start over, or its volume may be missing.
                 if member_since == math.inf and has_tables() is False:
+                    self._warn_of_new_start()
                     marker.block(path)
             elif has_tables():
                 marker.place(path)
@@ -66,6 +67,8 @@ class RedirectedPath:
             self._is_misled = has_tables()
             if not (creates or self._is_misled or marker.size(self._path) is not None):
                 return False
+        elif marker.size(self._path) is None:
+            log.warning("%s was deleted, but its database on the cluster keeps its tables: drop them", self._path)
         with self._changing():
             marker.place(self._path)
         self._has_existed |= marker.size(self._path) is not None
@@ -98,6 +101,13 @@ class RedirectedPath:
                 marker.remove(self._path, keeps_empty_file=self._was_empty)
             except OSError as error:
                 log.warning("the marker %s cannot be removed: %s; delete it to use a local file", self._path, error)
+
+    def _warn_of_new_start(self) -> None:
+        log.warning(
+            "%s marks a database on a cluster, but the member's directory is new, so the program starts with an empty"
+            " database: if that is not intended, stop the program, and check `directory` and its volume",
+            self._path,
+        )
 
     def _warn_of_write(self) -> None:
         log.warning(

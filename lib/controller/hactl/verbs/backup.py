@@ -16,7 +16,7 @@ from controller.hactl import output, unit_service
 from controller.hactl.output import Format, FormatOption
 from controller.unit import control_client, unix_http
 from controller.unit.failure import Failure
-from dbaccessor.backup import archive, checking, pipes, progress, removed_databases
+from dbaccessor.backup import archive, checking, earlier_file, pipes, progress, removed_databases
 from dbaccessor.backup.archive import BadArchive, Manifest
 from dbaccessor.backup.removed_databases import Removal
 from dbaccessor.cli import interrupts
@@ -95,6 +95,7 @@ def lines(file: Path | str, manifest: Manifest, checked: bool) -> list[str]:
 
 def _write(state_dir: Path, file: Path, namespaces: list[str] | None, unlisted: bool) -> Manifest:
     try:
+        earlier_file.refuse_database(file)
         with (
             pipes.writing(file) as path,
             files.replacing(path) as out,
@@ -111,6 +112,7 @@ def _write(state_dir: Path, file: Path, namespaces: list[str] | None, unlisted: 
             manifest = _check(Path(out.name), path.parent)
             if path == file:  # The reader of a stream may take any time.
                 interrupts.defer()
+                earlier_file.keep_if_of_another_cluster(file, manifest)
             return manifest
     except OSError as error:
         raise Failure(f"{pipes.output_name(file)} was not written: {error.strerror or error}") from error

@@ -1,4 +1,4 @@
-"""Lets a program store its last rows while it exits: in functions of `atexit`, in `logging`, and in `__del__`.
+"""Lets a program store its last rows while it exits: in `atexit`, `logging`, `__del__` and a generator's `finally`.
 
 The interpreter calls most finalizers only after it has stopped all other threads, and some after it has emptied the
 modules. No client can work then. So the finalizers that may use a database run earlier, right after `atexit`.
@@ -43,20 +43,33 @@ class _LastCall:
 
 
 def finalize_database_users() -> None:
-    """Call `__del__` of the objects that can reach a database. The interpreter does not call it a second time."""
+    """Finalize the objects and generators that can reach a database. The interpreter does not do it a second time."""
     objects = gc.get_objects()
     kinds = {id(kind): kind for kind in map(type, objects)}  # A metaclass may have its own idea of equality.
     with_finalizer = {key for key, kind in kinds.items() if _has_own_finalizer(kind)}
-    candidates = [each for each in objects if id(type(each)) in with_finalizer] if with_finalizer else []
+    candidates = [each for each in objects if id(type(each)) in with_finalizer or _is_suspended_generator(each)]
     distances: dict[int, int] = {}
     fruitless: set[int] = set()
     for each in candidates:
-        if id(type(each)) not in distances and (distance := _distance_to_database(each, fruitless)) is not None:
-            distances[id(type(each))] = distance
-    users = [each for each in candidates if id(type(each)) in distances]
+        if _kind_of(each) not in distances and (distance := _distance_to_database(each, fruitless)) is not None:
+            distances[_kind_of(each)] = distance
+    users = [each for each in candidates if _kind_of(each) in distances]
     # An owner comes first, because it may write through an object whose finalizer closes the connection.
-    for user in sorted(users, key=lambda user: -distances[id(type(user))]):
+    for user in sorted(users, key=lambda user: -distances[_kind_of(user)]):
         ctypes.pythonapi.PyObject_CallFinalizer(ctypes.py_object(user))
+
+
+def _kind_of(candidate: object) -> int:
+    """Return a key that objects share if their finalizers run the same code."""
+    return id(candidate.gi_code if type(candidate) is types.GeneratorType else type(candidate))
+
+
+def _is_suspended_generator(value: object) -> bool:
+    """Return whether this is an unfinished generator of the program or one of its libraries."""
+    if type(value) is not types.GeneratorType or not value.gi_suspended or value.gi_frame is None:
+        return False
+    package = str(value.gi_frame.f_globals.get("__name__")).partition(".")[0]
+    return package not in _STANDARD and package not in _DATABASE_PACKAGES
 
 
 def _has_own_finalizer(kind: type) -> bool:

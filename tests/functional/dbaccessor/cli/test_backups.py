@@ -12,7 +12,8 @@ import pytest
 import dbaccessor
 from clusters.embedded_members import Members
 from dbaccessor.backup import archive, checking, target_member
-from dbaccessor.cli import entry_point
+from dbaccessor.cli import backups, entry_point
+from dbaccessor.epoch import Epoch
 from dbaccessor.standalone import settings
 from dbaccessor.state import backup_times
 from dbaccessor.support import files
@@ -45,6 +46,28 @@ def shell(directory, tmp_path):
         return done.stdout + done.stderr
 
     return shell
+
+
+def test_backup_does_not_replace_a_database(directory, tmp_path, capsys):
+    assert run("export", directory, tmp_path / "app.db") == 0
+    before = (tmp_path / "app.db").read_bytes()
+
+    assert run("backup", directory, tmp_path / "app.db") == 1
+
+    assert "SQLite database" in capsys.readouterr().err
+    assert (tmp_path / "app.db").read_bytes() == before
+
+
+def test_backup_keeps_the_backup_of_another_cluster_and_replaces_its_own(directory, tmp_path, caplog):
+    other = archive.ending(backups.new_manifest("0", "other", Epoch(1, "aa")))
+    (tmp_path / "nightly.tar").write_bytes(other)
+
+    for _ in range(2):
+        assert run("backup", directory, tmp_path / "nightly.tar") == 0
+
+    assert sorted(path.name for path in tmp_path.iterdir()) == ["nightly.tar", "nightly.tar.1"]
+    assert (tmp_path / "nightly.tar.1").read_bytes() == other
+    assert "nightly.tar.1" in caplog.text
 
 
 def test_keep_deletes_only_after_the_new_backup_is_durable(directory, tmp_path, monkeypatch):

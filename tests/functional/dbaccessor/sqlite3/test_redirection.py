@@ -176,7 +176,17 @@ def test_redirect_starts_the_member_without_waiting_for_the_others():
         dbaccessor.close_all()
 
 
-def test_a_marker_goes_when_the_member_starts_over(empty, monkeypatch):
+def test_deleting_the_marker_warns_that_the_tables_stay(empty, caplog):
+    with redirect("app.db", **empty):
+        run("app.db", SETUP)
+        Path("app.db").unlink()
+
+        run("app.db", "SELECT * FROM t")
+
+    assert "app.db was deleted" in caplog.text
+
+
+def test_a_marker_goes_with_a_warning_when_the_member_starts_over(empty, monkeypatch, caplog):
     monkeypatch.setattr(redirection, "_ASK_SECONDS", 60)
     with redirect("app.db", **empty):
         run("app.db", SETUP)
@@ -186,6 +196,7 @@ def test_a_marker_goes_when_the_member_starts_over(empty, monkeypatch):
     try:
         with redirect("app.db", "data", f"127.80.{os.getpid() % 250}.24"):
             assert not Path("app.db").exists()
+            assert "an empty database" in caplog.text
     finally:
         dbaccessor.close_all()
 

@@ -52,6 +52,16 @@ class Unrelated:
         if not is_finalizing():
             write(2, b"an object without a database was finalized early")
 
+def sink():
+    db = sqlite3.connect("app.db")
+    try:
+        yield
+    finally:
+        db.execute("INSERT INTO last VALUES ('generator')")
+        db.commit()
+
+unfinished = sink()
+next(unfinished)
 closing = Closing()
 closing.db.execute("CREATE TABLE last (what)")
 owner = Owner()
@@ -90,7 +100,10 @@ def stored_by(program, folder):
 
 
 def test_each_write_during_the_exit_is_stored_once(tmp_path):
-    assert stored_by(LAST_WRITES, tmp_path) == ("", ["atexit", "buffered log", "new connection", "owner", "weakref"])
+    errors, rows = stored_by(LAST_WRITES, tmp_path)
+
+    assert errors == ""
+    assert rows == ["atexit", "buffered log", "generator", "new connection", "owner", "weakref"]
 
 
 def test_a_root_log_handler_can_make_the_first_connection(tmp_path):

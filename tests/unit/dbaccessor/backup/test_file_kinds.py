@@ -8,6 +8,7 @@ import pytest
 
 from dbaccessor.backup import archive
 from dbaccessor.cli import entry_point
+from dbaccessor.sqlite3 import marker
 
 
 def database(script):
@@ -25,6 +26,7 @@ DUMP = b"PRAGMA foreign_keys=OFF;\nBEGIN TRANSACTION;\nCREATE TABLE t (n);\nCOMM
     [
         ("import", b"", "is empty"),
         ("import", database("PRAGMA user_version = 1"), "has no tables"),
+        ("import", marker._content(), "dbaccessor export"),
         ("import", DUMP, "sqlite3 NEW_FILE < FILE"),
         ("import", gzip.compress(SQLITE), "unpack it first"),
         ("import", archive.header("main", len(SQLITE)) + SQLITE, "use `dbaccessor restore`"),
