@@ -23,15 +23,23 @@ class Removal:
     warning: str | None
 
 
-def compare(manifest: Manifest, present: Collection[str] | None) -> Removal:
-    """Return what restoring this backup removes from a cluster with the databases `present`, None if unknown."""
+def compare(manifest: Manifest, present: Collection[str] | None, *, may_be_stale: bool = False) -> Removal:
+    """Return what restoring this backup removes from a cluster with the databases `present`, None if unknown.
+
+    `may_be_stale` says that other members may have created databases which `present` lacks.
+    """
     saved = [entry.name for entry in manifest.databases]
+    kept = f"all are removed except {_listing(saved)}"
     if present is None:
-        warning = f"the cluster's databases cannot be listed here: all are removed except {_listing(saved)}"
-        return Removal(None, "; ".join(filter(None, (warning, left_out(manifest)))))
-    if names := tuple(sorted(set(present) - set(saved))):
-        return Removal(names, f"these databases are removed, because the file lacks them: {_listing(names)}")
-    return Removal((), left_out(manifest))
+        return Removal(None, _joined(f"the cluster's databases cannot be listed here: {kept}", left_out(manifest)))
+    names = tuple(sorted(set(present) - set(saved)))
+    if names:
+        warning: str | None = f"these databases are removed, because the file lacks them: {_listing(names)}"
+    else:
+        warning = left_out(manifest)
+    if may_be_stale:
+        warning = _joined(warning, f"other members may have databases that this one does not know: {kept}")
+    return Removal(names, warning)
 
 
 def left_out(manifest: Manifest) -> str | None:
@@ -52,6 +60,10 @@ def listed_in(data_dir: Path) -> tuple[str, ...] | None:
                 rows = controller.execute("SELECT namespace FROM namespace_list").fetchall()
             return (CONTROLLER, *(str(name) for (name,) in rows))
     return None
+
+
+def _joined(*sentences: str | None) -> str:
+    return "; ".join(sentence for sentence in sentences if sentence)
 
 
 def _listing(names: Collection[str]) -> str:

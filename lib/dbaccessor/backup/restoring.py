@@ -108,14 +108,16 @@ def removal(manifest: Manifest, where: Target, present: Collection[str] | None) 
 
     Otherwise they are read from the target's files. Without files, other members may still have the cluster's data.
     """
+    may_be_stale = False
     if present is None and where.store.has_files():
         present = removed_databases.listed_in(where.store.data_dir)
+        may_be_stale = any(member.controller_id != where.controller_id for member in where.store.members().known)
     elif present is None and not where.cluster_id:
         present = ()  # A new cluster begins.
     if present is not None and not manifest.epoch.number:
         # An import never has this database, and a cluster without the charm keeps nothing of a user's in it.
         present = set(present) - {CONTROLLER}
-    return removed_databases.compare(manifest, present)
+    return removed_databases.compare(manifest, present, may_be_stale=may_be_stale)
 
 
 def _left_behind(members: Iterable[Known], manifest: Manifest, where: Target, force: bool) -> tuple[Known, ...]:

@@ -37,3 +37,19 @@ def test_restore_and_import_name_the_databases_that_the_file_lacks(tmp_path, cap
     (snapshot,) = (path for path in data.glob("snapshot-*") if path.suffix != ".meta")
     snapshot.write_bytes(snapshot.read_bytes()[:100])
     assert removed_databases.listed_in(data) is None
+
+
+def test_a_member_that_may_be_behind_names_the_databases_that_stay(tmp_path):
+    backup = tmp_path / "all.tar"
+    with Cluster(tmp_path) as cluster:
+        cluster.form(2)
+        here = cluster.state_dir(1)
+        cluster.wait(lambda: hactl("--state-dir", here, "backup", backup).returncode == 0, "a backup")
+        cluster.terminate(1)
+        cluster.terminate(0)
+
+        planned = json_output(
+            hactl("--state-dir", here, "restore", backup, "--put-aside", "--dry-run", "--format", "json")
+        )
+
+    assert "all are removed except controller" in planned["removal-warning"]
