@@ -11,12 +11,18 @@ These functions never change a file that has other content. They raise OSError.
 from __future__ import annotations
 
 import contextlib
+import fcntl
+import logging
 import os
 import sqlite3
+import time
+import weakref
 from pathlib import Path
 from typing import Final
 
 from dbaccessor.backup import file_kinds
+
+log = logging.getLogger(__name__)
 
 REASON: Final = (
     "this file only marks a database that is on a cluster: call dbaccessor.sqlite3.redirect in this process too, or"
@@ -59,6 +65,7 @@ def place(path: Path) -> None:
     if not size(path):
         content = _content()
         path.parent.mkdir(parents=True, exist_ok=True)
+        _clear_journals(path)
         with os.fdopen(os.open(path, os.O_WRONLY | os.O_CREAT, 0o644), "wb") as file:
             if not os.fstat(file.fileno()).st_size:
                 file.write(content)
@@ -67,14 +74,38 @@ def place(path: Path) -> None:
 
 def block(path: Path) -> None:
     """Leave the path without a file, but keep SQLite from creating a database there."""
-    _log_of(path).mkdir(exist_ok=True)
+    _clear_journals(path)
+    _log_of(path).mkdir(parents=True, exist_ok=True)
     (_log_of(path) / _NOTE).write_text(_NOTE_TEXT)
     if not has_other_content(path):  # SQLite leaves an empty file when it fails.
         path.unlink(missing_ok=True)
 
 
+class Hold:
+    """A shared lock on the marker, or on the folder that blocks the path. It keeps `remove` from doing anything."""
+
+    def __init__(self, path: Path) -> None:
+        descriptor = os.open(_guard_of(path), os.O_RDONLY)
+        self.release = weakref.finalize(self, os.close, descriptor)
+        self.release.atexit = False
+        fcntl.flock(descriptor, fcntl.LOCK_SH)
+
+
+def is_guarded(path: Path) -> bool:
+    return is_marker(path) or is_blocked(path)
+
+
 def remove(path: Path, *, keeps_empty_file: bool) -> None:
-    """Let SQLite use the path again."""
+    """Let SQLite use the path again, unless another process still redirects it."""
+    if not is_guarded(path):
+        return
+    descriptor = os.open(_guard_of(path), os.O_RDONLY)
+    try:
+        fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
+    except BlockingIOError:
+        return
+    finally:
+        os.close(descriptor)
     if is_marker(path):
         if keeps_empty_file:
             os.truncate(path, 0)
@@ -88,6 +119,27 @@ def unblock(path: Path) -> None:
         with contextlib.suppress(FileNotFoundError):  # Another process of the program does the same.
             (_log_of(path) / _NOTE).unlink()
             _log_of(path).rmdir()
+
+
+def _clear_journals(path: Path) -> None:
+    """Put aside the journals of a database that was moved away. SQLite would take their pages for the marker's."""
+    if has_other_content(path):
+        return
+    for journal in (_log_of(path), path.with_name(f"{path.name}-journal")):
+        with contextlib.suppress(FileNotFoundError):  # Another process of the program does the same.
+            if not journal.is_file():
+                continue
+            if not journal.stat().st_size:
+                journal.unlink()
+                continue
+            kept = journal.rename(journal.with_name(f"{journal.name}.{time.time_ns()}"))
+            log.warning(
+                "%s belongs to the database that was at %s, and is now %s: keep it with that file", journal, path, kept
+            )
+
+
+def _guard_of(path: Path) -> Path:
+    return path if is_marker(path) else _log_of(path)
 
 
 def _log_of(path: Path) -> Path:

@@ -32,6 +32,8 @@ class RedirectedPath:
         # Whether the program has found no file although the database has tables, and has changed no row since.
         self._is_misled = False
         self._stamp = _stamp(path)
+        self._has_own_file = marker.has_other_content(path)
+        self._hold: marker.Hold | None = None
 
     def begin(self, has_tables: Callable[[], bool | None], member_since: float | None) -> None:
         """Let the file exist if the database has tables. `has_tables` returns None if the cluster does not answer.
@@ -54,7 +56,7 @@ class RedirectedPath:
                     marker.block(path)
             elif has_tables():
                 marker.place(path)
-            elif path.parent.is_dir() and not marker.is_marker(path):  # Another process may have connected meanwhile.
+            elif not marker.is_marker(path):  # Another process may have connected meanwhile.
                 marker.block(path)
         self._has_existed = self._was_empty or bool(marker.size(path))
 
@@ -67,8 +69,7 @@ class RedirectedPath:
             self._is_misled = has_tables()
             if not (creates or self._is_misled or marker.size(self._path) is not None):
                 return False
-        elif marker.size(self._path) is None:
-            log.warning("%s was deleted, but its database on the cluster keeps its tables: drop them", self._path)
+        self._replace_missing_file()
         with self._changing():
             marker.place(self._path)
         self._has_existed |= marker.size(self._path) is not None
@@ -77,6 +78,7 @@ class RedirectedPath:
     def check_write(self, statement: Statement, query: Callable[..., Rows]) -> None:
         """Raise OperationalError if a first-time setup would drop the rows of another machine or of an earlier run."""
         self.check_file()
+        self._replace_missing_file()
         self._is_misled &= not statement.counts_rows
         table = statements.dropped_table(statement.sql) if self._is_misled else None
         if table and query(_IS_TABLE, table) and query(f"SELECT 1 FROM main.{tokens.quoted(table)} LIMIT 1"):
@@ -97,10 +99,23 @@ class RedirectedPath:
         if self._is_active:
             self.check_file()
             self._is_active = False
+            if self._hold is not None:
+                self._hold.release()
             try:
                 marker.remove(self._path, keeps_empty_file=self._was_empty)
             except OSError as error:
                 log.warning("the marker %s cannot be removed: %s; delete it to use a local file", self._path, error)
+
+    def _replace_missing_file(self) -> None:
+        """Place the marker if the user has moved the old database away, or has deleted the marker."""
+        if not (self._is_active and self._has_existed) or marker.size(self._path) is not None:
+            return
+        if not self._has_own_file:
+            log.warning("%s was deleted, but its database on the cluster keeps its tables: drop them", self._path)
+        self._has_own_file = False
+        with self._changing():
+            marker.place(self._path)
+        self._has_existed = marker.size(self._path) is not None
 
     def _warn_of_new_start(self) -> None:
         log.warning(
@@ -118,9 +133,11 @@ class RedirectedPath:
 
     @contextlib.contextmanager
     def _changing(self) -> Iterator[None]:
-        """A folder may be read-only. SQLite cannot create a local database there either."""
+        """Hold what guards the path after the block. In a read-only folder, SQLite cannot create a database either."""
         try:
             yield
+            if marker.is_guarded(self._path):
+                self._hold = marker.Hold(self._path)
         except OSError as error:
             if marker.size(self._path) is None and not self._has_warned_of_marker:
                 self._has_warned_of_marker = True

@@ -12,7 +12,7 @@ import pytest
 
 import dbaccessor
 from dbaccessor import dbapi
-from dbaccessor.sqlite3 import redirect, redirection
+from dbaccessor.sqlite3 import marker, redirect, redirection
 from dbaccessor.standalone import member_client
 
 SETUP = "DROP TABLE IF EXISTS spare; DROP TABLE IF EXISTS t; CREATE TABLE t (a)"
@@ -114,6 +114,49 @@ def test_a_process_without_the_redirection_fails(empty, script):
         assert "sqlite3.OperationalError" in run_in_another_process(script)
         run("app.db", SETUP)
         assert "call dbaccessor.sqlite3.redirect in this process too" in run_in_another_process(script)
+
+
+@pytest.mark.parametrize("has_frames", [False, True])
+def test_the_log_of_a_database_that_was_moved_away_does_not_open_the_path(empty, has_frames):
+    with contextlib.closing(sqlite3.connect("old.db")) as old:
+        old.executescript("PRAGMA journal_mode = WAL; CREATE TABLE t (a)")
+        content = Path("old.db-wal").read_bytes() if has_frames else b""
+    Path("app.db-wal").write_bytes(content)
+
+    with redirect("app.db", **empty):
+        assert run_in_another_process(SETUP)
+        run("app.db", SETUP)
+        assert run_in_another_process("INSERT INTO t VALUES (1)")
+
+    assert [path.read_bytes() for path in Path().glob("app.db-wal.*")] == ([content] if has_frames else [])
+
+
+def test_a_file_that_is_moved_away_is_marked_at_the_next_write(empty):
+    run("app.db", SETUP)
+    fill(empty)
+    with redirect("app.db", **empty), contextlib.closing(sqlite3.connect("app.db")) as db:
+        Path("app.db").rename("old.db")
+
+        db.executescript("INSERT INTO t VALUES (2)")
+
+        assert "only marks" in run_in_another_process(SETUP)
+
+
+def test_the_marker_stays_while_another_process_redirects_the_path(empty):
+    with redirect("app.db", **empty):
+        run("app.db", SETUP)
+        other = marker.Hold(Path("app.db"))  # Each open file has a lock of its own, as another process would.
+
+    assert "only marks" in run_in_another_process(SETUP)
+    other.release()
+
+
+def test_a_path_in_a_missing_folder_is_guarded_too(empty, monkeypatch):
+    with redirect("var/app.db", **empty):
+        os.makedirs("var", exist_ok=True)
+        monkeypatch.chdir("var")
+
+        assert run_in_another_process(SETUP)
 
 
 def test_an_empty_file_is_marked_and_is_empty_again_after_undo(empty):
