@@ -22,6 +22,7 @@ from dbaccessor.standalone import DEFAULT_DATABASE as DEFAULT_DATABASE
 from dbaccessor.standalone import settings
 from dbaccessor.standalone.program import clusters
 from dbaccessor.standalone.settings import Location, Members, Options
+from dbaccessor.support import blocking
 
 START_SECONDS = 60
 _SQLITE3_TIMEOUT_SECONDS = 5.0
@@ -125,8 +126,9 @@ async def connect_async(
 ) -> Database:
     """Do what `connect` does, but return a `Database` for this event loop. It raises the errors of `dbaccessor`."""
     freshness.check_staleness(stale_seconds)
-    cluster = await asyncio.to_thread(clusters.get, settings.parse(directory, address, members, **options))
-    await asyncio.to_thread(cluster.prepare, database, start_seconds)
+    parsed = settings.parse(directory, address, members, **options)
+    cluster = await blocking.call(lambda: clusters.get(parsed))
+    await blocking.call(lambda: cluster.prepare(database, start_seconds))
     gate = functools.partial(_require, cluster, database)
     if cluster.reader is not None:
         return LocalDatabase(cluster.settings.connector(), database, gate, cluster.reader, stale_seconds)

@@ -5,9 +5,7 @@ A shared pool of threads would not do: if all its threads waited for the write l
 
 from __future__ import annotations
 
-import asyncio
 import contextlib
-import contextvars
 import functools
 from collections.abc import Callable, Iterable
 from concurrent.futures import ThreadPoolExecutor
@@ -18,6 +16,7 @@ from sqlalchemy.util import await_only
 
 from dbaccessor import dbapi
 from dbaccessor.sql.parameters import Parameters
+from dbaccessor.support import blocking
 
 _T = TypeVar("_T")
 _SETTINGS = ("autocommit", "isolation_level", "row_factory", "text_factory")
@@ -45,8 +44,7 @@ class ThreadedConnection(AdaptedConnection):
             super().__setattr__(name, value)
 
     def call(self, fn: Callable[..., _T], *arguments: object) -> _T:
-        in_context = contextvars.copy_context().run  # It has the block of `read_barrier`.
-        return await_only(asyncio.get_running_loop().run_in_executor(self._thread, lambda: in_context(fn, *arguments)))
+        return await_only(blocking.call(lambda: fn(*arguments), self._thread))
 
     def cursor(self) -> _Cursor:
         return _Cursor(self)

@@ -22,6 +22,7 @@ from dbaccessor.dqlite.protocol import results
 from dbaccessor.sql import statements
 from dbaccessor.sql.parameters import Parameters
 from dbaccessor.sql.rows import Row, Rows, named
+from dbaccessor.support import blocking
 
 _THREADS: Final = 8
 # On the wire, a value takes at most so many bytes besides its content, and a character at most four.
@@ -65,7 +66,7 @@ class LocalDatabase(Database):
                 yield row
             return
         parts = rows.parts if isinstance(rows, Streamed) else iter([rows.rows])
-        while part := await asyncio.to_thread(next, parts, ()):
+        while part := await blocking.call(lambda: next(parts, ())):
             for row in map(named(rows.columns), part):
                 yield row
 
@@ -104,7 +105,7 @@ class LocalDatabase(Database):
 
         try:
             async with retry.in_time(deadline, "the query did not end in time"):
-                return await asyncio.get_running_loop().run_in_executor(self._threads, work)
+                return await blocking.call(work, self._threads)
         except BaseException:
             is_given_up.set()
             raise

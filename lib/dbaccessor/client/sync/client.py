@@ -32,6 +32,7 @@ from dbaccessor.dqlite.protocol.base_connection import BaseConnection
 from dbaccessor.dqlite.protocol.wire import Member
 from dbaccessor.dqlite.workarounds import interrupts
 from dbaccessor.network.dial import DialError
+from dbaccessor.support import blocking
 
 _ASK_SECONDS = 0.5
 _CREATION_PAUSE_SECONDS = 0.1
@@ -94,7 +95,7 @@ class Client:
         try:
             await self.databases.require(database, deadline)
         except errors.Refused as error:
-            while await asyncio.to_thread(self._is_being_created, database):
+            while await blocking.call(lambda: self._is_being_created(database)):
                 if time.monotonic() + _CREATION_PAUSE_SECONDS >= deadline:
                     problem = f"the member has not created the database {database!r} yet"
                     raise errors.NotReady(f"{problem}: `dbaccessor ready` says why") from error

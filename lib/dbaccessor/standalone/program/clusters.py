@@ -148,6 +148,7 @@ def _close_all(afterwards: Afterwards) -> None:
 def _leave_at_exit() -> None:
     try:
         exiting.finalize_database_users()
+        exiting.flush_standard_streams()
     finally:
         _close_all(shutdown_policy.afterwards())
 

@@ -7,19 +7,25 @@ modules. No client can work then. So the finalizers that may use a database run 
 from __future__ import annotations
 
 import atexit
+import collections
+import contextlib
 import ctypes
 import gc
+import io
 import sys
 import types
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Iterator
 from typing import Final
 
 _DATABASE_PACKAGES: Final = ("dbaccessor", "sqlite3")
 # A shelf writes its cache in `__del__`, and its file may be redirected. Other standard modules store nothing.
 _STANDARD: Final = sys.stdlib_module_names - {"shelve"}
+_STREAM: Final = io.IOBase.__base__  # Unlike IOBase, it is also a base of the streams in C.
 # These bound the search from one object. A larger container holds a program's data, and not its connection.
 _MAX_DISTANCE: Final = 12
 _MAX_REFERENCES: Final = 1000
+_MAX_NESTING: Final = 3
+_CONTAINERS: Final = (dict, list, tuple, set, collections.deque)
 
 
 def call_last(work: Callable[[], None]) -> None:
@@ -48,15 +54,50 @@ def finalize_database_users() -> None:
     kinds = {id(kind): kind for kind in map(type, objects)}  # A metaclass may have its own idea of equality.
     with_finalizer = {key for key, kind in kinds.items() if _has_own_finalizer(kind)}
     candidates = [each for each in objects if id(type(each)) in with_finalizer or _is_suspended_generator(each)]
+    # The interpreter still needs these two, and never closes them.
+    candidates = [each for each in candidates if each is not sys.stdout and each is not sys.stderr]
     distances: dict[int, int] = {}
     fruitless: set[int] = set()
     for each in candidates:
         if _kind_of(each) not in distances and (distance := _distance_to_database(each, fruitless)) is not None:
             distances[_kind_of(each)] = distance
     users = [each for each in candidates if _kind_of(each) in distances]
-    # An owner comes first, because it may write through an object whose finalizer closes the connection.
-    for user in sorted(users, key=lambda user: -distances[_kind_of(user)]):
+    users.sort(key=lambda user: distances[_kind_of(user)], reverse=True)
+    for user in _owners_first(users):
         ctypes.pythonapi.PyObject_CallFinalizer(ctypes.py_object(user))
+
+
+def flush_standard_streams() -> None:
+    """Flush stdout and stderr, which the program may have replaced with objects that write to a database."""
+    for stream in (sys.stdout, sys.stderr):
+        with contextlib.suppress(Exception):  # The interpreter flushes again, and then reports the error.
+            stream.flush()
+
+
+def _owners_first(users: list[object]) -> Iterator[object]:
+    """Yield each object before those that it owns, because it may write through one whose finalizer closes it.
+
+    Objects that own each other keep their order.
+    """
+    keys = {id(user) for user in users}
+    owned = {id(user): _parts_of(user) & keys for user in users}
+    while users:
+        held = set().union(*(owned[id(user)] for user in users))
+        free = [user for user in users if id(user) not in held] or users
+        yield from free
+        done = {id(user) for user in free}
+        users = [user for user in users if id(user) not in done]
+
+
+def _parts_of(owner: object) -> set[int]:
+    """Return the ids of the objects in the attributes of `owner`, also of those in containers."""
+    parts: set[int] = set()
+    level = gc.get_referents(owner)
+    for _ in range(_MAX_NESTING):
+        parts.update(map(id, level))
+        containers = [each for each in level if type(each) in _CONTAINERS and len(each) <= _MAX_REFERENCES]
+        level = gc.get_referents(*containers)
+    return parts - {id(owner)}
 
 
 def _kind_of(candidate: object) -> int:
@@ -73,10 +114,16 @@ def _is_suspended_generator(value: object) -> bool:
 
 
 def _has_own_finalizer(kind: type) -> bool:
-    """Return whether the program or one of its libraries has defined `__del__`."""
+    """Return whether the program or one of its libraries has defined `__del__`, or a stream's `close`."""
+    is_stream = any(base is _STREAM for base in kind.__mro__)
+    names = ("__del__", "close", "flush") if is_stream else ("__del__",)  # A stream's finalizer calls those two.
+    return any(_is_own_method(kind, name) for name in names)
+
+
+def _is_own_method(kind: type, name: str) -> bool:
     for base in kind.__mro__:
-        if (finalizer := vars(base).get("__del__")) is not None:
-            is_python = isinstance(finalizer, types.FunctionType)
+        if (method := vars(base).get(name)) is not None:
+            is_python = isinstance(method, types.FunctionType)
             return is_python and _package_of(base) not in _STANDARD and _package_of(base) not in _DATABASE_PACKAGES
     return False
 

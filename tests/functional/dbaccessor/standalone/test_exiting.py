@@ -11,7 +11,7 @@ from plugins import member_processes
 
 LIBRARY = str(Path(dbaccessor.__file__).parents[1])
 LAST_WRITES = """
-import atexit, logging.handlers, sqlite3, sys, weakref
+import asyncio, atexit, io, logging.handlers, sqlite3, sys, weakref
 
 def store(what):
     with sqlite3.connect("app.db") as db:
@@ -60,6 +60,39 @@ def sink():
         db.execute("INSERT INTO last VALUES ('generator')")
         db.commit()
 
+class Stream(io.RawIOBase):
+    def close(self):
+        store("stream")
+        super().close()
+
+class Output:
+    closed = False
+    pending = ["stdout"]
+    def flush(self):
+        while self.pending:
+            store(self.pending.pop())
+
+class Pool:
+    def __init__(self):
+        self.connections = [sqlite3.connect("app.db")]
+    def __del__(self):
+        self.connections[0].close()
+
+class PoolUser:
+    def __init__(self):
+        self.pool = Pool()
+        self.db = self.pool.connections[0]
+    def __del__(self):
+        with self.db:
+            self.db.execute("INSERT INTO last VALUES ('pool')")
+
+async def store_with_asyncio():
+    db = await dbaccessor.connect_async("data", sys.argv[1])
+    await db.execute("INSERT INTO last VALUES ('asyncio')")
+    await db.read("SELECT * FROM last")
+
+atexit.register(lambda: asyncio.run(store_with_asyncio()))
+sys.stdout = Output()
 unfinished = sink()
 next(unfinished)
 closing = Closing()
@@ -67,7 +100,7 @@ closing.db.execute("CREATE TABLE last (what)")
 owner = Owner()
 owner.closing = closing
 owner.cycle = owner
-others = Connecting(), Unrelated()
+others = Connecting(), Unrelated(), Stream(), PoolUser()
 """
 ROOT_HANDLER = """
 import logging, sys
@@ -103,7 +136,18 @@ def test_each_write_during_the_exit_is_stored_once(tmp_path):
     errors, rows = stored_by(LAST_WRITES, tmp_path)
 
     assert errors == ""
-    assert rows == ["atexit", "buffered log", "generator", "new connection", "owner", "weakref"]
+    assert rows == [
+        "asyncio",
+        "atexit",
+        "buffered log",
+        "generator",
+        "new connection",
+        "owner",
+        "pool",
+        "stdout",
+        "stream",
+        "weakref",
+    ]
 
 
 def test_a_root_log_handler_can_make_the_first_connection(tmp_path):
