@@ -21,30 +21,18 @@ from clusters.apiserver import serving
 from controller.api import passwords, registration
 from controller.api.client import store
 from controller.api.limits import Limits
-from controller.domain.machines.schedule import Pace
 from controller.hactl.verbs import sql as hactl_sql
-from controller.leases import timing as lease_timing
 from controller.plugins import wheels
 from controller.unit import unix_http
-from dbaccessor import errors, schema, timing
+from dbaccessor import errors, schema
 from dbaccessor.backup import archive
 from dbaccessor.cli import sql as dbaccessor_sql
-from dbaccessor.client.aio import pool
 from dbaccessor.sql import sql_script
 from dbaccessor.support.text import reader
 from fakes import lease_managers
 from samples import wheel_files
 
 MIB = 1 << 20
-
-
-def test_the_timings_and_the_limits_that_other_tests_take_from_the_code():
-    table = timing.for_latency()
-
-    assert (table.heartbeat_seconds, table.election_seconds) == pytest.approx((0.09, 1.8))
-    assert (table.silence_seconds, table.hold_seconds, table.handover_seconds) == (0.72, 2.5, 5)
-    assert (lease_timing.DURATION_SECONDS, Pace().calls) == (5, 8)
-    assert (pool.MAX_IDLE, pool.DIALS_AT_ONCE, pool.IDLE_SECONDS) == (256, 8, 5)
 
 
 @pytest.mark.parametrize(

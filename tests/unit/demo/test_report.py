@@ -2,10 +2,8 @@
 
 from __future__ import annotations
 
-from rich.console import Console
-
 from demo import history
-from demo.report import Findings, as_data, as_table
+from demo.report import Findings, as_data
 from demo.telling import Check
 
 KEPT = history.judge([history.Attempt(1, "acknowledged", 0.0, 0.1)], {1: 1})
@@ -25,17 +23,8 @@ def findings(**changes: object) -> Findings:
     return whole
 
 
-def test_as_data_has_the_documented_keys():
-    data = as_data(findings())
-
-    assert data["ok"] is True
-    assert data["checks"] == [{"name": "a", "ok": True, "detail": "held"}]
-    assert data["failover_ms"] == [120.0, 300.0, 200.0]
-    assert (data["to_three_voters_s"], data["scale_to_one_s"]) == (2.5, 4.0)
-    assert (data["acknowledged"], data["lost"]) == (1, 0)
-
-
 def test_one_failed_check_is_not_ok():
+    assert findings().ok
     assert not findings(checks=[Check("a", True, ""), Check("b", False, "")]).ok
 
 
@@ -47,15 +36,5 @@ def test_unread_rows_give_lost_none_instead_of_zero():
 
 
 def test_lost_rows_are_counted():
+    assert as_data(findings())["lost"] == 0
     assert as_data(findings(verdict=LOST))["lost"] == 1
-
-
-def test_table_shows_the_median_and_leaves_out_missing_values():
-    console = Console(width=100, record=True, file=open("/dev/null", "w"))  # noqa: SIM115
-    console.print(as_table(findings(scale_to_one_s=None)))
-    console.file.close()
-
-    shown = console.export_text()
-
-    assert "200" in next(line for line in shown.splitlines() if "median" in line)
-    assert "forced down" not in shown

@@ -31,7 +31,7 @@ CHANGES = (
         "a holder works until the very moment at which another may begin",
         "controller.leases.timing:Timing.margin_seconds",
         "staticmethod(lambda duration_seconds: 0.0)",
-        "tests/unit/controller/leases/test_timing.py::test_up_to_the_default_latency_a_lease_lasts_five_seconds",
+        "tests/unit/controller/leases/test_timing.py::test_up_to_the_default_latency_a_lease_has_the_default_duration",
     ),
     Change(
         "a controller that stops keeps its leases",

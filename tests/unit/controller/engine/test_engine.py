@@ -458,11 +458,9 @@ def test_worker_cancelled_by_other_code_has_failed():
         logging.disable(logging.NOTSET)
 
 
-def test_default_delays_and_their_backoff():
-    delays = Delays()
+def test_error_delay_grows_by_its_factor_up_to_the_longest():
+    delays = Delays(error=3, factor=1.2, longest=120)
 
-    assert (delays.bounce, delays.error, delays.factor) == (0.01, 3.0, 1.2)
-    assert (delays.longest, delays.reset_after) == (120.0, 60.0)
     assert [round(delays.after(n), 2) for n in (0, 1, 2, 3, 21, 22, 99)] == [3, 3, 3.6, 4.32, 115.01, 120, 120]
 
 

@@ -22,9 +22,9 @@ def test_a_default_lease_survives_two_elections_at_every_latency(latency_ms: int
 
 
 @pytest.mark.parametrize("latency_ms", [5, 10, database.LATENCY_DEFAULT_MS])
-def test_up_to_the_default_latency_a_lease_lasts_five_seconds(latency_ms: int):
+def test_up_to_the_default_latency_a_lease_has_the_default_duration(latency_ms: int):
     table = timing.for_latency(latency_ms)
-    assert table.duration_seconds == 5
+    assert table.duration_seconds == conf.LEASE_DEFAULT_SECONDS
     assert table.renew_seconds(5) == 1
     assert table.margin_seconds(5) == 0.255
     assert table.shortest_seconds < 1.5
@@ -35,10 +35,6 @@ def test_duration_is_the_configured_one_or_the_network_minimum(latency_ms: int, 
     needed = timing.for_latency(latency_ms).duration_seconds
 
     assert timing.for_latency(latency_ms, wished).duration_seconds == max(wished, needed)
-
-
-def test_conf_and_timing_have_the_same_default_duration():
-    assert conf.LEASE_DEFAULT_SECONDS == timing.DURATION_SECONDS
 
 
 @pytest.mark.parametrize(

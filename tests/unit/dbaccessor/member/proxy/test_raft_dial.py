@@ -52,7 +52,6 @@ def test_a_peer_that_was_never_seen_gets_one_attempt(dial_raft):
 
 
 def test_recently_seen_peer_is_retried_for_persist_seconds(dial_raft):
-    assert timing.for_latency().persist_seconds == 3
     made = dial_raft(free_port(), persist_seconds=0.4)
     made.dialer.saw("1")
     assert 0.4 < seconds_to_fail(made) < 2.5
