@@ -21,10 +21,12 @@ from dbaccessor.member.peer_watch import PeerWatch
 from dbaccessor.member.policy import moves
 from dbaccessor.member.policy.actions import Wait
 from dbaccessor.member.proxy import listener
-from dbaccessor.member.proxy.advertisement import Advertisement, Call
+from dbaccessor.member.proxy.advertisement import Advertisement
+from dbaccessor.member.proxy.peer_news import Call, PeerNews
+from dbaccessor.member.proxy.proxy import Proxy
 from dbaccessor.member.roster import Roster
 from dbaccessor.modes import Rule
-from dbaccessor.network.dial import AddressBook, DialError
+from dbaccessor.network.dial import AddressBook, Dialer, DialError
 from dbaccessor.network.handshake import Answer, Sighting
 from dbaccessor.state.identity import controller_of
 from dbaccessor.support import ticks
@@ -42,6 +44,9 @@ class AddressWatch:
 
     roster: Roster
     advertisement: Advertisement
+    dialer: Dialer
+    proxy: Proxy
+    peer_news: PeerNews
     peers: PeerWatch
     cluster_view: Callable[[], ClusterView]
 
@@ -57,7 +62,7 @@ class AddressWatch:
             await self.round()
 
     async def round(self) -> None:
-        calls = self.advertisement.recent_calls()
+        calls = self.peer_news.recent_calls()
         if (conf := self._conf) is None:
             return
         answers = self._answers(conf)
@@ -103,19 +108,17 @@ class AddressWatch:
         if (conf := self._conf) is None:
             return None
         me = conf.controller_id
-        process = self.advertisement.dialer.process
+        process = self.dialer.process
         answers = self._answers(conf)
         self._barred_by = self._barred_by or next((i for i, answer in answers.items() if process in answer.barred), "")
         if self._barred_by:
             reason = f"controller {self._barred_by} has accepted another process as controller {me}"
             return Wait("duplicate", reason, f"{_ONLY_ONE}; if this one is wanted, restart it afterwards")
-        if self.advertisement.proxy.facts.running:
+        if self.proxy.facts.running:
             return None
         for witness, seen in _sightings(answers, me):
             # A process that had this very address has ended, because this one listens there.
-            had_it = conf.listen is None and self.advertisement.dialer.book.is_same(
-                seen.address, conf.local_address or ""
-            )
+            had_it = conf.listen is None and self.dialer.book.is_same(seen.address, conf.local_address or "")
             if seen.process != process and not had_it:
                 reason = f"controller {witness} reaches another process of controller {me}, at {seen.address}"
                 return Wait("duplicate", reason, _ONLY_ONE)
@@ -135,9 +138,8 @@ class AddressWatch:
 
     def _loopback_waits(self, conf: ControllerConf) -> tuple[tuple[str, str, str], ...]:
         """Return a wait if no other member can reach this running node. One that does not run has a listen problem."""
-        proxy = self.advertisement.proxy
-        problem = listener.loopback_problem(conf, proxy.listening, conf.others.values())
-        return (("loopback", problem.cause, problem.remedy),) if problem and proxy.facts.running else ()
+        problem = listener.loopback_problem(conf, self.proxy.listening, conf.others.values())
+        return (("loopback", problem.cause, problem.remedy),) if problem and self.proxy.facts.running else ()
 
     @property
     def _conf(self) -> ControllerConf | None:
@@ -150,7 +152,7 @@ class AddressWatch:
 
     def _is_ours(self, answer: Answer) -> bool:
         is_named_alike = answer.cluster_uuid in ("", self.advertisement.cluster.name)
-        is_barred = answer.process in self.advertisement.dialer.barred
+        is_barred = answer.process in self.dialer.barred
         return is_named_alike and not is_barred and not self.advertisement.is_foreign(answer)
 
     async def _bar_second_processes(self, answers: Mapping[str, Answer], calls: Mapping[str, Call]) -> None:
@@ -193,7 +195,7 @@ class AddressWatch:
             is_rival = real in conf.others and not (
                 self._is_ours(answer) and answers.get(real, answer).process == answer.process
             )
-            if self.advertisement.dialer.book.is_same(answer.address, guess) and not is_rival:
+            if self.dialer.book.is_same(answer.address, guess) and not is_rival:
                 log.info("the member at %s is controller %s", guess, real)
                 self.roster.remember_alias(guess, real)
                 self.peers.ask_now()
@@ -209,16 +211,14 @@ class AddressWatch:
         for member in self._silent_since:
             addresses = {call.address for call in calls.values() if call.controller_id == member}
             addresses |= {seen.address for _, seen in _sightings(answers, member)} | {self.roster.listed[member]}
-            places += [
-                (member, a) for a in addresses if not self.advertisement.dialer.book.is_same(a, conf.others[member])
-            ]
+            places += [(member, a) for a in addresses if not self.dialer.book.is_same(a, conf.others[member])]
         asked = await asyncio.gather(*(self._ask(*place) for place in places))
         found = {member: (a, answer) for (member, a), answer in zip(places, asked, strict=True) if answer is not None}
         self._not_followed = {}
         if not found or conf is not self.roster.conf:
             return
         evidence = self._evidence(conf, found)
-        hold_seconds = self.advertisement.dialer.timing.hold_seconds
+        hold_seconds = self.dialer.timing.hold_seconds
         for member in found.keys() & self.peers.silent():
             address, answer = found[member]
             obstacle = moves.obstacle(member, evidence, is_long_silent=now - self._silent_since[member] >= hold_seconds)
@@ -232,7 +232,7 @@ class AddressWatch:
 
     async def _ask(self, member: str, address: str) -> Answer | None:
         try:
-            answer = await self.advertisement.dialer.ask(address)
+            answer = await self.dialer.ask(address)
         except DialError:
             return None
         return answer if answer.controller_id == member and self._is_ours(answer) else None

@@ -33,8 +33,8 @@ from dbaccessor.member.policy import forced_rebuild, remedies
 from dbaccessor.member.policy.actions import Reconfigure
 from dbaccessor.member.policy.decide import restart_problem
 from dbaccessor.member.proxy import drain
-from dbaccessor.member.proxy.advertisement import Advertisement
 from dbaccessor.member.proxy.drain import Drain
+from dbaccessor.member.proxy.raft_dial import RaftDialer
 from dbaccessor.member.roster import Roster
 from dbaccessor.member.waits import Departure, StatusRecord
 from dbaccessor.network.dial import Dialer, DialError
@@ -59,7 +59,8 @@ class Commands:
 
     store: Store
     roster: Roster
-    advertisement: Advertisement
+    dialer: Dialer
+    raft_dialer: RaftDialer
     drain: Drain
     node: NodeManager
     peers: PeerWatch
@@ -100,7 +101,7 @@ class Commands:
             voter = was_voter or cluster_view.local_role == "voter"
             if voter and cluster_view.leader and len(cluster_view.members) > 1:
                 await self._hand_over(cluster_view, draining)
-            self.advertisement.raft_dialer.stop()  # Retries of failed connections would delay the node's stop.
+            self.raft_dialer.stop()  # Retries of failed connections would delay the node's stop.
             ran = self.node.running
             await self.node.stop()
             if ran:
@@ -110,7 +111,7 @@ class Commands:
 
     async def finish(self) -> None:
         """Wait for a node that was stuck when `stop` returned. Call this if the process keeps running afterwards."""
-        self.advertisement.raft_dialer.stop()
+        self.raft_dialer.stop()
         await self.node.finish(_FINISH_SECONDS)
 
     async def leave(self) -> Outcome:
@@ -128,9 +129,7 @@ class Commands:
         outcome = Outcome(False, "it was not done")
         try:
             self.status_record.set_state("leaving", "asking the leader to remove this node")
-            outcome = await request_removal(
-                self.advertisement.dialer, self.monitor.cluster_view, identity, local, self.drain
-            )
+            outcome = await request_removal(self.dialer, self.monitor.cluster_view, identity, local, self.drain)
             async with self.acting:
                 identity = self.monitor.identity
                 if outcome.done and identity is not None:
@@ -235,7 +234,7 @@ class Commands:
         if successor is None or successor not in fit.values():
             choices = ", ".join(units.get(i, i) for i in natural_order.sort(fit))
             return Outcome(False, f"{target} is not a healthy voter of this cluster; choose one of {choices}")
-        async with self.drain.drained() if view.leading else drain.drained_leader(self.connector.dialer, view.leader):
+        async with self.drain.drained() if view.leading else drain.drained_leader(self.dialer, view.leader):
             deadline = asyncio.get_running_loop().time() + _TIMEOUT_SECONDS
             with closing(await self.connector.to_member(view.leader, deadline=deadline)) as connection:
                 log.info("handing leadership to %s", successor.name)
@@ -286,7 +285,7 @@ class Commands:
             except (errors.DbAccessorError, OSError) as error:
                 log.info("leadership could not be handed over: %s", error)  # Usual when all members stop together.
         await draining.aclose()
-        result = await self._await_replacement(began + self.advertisement.dialer.timing.handover_seconds)
+        result = await self._await_replacement(began + self.dialer.timing.handover_seconds)
         log.info("handover: %s", result)
         self.status_record.handed_over(Handover(result, round(time.monotonic() - began, 3)))
 

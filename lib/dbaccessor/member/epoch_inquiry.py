@@ -7,25 +7,29 @@ import asyncio
 from dbaccessor import errors
 from dbaccessor.conf import ControllerConf
 from dbaccessor.member.policy import tentative_epoch
+from dbaccessor.member.policy.cluster_identity import ClusterIdentity
 from dbaccessor.member.policy.tentative_epoch import Other, Verdict
 from dbaccessor.member.proxy.advertisement import Advertisement
 from dbaccessor.member.waits import Departure
 from dbaccessor.modes import Rule
 from dbaccessor.network import inquiry
+from dbaccessor.network.dial import Dialer
 from dbaccessor.network.handshake import Answer
 from dbaccessor.state.identity import Identity
 
 _STOP_CHECK_SECONDS = 0.1
 
 
-async def ask(advertisement: Advertisement, conf: ControllerConf, identity: Identity, departure: Departure) -> Verdict:
+async def ask(
+    *, advertisement: Advertisement, dialer: Dialer, conf: ControllerConf, identity: Identity, departure: Departure
+) -> Verdict:
     """Return what becomes of the tentative epoch. Raises NotReady as soon as this member is told to stop."""
     if not conf.has_rule(Rule.TENTATIVE_RESTORE):
         return tentative_epoch.Announce("under the charm, restored data replaces that of the other units")
     advertisement.use_latency(conf.network_latency_ms)
     is_forced = identity.tentative is not None and identity.tentative.is_forced
     ask_all = inquiry.ask_briefly if is_forced else inquiry.Inquiry().ask_across_failover
-    asking = asyncio.create_task(ask_all(advertisement.dialer, advertisement.targets()))
+    asking = asyncio.create_task(ask_all(dialer, dialer.others()))
     try:
         while not asking.done():
             await asyncio.wait({asking}, timeout=_STOP_CHECK_SECONDS)
@@ -38,26 +42,23 @@ async def ask(advertisement: Advertisement, conf: ControllerConf, identity: Iden
     others = [
         other
         for member, answer in findings.answers
-        if (other := _read(answer, advertisement)) is not None and (member in conf.others or not other.is_foreign)
+        if (other := _read(answer, advertisement.cluster, dialer)) is not None
+        and (member in conf.others or not other.is_foreign)
     ]
     return tentative_epoch.judge(identity, others, findings.doubt(conf.others))
 
 
-def _read(answer: Answer, advertisement: Advertisement) -> Other | None:
+def _read(answer: Answer, cluster: ClusterIdentity, dialer: Dialer) -> Other | None:
     """Return None if the answer shows no data of a cluster with this name, or is this member's own."""
     epoch = answer.tentative_epoch or answer.epoch
-    if (
-        epoch is None
-        or answer.cluster_uuid != advertisement.cluster.name
-        or answer.process == advertisement.dialer.process
-    ):
+    if epoch is None or answer.cluster_uuid != cluster.name or answer.process == dialer.process:
         return None
-    is_included = advertisement.cluster.includes(answer.cluster_uuid, epoch, answer.name, answer.dropped)
+    is_included = cluster.includes(answer.cluster_uuid, epoch, answer.name, answer.dropped)
     return Other(
         answer.controller_id,
         epoch,
         is_tentative=answer.tentative_epoch is not None,
-        is_foreign=not is_included and answer.name not in advertisement.dialer.dropped,
+        is_foreign=not is_included and answer.name not in dialer.dropped,
         has_leader=bool(answer.leader),
         backup=answer.backup,
     )

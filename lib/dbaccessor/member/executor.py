@@ -28,10 +28,12 @@ from dbaccessor.member.monitor import Monitor
 from dbaccessor.member.node_manager import NodeManager
 from dbaccessor.member.policy import actions, tentative_epoch
 from dbaccessor.member.proxy.advertisement import Advertisement
+from dbaccessor.member.proxy.proxy import Proxy
+from dbaccessor.member.proxy.raft_dial import RaftDialer
 from dbaccessor.member.records import MemberRecords
 from dbaccessor.member.roster import Roster
 from dbaccessor.member.waits import Departure, StatusRecord
-from dbaccessor.network.dial import RefusedByPeer
+from dbaccessor.network.dial import Dialer, RefusedByPeer
 from dbaccessor.network.handshake import MembershipRequest
 from dbaccessor.state import disk_changes
 from dbaccessor.state.disk_health import Disk
@@ -59,6 +61,9 @@ class Executor:
     disk: Disk
     roster: Roster
     advertisement: Advertisement
+    dialer: Dialer
+    proxy: Proxy
+    raft_dialer: RaftDialer
     node: NodeManager
     monitor: Monitor
     commit_barrier: CommitBarrier
@@ -139,7 +144,13 @@ class Executor:
         assert identity is not None
         wait = self._inquiry_wait or actions.Wait(tentative_epoch.TOPIC, action.reason)
         self.status_record.decided(wait, self.monitor.problems(), leader=False, running=False, announced=False)
-        verdict = await epoch_inquiry.ask(self.advertisement, self._conf, identity, self.departure)
+        verdict = await epoch_inquiry.ask(
+            advertisement=self.advertisement,
+            dialer=self.dialer,
+            conf=self._conf,
+            identity=identity,
+            departure=self.departure,
+        )
         match verdict:
             case tentative_epoch.Announce():
                 log.info("announces epoch %s: %s", identity.epoch, verdict.reason)
@@ -194,8 +205,7 @@ class Executor:
             address=conf.local_address or "",
             generation=conf.generation,
         )
-        dialer = self.advertisement.dialer
-        outcome = await dialer.membership(action.leader, request, dialer.timing.join_seconds)
+        outcome = await self.dialer.membership(action.leader, request, self.dialer.timing.join_seconds)
         if not outcome.done:
             raise errors.NotReady(f"{action.leader} says: {outcome.reason}")
         log.info("joined: %s", outcome.reason)
@@ -218,7 +228,7 @@ class Executor:
 
         staging = await _finish_in_thread(store.make_staging)
         try:
-            reader, writer = await self.advertisement.dialer.open_stream(leader, "copy")
+            reader, writer = await self.dialer.open_stream(leader, "copy")
             try:
                 if not await data_copy.fetch(reader, staging, show, min_bytes=data_copy.MIN_BYTES):
                     return identity
@@ -263,7 +273,7 @@ class Executor:
             self.store.save_identity(marked)
         finally:
             self.monitor.become(marked)
-            await self.advertisement.proxy.drop_connections()
+            await self.proxy.drop_connections()
             await self.stop_node()
 
     async def become_single_member(self, action: actions.Reconfigure) -> None:
@@ -273,7 +283,7 @@ class Executor:
         self.status_record.set_state("reconfiguring", action.reason)
         log.warning("this node becomes the only member: %s", action.reason)
         await self.stop_node()
-        await self.advertisement.proxy.drop_connections()
+        await self.proxy.drop_connections()
         # Save the members in case an earlier save failed, because `disk_changes.become_single_member` reads them from
         # disk.
         self.roster.known.save()
@@ -312,7 +322,7 @@ class Executor:
         try:
             if missing := self.store.missing_entries():
                 raise errors.Refused(missing)
-            await self.node.start(identity, latency_ms, self.advertisement.raft_dialer.connect)
+            await self.node.start(identity, latency_ms, self.raft_dialer.connect)
             self.damage = self._refused_without_room = ""
             self.disk.record_start()
             await self._skip_terms()
@@ -336,7 +346,7 @@ class Executor:
         self._has_started = True
         alone = not any(answer.running for answer in self.monitor.cluster_view().answers.values())
         if self.node.local is not None and first and alone:
-            await new_term.skip_terms(self.node.local, self.advertisement.dialer.timing)
+            await new_term.skip_terms(self.node.local, self.dialer.timing)
 
     def _wait_for_room(self) -> None:
         """Raise NotReady while the disk is too full to retry a start: libdqlite leaks descriptors at each failure."""
@@ -354,11 +364,11 @@ class Executor:
     async def stop_node(self) -> None:
         """Stop the node if it runs. Its data stays as it is. Raises RuntimeError if only a new process can continue."""
         # Turn off the dialer's retries: a stopping node waits for its attempts to connect, which could take seconds.
-        self.advertisement.raft_dialer.stop()
+        self.raft_dialer.stop()
         try:
             await self.node.stop()
         finally:
-            self.advertisement.raft_dialer.go_on()
+            self.raft_dialer.go_on()
         self.monitor.publish()
         if self.node.stuck:
             raise RuntimeError("the node did not stop, so its data must not be changed: a new process has to continue")

@@ -16,9 +16,12 @@ from dbaccessor.member.node_manager import NodeManager
 from dbaccessor.member.peer_watch import PeerWatch
 from dbaccessor.member.policy import remedies, situation
 from dbaccessor.member.proxy.advertisement import Advertisement
+from dbaccessor.member.proxy.listening import Listening
+from dbaccessor.member.proxy.peer_news import PeerNews
 from dbaccessor.member.raft_log_end import LogEnd
 from dbaccessor.member.roster import Roster
 from dbaccessor.member.waits import Departure, Problems
+from dbaccessor.network.dial import Dialer
 from dbaccessor.network.handshake import Answer, RolesReport
 from dbaccessor.state.disk_health import Disk
 from dbaccessor.state.identity import Identity
@@ -36,6 +39,9 @@ class Monitor:
     disk: Disk
     roster: Roster
     advertisement: Advertisement
+    dialer: Dialer
+    listening: Listening
+    peer_news: PeerNews
     node: NodeManager
     peers: PeerWatch
     roles: RoleManager
@@ -70,6 +76,7 @@ class Monitor:
     def become(self, identity: Identity | None) -> None:
         """Use this identity from now on, and show it to all other controllers."""
         self.advertisement.become(identity)
+        self.peer_news.forget_epoch()
         self.publish()
 
     def publish(self) -> None:
@@ -119,7 +126,7 @@ class Monitor:
             self.identity,
             cluster_view.local_role,
             silent_seconds=self.node.silent_seconds if self.node.running else None,
-            hold_seconds=self.advertisement.dialer.timing.hold_seconds,
+            hold_seconds=self.dialer.timing.hold_seconds,
             closed=self.roster.known.members.closed,
         )
         self.publish()
@@ -131,7 +138,7 @@ class Monitor:
         if node.local is not None and node.terms is not None and node.disk_failure is None:
             leader = None if answer is None else MemberFact(answer.dqlite_id, answer.name, "voter")
             await node.raft.poll(
-                node.local, node.terms, node.probe, cluster_view.local_role, leader, self.advertisement.dialer.timing
+                node.local, node.terms, node.probe, cluster_view.local_role, leader, self.dialer.timing
             )
 
     def view(self, cluster_view: ClusterView, damage: str) -> situation.View:
@@ -143,7 +150,7 @@ class Monitor:
         end = self._log_end.of(self.identity, running=False)
         known = {k.name for k in members.known if not k.dropped} | {m.name for m in cluster_view.members}
         answer = cluster_view.leader_answer
-        is_removed = time.monotonic() - self._removed_since >= self.advertisement.dialer.timing.hold_seconds
+        is_removed = time.monotonic() - self._removed_since >= self.dialer.timing.hold_seconds
         running = situation.Running(
             cluster_view.local_role,
             cluster_view.leader,
@@ -169,16 +176,16 @@ class Monitor:
             running=running if self.node.running else None,
             peers=self.peers.peers(self.advertisement.cluster),
             members=tuple(natural_order.sort(known)),
-            strangers=self.advertisement.strangers,
+            strangers=self.peer_news.strangers,
             foreign=frozenset(members.foreign),
             unheard=frozenset(members.unheard),
-            heard_epoch=self.advertisement.heard_epoch,
+            heard_epoch=self.peer_news.newer_epoch,
             recorded_generation=members.recorded,
             recorded_by=members.recorded_by,
-            peers_asked=self.peers.asked(self.advertisement.targets()),
+            peers_asked=self.peers.asked(self.dialer.others()),
             may_start=self.start_permit.given,
             last_members=tuple(m.name for m in cluster_view.members) or self.start_permit.logged_members,
-            hold_seconds=self.advertisement.dialer.timing.hold_seconds,
+            hold_seconds=self.dialer.timing.hold_seconds,
         )
 
     def _copied(self) -> bool:
@@ -187,13 +194,13 @@ class Monitor:
 
     def problems(self) -> Problems:
         """Return the problems of this controller that `decide` does not report."""
-        keyring = self.advertisement.dialer.keyring
+        keyring = self.dialer.keyring
         return Problems(
-            self.advertisement.listen_problem,
+            self.listening.problem,
             self.disk.fault,
             keyring.problem() if keyring is not None else None,
             self.peers.distrusted(),
-            unreachable=self.advertisement.unreachable,
+            unreachable=self.listening.unreachable,
             trust_remedy=remedies.of(self.roster.conf).trust,
             unparsed=self.node.terms.unparsed if self.node.terms is not None else None,
         )

@@ -12,6 +12,7 @@ from dbaccessor.conf import ConfReader, ControllerConf
 from dbaccessor.member.known_members import KnownMembers
 from dbaccessor.member.proxy.advertisement import Advertisement
 from dbaccessor.modes import Rule
+from dbaccessor.network.dial import Dialer
 from dbaccessor.network.handshake import Answer
 from dbaccessor.state import member_list
 from dbaccessor.state.identity import Move
@@ -22,10 +23,11 @@ log = logging.getLogger(__name__)
 class Roster:
     """Gives `advertisement` the configuration and the addresses whenever they change."""
 
-    def __init__(self, conf_file: Path, known: KnownMembers, advertisement: Advertisement) -> None:
+    def __init__(self, conf_file: Path, known: KnownMembers, advertisement: Advertisement, dialer: Dialer) -> None:
         self.known = known
         self._reader = ConfReader(conf_file)
         self._advertisement = advertisement
+        self._dialer = dialer
         self._conf: ControllerConf | None = None
 
     @property
@@ -47,7 +49,7 @@ class Roster:
     @property
     def addresses(self) -> Mapping[str, str]:
         """Return the newest known address of each controller, by id."""
-        return self._advertisement.dialer.book.addresses
+        return self._dialer.book.addresses
 
     def load(self) -> None:
         """Read members.json, and forget the configuration until the next `read_conf`."""

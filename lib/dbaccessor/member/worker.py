@@ -8,7 +8,7 @@ Other tasks run at the same time, and stop the node only through a command. They
 records about members, do the leader's duties, report news to the charm, and watch the write-ahead log. Dqlite's role
 manager runs among them. The proxy has its own thread.
 
-To end the worker, call `commands.stop`, and then cancel `run`.
+`dbaccessor.member.wiring` creates all these parts. To end the worker, call `commands.stop`, and then cancel `run`.
 """
 
 from __future__ import annotations
@@ -16,7 +16,6 @@ from __future__ import annotations
 import asyncio
 import dataclasses
 import datetime
-import functools
 import logging
 from collections.abc import AsyncIterator, Callable, Collection, Sequence
 from pathlib import Path
@@ -25,49 +24,18 @@ from typing import Any
 from dbaccessor import errors
 from dbaccessor.backup import streaming
 from dbaccessor.backup.archive import Manifest
-from dbaccessor.client.aio.leader_check import AsyncLeaderCheck
-from dbaccessor.client.aio.namespaces import CONTROLLER, Databases
-from dbaccessor.client.connectors import MemberConnector
-from dbaccessor.conf import FILE_NAME, ControllerConf
+from dbaccessor.conf import ControllerConf
 from dbaccessor.dqlite import native
-from dbaccessor.dqlite.node_guards import Watch
 from dbaccessor.dqlite.protocol.wire import Member
-from dbaccessor.dqlite.roles.manager import RoleManager
 from dbaccessor.dqlite.workarounds import size_limits
-from dbaccessor.dqlite.workarounds.snapshot_writing import SnapshotWriting
-from dbaccessor.dqlite.workarounds.wal_watch import WalWatch
-from dbaccessor.member import forks, guard_choice, watchdog
-from dbaccessor.member.address_watch import AddressWatch
+from dbaccessor.member import forks, wiring
 from dbaccessor.member.cluster_view import ClusterView
-from dbaccessor.member.commands import Commands
-from dbaccessor.member.commit_barrier import CommitBarrier
-from dbaccessor.member.database_sizes import DatabaseSizes
-from dbaccessor.member.executor import Executor
-from dbaccessor.member.known_members import KnownMembers
-from dbaccessor.member.leader import local_leader
-from dbaccessor.member.leader.change_gate import ChangeGate
-from dbaccessor.member.leader.duties import LeaderDuties
-from dbaccessor.member.leader.local_leader import LocalLeader
-from dbaccessor.member.leader.membership import Membership
-from dbaccessor.member.monitor import Monitor
-from dbaccessor.member.node_manager import NodeManager
-from dbaccessor.member.peer_watch import PeerWatch
 from dbaccessor.member.policy import actions, decide
-from dbaccessor.member.proxy.advertisement import Advertisement
-from dbaccessor.member.records import MemberRecords
 from dbaccessor.member.reporting import status_document
-from dbaccessor.member.reporting.charm_hooks import CharmHooks
-from dbaccessor.member.reporting.metrics import Metrics
-from dbaccessor.member.roster import Roster
-from dbaccessor.member.waits import Departure, Problems, StatusRecord
-from dbaccessor.network.handshake import Hello, MembershipRequest, Outcome
+from dbaccessor.member.waits import Problems
 from dbaccessor.network.raft_terms import Terms
-from dbaccessor.network.tls import cert_files
 from dbaccessor.state import directory_lock
-from dbaccessor.state.disk_health import Disk
 from dbaccessor.state.identity import Identity
-from dbaccessor.state.start_permit import StartPermit
-from dbaccessor.state.store import Store
 from dbaccessor.status import Status, Workers
 from dbaccessor.support import ticks
 
@@ -95,196 +63,47 @@ class Worker:
         request_hook: Callable[[], None] | None = None,
         workers: Callable[[], Workers] = Workers,
     ) -> None:
+        self.parts = wiring.Parts(
+            state_dir, application=application, start_permit=start_permit, request_hook=request_hook, workers=workers
+        )
+        self.databases = self.parts.databases
+        self.database_sizes = self.parts.database_sizes
+        self.commands = self.parts.commands
+        self.metrics = self.parts.metrics
+        self.charm_hooks = self.parts.charm_hooks
         self._loop = asyncio.get_running_loop()
-        self._conf_due = self._retry_at = 0.0
-        self._wake = wake = asyncio.Event()  # Makes the worker decide at once.
-        self._store = store = Store(state_dir)
-        self._departure = departure = Departure()
-        self._status_record = status_record = StatusRecord(state_dir)
-        gate = ChangeGate(lambda: local_leader.connect(self._node))
-        raft_guards = guard_choice.choose(store.data_dir, gate.is_changing)
-        self._node = node = NodeManager(store.data_dir, raft_guards)
-        self.metrics = metrics = Metrics(lambda: self.database_sizes.known.values())
-        disk = Disk(state_dir)
-        view = self._cluster_view
-
-        # The other controllers.
-        self._advertisement = advertisement = Advertisement(
-            self._on_request,
-            self._on_call,
-            wake.set,
-            state_dir / cert_files.DIRECTORY,
-            terms=lambda: node.terms,
-            data_dir=store.data_dir,
-            on_refused=metrics.refused,
-            raft_guards=raft_guards,
-        )
-        dialer = advertisement.dialer
-        drain = advertisement.proxy.drain
-        self._peers = peers = PeerWatch(dialer, advertisement.targets, wake.set)
-        self._roster = roster = Roster(state_dir / FILE_NAME, KnownMembers(store), advertisement)
-        self._addresses = AddressWatch(roster=roster, advertisement=advertisement, peers=peers, cluster_view=view)
-
-        # The databases.
-        self._connector = connector = MemberConnector(dialer, lambda: node.local, lambda: node.terms)
-        self._confirmer = AsyncLeaderCheck(connector, metrics.confirmed)
-        self.databases = Databases(
-            connector,
-            self._confirmer,
-            metrics.databases,
-            application,
-            epoch=lambda: advertisement.identity and advertisement.identity.epoch,
-        )
-        self.database_sizes: DatabaseSizes = DatabaseSizes(
-            connector=connector, cluster_view=view, commit_index=node.commit_index
-        )
-        database = self.databases.database(CONTROLLER)
-        self._records = records = MemberRecords(
-            database=database,
-            roster=roster,
-            data_dir=store.data_dir,
-            departure=departure,
-            application=application,
-            cluster_view=view,
-            on_announced=wake.set,
-            commit_index=node.commit_index,
-        )
-
-        # What a leader does.
-        leader = LocalLeader(
-            node=node, peers=peers, dialer=dialer, roster=roster, departure=departure, cluster_view=view, drain=drain
-        )
-        roles = RoleManager(leader, gate.assign)
-        self._membership = Membership(leader, gate, roles, roster, database)
-        duties = LeaderDuties(self._membership, roster, connector, disk, view)
-
-        # The steps of the loop, and the commands between them.
-        self._monitor = monitor = Monitor(
-            store=store,
-            disk=disk,
-            roster=roster,
-            advertisement=advertisement,
-            node=node,
-            peers=peers,
-            roles=roles,
-            departure=departure,
-            database_sizes=self.database_sizes,
-            start_permit=StartPermit(start_permit, store.data_dir),
-            cluster_view=view,
-            workers=workers,
-        )
-        self._executor = Executor(
-            store=store,
-            disk=disk,
-            roster=roster,
-            advertisement=advertisement,
-            node=node,
-            monitor=monitor,
-            commit_barrier=CommitBarrier(dialer, peers, view, store.data_dir),
-            records=records,
-            status_record=status_record,
-            departure=departure,
-        )
-        self.commands = commands = Commands(
-            store=store,
-            roster=roster,
-            advertisement=advertisement,
-            drain=drain,
-            node=node,
-            peers=peers,
-            connector=connector,
-            databases=self.databases,
-            monitor=monitor,
-            executor=self._executor,
-            status_record=status_record,
-            departure=departure,
-            wake=wake,
-        )
-        hand_over = functools.partial(commands.transfer_leadership, is_urgent=True)
-        guards = native.load().guards
-        wal = WalWatch(guards, node.leads, hand_over, commands.restart_node, metrics.relieved)
-
-        # What others are told.
-        self._document = status_document.StatusDocument(
-            roster=roster,
-            dialer=dialer,
-            node=node,
-            disk=disk,
-            wal=wal,
-            database_sizes=self.database_sizes,
-            drain=drain,
-            status_record=status_record,
-            cluster_view=view,
-            workers=workers,
-        )
-        self.charm_hooks = CharmHooks(
-            store=store,
-            disk=disk,
-            roster=roster,
-            records=records,
-            cluster_view=view,
-            status=self._document.build,
-            notify=request_hook or (lambda: None),
-            has_charm=request_hook is not None,
-        )
-        snapshots = SnapshotWriting(store.data_dir, node.pace_snapshots)
-        loops: tuple[Watch, ...] = *guards.watches(node.ask), watchdog.Watchdog(lambda: node.local)
-        parts: tuple[Watch, ...] = (peers, self._addresses, roles, records, duties, self.charm_hooks, wal, snapshots)
-        self._beside = (*parts, self.database_sizes, *loops)
+        self._conf_due = 0.0
+        self._retry_at = 0.0
 
     async def run(self) -> None:
         """Run the node until cancelled. Raises only errors that need an operator or a new process."""
-        advertisement = self._advertisement
-        node_paths = (self._store.state_dir / directory_lock.LOCK, self._store.data_dir)
-        with forks.withholding(lambda: forks.NodeResources(node_paths, advertisement.dialer.book.port)):
-            self._monitor.load()
-            advertisement.proxy.start()
+        parts = self.parts
+        node_paths = (parts.store.state_dir / directory_lock.LOCK, parts.store.data_dir)
+        with forks.withholding(lambda: forks.NodeResources(node_paths, parts.dialer.book.port)):
+            parts.monitor.load()
+            parts.proxy.start()
             try:
                 async with asyncio.TaskGroup() as group:
-                    for part in self._beside:
+                    for part in parts.background:
                         group.create_task(part.run())
                     await self._keep_deciding()
             finally:
-                self.databases.close()
-                self._confirmer.close()
-                advertisement.raft_dialer.stop()
-                await self._node.stop()
-                await advertisement.proxy.stop()
-
-    def _cluster_view(self) -> ClusterView:
-        advertisement = self._advertisement
-        role = self._roster.known.members.role
-        # The other members hear of a new leader within one heartbeat.
-        outdated = self._peers.asked_before(self._node.leader_since + advertisement.dialer.timing.heartbeat_seconds)
-        answers = {i: answer for i, answer in self._peers.answers().items() if not advertisement.is_foreign(answer)}
-        last = self._peers.last_answers()
-        absences = self._peers.absences()
-        facts = advertisement.proxy.facts
-        unsettled = self._peers.unsettled(self._node.leader_since)
-        return ClusterView(
-            advertisement.identity, self._node.probe, answers, role, facts, outdated, last, absences, unsettled
-        )
-
-    async def _poll(self) -> ClusterView:
-        cluster_view = await self._monitor.poll()
-        self._status_record.record_leader(cluster_view.leader)
-        return cluster_view
-
-    def _problems(self, restart: str | None = None) -> Problems:
-        problems = self._monitor.problems()
-        addresses = self._addresses.waits()
-        return dataclasses.replace(problems, registry=self._records.problem, restart=restart, addresses=addresses)
+                parts.databases.close()
+                parts.leader_check.close()
+                parts.raft_dialer.stop()
+                await parts.node.stop()
+                await parts.proxy.stop()
 
     async def _keep_deciding(self) -> None:
-        wake = self._wake
+        parts = self.parts
         while True:
-            wake.clear()
-            async with self.commands.acting:
-                if self.commands.failure is not None:
-                    raise self.commands.failure
-                if not self._departure.stopping:
+            parts.wake.clear()
+            async with parts.commands.acting:
+                if parts.commands.failure is not None:
+                    raise parts.commands.failure
+                if not parts.departure.stopping:
                     await self._step_guarded()
-            await ticks.next_tick(_TICK_SECONDS, wake)
+            await ticks.next_tick(_TICK_SECONDS, parts.wake)
 
     async def _step_guarded(self) -> None:
         """Do one step. After an error of the disk or the network, show the error in the status, and try again later."""
@@ -297,82 +116,106 @@ class Worker:
         except (errors.DbAccessorError, OSError, TimeoutError) as error:
             if not waiting:  # Only a failed step postpones the retry; a failed `poll` does not.
                 self._retry_at = self._loop.time() + _RETRY_SECONDS
-            record = self._status_record
+            record = self.parts.status_record
             sentence = f"{record.state}: {str(error) or type(error).__name__}"
             # Show the known problems too: one of them, such as a full disk, may be the cause.
             retry = ("retry", sentence, f"it is tried again every {_RETRY_SECONDS:g} s")
             record.show([*self._problems().waits(), retry])
 
     async def _step(self) -> None:
-        if not self._node.running and self._store.journal() is not None:
-            self._executor.complete_change()
+        """Look, decide and act, once."""
+        parts = self.parts
+        if not parts.node.running and parts.store.journal() is not None:
+            parts.executor.complete_change()
         self._read_conf()
-        await self._advertisement.listen()
+        await parts.listening.listen(parts.roster.conf)
         cluster_view = await self._poll()
-        if self._departure.leaving:
+        if parts.departure.leaving:
             return
-        if (mistaken := self._addresses.wrong_id() or self._addresses.second_process()) is not None:
-            if self._node.running:
-                log.error("%s; the node stops", mistaken.reason)
-                await self._executor.stop_node()
-            self._status_record.decided(mistaken, self._problems(), leader=False, running=False, announced=False)
+        if (wait := parts.addresses.wrong_id() or parts.addresses.second_process()) is not None:
+            await self._keep_node_stopped(wait)
             return
-        view = self._monitor.view(cluster_view, self._executor.damage)
-        kept_from_restart = None
-        if (why := self._monitor.restart_reason) and not self._advertisement.unreachable:
-            if problem := decide.restart_problem(view):
-                kept_from_restart = f"{why}; the node cannot restart: {problem}"
-            else:
-                reason = f"{why}; the node restarts from its log"
-                log.warning("%s", reason)
-                self._status_record.set_state("starting", reason)
-                await self._executor.stop_node()
-                self._wake.set()
+
+        view = parts.monitor.view(cluster_view, parts.executor.damage)
+        blocked_restart = None
+        if (why := parts.monitor.restart_reason) and not parts.listening.unreachable:
+            obstacle = decide.restart_problem(view)
+            if not obstacle:
+                await self._begin_restart(why)
                 return
+            blocked_restart = f"{why}; the node cannot restart: {obstacle}"
+
         action = decide.decide(view)
-        self._status_record.decided(
+        parts.status_record.decided(
             action,
-            self._problems(kept_from_restart),
+            self._problems(blocked_restart),
             leader=bool(cluster_view.leader),
-            running=self._node.running,
-            announced=self._records.announced,
+            running=parts.node.running,
+            announced=parts.records.announced,
         )
-        if isinstance(action, actions.Wait | actions.Serve):
-            return
-        if self._advertisement.unreachable and not isinstance(action, actions.PutAside | actions.Supersede):
-            return
-        log.info("%s: %s", type(action).__name__.lower(), action.reason)
-        with self.metrics.action(type(action).__name__):
-            await self._executor.execute(action)
-        self._monitor.publish()
-        self._wake.set()
+        await self._act(action)
 
     def _read_conf(self) -> None:
         """Read the configuration file if a read is due. If the file has changed, use the new configuration."""
         if (now := self._loop.time()) >= self._conf_due:
             self._conf_due = now + _CONF_SECONDS
-            if self._roster.read_conf():
-                self._peers.ask_now()
+            if self.parts.roster.read_conf():
+                self.parts.peers.ask_now()
             size_limits.max_value_mib = None if self.conf is None else self.conf.max_value_mib
             native.load().guards.apply_limits()
 
-    def _on_call(self, hello: Hello) -> None:
-        self._peers.record_call(hello)
+    async def _poll(self) -> ClusterView:
+        cluster_view = await self.parts.monitor.poll()
+        self.parts.status_record.record_leader(cluster_view.leader)
+        return cluster_view
 
-    async def _on_request(self, request: MembershipRequest) -> Outcome:
-        """Carry out a membership request on the worker's loop. The proxy calls this on its own loop."""
-        future = asyncio.run_coroutine_threadsafe(self._membership.handle(request), self._loop)
-        return await asyncio.wrap_future(future)
+    async def _keep_node_stopped(self, wait: actions.Wait) -> None:
+        """Run no node, because this process has the wrong id, or because another process is this member."""
+        if self.parts.node.running:
+            log.error("%s; the node stops", wait.reason)
+            await self.parts.executor.stop_node()
+        self.parts.status_record.decided(wait, self._problems(), leader=False, running=False, announced=False)
+
+    async def _begin_restart(self, why: str) -> None:
+        """Stop the node. The next step starts it again."""
+        reason = f"{why}; the node restarts from its log"
+        log.warning("%s", reason)
+        self.parts.status_record.set_state("starting", reason)
+        await self.parts.executor.stop_node()
+        self.parts.wake.set()
+
+    async def _act(self, action: actions.Action) -> None:
+        parts = self.parts
+        if isinstance(action, actions.Wait | actions.Serve):
+            return
+        # To an unreachable member, the others may only seem silent. So it may stop its node, but does nothing else.
+        if parts.listening.unreachable and not isinstance(action, actions.PutAside | actions.Supersede):
+            return
+        log.info("%s: %s", type(action).__name__.lower(), action.reason)
+        with parts.metrics.action(type(action).__name__):
+            await parts.executor.execute(action)
+        parts.monitor.publish()
+        parts.wake.set()
+
+    def _problems(self, blocked_restart: str | None = None) -> Problems:
+        return dataclasses.replace(
+            self.parts.monitor.problems(),
+            registry=self.parts.records.problem,
+            restart=blocked_restart,
+            addresses=self.parts.addresses.waits(),
+        )
+
+    # The loop ends here. The rest is for the program that embeds the worker.
 
     def nudge(self) -> None:
         """Read the configuration file now. Any thread may call this."""
         self._conf_due = 0.0
-        self._loop.call_soon_threadsafe(self._wake.set)
+        self._loop.call_soon_threadsafe(self.parts.wake.set)
 
     async def survey(self) -> ClusterView:
         """Ask all other controllers now, and return how the cluster looks."""
-        await self._peers.round()
-        return self._cluster_view()
+        await self.parts.peers.round()
+        return self.parts.cluster_view()
 
     def backup(
         self, wanted: Sequence[str], listed: Collection[str], version: str, dqlite_version: str
@@ -388,56 +231,51 @@ class Worker:
             controller_id=identity.controller_id,
             cluster_uuid=identity.cluster_uuid,
             epoch=identity.epoch,
-            port=self._advertisement.dialer.book.port,
+            port=self.parts.dialer.book.port,
         )
-        dialer = self._advertisement.dialer
-        data_dir = self._store.data_dir
-        return streaming.stream(self._connector, dialer, data_dir, wanted, listed, manifest)
+        parts = self.parts
+        return streaming.stream(parts.connector, parts.dialer, parts.store.data_dir, wanted, listed, manifest)
 
     @property
     def conf(self) -> ControllerConf | None:
-        return self._roster.conf
+        return self.parts.roster.conf
 
     @property
     def view(self) -> ClusterView:
-        return self._cluster_view()
-
-    @property
-    def advertisement(self) -> Advertisement:
-        return self._advertisement
+        return self.parts.cluster_view()
 
     @property
     def identity(self) -> Identity | None:
-        return self._advertisement.identity
+        return self.parts.advertisement.identity
 
     @property
     def id_in_cluster(self) -> str | None:
-        return self._addresses.id_in_cluster()
+        return self.parts.addresses.id_in_cluster()
 
     @property
     def members(self) -> tuple[Member, ...]:
-        return self._cluster_view().members
+        return self.parts.cluster_view().members
 
     @property
     def is_member(self) -> bool:
         """Return whether this node is a member of its cluster, as far as it knows."""
         current = self.identity
         member = current is not None and current.state == "member" and current.superseded is None
-        return member and not self._cluster_view().removed
+        return member and not self.parts.cluster_view().removed
 
     @property
     def state(self) -> str:
         """Return the state that the status document names: "serving" when the databases can be used."""
-        return self._status_record.state
+        return self.parts.status_record.state
 
     @property
     def stuck(self) -> bool:
         """Return whether a call into libdqlite hangs. If so, the program should exit without waiting for it."""
-        return self._node.stuck
+        return self.parts.node.stuck
 
     def running_node(self) -> tuple[Identity, Terms] | None:
         """Return the identity that the node has started with, and its terms. None while it does not run."""
-        node = self._node
+        node = self.parts.node
         return (node.identity, node.terms) if node.running and node.identity and node.terms else None
 
     def status(self) -> Status:
@@ -445,7 +283,7 @@ class Worker:
 
         Call it on the worker's loop.
         """
-        return self._document.build()
+        return self.parts.status_document.build()
 
     def report(self) -> dict[str, Any]:
         """Return the worker's part of an engine report. Call this on the worker's loop."""

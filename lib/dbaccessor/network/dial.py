@@ -153,6 +153,11 @@ class Dialer:
     def lookup_seconds(self) -> float:
         return _LOOKUP_SHARE * self.timing.ask_seconds
 
+    def others(self) -> dict[str, str]:
+        """Return the id and address of every controller that was ever known, except this one."""
+        own_id = self.caller.controller_id
+        return {i: address for i, address in self.book.addresses.items() if i != own_id}
+
     def encode(self, hello: Hello) -> bytes:
         """Return the frame for this Hello, which then also says where and in which process the caller runs."""
         if self.hides_epoch:

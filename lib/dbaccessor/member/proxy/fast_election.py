@@ -6,7 +6,7 @@ applies. docs/explanation/failover.md lists the conditions.
 
 Everything runs on the proxy's loop.
 
-To remove the feature, delete this module, its tests, and its uses in `advertisement` and `proxy`. Then delete what is
+To remove the feature, delete this module, its tests, and its uses in `transport` and `proxy`. Then delete what is
 unused: `log_end` and `leading` in `raft_terms` and `dqlite.raft.protocol`, and the handshake's field "bereft-at".
 """
 

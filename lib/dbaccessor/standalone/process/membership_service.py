@@ -85,6 +85,10 @@ class _Service:
 
     def __init__(self, worker: Worker, state_dir: Path, departed: Collection[str], save: Save) -> None:
         self._worker = worker
+        self._advertisement = worker.parts.advertisement
+        self._dialer = worker.parts.dialer
+        self._proxy = worker.parts.proxy
+        self._peer_news = worker.parts.peer_news
         self._state_dir = state_dir
         self._departed = frozenset(departed)
         self._save = save
@@ -127,10 +131,9 @@ class _Service:
         identity = self._worker.identity
         if conf is None or conf.changes is None:
             return False
-        advertisement = self._worker.advertisement
         # A removed member has no say, unless raft lists it: the cluster may have been recovered from its data.
         out = set(conf.departed) - {controller_of(member.name) for member in self._worker.view.members}
-        heard = [told for sender, told in advertisement.heard.copy().items() if sender not in out]
+        heard = [told for sender, told in self._peer_news.changes.copy().items() if sender not in out]
         if identity is not None:
             cluster_id = (identity.superseded or identity.epoch).cluster_id
         elif len(ids := {told.cluster_id for told in heard}) == 1:
@@ -169,7 +172,7 @@ class _Service:
             return f"{outcome.reason}\n{_AFTER_REBUILD}"
         if request.address or request.command == "add-member":
             request = await self._check_newcomer(request)
-            listening = self._worker.advertisement.proxy.listening
+            listening = self._proxy.listening
             if problem := listener.loopback_problem(self._conf, listening, [request.address]):
                 raise errors.Refused(f"{request.address} could not join, because {problem.cause}: {problem.remedy}")
         plan = await self._decide_in_turn(request)
@@ -188,7 +191,6 @@ class _Service:
 
     async def _check_newcomer(self, request: Request) -> Request:
         """Return the request with the address in its stored form, and with the id of the member that answers there."""
-        advertisement = self._worker.advertisement
         try:
             place = host_port.parse(request.address)
         except host_port.BadAddress as error:
@@ -196,17 +198,19 @@ class _Service:
         if place.is_wildcard:
             raise errors.Refused(f"{place} names no machine: give the address at which the others reach the new one")
         request = msgspec.structs.replace(request, address=str(place))
-        if advertisement.dialer.keyring is None and place.is_remote:
+        if self._dialer.keyring is None and place.is_remote:
             return request  # Send nothing unencrypted. `membership_plan` refuses this.
         try:
-            answer = await advertisement.dialer.ask(request.address)
+            answer = await self._dialer.ask(request.address)
         except Distrusted as error:
             raise errors.Refused(f"{error}: correct the address, or give that member this `secret`") from error
         except DialError:
             return request
         if request.new_id not in ("", answer.controller_id):
             raise errors.Refused(f"{place} answers as member {answer.controller_id}: correct the id or the address")
-        if answer.holds_data and not advertisement.cluster.includes(answer.cluster_uuid, answer.epoch, answer.name):
+        if answer.holds_data and not self._advertisement.cluster.includes(
+            answer.cluster_uuid, answer.epoch, answer.name
+        ):
             raise errors.Refused(
                 f"{place} has the data of another cluster: correct the address, or start that member with an empty"
                 " directory and this cluster's `members`"

@@ -173,7 +173,7 @@ def test_leader_cannot_win_another_term_between_its_commit_and_its_change(
             cluster.configure(range(3))
             cluster.start(1, 2)
             await asyncio.to_thread(cluster.wait, lambda: cluster.role_counts(1) == (3, 0, 0), "three voters")
-            membership = accessor._running._membership
+            membership = accessor._running.parts.membership
             gate, await_commit_in_term = membership.gate, membership.gate._await_commit_in_term
             own, other, _ = await until(gate.members, "the last promotion")
 

@@ -59,7 +59,7 @@ def changed(candidates):
         "a controller that has lost its address tells to revive the others",
         "dbaccessor.member.proxy.listener:check_address",
         "lambda ip, port: None",
-        "tests/unit/dbaccessor/member/proxy/test_advertisement.py"
+        "tests/unit/dbaccessor/member/proxy/test_listening.py"
         "::test_a_controller_whose_address_is_gone_knows_that_it_is_unreachable",
     ),
     Change(

@@ -7,7 +7,7 @@ CHANGES = (
         "a newer epoch of any cluster with the same name supersedes this one",
         "dbaccessor.member.policy.cluster_identity:ClusterIdentity.includes",
         "lambda self, name, *_: name == self.name",
-        "tests/unit/dbaccessor/member/proxy/test_advertisement.py"
+        "tests/unit/dbaccessor/member/proxy/test_peer_news.py"
         "::test_a_newer_epoch_of_another_cluster_with_the_same_name_is_ignored",
     ),
     Change(

@@ -10,7 +10,9 @@ from dbaccessor import conf, ownconf
 from dbaccessor.member.address_watch import AddressWatch
 from dbaccessor.member.known_members import KnownMembers
 from dbaccessor.member.peer_watch import PeerWatch
+from dbaccessor.member.proxy import transport
 from dbaccessor.member.proxy.advertisement import Advertisement
+from dbaccessor.member.proxy.peer_news import PeerNews
 from dbaccessor.member.roster import Roster
 from dbaccessor.network import dial
 from dbaccessor.network.handshake import Answer, Hello, Sighting
@@ -31,19 +33,28 @@ class Scene:
 
     def __init__(self, folder, says):
         self.says = says
-        self.advertisement = advertisement = Advertisement(None, lambda _: None, lambda: None, folder)
+        self.dialer, self.proxy, raft_dialer = transport.create(on_request=None, on_hello=None, on_answer=None)
+        advertisement = Advertisement(dialer=self.dialer, proxy=self.proxy, raft_dialer=raft_dialer, credentials=folder)
+        self.advertisement = advertisement
+        self.news = PeerNews(advertisement=advertisement, dialer=self.dialer, on_member=lambda _: None, wake=None)
         advertisement.become(Identity(controller_id="a", state="member", **OURS))
-        self.roster = Roster(folder / conf.FILE_NAME, KnownMembers(Store(folder)), advertisement)
-        self.peers = PeerWatch(advertisement.dialer, advertisement.targets, lambda: None)
+        self.roster = Roster(folder / conf.FILE_NAME, KnownMembers(Store(folder)), advertisement, self.dialer)
+        self.peers = PeerWatch(self.dialer, self.dialer.others, lambda: None)
         view = SimpleNamespace(members=())
         self.watch = AddressWatch(
-            roster=self.roster, advertisement=advertisement, peers=self.peers, cluster_view=lambda: view
+            roster=self.roster,
+            advertisement=advertisement,
+            dialer=self.dialer,
+            proxy=self.proxy,
+            peer_news=self.news,
+            peers=self.peers,
+            cluster_view=lambda: view,
         )
         self.roster.load()
         self.roster.read_conf()
 
     def call(self, member, process, address):
-        self.advertisement._hello(
+        self.news.record_hello(
             Hello(purpose="identity", controller_id=member, process=process, address=address, **OURS)
         )
 
@@ -63,12 +74,12 @@ def play(tmp_path, monkeypatch):
 
     async def inside(story):
         scene = Scene(tmp_path, says)
-        scene.advertisement.proxy.start()
+        scene.proxy.start()
         try:
             await scene.look()
             await story(scene)
         finally:
-            await scene.advertisement.proxy.stop()
+            await scene.proxy.stop()
 
     monkeypatch.setattr(dial.Conversation, "ask", ask)
     ownconf.write(tmp_path, "a", {"a": A, "b": B, "c": C}, cluster="u", tls="off")
@@ -86,7 +97,7 @@ def test_a_member_is_followed_and_its_earlier_process_is_barred(play, tmp_path):
         move_b(scene, answer("b", "b2"))
         await scene.look()
 
-        assert scene.advertisement.dialer.barred == ("b1",)
+        assert scene.dialer.barred == ("b1",)
         assert scene.roster.addresses["b"] == Scene(tmp_path, {}).roster.addresses["b"] == NEW
 
     play(story)
@@ -100,7 +111,7 @@ def test_an_address_of_another_member_or_cluster_is_not_followed(play, there):
         move_b(scene, there)
         await scene.look()
 
-        assert (scene.roster.addresses["b"], scene.advertisement.dialer.barred) == (B, ())
+        assert (scene.roster.addresses["b"], scene.dialer.barred) == (B, ())
 
     play(story)
 
@@ -121,10 +132,10 @@ def test_a_copy_that_calls_while_the_member_answers_is_barred(play):
     async def story(scene):
         scene.call("b", "copy", NEW)
         await scene.watch.round()
-        assert scene.advertisement.dialer.barred == (), "the last answer may be from before a restart"
+        assert scene.dialer.barred == (), "the last answer may be from before a restart"
 
         await scene.look()
-        assert scene.advertisement.dialer.barred == ("copy",)
+        assert scene.dialer.barred == ("copy",)
 
     play(story)
 
@@ -144,7 +155,7 @@ def test_a_member_that_restarts_while_a_process_is_being_barred_is_not_taken_for
         scene.advertisement.bar = bar_slowly
         await scene.watch.round()
 
-        assert scene.advertisement.dialer.barred == ("c1",)
+        assert scene.dialer.barred == ("c1",)
 
     play(story)
 
@@ -154,7 +165,7 @@ def test_a_process_without_the_epoch_does_not_displace_the_member(play):
         scene.says[B] = answer("b", "other", cluster_uuid="", epoch=None)
         await scene.look()
 
-        assert scene.advertisement.dialer.barred == ()
+        assert scene.dialer.barred == ()
 
     play(story)
 
@@ -170,7 +181,7 @@ def test_a_process_waits_while_its_member_runs_elsewhere_and_for_good_once_barre
 
         assert await wait_after(sightings=(Sighting("a", NEW, "another"),))
         assert await wait_after(sightings=(Sighting("a", A, "before the restart"),)) is None
-        assert await wait_after(barred=(scene.advertisement.dialer.process,))
+        assert await wait_after(barred=(scene.dialer.process,))
         assert await wait_after()
 
     play(story)
@@ -179,10 +190,10 @@ def test_a_process_waits_while_its_member_runs_elsewhere_and_for_good_once_barre
 def test_under_the_charm_nothing_is_followed_or_barred(play, tmp_path):
     async def story(scene):
         move_b(scene, answer("b", "b2"))
-        scene.says[C] = answer("c", "c2", barred=(scene.advertisement.dialer.process,))
+        scene.says[C] = answer("c", "c2", barred=(scene.dialer.process,))
         await scene.look()
 
-        assert (scene.roster.addresses["b"], scene.advertisement.dialer.barred) == (B, ())
+        assert (scene.roster.addresses["b"], scene.dialer.barred) == (B, ())
         assert scene.watch.second_process() is None
 
     path = tmp_path / conf.FILE_NAME

@@ -53,7 +53,7 @@ def commands(store: Store) -> Commands:
         executor=SimpleNamespace(stop_node=never, become_single_member=never, damage=""),
         departure=Departure(),
         wake=asyncio.Event(),
-        **{unused: Mock() for unused in ("advertisement", "peers", "connector", "databases", "status_record")},
+        **{unused: Mock() for unused in ("dialer", "raft_dialer", "peers", "connector", "databases", "status_record")},
     )
 
 
@@ -160,7 +160,7 @@ def test_stop_records_the_handover_of_a_voter_replaced_during_the_announcement(t
     made.monitor.cluster_view = lambda: view
     made.node = SimpleNamespace(local=None, running=True, stop=AsyncMock(), poll=AsyncMock())
     made.peers.announce = AsyncMock(side_effect=lambda _: setattr(view, "local_role", "stand-by"))
-    made.advertisement.dialer.timing.handover_seconds = 5
+    made.dialer.timing.handover_seconds = 5
     made.status_record = StatusRecord(tmp_path)
     Store(tmp_path).data_dir.mkdir(parents=True)
 

@@ -31,15 +31,15 @@ def play(state_dir: Path, poll: Callable[[Worker], Any], steps: Callable[[Worker
         async def fake_poll() -> Any:
             return poll(worker)
 
-        async def listen() -> None:
+        async def listen(_: object) -> None:
             return
 
         async def loop() -> None:
             await steps(worker)
             done.set()
 
-        worker._monitor.poll = fake_poll  # type: ignore[method-assign,assignment]
-        worker._advertisement.listen = listen  # type: ignore[method-assign]
+        worker.parts.monitor.poll = fake_poll  # type: ignore[method-assign,assignment]
+        worker.parts.listening.listen = listen  # type: ignore[method-assign]
         worker._keep_deciding = loop  # type: ignore[method-assign]
         task = asyncio.create_task(worker.run())
         async with asyncio.timeout(10):
@@ -67,7 +67,7 @@ def test_disk_error_is_shown_as_a_retry_wait_also_between_steps(tmp_path: Path):
     async def two_steps(worker: Worker) -> None:
         for _ in refusals:
             await worker._step_guarded()
-            (wait,) = worker._status_record.section().waits
+            (wait,) = worker.parts.status_record.section().waits
             seen.append((wait.for_, wait.reason, worker._retry_at))
 
     play(tmp_path, poll, two_steps)
@@ -91,9 +91,9 @@ def test_interrupted_disk_change_is_finished_before_a_node_starts(tmp_path: Path
         store.save_identity(me)
         store.save_journal(Journal(operation="reconfigure", dqlite_id=100, epoch=Epoch(2, "bb")))
         with monkeypatch.context() as refusing:
-            refusing.setattr(worker._store, "clear_journal", refuse)
+            refusing.setattr(worker.parts.store, "clear_journal", refuse)
             await worker._step_guarded()
-        (wait,) = worker._status_record.section().waits
+        (wait,) = worker.parts.status_record.section().waits
         said.append(wait.reason)
         worker._retry_at = 0.0
         await worker._step_guarded()
@@ -118,15 +118,15 @@ def test_bootstrap_whose_last_sync_fails_goes_on_to_start(tmp_path: Path, monkey
         done.append(type(action))
 
     async def steps(worker: Worker) -> None:
-        worker._peers.asked = lambda _: True  # type: ignore[method-assign]
+        worker.parts.peers.asked = lambda _: True  # type: ignore[method-assign]
         with monkeypatch.context() as refusing:
             refusing.setattr(Store, "save_identity", save_and_refuse)
             await worker._step_guarded()
-        assert "Input/output error" in worker._status_record.section().waits[0].reason
-        worker._retry_at, worker._executor.execute = 0.0, execute  # type: ignore[method-assign]
+        assert "Input/output error" in worker.parts.status_record.section().waits[0].reason
+        worker._retry_at, worker.parts.executor.execute = 0.0, execute  # type: ignore[method-assign]
         await worker._step_guarded()
 
-    play(tmp_path, lambda worker: worker._cluster_view(), steps)
+    play(tmp_path, lambda worker: worker.parts.cluster_view(), steps)
 
     assert done == [actions.Start]
 
@@ -155,8 +155,8 @@ class NodeThatRuns:
 
     def stop(self) -> None:
         """Record the worker's state during the stop, and whether it still retries dials to its peers."""
-        hurried = self._worker._advertisement.raft_dialer._closing.is_set()
-        self._stops.append(f"{self._worker._status_record.state}{', hurried' if hurried else ''}")
+        hurried = self._worker.parts.raft_dialer._closing.is_set()
+        self._stops.append(f"{self._worker.parts.status_record.state}{', hurried' if hurried else ''}")
 
 
 # A configuration, what is done by it once the node is stopped, and what keeps that from being its start.
@@ -173,10 +173,10 @@ def test_an_orderly_stop_does_not_wait_for_attempts_to_reach_others(tmp_path: Pa
     stops: list[str] = []
 
     async def steps(worker: Worker) -> None:
-        worker._node._node = NodeThatRuns(stops, worker)  # type: ignore[assignment]
+        worker.parts.node._node = NodeThatRuns(stops, worker)  # type: ignore[assignment]
         await worker.commands.stop()
 
-    play(tmp_path, lambda worker: worker._cluster_view(), steps)
+    play(tmp_path, lambda worker: worker.parts.cluster_view(), steps)
 
     assert stops == ["stopped, hurried"]
 
@@ -197,19 +197,19 @@ def test_faulty_node_is_stopped_only_if_it_would_start_again(
         done.append(type(action))
 
     async def steps(worker: Worker) -> None:
-        worker._executor.execute = execute  # type: ignore[method-assign]
-        worker._peers.asked = lambda _: True  # type: ignore[method-assign]
-        worker._node._node = NodeThatRuns(stops, worker)  # type: ignore[assignment]
-        worker._node.raft._is_present = True
-        worker._status_record.set_state("serving", "")
+        worker.parts.executor.execute = execute  # type: ignore[method-assign]
+        worker.parts.peers.asked = lambda _: True  # type: ignore[method-assign]
+        worker.parts.node._node = NodeThatRuns(stops, worker)  # type: ignore[assignment]
+        worker.parts.node.raft._is_present = True
+        worker.parts.status_record.set_state("serving", "")
         await worker._step()
         if not kept_by:
             await worker._step()
-        waits.extend(worker._status_record.section().waits)
+        waits.extend(worker.parts.status_record.section().waits)
         assert stops == ([] if kept_by else ["starting, hurried"])  # Before the worker's own end stops it.
-        assert not worker._advertisement.raft_dialer._closing.is_set()
+        assert not worker.parts.raft_dialer._closing.is_set()
 
-    play(tmp_path, lambda worker: worker._cluster_view(), steps)
+    play(tmp_path, lambda worker: worker.parts.cluster_view(), steps)
 
     assert done == does
     assert [kept_by in w.reason for w in waits if w.for_ == "restart"] == ([True] if kept_by else [])
@@ -228,9 +228,9 @@ def test_restart_node_stops_only_if_the_node_would_start_again(
     stops: list[str] = []
 
     async def steps(worker: Worker) -> None:
-        worker._peers.asked = lambda _: True  # type: ignore[method-assign]
-        worker._node._node = NodeThatRuns(stops, worker)  # type: ignore[assignment]
-        worker._advertisement.listen_problem = listen_problem
+        worker.parts.peers.asked = lambda _: True  # type: ignore[method-assign]
+        worker.parts.node._node = NodeThatRuns(stops, worker)  # type: ignore[assignment]
+        worker.parts.listening.problem = listen_problem
         worker._read_conf()
         if kept_by:
             with pytest.raises(errors.NotReady, match=f"would not be started again: .*{kept_by}"):
@@ -239,7 +239,7 @@ def test_restart_node_stops_only_if_the_node_would_start_again(
             await worker.commands.restart_node()
         assert len(stops) == (0 if kept_by else 1)  # Before the worker's own end stops it.
 
-    play(tmp_path, lambda worker: worker._cluster_view(), steps)
+    play(tmp_path, lambda worker: worker.parts.cluster_view(), steps)
 
 
 def test_refused_recovery_shows_its_reason_then_ends_the_process(tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
@@ -259,9 +259,9 @@ def test_refused_recovery_shows_its_reason_then_ends_the_process(tmp_path: Path,
         for _ in range(2):
             worker._retry_at = 0.0
             await worker._step_guarded()
-            (wait,) = worker._status_record.section().waits
+            (wait,) = worker.parts.status_record.section().waits
             said.append(wait.reason)
-        worker._retry_at = worker._executor._ends_at = 0.0
+        worker._retry_at = worker.parts.executor._ends_at = 0.0
         with pytest.raises(RuntimeError, match="no space left on device; a new process has to try again"):
             await worker._step_guarded()
 
@@ -277,11 +277,11 @@ def test_connection_problem_names_listen_failure_and_missing_certificate(tmp_pat
     said = []
 
     async def steps(worker: Worker) -> None:
-        said.append(worker._monitor.connection_problem())
-        worker._advertisement.listen_problem = IN_USE
-        said.append(worker._monitor.connection_problem())
-        worker._advertisement.use_configuration(ControllerConf(controller_id="0", generation=1), {})
-        said.append(worker._monitor.connection_problem())
+        said.append(worker.parts.monitor.connection_problem())
+        worker.parts.listening.problem = IN_USE
+        said.append(worker.parts.monitor.connection_problem())
+        worker.parts.advertisement.use_configuration(ControllerConf(controller_id="0", generation=1), {})
+        said.append(worker.parts.monitor.connection_problem())
 
     play(tmp_path, lambda _: None, steps)
 

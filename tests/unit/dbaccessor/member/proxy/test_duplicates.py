@@ -1,4 +1,4 @@
-"""A leader's `Advertisement` ends a connection full of duplicates, unless that very follower has acknowledged them."""
+"""A leader's transport ends a connection full of duplicates, unless that very follower has acknowledged them."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ import socket
 
 import pytest
 
-from dbaccessor.member.proxy.advertisement import Advertisement
+from dbaccessor.member.proxy import transport
 from samples import raft_messages
 
 ENTRIES = raft_messages.append_entries(3, 80_000, after=10)
@@ -27,8 +27,8 @@ def test_entries_behind_duplicates_arrive_only_after_an_acknowledgement(
     leader.meet(follower)
     leader.terms.progress.record_stored(follower.dqlite_id + (acknowledged_by == "other"), last_index)
 
-    def send(advertisement):
-        near = socket.socket(fileno=advertisement.raft_dialer.connect(follower.name))
+    def send(raft_dialer):
+        near = socket.socket(fileno=raft_dialer.connect(follower.name))
         far, _ = follower.node.accept()
         arrived = b""
         with near, far:
@@ -41,15 +41,16 @@ def test_entries_behind_duplicates_arrive_only_after_an_acknowledgement(
         return arrived
 
     async def play():
-        advertisement = Advertisement(None, print, print, tmp_path, terms=lambda: leader.terms)
-        dialer = advertisement.dialer
+        dialer, proxy, raft_dialer = transport.create(
+            on_request=None, on_hello=print, on_answer=print, terms=lambda: leader.terms
+        )
         dialer.caller, dialer.book = leader.dialer.caller, leader.dialer.book
         dialer.timing = dataclasses.replace(dialer.timing, lag_seconds=1e-9)
-        advertisement.proxy.start()
+        proxy.start()
         try:
-            return await asyncio.to_thread(send, advertisement)
+            return await asyncio.to_thread(send, raft_dialer)
         finally:
-            await advertisement.proxy.stop()
+            await proxy.stop()
 
     arrived = asyncio.run(play())
 

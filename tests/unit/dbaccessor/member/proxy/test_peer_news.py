@@ -1,17 +1,18 @@
-"""`Advertisement`: calls and answers of peers wake the worker's loop only if they bring a newer epoch."""
+"""`PeerNews`: calls and answers of peers wake the worker's loop only if they bring a newer epoch."""
 
 from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable
 from pathlib import Path
-from typing import Any
 
 import msgspec
 import pytest
 
 from dbaccessor.conf import ControllerConf
+from dbaccessor.member.proxy import transport
 from dbaccessor.member.proxy.advertisement import Advertisement
+from dbaccessor.member.proxy.peer_news import PeerNews
 from dbaccessor.network.handshake import Answer, Hello
 from dbaccessor.state.identity import Epoch, Identity
 
@@ -23,19 +24,20 @@ CONF = ControllerConf(
 
 
 class Heard:
-    """A presence of controller 0, and what reaches the worker: `hops` are the wake-ups of its loop."""
+    """The news of controller 0, and what reaches the worker: `hops` are the wake-ups of its loop."""
 
     def __init__(self, tmp_path: Path) -> None:
         self.members: list[str] = []
         self.woken = self.hops = 0
         self._loop = asyncio.get_running_loop()
-        self.advertisement = Advertisement(self._request, self.members.append, self._wake, tmp_path)
-        self.advertisement._loop = self  # type: ignore[assignment]
-        self.advertisement.become(ME)
-        self.advertisement.use_configuration(CONF, {})
-
-    async def _request(self, _: object) -> Any:
-        raise AssertionError
+        self.dialer, proxy, raft_dialer = transport.create(on_request=None, on_hello=None, on_answer=None)
+        advertisement = Advertisement(dialer=self.dialer, proxy=proxy, raft_dialer=raft_dialer, credentials=tmp_path)
+        advertisement.become(ME)
+        advertisement.use_configuration(CONF, {})
+        self.news = PeerNews(
+            advertisement=advertisement, dialer=self.dialer, on_member=self.members.append, wake=self._wake
+        )
+        self.news._loop = self  # type: ignore[assignment]
 
     def _wake(self) -> None:
         self.woken += 1
@@ -45,13 +47,11 @@ class Heard:
         self._loop.call_soon_threadsafe(call, *arguments)
 
 
-def play(tmp_path: Path, work: Callable[[Advertisement], None]) -> Heard:
+def play(tmp_path: Path, work: Callable[[PeerNews], None]) -> Heard:
     async def inside() -> Heard:
         made = Heard(tmp_path)
-        made.advertisement.proxy.start()
-        await asyncio.to_thread(work, made.advertisement)
+        await asyncio.to_thread(work, made.news)
         await asyncio.sleep(0)
-        await made.advertisement.proxy.stop()
         return made
 
     return asyncio.run(inside())
@@ -66,17 +66,17 @@ def answer(epoch: Epoch, *, superseded: Epoch | None = None, cluster_uuid: str =
 
 
 def test_hello_of_a_member_is_recorded_without_waking_the_worker(tmp_path: Path):
-    made = play(tmp_path, lambda advertisement: advertisement._hello(hello(EPOCH)))
+    made = play(tmp_path, lambda news: news.record_hello(hello(EPOCH)))
 
     assert made.members == [hello(EPOCH)]
-    assert "1" in made.advertisement.dialer._seen
+    assert "1" in made.dialer._seen
     assert (made.hops, made.woken) == (0, 0)
 
 
 def test_answer_without_a_newer_epoch_does_not_wake_the_worker(tmp_path: Path):
-    def work(advertisement: Advertisement) -> None:
+    def work(news: PeerNews) -> None:
         for said in (answer(EPOCH), answer(OLDER), answer(OLDER, superseded=EPOCH), answer(NEWER, cluster_uuid="v")):
-            advertisement._on_answer(said)
+            news.record_answer(said)
 
     assert play(tmp_path, work).hops == 0
 
@@ -84,57 +84,38 @@ def test_answer_without_a_newer_epoch_does_not_wake_the_worker(tmp_path: Path):
 @pytest.mark.parametrize(
     "work",
     [
-        lambda advertisement: advertisement._on_answer(answer(NEWER)),
-        lambda advertisement: advertisement._on_answer(answer(EPOCH, superseded=NEWER)),
-        lambda advertisement: advertisement._hello(hello(NEWER)),
-        lambda advertisement: advertisement._hello(hello(NEWER, controller_id="9")),
+        lambda news: news.record_answer(answer(NEWER)),
+        lambda news: news.record_answer(answer(EPOCH, superseded=NEWER)),
+        lambda news: news.record_hello(hello(NEWER)),
+        lambda news: news.record_hello(hello(NEWER, controller_id="9")),
     ],
 )
-def test_a_newer_epoch_wakes_the_worker_at_once(tmp_path: Path, work: Callable[[Advertisement], None]):
+def test_a_newer_epoch_wakes_the_worker_at_once(tmp_path: Path, work: Callable[[PeerNews], None]):
     made = play(tmp_path, work)
 
-    assert made.advertisement.heard_epoch == NEWER
+    assert made.news.newer_epoch == NEWER
     assert made.woken == 1
     assert made.members == [], "a caller of another epoch is no member of this epoch"
 
 
 def test_hello_from_another_cluster_is_ignored(tmp_path: Path):
-    made = play(tmp_path, lambda advertisement: advertisement._hello(hello(NEWER, cluster_uuid="v")))
+    made = play(tmp_path, lambda news: news.record_hello(hello(NEWER, cluster_uuid="v")))
 
     assert (made.members, made.hops) == ([], 0)
-    assert "1" not in made.advertisement.dialer._seen
+    assert "1" not in made.dialer._seen
 
 
 def test_a_caller_that_an_earlier_version_restored_is_known_by_the_members_that_it_dropped(tmp_path: Path):
     call = msgspec.structs.replace(hello(Epoch(7, "z"), controller_id="9"), dropped=(ME.name,))
 
-    assert play(tmp_path, lambda advertisement: advertisement._hello(call)).advertisement.heard_epoch == call.epoch
+    assert play(tmp_path, lambda news: news.record_hello(call)).news.newer_epoch == call.epoch
 
 
 def test_a_newer_epoch_of_another_cluster_with_the_same_name_is_ignored(tmp_path: Path):
-    def work(advertisement: Advertisement) -> None:
+    def work(news: PeerNews) -> None:
         for foreign in (Epoch(7, "x-y"), Epoch(7, "z")):
-            advertisement._hello(hello(foreign))
-            advertisement._on_answer(answer(foreign))
-            advertisement._on_answer(answer(Epoch(1, "x"), superseded=foreign))
+            news.record_hello(hello(foreign))
+            news.record_answer(answer(foreign))
+            news.record_answer(answer(Epoch(1, "x"), superseded=foreign))
 
-    assert play(tmp_path, work).advertisement.heard_epoch is None
-
-
-@pytest.mark.parametrize(("address", "lost"), [("127.0.0.1", False), ("192.0.2.1", True)])
-def test_a_controller_whose_address_is_gone_knows_that_it_is_unreachable(tmp_path: Path, address: str, lost: bool):
-    """It could still call its peers, and would blame them for their silence."""
-
-    async def inside() -> Advertisement:
-        advertisement = Heard(tmp_path).advertisement
-        advertisement.use_configuration(msgspec.structs.replace(CONF, db_bind_addresses={"0": address}), {})
-        advertisement.proxy.start()
-        advertisement.proxy.listening = (address, CONF.dqlite_port)
-        await advertisement.listen()
-        await advertisement.proxy.stop()
-        return advertisement
-
-    advertisement = asyncio.run(inside())
-
-    assert advertisement.unreachable is lost
-    assert str(advertisement.listen_problem) == (f"the address {address} is not on this machine" if lost else "None")
+    assert play(tmp_path, work).news.newer_epoch is None

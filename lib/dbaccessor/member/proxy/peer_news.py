@@ -1,0 +1,125 @@
+"""Keeps what other controllers tell in their Hellos and Answers: newer epochs, changed members, and their processes."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections.abc import Callable
+from typing import NamedTuple
+
+from dbaccessor.conf import Changes
+from dbaccessor.member.proxy.advertisement import Advertisement
+from dbaccessor.network import handshake
+from dbaccessor.network.dial import Dialer
+from dbaccessor.network.handshake import Answer, Hello
+from dbaccessor.state.identity import Epoch, node_name
+
+# A member calls twice a second. A process that has not called for this many `ask_seconds` is forgotten.
+_CALL_ASKS = 6
+
+
+class Call(NamedTuple):
+    """The calls of one process of another member. `address` is the one that it names. Times are monotonic."""
+
+    controller_id: str
+    address: str
+    has_node: bool
+    first_at: float
+    last_at: float
+
+
+class PeerNews:
+    """Gets every Hello from the proxy, and every Answer from the dialer. Read it on the worker's loop.
+
+    The proxy's loop calls `on_member` with the Hello of each known controller that connects and is in this node's
+    epoch. `wake` is called when the worker has to decide again.
+    """
+
+    def __init__(
+        self,
+        *,
+        advertisement: Advertisement,
+        dialer: Dialer,
+        on_member: Callable[[Hello], None],
+        wake: Callable[[], None],
+    ) -> None:
+        # The newest epoch of this cluster that any controller has reported, if it is newer than this node's own.
+        self.newer_epoch: Epoch | None = None
+        # The ids of controllers in this node's epoch that have connected, although controller.conf never named them.
+        self.strangers: frozenset[str] = frozenset()
+        # What each controller has last told about the changes by commands (`dbaccessor.standalone.process`).
+        self.changes: dict[str, Changes] = {}
+        self._calls: dict[str, Call] = {}
+        self._advertisement = advertisement
+        self._dialer = dialer
+        self._on_member = on_member
+        self._wake = wake
+        self._loop = asyncio.get_running_loop()
+
+    def recent_calls(self) -> dict[str, Call]:
+        """Return the processes of listed members that have called lately, by their tokens."""
+        since = time.monotonic() - _CALL_ASKS * self._dialer.timing.ask_seconds
+        self._calls = {process: call for process, call in self._calls.copy().items() if call.last_at > since}
+        return self._calls.copy()
+
+    def forget_epoch(self) -> None:
+        """Call this when the node has a new identity, to which `newer_epoch` may not apply."""
+        self.newer_epoch = None
+
+    def record_answer(self, answer: Answer) -> None:
+        """Take note of the epoch in another controller's answer. Any thread may call this."""
+        if not self._advertisement.is_foreign(answer):
+            if answer.cluster_uuid == self._advertisement.cluster.name:
+                self._record_changes(answer.controller_id, answer.changes)
+            self._on_epoch(answer.cluster_uuid, answer.superseded or answer.epoch)
+
+    def record_hello(self, hello: Hello) -> None:
+        """Take note of a caller's Hello, on the proxy's loop. Wakes the worker only if it names a newer epoch."""
+        identity = self._advertisement.identity
+        caller = node_name(hello.controller_id, hello.dqlite_id)
+        is_ours = self._advertisement.cluster.includes(hello.cluster_uuid, hello.epoch, caller, hello.dropped)
+        if hello.address and hello.process and (is_ours or not hello.cluster_uuid):
+            self._record_call(hello)
+        if identity is None or not is_ours:
+            return
+        self._record_changes(hello.controller_id, hello.changes)
+        if hello.controller_id in self._dialer.others():
+            self._dialer.saw(hello.controller_id)
+            # A removed member keeps calling, but need not listen. The last member would wait forever for its answer.
+            own = hello.changes.members.get(hello.controller_id) if hello.changes is not None else None
+            is_removed = own is not None and own.removed
+            if hello.epoch == identity.epoch and hello.process not in self._dialer.barred and not is_removed:
+                self._on_member(hello)
+        elif hello.epoch == identity.epoch and hello.controller_id not in ("", identity.controller_id):
+            self.strangers |= {hello.controller_id}
+        self._on_epoch(hello.cluster_uuid, hello.epoch)
+
+    def _record_call(self, hello: Hello) -> None:
+        if hello.controller_id in self._dialer.others() and hello.process not in self._dialer.barred:
+            now = time.monotonic()
+            before = self._calls.get(hello.process)
+            first_at = before.first_at if before is not None else now
+            self._calls[hello.process] = Call(hello.controller_id, hello.address, hello.dqlite_id != 0, first_at, now)
+
+    def _record_changes(self, controller_id: str, changes: Changes | None) -> None:
+        if controller_id and changes is not None and changes.members:  # A client has no id.
+            self.changes[controller_id] = changes
+
+    def _on_epoch(self, cluster_uuid: str, epoch: Epoch | None) -> None:
+        """Take note of an epoch of this cluster if it is newer than the node's own. Any thread may call this."""
+        identity = self._advertisement.identity
+        if (
+            identity is not None
+            and cluster_uuid == identity.cluster_uuid
+            and handshake.newer_epoch(identity.epoch, epoch)
+        ):
+            self._loop.call_soon_threadsafe(self._record_epoch, cluster_uuid, epoch)
+
+    def _record_epoch(self, cluster_uuid: str, epoch: Epoch | None) -> None:
+        """Record a newer epoch, and wake the worker. Its next step decides whether this node has to stop."""
+        own = self._advertisement.identity  # The identity may have changed since `_on_epoch` compared the epochs.
+        if own is None or own.cluster_uuid != cluster_uuid:
+            return
+        if handshake.newer_epoch(self.newer_epoch or own.epoch, epoch):
+            self.newer_epoch = epoch
+            self._wake()

@@ -1,0 +1,103 @@
+"""Creates the three objects that carry a member's traffic, and connects them with each other and the node's terms."""
+
+from __future__ import annotations
+
+import functools
+import secrets
+from collections.abc import Awaitable, Callable
+from dataclasses import dataclass
+from pathlib import Path
+from typing import NamedTuple
+
+from dbaccessor import timing
+from dbaccessor.dqlite import native
+from dbaccessor.dqlite.raft import guards
+from dbaccessor.dqlite.raft.protocol import Message, UnknownMessage
+from dbaccessor.member.proxy import fast_election
+from dbaccessor.member.proxy.proxy import Proxy
+from dbaccessor.member.proxy.raft_dial import RaftDialer
+from dbaccessor.network.dial import AddressBook, Caller, Dialer
+from dbaccessor.network.handshake import Answer, Hello, MembershipRequest, Outcome
+from dbaccessor.network.raft_terms import Terms
+
+
+class Transport(NamedTuple):
+    """`dialer` opens the member's own connections, and `raft_dialer` those of its node. `proxy` accepts all."""
+
+    dialer: Dialer
+    proxy: Proxy
+    raft_dialer: RaftDialer
+
+
+def create(
+    *,
+    on_request: Callable[[MembershipRequest], Awaitable[Outcome]],
+    on_hello: Callable[[Hello], None],
+    on_answer: Callable[[Answer], None],
+    on_refused: Callable[[str], None] = lambda _: None,
+    terms: Callable[[], Terms | None] = lambda: None,
+    data_dir: Path = Path(),
+    raft_guards: guards.Guards = guards.NONE,
+) -> Transport:
+    """Return a transport whose proxy has not started yet. `Proxy` and `Dialer` describe the arguments."""
+    dialer = Dialer(Caller(), AddressBook(), timing.for_latency(), on_answer, process=secrets.token_hex(8))
+    election = fast_election.of_proven_library(dialer, native.load())
+    proxy = Proxy(
+        on_request,
+        on_hello,
+        terms=terms,
+        data_dir=data_dir,
+        on_refused=on_refused,
+        fast_election=election,
+        raft_guards=raft_guards,
+    )
+    proxy.admitted.dialer = dialer
+    traffic = _RaftTraffic(terms)
+    raft_dialer = RaftDialer(
+        dialer,
+        proxy.thread,
+        watch=traffic.new_recorder,
+        stored=traffic.stored_by,
+        on_unparsed=traffic.record_unparsed,
+        raft_guards=raft_guards,
+    )
+    proxy.thread.background.append(lambda: raft_guards.watch(traffic.asked, lambda: dialer.timing))
+    if election is not None:
+        proxy.thread.background.append(lambda: election.watch(terms))
+    return Transport(dialer, proxy, raft_dialer)
+
+
+@dataclass(frozen=True)
+class _RaftTraffic:
+    """Records the node's outgoing raft messages in its `Terms`. `terms` returns None while the node is stopped."""
+
+    terms: Callable[[], Terms | None]
+
+    def new_recorder(self) -> Callable[[Message], None]:
+        """Return the function that gets each message of a new connection before it is forwarded.
+
+        It keeps the terms of the node's present run, because a late message must not count for the next run.
+        """
+        return functools.partial(_record_sent, self.terms())
+
+    def stored_by(self, follower: int) -> int:
+        """Return the last index that the follower with this Dqlite id has acknowledged, or 0."""
+        terms = self.terms()
+        acknowledged = None if terms is None else terms.progress.stored.get(follower)
+        return 0 if acknowledged is None else acknowledged.last_index
+
+    def record_unparsed(self, error: UnknownMessage) -> None:
+        if (terms := self.terms()) is not None:
+            terms.record_unparsed(error)
+
+    def asked(self) -> tuple[int, int] | None:
+        """Return the node's Dqlite id and the newest term in which it was asked for its vote, or None."""
+        terms = self.terms()
+        return (terms.dqlite_id, terms.asked_in) if terms is not None and terms.asked_in else None
+
+
+def _record_sent(terms: Terms | None, message: Message) -> None:
+    if terms is not None:
+        terms.progress.record_sent(message)
+        terms.following.record_sent(message)
+        terms.indexes.record_sent(message)
