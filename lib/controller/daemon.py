@@ -72,9 +72,9 @@ log = logging.getLogger("controllerd")
 
 STATE_DIR = Path("/var/lib/ha-controller")
 
-# When controllerd ends, the engine stops each worker before the worker's inputs. If a worker other than the node does
-# not stop within this time, the engine stops its inputs anyway. Keep this well below the 40 seconds after which the
-# service manager kills the process.
+# When controllerd ends, the dependency engine stops each worker before the worker's inputs. If a worker other than the
+# node does not stop within this time, the dependency engine stops its inputs anyway. Keep this well below the 40
+# seconds after which the service manager kills the process.
 _ABANDON_SECONDS = 12.0
 _LEFT_SECONDS = 1.0
 # Before this controller leaves the cluster, its workers get this much time to give up their leases.
@@ -86,7 +86,7 @@ _T = TypeVar("_T")
 
 
 class Daemon:
-    """The engine, sockets and signal handlers for one state directory. Create it inside the event loop that runs it."""
+    """The dependency engine, sockets and signal handlers for one state directory. Create it inside its event loop."""
 
     def __init__(
         self, state_dir: Path, start_permit: Path | None, library: native.Library, folder: Folder, launcher: Launcher
@@ -149,7 +149,7 @@ class Daemon:
         )
 
     async def run(self) -> bool:
-        """Run the engine until SIGTERM or SIGINT, or until a restart is due. Return True in the last case.
+        """Run the dependency engine until SIGTERM or SIGINT, or until a restart is due. Return True in the last case.
 
         Raises Fatal. Workers that did not stop in time may still run.
         """
@@ -187,7 +187,7 @@ class Daemon:
         self._engine.end()
 
     def report(self) -> dict[str, Any]:
-        """Return the engine's report and the state of each plugin (docs/reference/control-socket.md)."""
+        """Return the dependency engine's report and the state of each plugin (docs/reference/control-socket.md)."""
         return {**self._engine.report(), "plugins": self._plugins.report()}
 
     async def _leave(self) -> Outcome:

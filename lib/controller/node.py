@@ -31,7 +31,7 @@ _SERVING_SECONDS = 0.1
 
 
 class Fatal(Exception):
-    """An error that requires a restart of the process. The engine stops all workers, and controllerd ends."""
+    """An error that requires a new process. The dependency engine stops all workers, and controllerd ends."""
 
 
 class Node:

@@ -175,7 +175,7 @@ def test_each_workaround_names_its_versions_its_test_and_its_end():
         assert (ROOT / test.split()[1]).is_file(), name
 
 
-# What runs on machines that are no controllers: agents and clients. They have neither libdqlite nor an engine.
+# Agents and clients run on machines that are no controllers. They have neither libdqlite nor a dependency engine.
 AFAR = [
     "controller.agentd",
     "controller.hactl.output",
@@ -187,7 +187,7 @@ AFAR = [
 
 
 @pytest.mark.parametrize("package", AFAR)
-def test_agents_and_clients_load_neither_dqlite_nor_the_engine(package: str):
+def test_agents_and_clients_load_neither_dqlite_nor_the_dependency_engine(package: str):
     barred = (
         "dbaccessor.dqlite",
         "dbaccessor.client.aio.database",

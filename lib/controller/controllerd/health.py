@@ -29,7 +29,7 @@ _STARTING_POLL_SECONDS = 0.1
 
 
 class Health:
-    """A worker that polls the engines.
+    """A worker that polls the dependency engines.
 
     `ready` turns true when all workers have opened their databases, and stays true. A refresh waits for that, so it
     stops at code that cannot use a database.
@@ -72,7 +72,7 @@ class Health:
         return found if isinstance(found, Manager) else None
 
     def bounce(self, package: str, only_missing: bool) -> None:
-        """Call `Engine.bounce` for the workers of this package, in all engines."""
+        """Call `Engine.bounce` for the workers of this package, in all dependency engines."""
         names = self._manifolds((package,))
         for engine in (self._engine(), *(engine for _, engine in self._models())):
             engine.bounce(names, only_missing=only_missing)

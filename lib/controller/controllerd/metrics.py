@@ -1,6 +1,7 @@
 """The metrics of controllerd's workers, for Prometheus. docs/reference/metrics.md lists the names.
 
-When Prometheus asks, the metrics are read from the engine's report. A worker that does not run here has no metrics.
+When Prometheus asks, the metrics are read from the dependency engine's report. A worker that does not run here has no
+metrics.
 """
 
 from __future__ import annotations
@@ -31,7 +32,7 @@ def of_jobs(jobs: Sequence[JobStatus]) -> Iterator[Metric]:
 
 
 def collect(report: Report, starts: Values) -> Iterator[Metric]:
-    """Yield all metrics. `starts` counts the starts by engine and worker; the engines of all models count as one."""
+    """Yield all metrics. `starts` counts the starts by dependency engine and worker, with all models as one."""
     workers = report["manifolds"]
     yield counter("engine_worker_starts", "Times that a worker was started.", starts, "engine", "worker")
     running = {name: float(worker["state"] == "started") for name, worker in workers.items()}

@@ -1,9 +1,9 @@
 """The dependency engine: runs every worker whose inputs are available, and restarts a worker when an input changes.
 
-The engine has one rule: when a worker starts or ends, the engine *bounces* every worker that has this worker as an
-input. A bounce stops a worker that runs, and starts a worker that does not run. A worker is started even if its
-inputs are missing. It then raises Missing when it asks for such an input, and stays stopped until the next
-bounce. So the engine needs neither an order of starts nor a record of which inputs are available.
+It has one rule: when a worker starts or ends, it *bounces* every worker that has this worker as an input. A bounce
+stops a worker that runs, and starts a worker that does not run. A worker is started even if its inputs are missing. It
+then raises Missing when it asks for such an input, and stays stopped until the next bounce. So the dependency engine
+needs neither an order of starts nor a record of which inputs are available.
 
 docs/explanation/engine.md has a table of what follows when a worker ends.
 """
@@ -103,10 +103,10 @@ class Engine:
         abandon_seconds: Callable[[str], float] = lambda _: math.inf,
         rng: random.Random | None = None,
     ) -> None:
-        """Set up the engine. `run` starts the workers.
+        """Set up the dependency engine. `run` starts the workers.
 
-        `on_start` is called with the name of each worker that starts. When the engine ends, it stops each worker before
-        the worker's inputs. It waits at most `abandon_seconds(name)` for each worker.
+        `on_start` is called with the name of each worker that starts. When the dependency engine ends, it stops each
+        worker before the worker's inputs. It waits at most `abandon_seconds(name)` for each worker.
         """
         check(manifolds)
         self._nodes = {name: _Node(manifold) for name, manifold in manifolds.items()}
@@ -198,9 +198,10 @@ class Engine:
             error = await self._start_and_run(name, node)
         except asyncio.CancelledError:
             if self._running and not node.stopping:
-                # The engine did not cancel this task: other code has cancelled something that the worker waited for.
-                # Treat this as a failure, so that the restart is delayed. Otherwise it could repeat in a tight loop.
-                error = self._filtered(node, EngineError("cancelled by other code than the engine"))
+                # The dependency engine did not cancel this task: other code has cancelled something that the worker
+                # waited for. Treat this as a failure, so that the restart is delayed. Otherwise it could repeat in a
+                # tight loop.
+                error = self._filtered(node, EngineError("cancelled by other code than the dependency engine"))
         told_to_stop = node.stopping or not self._running
         was_running = node.worker is not None
         node.worker = None
@@ -306,7 +307,7 @@ class Engine:
             needed = {i for name in tasks for i in self._nodes[name].manifold.inputs}
             leaves = {name: task for name, task in tasks.items() if name not in needed}
             for name in leaves:
-                self._request_stop(self._nodes[name], "the engine ends")
+                self._request_stop(self._nodes[name], "the dependency engine ends")
             try:
                 await self._wait_for(leaves)
             except asyncio.CancelledError as error:
@@ -376,7 +377,7 @@ class Engine:
             told["why"] = node.why
         report = getattr(node.worker, "report", None)
         if callable(report):
-            with contextlib.suppress(Exception):  # A worker's faulty `report` must not break the engine's report.
+            with contextlib.suppress(Exception):  # A worker's faulty `report` must not break the whole report.
                 # Encode each report alone. Then, if one cannot be encoded, the others are still in the document.
                 told["report"] = json.loads(msgspec.json.encode(report(), enc_hook=repr))
         return told

@@ -1,8 +1,8 @@
 """Flags, and a decorator that makes a manifold run only while all of its flags say yes. Plain data.
 
 A flag is a worker whose output answers one question. A flag never changes its answer: it ends when the answer is out
-of date. The engine then stops every worker that depends on the flag, and starts a new flag. So a worker that depends on
-flags runs only while their answers are yes, and does not have to watch them.
+of date. The dependency engine then stops every worker that depends on the flag, and starts a new flag. So a worker that
+depends on flags runs only while their answers are yes, and does not have to watch them.
 """
 
 from __future__ import annotations

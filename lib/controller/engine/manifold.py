@@ -1,7 +1,7 @@
-"""What the engine knows about a worker: how to start it, which inputs it needs, and what its end means. Plain data.
+"""What the dependency engine knows about a worker: how to start it, which inputs it needs, and what its end means.
 
 The words and semantics are those of Juju's dependency engine (juju/worker, package dependency), on asyncio. A worker is
-one object with `async run()`, and cancellation stops it. The error that ends a worker says what the engine does next.
+one object with `async run()`, and cancellation stops it. The error that ends a worker says what happens next.
 """
 
 from __future__ import annotations
@@ -36,7 +36,7 @@ class Bounce(Exception):
 
 
 class Uninstall(Exception):
-    """Raised by start or run: this engine does not need the manifold any more."""
+    """Raised by start or run: this dependency engine does not need the manifold any more."""
 
 
 class Getter(Protocol):
@@ -47,20 +47,21 @@ class Getter(Protocol):
         ...
 
 
-# Translates a worker's error before the engine handles it. If it returns None, the worker counts as finished normally.
+# Translates a worker's error before the dependency engine handles it. If it returns None, the worker counts as finished
+# normally.
 Filter = Callable[[Exception], Exception | None]
 
 
 @dataclass(frozen=True)
 class Manifold:
-    """Tells the engine how to start one worker, and which other workers it needs as inputs.
+    """Tells the dependency engine how to start one worker, and which other workers it needs as inputs.
 
-    `start` creates the worker and must not wait: slow work belongs in `run`. The engine calls `start` even if inputs
-    are missing, and the Getter then raises Missing. `output` returns what other workers get from this worker. Every
-    error of `start` and `run` goes through `filter` before the engine handles it.
+    `start` creates the worker and must not wait: slow work belongs in `run`. The dependency engine calls `start` even
+    if inputs are missing, and the Getter then raises Missing. `output` returns what other workers get from this worker.
+    Every error of `start` and `run` goes through `filter` before the dependency engine handles it.
 
-    `constant` means that the manifold has no inputs, and that its output never changes. Then the engine does not call
-    `run`, so thousands of such manifolds cost little.
+    `constant` means that the manifold has no inputs, and that its output never changes. Then the dependency engine does
+    not call `run`, so thousands of such manifolds cost little.
     """
 
     start: Callable[[Getter], Worker]

@@ -29,8 +29,8 @@ def offer(make: Callable[[Getter], object], inputs: tuple[str, ...] = ()) -> Man
 
 
 def lend(value: object) -> Manifold:
-    """Return a manifold that offers a value from outside of this engine, such as the controller's own lease manager."""
-    # `Offer(None)` keeps the value out of this engine's report. The engine that owns the value reports it already.
+    """Return a manifold that offers a value from outside this dependency engine, such as the lease manager."""
+    # `Offer(None)` keeps the value out of this dependency engine's report. Its owner reports it already.
     return Manifold(lambda _: Offer(None), output=lambda _: value, constant=True)
 
 

@@ -55,7 +55,7 @@ class FencedDatabase:
 
     - Lost if the lease has ended. The worker must do nothing more.
     - Fenced if a later holder has written its own token, or the database was emptied. Nothing was done.
-    - Missing after `close`. The engine then stops the worker without an error.
+    - Missing after `close`. The dependency engine then stops the worker without an error.
     """
 
     def __init__(self, database: Database, holding: Holding) -> None:

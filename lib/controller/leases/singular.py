@@ -28,8 +28,8 @@ _REFUSED_PAUSE_SECONDS = 1.0
 class Singular:
     """A flag: a worker that says whether this controller holds one lease. If it does, `responsibility` is set.
 
-    A flag never changes its answer. It ends when the answer is no longer true. The engine then stops all workers that
-    depend on the flag, and creates a new flag.
+    A flag never changes its answer. It ends when the answer is no longer true. The dependency engine then stops all
+    workers that depend on the flag, and creates a new flag.
     """
 
     def __init__(self, manager: Manager, key: Key, duration_seconds: float) -> None:
@@ -63,9 +63,9 @@ class Singular:
             except Denied as error:
                 self._problem = str(error)
             except errors.DbAccessorError as error:
-                # Keep waiting. If this worker ended here, the engine would start it again only after a growing delay.
-                # Log it once: without a leader, thousands of claims fail each second. A full queue is no news at all:
-                # it is normal when thousands of leases become free at once.
+                # Keep waiting. If this worker ended here, the dependency engine would start it again only after a
+                # growing delay. Log it once: without a leader, thousands of claims fail each second. A full queue is no
+                # news at all: it is normal when thousands of leases become free at once.
                 if str(error) != self._problem and not isinstance(error, errors.Overloaded):
                     log.info("lease %s cannot be claimed yet: %s", self._key, error)
                 self._problem = str(error)
@@ -80,8 +80,8 @@ class Singular:
 def singular(manager_name: str, key: Key, duration_seconds: float) -> Manifold:
     """Return the manifold of a flag that says yes while this controller holds the lease.
 
-    `manager_name` is the manifold of the lease manager. If the engine that runs this flag ends for good, call
-    `Manager.revoke` for the key afterwards, because the flag may have claimed the lease at the last moment.
+    `manager_name` is the manifold of the lease manager. If the dependency engine that runs this flag ends for good,
+    call `Manager.revoke` for the key afterwards, because the flag may have claimed the lease at the last moment.
     """
     return Manifold(lambda get: Singular(get(manager_name, Manager), key, duration_seconds), inputs=(manager_name,))
 

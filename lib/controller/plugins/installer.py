@@ -247,7 +247,7 @@ class Installer(Poller):
 
     async def _restart_now(self) -> None:
         self._restart()
-        await asyncio.Event().wait()  # The engine cancels this worker.
+        await asyncio.Event().wait()  # The dependency engine cancels this worker.
 
     async def _reject(self, release: Release, controller_id: str, reason: str) -> None:
         now = time.time()

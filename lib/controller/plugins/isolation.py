@@ -87,7 +87,8 @@ class Isolation:
         )
         if not manifold.constant:
             return housed
-        value = _Housed(self, self.call(manifold.start, _no_inputs))  # The engine expects no error from a constant.
+        # The dependency engine expects no error from a constant.
+        value = _Housed(self, self.call(manifold.start, _no_inputs))
         return dataclasses.replace(housed, start=lambda _: value)
 
     async def run(self, worker: Worker) -> None:

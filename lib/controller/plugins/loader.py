@@ -1,6 +1,6 @@
 """Loads plugins: packages that add manifolds through an entry-point group. See docs/how-to/write-a-manifold.md.
 
-A plugin that cannot be used is left out, and the log and the engine's report say why.
+A plugin that cannot be used is left out, and the log and the dependency engine's report say why.
 """
 
 from __future__ import annotations

@@ -117,7 +117,7 @@ def library_path() -> str:
 
 
 def remedy() -> str:
-    """Return a sentence that says how to get the pinned engine."""
+    """Return a sentence that says how to get the engine."""
     if os.environ.get(LIBRARY_VARIABLE):
         return f"Correct or unset {LIBRARY_VARIABLE}"
     reinstall = "repeat your `pip install` with the options --force-reinstall --no-cache-dir"

@@ -126,12 +126,12 @@ class Node:
                     self._set_pace(pace.threshold, pace.trailing)
 
     def commit_index(self) -> int | None:
-        """Return raft's commit index, or None if the node does not run. This needs the pinned engine."""
+        """Return raft's commit index, or None if the node does not run. This needs the engine."""
         with self._settings_lock:  # `stop` takes the handle away under this lock.
             return None if self._handle is None else int(self._library.c.dbaccessor_commit_index(self._handle))
 
     def disk_failure(self) -> str | None:
-        """Return the failed write that has stopped raft until the next start, or None. Only our engine tells."""
+        """Return the failed write that has stopped raft until the next start, or None. Only the engine tells."""
         return None if self._handle is None else _disk_failure(self._library, self._handle)
 
     def _configure(self, handle: Any, *, is_paced: bool) -> Iterator[tuple[str, int]]:

@@ -1,6 +1,6 @@
 """Records which SQLite has used a state directory, for a later fallback to the machine's libdqlite.
 
-A schema may use SQL that only the pinned engine's SQLite knows. An older SQLite could not open that database.
+A schema may use SQL that only the engine's SQLite knows. An older SQLite could not open that database.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ FILE = "sqlite-version"
 
 
 def check(state_dir: Path) -> None:
-    """Raise LibraryTooOld if the pinned engine has used this directory, and the fallback has an older SQLite."""
+    """Raise LibraryTooOld if the engine has used this directory, and the fallback has an older SQLite."""
     library = native.load()
     if library.has_pinned_sqlite or os.environ.get(native.LIBRARY_VARIABLE):
         return
@@ -26,7 +26,7 @@ def check(state_dir: Path) -> None:
 
 
 def record(state_dir: Path) -> None:
-    """Note the version of the pinned engine's SQLite. Hold the directory's lock."""
+    """Note the version of the engine's SQLite. Hold the directory's lock."""
     library = native.load()
     if library.has_pinned_sqlite:
         with contextlib.suppress(OSError):  # A member with a full disk must start, to say so in its status.

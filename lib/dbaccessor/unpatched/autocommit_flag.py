@@ -5,7 +5,7 @@ The pinned SQLite, which a wheel has, offers a function that does not wait. In a
 connection's private struct, as the only byte that follows BEGIN, COMMIT and ROLLBACK on a scratch connection. We only
 read that byte.
 
-Versions: every libdqlite except the pinned engine
+Versions: every libdqlite except the engine
 Test: tests/functional/dbaccessor/dqlite/test_sqlite_hooks.py
 Remove when: libdqlite interrupts the write of a client that has left
 """

@@ -9,7 +9,7 @@ For example, A hands over to B, whose messages are delayed. C asks for votes in 
 for B, and both lead. A handover needs no second vote, because B asks in a new term.
 
 The alias is the id with its top bit set, and the files metadata1 and metadata2 record a vote under it. The candidate's
-proxy and the voter's proxy both set it, and our engine sets the same bit itself. A proxy that cannot parse a later
+proxy and the voter's proxy both set it, and the engine sets the same bit itself. A proxy that cannot parse a later
 library's messages ends the connection, and logs "cannot parse raft messages".
 
 tests/unit/dbaccessor/dqlite/raft/test_election_model.py lets spin try every order of events in

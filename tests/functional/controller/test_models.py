@@ -17,7 +17,7 @@ PROMISED_SECONDS = 5.0
 
 
 def engines(cluster: Cluster, n: int) -> dict[str, Any]:
-    """The reports of the engines of models, by the model's name; {} while there is none."""
+    """The reports of the dependency engines of models, by the model's name; {} while there is none."""
     try:
         report = cluster.request(n, "GET", "/report")[1]
     except ConnectionError:
@@ -106,7 +106,7 @@ def test_models_are_added_listed_and_destroyed_and_a_name_may_be_used_again(clus
     gone = hactl.ask(cluster.state_dir(0), "destroy-model", "--yes", "staging")
     assert (gone["uuid"], gone["life"]) == (added["uuid"], "dead")
     assert f"model-{added['uuid']}" not in databases(cluster, 0)
-    cluster.wait(lambda: "staging" not in engines(cluster, 0), "its engine is stopped")
+    cluster.wait(lambda: "staging" not in engines(cluster, 0), "its dependency engine is stopped")
     cluster.wait(lambda: leases(cluster, 0)[added["uuid"]]["holder"] == "", "its lease is given up")
     assert hactl.run(cluster.state_dir(0), "destroy-model", "--yes", "staging").returncode == 1
 

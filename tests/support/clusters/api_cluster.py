@@ -22,7 +22,7 @@ def form(cluster: Cluster, count: int) -> None:
 
 
 def api(cluster: Cluster, n: int) -> dict[str, Any]:
-    """What the engine's report says of the API server."""
+    """What the dependency engine's report says of the API server."""
     report = cluster.request(n, "GET", "/report")[1]["manifolds"]["api-server"]
     found: dict[str, Any] = report.get("report") or {}
     return found

@@ -57,7 +57,7 @@ def _on_the_wire(message: Message, most: int) -> protocol.Message:
 
 
 class CopyWorld(World):
-    """`pinned` has the numbers of the members that run our engine."""
+    """`pinned` has the numbers of the members that run the engine."""
 
     def __init__(self, seed: int, voters: int | None = None, leaves_out: str = "", pinned: Container[int] = ()) -> None:
         super().__init__(seed, voters, leaves_out)

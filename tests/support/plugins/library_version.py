@@ -22,4 +22,4 @@ vacuum = pytest.mark.skipif(IS_OLD, reason="this libdqlite cannot run VACUUM")
 begin_with_parameters = pytest.mark.skipif(IS_OLD, reason="this libdqlite needs BEGIN in a request of its own")
 
 patched = pytest.mark.skipif(not native.load().pinned, reason="a distribution's libdqlite lacks our patches")
-unpatched = pytest.mark.skipif(native.load().pinned, reason="our engine does not have this fault")
+unpatched = pytest.mark.skipif(native.load().pinned, reason="the engine does not have this fault")

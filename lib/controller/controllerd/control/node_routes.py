@@ -41,11 +41,11 @@ class _Switchover(msgspec.Struct, frozen=True):
 
 
 class NodeRoutes:
-    """Handles requests about the node and the engine. `facts` are fixed fields of `Status`.
+    """Handles requests about the node and the dependency engine. `facts` are fixed fields of `Status`.
 
-    `report` returns the engine's report, and `counted` the engine's metrics. `address_notes` returns the notes on the
-    published API addresses, as this controller saw them last. `leave` first gives up all leases that this controller
-    holds, and then leaves the cluster.
+    `report` returns the dependency engine's report, and `counted` its metrics. `address_notes` returns the notes on
+    the published API addresses, as this controller saw them last. `leave` first gives up all leases that this
+    controller holds, and then leaves the cluster.
     """
 
     def __init__(
@@ -99,7 +99,7 @@ class NodeRoutes:
         return decoding.convert(plain_document(msgspec.to_builtins(whole)), Status)
 
     async def report(self) -> dict[str, Any]:
-        """Return the engine's report (docs/reference/control-socket.md)."""
+        """Return the dependency engine's report (docs/reference/control-socket.md)."""
         return self._report()
 
     async def metrics(self) -> tuple[str, bytes]:

@@ -1,1 +1,1 @@
-"""Runs an engine for each model, with the table of that model's workers."""
+"""Runs a dependency engine for each model, with the table of that model's workers."""

@@ -1,4 +1,4 @@
-"""The model-worker-manager: on every controller, it runs an engine for each model as long as the model has a row."""
+"""The model-worker-manager: on every controller, it runs a dependency engine for each model that has a row."""
 
 from __future__ import annotations
 
@@ -61,9 +61,10 @@ class _Running:
 
 
 class ModelWorkerManager:
-    """Watches the list of models, and keeps an engine running for each.
+    """Watches the list of models, and keeps a dependency engine running for each.
 
-    `make` returns a model's table of manifolds. `gone` is awaited after the engine of a deleted model has ended.
+    `make` returns a model's table of manifolds. `gone` is awaited after the dependency engine of a deleted model has
+    ended.
     """
 
     def __init__(
@@ -84,7 +85,7 @@ class ModelWorkerManager:
         self._problem = ""
 
     async def run(self) -> None:
-        """Run the engines until cancelled. All of them have ended when this returns."""
+        """Run the dependency engines until cancelled. All of them have ended when this returns."""
         async with asyncio.TaskGroup() as group:
             while True:
                 before = self._listed
@@ -112,7 +113,7 @@ class ModelWorkerManager:
                 engine.end()
 
     async def _run_one(self, running: _Running) -> None:
-        """Run one model's engine. Its errors do not affect the engines of other models."""
+        """Run one model's dependency engine. Its errors do not affect other models."""
         model = running.watch.model
         log.info("model %s (%s): starting its workers", model.name, model.uuid)
         try:
@@ -126,7 +127,7 @@ class ModelWorkerManager:
             except Exception as error:  # noqa: BLE001 - The pruner deletes what is left.
                 log.warning("model %s (%s): %s", model.name, model.uuid, error)
         except Exception:
-            log.exception("model %s (%s): its engine ended; starting it again", model.name, model.uuid)
+            log.exception("model %s (%s): its dependency engine ended; starting it again", model.name, model.uuid)
         finally:
             self._running.pop(model.uuid, None)
 

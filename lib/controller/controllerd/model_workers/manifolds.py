@@ -1,4 +1,4 @@
-"""The table of one model's workers. On every controller, each model's engine runs this table.
+"""The table of one model's workers. On every controller, each model's dependency engine runs this table.
 
 docs/reference/workers.md describes each worker.
 """

@@ -1,1 +1,1 @@
-"""Models. Each has a row in the controller database, a database of its own, and an engine on every controller."""
+"""Models. Each has a row in the controller database, its own database, and a dependency engine on every controller."""

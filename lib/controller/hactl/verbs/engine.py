@@ -32,7 +32,7 @@ def engine(context: typer.Context, format: FormatOption = Format.TEXT) -> None:
 
 
 class Manifold(msgspec.Struct, frozen=True, rename="kebab"):
-    """One worker's entry in the engine report. The form of `report` depends on the kind of worker."""
+    """One worker's entry in the dependency engine report. The form of `report` depends on the kind of worker."""
 
     state: str
     since: str = ""
@@ -46,7 +46,7 @@ class Manifold(msgspec.Struct, frozen=True, rename="kebab"):
 
 
 class Plugin(msgspec.Struct, frozen=True):
-    """One plugin's entry in the engine report. If the plugin is not used, `why` has the reason."""
+    """One plugin's entry in the dependency engine report. If the plugin is not used, `why` has the reason."""
 
     state: str
     source: str = ""
@@ -54,7 +54,7 @@ class Plugin(msgspec.Struct, frozen=True):
 
 
 class Report(msgspec.Struct, frozen=True):
-    """The answer to GET /report. The report of a model's engine also has the model's name and life."""
+    """The answer to GET /report. The report of a model's dependency engine also has the model's name and life."""
 
     state: str
     manifolds: dict[str, Manifold]
@@ -64,7 +64,7 @@ class Report(msgspec.Struct, frozen=True):
 
 
 def models(report: Report) -> dict[str, Report]:
-    """Return the reports of the models' engines by uuid, from the model-worker-manager's report."""
+    """Return the reports of the models' dependency engines by uuid, from the model-worker-manager's report."""
     return decoding.convert(_of_models(report, "models"), dict[str, Report])
 
 

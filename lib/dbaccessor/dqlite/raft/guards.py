@@ -1,4 +1,4 @@
-"""Says what a member does to raft's messages for the sake of its libdqlite. For our engine, it does nothing."""
+"""Says what a member does to raft's messages for the sake of its libdqlite. For the engine, it does nothing."""
 
 from __future__ import annotations
 

@@ -11,7 +11,7 @@ nothing meanwhile. It also loads all kept entries into memory. A thousand large 
 In each cell, the larger value counts. The last column keeps a small member small: its snapshot is cheap to write, and
 cheaper to send than a long log.
 
-The pinned engine replays entries cheaply. It waits for 64 of them for each MiB of state, and even entries of one page
+The engine replays entries cheaply. It waits for 64 of them for each MiB of state, and even entries of one page
 are then due by bytes. Another libdqlite waits for 8. The limit of 6,144 holds for both, because a data directory may be
 started by either, and by an earlier release, which expects fewer than 8,192 entries after the snapshot.
 

@@ -1,7 +1,7 @@
-"""Builds what the worker reports: the status document and the engine report.
+"""Builds what the worker reports: the status document and the dependency engine report.
 
-docs/reference/control-socket.md describes the status document, which `hactl`, the charm and the tests read. The engine
-report uses Juju's names where Juju has one (docs/reference/control-socket.md).
+docs/reference/control-socket.md describes the status document, which `hactl`, the charm and the tests read. The
+dependency engine report uses Juju's names where Juju has one (docs/reference/control-socket.md).
 """
 
 from __future__ import annotations
@@ -186,7 +186,7 @@ def _section(
 
 
 def engine_report(status: Status, databases: Mapping[str, Any]) -> dict[str, Any]:
-    """Return the worker's part of an engine report: a summary of the status, and a section for each database."""
+    """Return the worker's part of the dependency engine report: a summary, and a section for each database."""
     section = status.cluster or Cluster()
     members = section.members
     leader = next((m for m in members if m.leader), None)

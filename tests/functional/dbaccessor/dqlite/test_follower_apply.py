@@ -1,4 +1,4 @@
-"""The pinned engine applies entries without opening a connection, and ends up with the same data."""
+"""The engine applies entries without opening a connection, and ends up with the same data."""
 
 import asyncio
 import contextlib

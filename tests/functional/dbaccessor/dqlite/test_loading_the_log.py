@@ -1,4 +1,4 @@
-"""What one node of our engine makes of files that contradict each other, and of a start that fails."""
+"""What one node of the engine makes of files that contradict each other, and of a start that fails."""
 
 import asyncio
 import contextlib

@@ -1,4 +1,4 @@
-"""One node of our engine, without a proxy, keeps raft's rules. The test plays the other member, message by message."""
+"""One node of the engine, without a proxy, keeps raft's rules. The test plays the other member, message by message."""
 
 from __future__ import annotations
 

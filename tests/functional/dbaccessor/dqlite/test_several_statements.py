@@ -1,4 +1,4 @@
-"""A request with several statements means the same on every libdqlite. The pinned engine runs them on one thread."""
+"""A request with several statements means the same on every libdqlite. The engine runs them on one thread."""
 
 import asyncio
 import contextlib

@@ -1,4 +1,4 @@
-"""The metrics page and the engine report of a running controller, on control.socket."""
+"""The metrics page and the dependency engine report of a running controller, on control.socket."""
 
 from __future__ import annotations
 

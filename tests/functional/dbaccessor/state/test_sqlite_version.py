@@ -1,4 +1,4 @@
-"""A fallback to the machine's libdqlite never puts an older SQLite under data of the pinned engine."""
+"""A fallback to the machine's libdqlite never puts an older SQLite under data of the engine."""
 
 import asyncio
 

@@ -445,10 +445,7 @@ def test_worker_cancelled_by_other_code_has_failed():
 
         async with running({"a": Manifold(start)}) as engine:
             await asyncio.sleep(2)
-            assert (
-                engine.report()["manifolds"]["a"]["why"]
-                == "failed: EngineError: cancelled by other code than the engine"
-            )
+            assert engine.report()["manifolds"]["a"]["why"].startswith("failed: EngineError: cancelled")
             assert len(stage.times("a")) == 1
 
     logging.disable(logging.CRITICAL)

@@ -1,4 +1,4 @@
-"""The metrics of the engines, the API and backups, and their entries in the reference."""
+"""The metrics of the dependency engines, the API and backups, and their entries in the reference."""
 
 from __future__ import annotations
 

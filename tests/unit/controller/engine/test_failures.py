@@ -1,4 +1,4 @@
-"""The engine counts a worker's failures in a row, until the worker has recovered."""
+"""The dependency engine counts a worker's failures in a row, until the worker has recovered."""
 
 import asyncio
 

@@ -1,4 +1,4 @@
-"""hactl engine: the lines and the exit code for an engine report."""
+"""hactl engine: the lines and the exit code for a dependency engine report."""
 
 from __future__ import annotations
 

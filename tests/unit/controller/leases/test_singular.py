@@ -1,4 +1,4 @@
-"""A lease becomes a flag, the flag runs a worker: on the real engine, on a loop whose time jumps."""
+"""A lease becomes a flag, the flag runs a worker: on the real dependency engine, on a loop whose time jumps."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ DURATION = TIMING.duration_seconds
 
 
 class Controller:
-    """An engine with a lease manager, the flag, and one worker that must run once."""
+    """A dependency engine with a lease manager, the flag, and one worker that must run once."""
 
     def __init__(self, table: Table, holder: str, at_work: list[str], slow_seconds: float = 0.0) -> None:
         self.store = MemoryStore(table, 0.001)

@@ -1,4 +1,4 @@
-"""The model-worker-manager runs one engine for each model, and isolates their failures."""
+"""The model-worker-manager runs one dependency engine for each model, and isolates their failures."""
 
 from __future__ import annotations
 
@@ -105,7 +105,7 @@ def test_engines_follow_the_rows_within_a_second():
 
             on.models.put("here", "dying")
             await asyncio.sleep(1.1)
-            assert on.running()["here"] == "dying", "the undertaker needs the engine of a dying model"
+            assert on.running()["here"] == "dying", "the undertaker needs the dependency engine of a dying model"
             on.models.drop("here")
             await asyncio.sleep(1.1)
             assert on.running() == {"controller": "alive", "elsewhere": "alive"}
@@ -214,7 +214,7 @@ def test_manager_stop_waits_for_the_workers_of_a_stopping_engine():
             return Manifold(start, inputs)
 
         async with stage() as on:
-            # One of them takes longer than its engine waits.
+            # One of them takes longer than its dependency engine waits.
             on.more = {"needed": slow("needed", 1), "leaf": slow("leaf", 3, "needed"), "late": slow("late", 60)}
             on.models.put("going")
             await asyncio.sleep(1.1)

@@ -38,7 +38,7 @@ def is_sound(seed: int, leaves_out: str) -> bool:
 
 @pytest.mark.properties
 def test_local_and_leader_reads_see_all_that_was_acknowledged_or_shown(tries: int):
-    engines = ALL, (), ALL[::2]  # All members run our engine, or none, or some.
+    engines = ALL, (), ALL[::2]  # All members run the engine, or none, or some.
     found = [verdict for seed in range(tries) for verdict in verdicts([seed], pinned=engines[seed % 3])]
 
     assert {kind for kind, _ in found} == {"local", "leader"}

@@ -1,4 +1,4 @@
-"""What a leader on our engine reports as committed. test_proof.py runs this in a model of raft."""
+"""What a leader on the engine reports as committed. test_proof.py runs this in a model of raft."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The status document: the engine report under Juju's names, the cluster's health, and advice for the operator."""
+"""The status document: the dependency engine report under Juju's names, the cluster's health, and advice."""
 
 from __future__ import annotations
 
