@@ -1,7 +1,7 @@
-"""Any schema and rows survive import, snapshot, restart, join, backup, restore and export, and then equal sqlite3's.
+"""Any schema and rows survive import, snapshot, restart, join, backup, restore and export, and then equal SQLite's.
 
-The default run plays one seed. The long test plays fresh seeds for HA_CONTROLLER_CONTENT_SECONDS, or repeats those in
-HA_CONTROLLER_SEEDS.
+The reference is a plain file on the engine's SQLite. The default run plays one seed. The long test plays fresh seeds
+for HA_CONTROLLER_CONTENT_SECONDS, or repeats those in HA_CONTROLLER_SEEDS.
 """
 
 from __future__ import annotations
@@ -23,20 +23,21 @@ import pytest
 import dbaccessor.frameworks.regexp  # noqa: F401  # It gives the nodes REGEXP, which backup and restore lack.
 from clusters import carriers
 from samples import random_sql
+from system import engine_sqlite3
 
 SEEDS = [int(seed) for seed in os.environ.get("HA_CONTROLLER_SEEDS", "").split()]
 SECONDS = float(os.environ.get("HA_CONTROLLER_CONTENT_SECONDS", "60"))
 
 
 def plain(path: Path) -> contextlib.closing[sqlite3.Connection]:
-    database = sqlite3.connect(path, isolation_level=None)
+    database = engine_sqlite3.load().connect(path, isolation_level=None)
     database.create_function("regexp", 2, lambda pattern, text: bool(re.search(pattern, text)), deterministic=True)
     database.executescript("PRAGMA foreign_keys = ON; PRAGMA synchronous = OFF")
     return contextlib.closing(database)
 
 
 def run(database: sqlite3.Connection, sql: str, values: tuple[object, ...] = ()) -> carriers.Rows | None:
-    with contextlib.suppress(sqlite3.Error):
+    with contextlib.suppress(database.Error):
         return database.execute(sql, values).fetchall()
     return None
 
@@ -64,7 +65,10 @@ def play(seed: int, folder: Path, kind: type[carriers.Nodes | carriers.Services]
             run(reference, sql, values)
         if not reference.execute("SELECT 1 FROM sqlite_schema").fetchall():  # Such a file would be refused.
             reference.execute("CREATE TABLE only_table (n)")
-        carrier.import_file(folder / "source")
+        # The import uses Python's SQLite, which would not see the locks of the reference.
+        for file in list(folder.glob("source*")):
+            shutil.copy(file, folder / f"imported-{file.name}")
+        carrier.import_file(folder / "imported-source")
         compare("import")
         write()
         carrier.snapshot()

@@ -42,6 +42,7 @@ class Side:
     """Two connections of one module to one database, and a third one that observes what is committed."""
 
     def __init__(self, module, options, **place):
+        self._module = module
         self.observer = module.connect(**place, isolation_level=None)
         drops = "".join(f'DROP {kind} "{name}";' for kind, name in self.observer.execute(_OBJECTS))
         self.observer.executescript(f"PRAGMA journal_mode = WAL; BEGIN; {drops} {SCHEMA} COMMIT")
@@ -61,7 +62,7 @@ class Side:
         seen |= {attribute: _evaluate(attribute, names) for attribute in _ATTRIBUTES}
         seen["new changes"] = _evaluate(f"db.total_changes - int({changes_before!r})", names)
         seen["counters"] = _evaluate(_COUNTERS, names)
-        seen["content"] = _evaluate(f"db.execute({_CONTENT!r}).fetchall()", {"db": self.observer})
+        seen["content"] = _evaluate(f"db.execute({_CONTENT!r}).fetchall()", names | {"db": self.observer})
         seen["is locked"] = self.is_locked()
         version = self._read_version()
         seen["has committed"] = version != self._version
@@ -71,7 +72,7 @@ class Side:
     def is_locked(self):
         try:
             self.observer.executescript("BEGIN IMMEDIATE; ROLLBACK")
-        except sqlite3.OperationalError:
+        except self._module.OperationalError:
             return True
         return False
 
@@ -88,9 +89,10 @@ class Side:
 class Twins(contextlib.ExitStack):
     """Both sides, each with the same new database. `options` has the arguments of the two connections."""
 
-    def __init__(self, file, cluster, options=({}, {})):
+    def __init__(self, file, cluster, options=({}, {}), reference=sqlite3):
         super().__init__()
-        self.theirs = self.enter_context(contextlib.closing(Side(sqlite3, options, database=file)))
+        self._reference = reference
+        self.theirs = self.enter_context(contextlib.closing(Side(reference, options, database=file)))
         self.ours = self.enter_context(contextlib.closing(Side(stand_in, options, **cluster)))
 
     def call(self, number, call):
@@ -105,7 +107,7 @@ class Twins(contextlib.ExitStack):
 
     def copy_counters(self, number):
         """Give the stand-in the counters of sqlite3, so that the comparison can go on after a known difference."""
-        ((rowid, changes),) = eval(_COUNTERS, {"sqlite3": sqlite3, "db": self.theirs.connections[number]})
+        ((rowid, changes),) = eval(_COUNTERS, {"sqlite3": self._reference, "db": self.theirs.connections[number]})
         ours = self.ours.connections[number]
         ours._transactions.counters.last_rowid = LastRowid(Result(rowid, 1))
         ours._transactions.counters.changes = changes
@@ -119,16 +121,17 @@ def _block(db, sql):
 
 def _evaluate(expression, names):
     """Return the value or the error as text, which unlike `==` tells 1 from 1.0."""
+    module = names["sqlite3"]
     try:
-        return repr(_plain(expression(**names) if callable(expression) else eval(expression, names)))
-    except (sqlite3.Error, ArithmeticError, LookupError, TypeError, ValueError) as error:
+        return repr(_plain(module, expression(**names) if callable(expression) else eval(expression, names)))
+    except (module.Error, ArithmeticError, LookupError, TypeError, ValueError) as error:
         code = getattr(error, "sqlite_errorcode", 0)
         return f"raises {type(error).__name__}: {error}" + (f" [{code} {error.sqlite_errorname}]" if code else "")
 
 
-def _plain(value):
-    if isinstance(value, sqlite3.Row):
+def _plain(module, value):
+    if isinstance(value, module.Row):
         return "Row", value.keys(), tuple(value)
-    if isinstance(value, sqlite3.Cursor):
+    if isinstance(value, module.Cursor):
         return "Cursor"
-    return [_plain(each) for each in value] if type(value) is list else value
+    return [_plain(module, each) for each in value] if type(value) is list else value

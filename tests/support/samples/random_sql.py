@@ -91,7 +91,6 @@ class Script:
         name, kind = self._name(), self._pick(*(_STRICT_TYPES if table.is_strict else _TYPES))
         rules = self._maybe(" NOT NULL", 0.1) + self._maybe(f" COLLATE {self._pick('NOCASE', 'RTRIM')}")
         if table.columns and self._maybe("generated", 0.25):
-            kind = "ANY" if table.is_strict else kind  # Only newer versions of SQLite check a generated column's type.
             return f"{name} {kind} AS ({self._of(table, _EXPRESSIONS)}){self._maybe(' STORED', 0.3)}{rules}"
         table.columns.append(name)
         rules += self._maybe(f" DEFAULT {self._pick(*_DEFAULTS)}", 0.4)
@@ -150,7 +149,7 @@ class Script:
     def _alter(self) -> Iterator[str]:
         table = self._random.choice(self._tables)
         match self._pick("add", "add", "add", "add", "rename", "rename column", "drop"):
-            # ADD may check all rows again. The result would depend on the clock, and under STRICT on SQLite's version.
+            # ADD may check all rows again. The result would then depend on the clock.
             case "add" if not table.expires:
                 # It may be refused, so later statements do not rely on the column.
                 yield f"ALTER TABLE {table.name} ADD {self._column(_Table('', [*table.columns], table.is_strict))}"
@@ -227,8 +226,8 @@ def describe(query: Query) -> dict[str, object]:
         source = quoted(str(name))
         if str(name).startswith(virtual):
             continue  # How a virtual table stores its rows depends on the page size.
-        if name == "sqlite_stat1":  # Only newer versions of SQLite add a row for a partial index that is empty.
-            found[f"rows of {name}"] = rows("SELECT * FROM sqlite_stat1 WHERE stat NOT LIKE '0 %'")
+        if name == "sqlite_stat1":
+            found[f"rows of {name}"] = rows("SELECT * FROM sqlite_stat1")
         elif kind in ("table", "view"):
             columns = [c for c in query(f"PRAGMA table_xinfo({source})") or () if c[1] != _CLOCK and c[6] != 1]
             stored = ", ".join(quoted(str(c[1])) for c in columns if c[6] != 2)

@@ -1,12 +1,14 @@
 """Drives sqlite3 and the stand-in with the same random calls on two connections. Only the manual's table may differ.
 
-HA_CONTROLLER_SQLITE3_SECONDS sets how long the `long` form runs. `autocommit` is compared from Python 3.12 on.
+HA_CONTROLLER_SQLITE3_SECONDS sets how long the `long` form runs. Its seeds are fresh, so its sqlite3 has the engine's
+SQLite. `autocommit` is compared from Python 3.12 on.
 """
 
 import collections
 import os
 import random
 import re
+import sqlite3
 import time
 from pathlib import Path
 
@@ -19,6 +21,7 @@ from models import sqlite3_calls as calls
 from models.sqlite3_differences import DIFFERENCES
 from models.sqlite3_twins import Twins
 from plugins import library_version
+from system import engine_sqlite3
 
 pytestmark = [library_version.returning, pytest.mark.filterwarnings("ignore:binding .* is a named parameter")]
 
@@ -28,16 +31,17 @@ NUMBERS = st.integers(0, 1)
 
 
 class Machine(stateful.RuleBasedStateMachine):
-    def __init__(self, file, cluster, counts):
+    def __init__(self, file, cluster, counts, reference):
         super().__init__()
         self.place = file, cluster
         self.counts = counts
+        self.reference = reference
         self.twins = None
 
     @stateful.initialize(options=st.tuples(calls.OPTIONS, calls.OPTIONS), foreign_keys=st.booleans())
     def connect(self, options, foreign_keys):
         self.arguments = options, foreign_keys
-        self.twins = Twins(*self.place, options)
+        self.twins = Twins(*self.place, options, self.reference)
         for number in (0, 1):
             self.compare(number, f"db.execute('PRAGMA foreign_keys = {foreign_keys}')")
 
@@ -83,7 +87,7 @@ class Machine(stateful.RuleBasedStateMachine):
 def explore(tmp_path, empty):
     counts = collections.Counter()
 
-    def run(seed, examples):
+    def run(seed, examples, reference):
         settings = hypothesis.settings(
             max_examples=examples,
             stateful_step_count=25,
@@ -93,7 +97,7 @@ def explore(tmp_path, empty):
             suppress_health_check=list(hypothesis.HealthCheck),
             phases=[hypothesis.Phase.generate],  # Shrinking would take minutes, and the last few calls tell enough.
         )
-        make = hypothesis.seed(seed)(lambda: Machine(tmp_path / "plain.db", empty, counts))
+        make = hypothesis.seed(seed)(lambda: Machine(tmp_path / "plain.db", empty, counts, reference))
         stateful.run_state_machine_as_test(make, settings=settings)
 
     yield run
@@ -101,7 +105,7 @@ def explore(tmp_path, empty):
 
 
 def test_seeded_calls_behave_as_in_sqlite3(explore):
-    explore(seed=1, examples=15)
+    explore(seed=1, examples=15, reference=sqlite3)
 
 
 @pytest.mark.long
@@ -109,7 +113,7 @@ def test_seeded_calls_behave_as_in_sqlite3(explore):
 def test_random_calls_behave_as_in_sqlite3(explore):
     deadline = time.monotonic() + SECONDS
     while time.monotonic() < deadline:
-        explore(seed=random.getrandbits(32), examples=50)
+        explore(seed=random.getrandbits(32), examples=50, reference=engine_sqlite3.load())
 
 
 def test_the_exceptions_are_the_rows_of_the_manual():
