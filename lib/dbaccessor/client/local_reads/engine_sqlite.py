@@ -16,8 +16,9 @@ from typing import Any, Final
 import msgspec
 
 from dbaccessor import errors
-from dbaccessor.client.local_reads import callbacks, queries
-from dbaccessor.client.local_reads.callbacks import Guard
+from dbaccessor.client.local_reads import guard as callbacks
+from dbaccessor.client.local_reads import queries
+from dbaccessor.client.local_reads.guard import Guard
 from dbaccessor.client.local_reads.queries import PART_ROWS, Part, PartWithInvalidText
 from dbaccessor.sql.statements import Statement
 from dbaccessor.sql.values import Value

@@ -11,7 +11,7 @@ import functools
 from typing import Any, Final
 
 from dbaccessor.client.local_reads import engine_sqlite
-from dbaccessor.client.local_reads.callbacks import Guard
+from dbaccessor.client.local_reads.guard import Guard
 from dbaccessor.client.local_reads.queries import Connect
 from dbaccessor.dqlite import library_file
 

@@ -15,7 +15,7 @@ from pathlib import Path
 from typing import Any, Final, Protocol
 
 from dbaccessor import errors
-from dbaccessor.client.local_reads.callbacks import Guard
+from dbaccessor.client.local_reads.guard import Guard
 from dbaccessor.dqlite import udf_loader
 from dbaccessor.dqlite.protocol import pipeline
 from dbaccessor.sql import wide_rows

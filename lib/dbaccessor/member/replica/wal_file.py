@@ -20,7 +20,7 @@ from pathlib import Path
 from typing import Final
 
 from dbaccessor.client.local_reads import library
-from dbaccessor.client.local_reads.callbacks import Guard
+from dbaccessor.client.local_reads.guard import Guard
 from dbaccessor.client.local_reads.shared_state import stamp_of
 from dbaccessor.member.replica import wal_checksum
 

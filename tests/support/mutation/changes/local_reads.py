@@ -53,7 +53,7 @@ def changed(self, term, last):
     ),
     Change(
         "a local read can change its connection",
-        "dbaccessor.client.local_reads.callbacks:Guard._allows",
+        "dbaccessor.client.local_reads.guard:Guard._allows",
         "lambda self, *_: True",
         f"{_UNIT}/test_queries.py::test_what_writes_attaches_or_describes_the_copy_raises",
     ),

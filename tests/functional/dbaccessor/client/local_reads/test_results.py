@@ -21,7 +21,7 @@ import dbaccessor
 from clusters.reader_pair import Pair
 from dbaccessor import dbapi
 from dbaccessor.client.local_reads import freshness, library
-from dbaccessor.client.local_reads.callbacks import Guard
+from dbaccessor.client.local_reads.guard import Guard
 from dbaccessor.client.local_reads.queries import CopyConnection
 from dbaccessor.dqlite import native
 from dbaccessor.sql import statements

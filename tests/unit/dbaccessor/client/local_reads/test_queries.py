@@ -17,7 +17,7 @@ import pytest
 
 from dbaccessor import errors
 from dbaccessor.client.local_reads import library
-from dbaccessor.client.local_reads.callbacks import Guard
+from dbaccessor.client.local_reads.guard import Guard
 from dbaccessor.client.local_reads.queries import PART_ROWS, CopyConnection, OpenResults, PartWithInvalidText, Streamed
 from dbaccessor.dqlite import library_file
 from dbaccessor.sql import statements
