@@ -140,7 +140,7 @@ class Handover(msgspec.Struct, frozen=True):
 
 
 class LocalReads(msgspec.Struct, frozen=True):
-    """Whether queries run on this member's copy, and else why not. `lasting`: waiting does not change that."""
+    """Whether queries run on this member's replica, and else why not. `lasting`: waiting does not change that."""
 
     on: bool
     reason: str = ""

@@ -1,4 +1,4 @@
-"""Members are killed, paused and cut off while a program on each reads its copy, migrates, and writes in threads."""
+"""Members are killed, paused and cut off while a program on each reads its replica, migrates, and writes in threads."""
 
 from __future__ import annotations
 

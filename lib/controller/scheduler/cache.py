@@ -37,7 +37,6 @@ _RUNTIME: Final = (
     "dbaccessor/client/__init__.py",
     "dbaccessor/client/transaction_state.py",
     "dbaccessor/client/local_reads/__init__.py",
-    "dbaccessor/client/local_reads/guard.py",
     "dbaccessor/client/local_reads/queries.py",
     "dbaccessor/dbapi/*.py",
     "dbaccessor/frameworks/__init__.py",

@@ -7,8 +7,8 @@ import sqlite3
 from pathlib import Path
 from typing import Any
 
-from dbaccessor.client.local_reads import library, shared_state
-from dbaccessor.client.local_reads.queries import CopyConnection
+from dbaccessor.client.local_reads import library, shared_state, sqlite_errors
+from dbaccessor.client.local_reads.replica_connection import ReplicaConnection
 from dbaccessor.state import store
 
 
@@ -33,8 +33,8 @@ def _schema_problem(directory: Path) -> str | None:
     """Return why this SQLite cannot read a database of the replica. A newer one may have written the schema."""
     for path in sorted((directory / shared_state.FOLDER).glob("*/*.sqlite")):
         try:
-            CopyConnection(library.chosen(), path.absolute(), ()).close()
+            ReplicaConnection(library.chosen(), path.absolute()).close()
         except sqlite3.Error as error:
-            if str(error).startswith("malformed database schema"):
+            if sqlite_errors.is_unreadable_schema(error):
                 return f"SQLite {library.build()[0]} cannot read the schema of {path.stem}: {error}"
     return None

@@ -1,4 +1,4 @@
-"""A connection to the copy through Python's sqlite3. A distribution's libdqlite usually has that same SQLite."""
+"""A connection to the replica through Python's sqlite3. A distribution's libdqlite usually has that same SQLite."""
 
 from __future__ import annotations
 
@@ -9,9 +9,8 @@ from collections.abc import Callable, Generator
 from typing import Any, TypeVar
 
 from dbaccessor import errors
-from dbaccessor.client.local_reads import guard as callbacks
-from dbaccessor.client.local_reads import queries
-from dbaccessor.client.local_reads.guard import Guard
+from dbaccessor.client.local_reads import queries, sqlite_errors
+from dbaccessor.client.local_reads.guard import PROGRESS_STEPS, Guard
 from dbaccessor.client.local_reads.queries import PART_ROWS, Part, PartWithInvalidText
 from dbaccessor.sql.statements import Statement
 from dbaccessor.sql.values import Value
@@ -21,7 +20,7 @@ _T = TypeVar("_T")
 
 
 class PythonSqlite(sqlite3.Connection):
-    """A connection to a copy through Python's sqlite3. `queries.Sqlite` describes the methods."""
+    """A connection to the replica through Python's sqlite3. `library.Sqlite` describes the methods."""
 
     def __init__(self, uri: str, busy_seconds: float, guard: Guard) -> None:
         self._callbacks = _Callbacks(guard)
@@ -29,7 +28,7 @@ class PythonSqlite(sqlite3.Connection):
         # It refers to this connection, which must close as soon as it is dropped. So it ends with its query.
         self._cursor: sqlite3.Cursor | None = None
         self.setlimit(sqlite3.SQLITE_LIMIT_ATTACHED, 0)
-        self.set_progress_handler(self._callbacks.progress_handler, callbacks.PROGRESS_STEPS)
+        self.set_progress_handler(self._callbacks.progress_handler, PROGRESS_STEPS)
 
     def create_function(self, name: str, narg: int, func: Any, *, deterministic: bool = False) -> None:
         super().create_function(name, narg, functools.partial(self._callbacks.call, func), deterministic=deterministic)
@@ -93,7 +92,9 @@ def _hide_from_adapters(values: tuple[Value, ...]) -> tuple[Any, ...]:
 class _Callbacks:
     """The functions that SQLite calls during a query.
 
-    They do not refer to their connection. An ended generator raises StopIteration, which ends the query.
+    They do not refer to their connection. They are generators, because sqlite3 discards the exception of a callback,
+    even a KeyboardInterrupt. A signal handler can raise before the first line of a function, but a generator resumes
+    inside its `try`. An ended generator raises StopIteration, which ends the query.
     """
 
     def __init__(self, guard: Guard) -> None:
@@ -129,7 +130,7 @@ class _Callbacks:
             try:
                 return function(*arguments)
             except Exception as error:
-                raise callbacks.failure_of(error, callbacks.FUNCTION_FAILED) from error
+                raise sqlite_errors.from_function(error, sqlite_errors.FUNCTION_FAILED) from error
         except BaseException as error:
             self._cause = error
             raise

@@ -65,10 +65,10 @@ class Bank:
         self._was_local: dict[str, bool] = {}  # By the text of the statement. Each kind of read has its own.
         read = LocalReader.read
 
-        def counted(reader: LocalReader, database: str, statement: Any, *more: Any, **options: Any) -> object:
-            is_for_leader = statement.sql.endswith("-- leader")
-            rows = None if is_for_leader else read(reader, database, statement, *more, **options)
-            self._was_local[statement.sql] = rows is not None
+        def counted(reader: LocalReader, database: str, query: Any, moment: float) -> object:
+            is_for_leader = query.statement.sql.endswith("-- leader")
+            rows = None if is_for_leader else read(reader, database, query, moment)
+            self._was_local[query.statement.sql] = rows is not None
             return rows
 
         LocalReader.read = counted  # type: ignore[method-assign, assignment]

@@ -1,4 +1,4 @@
-"""A fault run of local reads: each member has a host of its own, with a `bank_client` that reads its copy, under TLS.
+"""A fault run of local reads: each member has its own host, with a `bank_client` that reads its replica, under TLS.
 
 The members run in the standalone mode.
 
@@ -101,7 +101,7 @@ class Stage:
             "cut": lambda n: self._cut(n, "both"),
             "cut incoming": lambda n: self._cut(n, "in"),
             "cut outgoing": lambda n: self._cut(n, "out"),
-            "delete the copy": self._deleted,
+            "delete the replica": self._deleted,
         }
 
     @contextlib.contextmanager

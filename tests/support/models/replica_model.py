@@ -1,4 +1,4 @@
-"""`raft_model` with proxies and local copies. It runs the real `Indexes`, and the real rules of `local_reads.proof`.
+"""`raft_model` with proxies and replicas. It runs the real `Indexes`, and the real rules of `local_reads.proof`.
 
 It adds what those depend on. Messages wait between a node and its proxy, in both directions. A leader stores its
 entries late, and loses them at a restart. As in libdqlite, it counts replicas only for the index that was just stored.
@@ -19,12 +19,12 @@ from models.raft_model import Entry, Message, Server, World
 
 @dataclass
 class Member(Server):
-    """`stored` is how much of its log a leader has written. `copy` is replaced when the node starts."""
+    """`stored` is how much of its log a leader has written. `replica` is replaced when the node starts."""
 
     indexes: Indexes = field(default_factory=Indexes)
     inbox: list[Message] = field(default_factory=list)
     outbox: list[Message] = field(default_factory=list)
-    copy: list[Entry] = field(default_factory=list)
+    replica: list[Entry] = field(default_factory=list)
     stored: int = 0
     is_slow: bool = False
     is_pinned: bool = False
@@ -33,7 +33,7 @@ class Member(Server):
         if self.state == "leader":
             del self.log[max(self.stored, self.commit) :]
         super().restart(leaves_out)
-        self.indexes, self.inbox, self.outbox, self.copy = self.new_indexes(), [], [], []
+        self.indexes, self.inbox, self.outbox, self.replica = self.new_indexes(), [], [], []
 
     def new_indexes(self) -> Indexes:
         return Indexes(lambda: self.commit) if self.is_pinned else CommitBounds(self.is_changing, is_proven=True)
@@ -56,7 +56,7 @@ def _on_the_wire(message: Message, most: int) -> protocol.Message:
     return protocol.Message(protocol.APPEND_ENTRIES, (*head, *kinds), 0)
 
 
-class CopyWorld(World):
+class ReplicaWorld(World):
     """`pinned` has the numbers of the members that run the engine."""
 
     def __init__(self, seed: int, voters: int | None = None, leaves_out: str = "", pinned: Container[int] = ()) -> None:
@@ -86,7 +86,7 @@ class CopyWorld(World):
 
     def advance(self, member: Member, term: int, last: int) -> Iterator[None]:
         """Do what `member.replica.log_tail` does. The log may change between two steps."""
-        copy, first, entries = member.copy, len(member.copy), []
+        replica, first, entries = member.replica, len(member.replica), []
 
         def agrees() -> bool:
             return last <= len(member.log) and (member.log[last - 1].term == term or self.leaves_out == "log matching")
@@ -98,7 +98,7 @@ class CopyWorld(World):
             if index % 8 == 0 or index >= last - 3:
                 yield
         if len(entries) == last - first and (self.leaves_out != "matching before reading" or agrees()):
-            copy += entries[len(copy) - first :]
+            replica += entries[len(replica) - first :]
 
     def replicate(self, leader: Member, entry: Entry, *others: Member) -> None:
         """Let these store a new entry, and their acknowledgements pass the leader's proxy."""
@@ -163,17 +163,17 @@ class CopyWorld(World):
             self.acknowledged |= {entry.write for entry in leader.log[:index] if entry.write is not None}
 
 
-def _changes(copy: list[Entry]) -> list[frozenset[int]]:
-    return [entry.voters for entry in copy if entry.voters is not None]
+def _changes(replica: list[Entry]) -> list[frozenset[int]]:
+    return [entry.voters for entry in replica if entry.voters is not None]
 
 
-def read_locally(world: CopyWorld, own: Member, leader: Member) -> Iterator[bool | None]:
-    """Several reads through one attachment to the copy of `own`. Yields None for a step, and each read's verdict.
+def read_locally(world: ReplicaWorld, own: Member, leader: Member) -> Iterator[bool | None]:
+    """Several reads through one attachment to the replica of `own`. Yields None for a step, and each read's verdict.
 
     `leader` is any member: a program may have learned long ago that it leads.
     """
-    leaves_out, random, copy, starts = world.leaves_out, world.random, own.copy, own.starts
-    if not (changes := _changes(copy)):
+    leaves_out, random, replica, starts = world.leaves_out, world.random, own.replica, own.starts
+    if not (changes := _changes(replica)):
         return
     voters = frozenset(map(_name, changes[-1]))
     others = sorted(changes[-1] - {own.number, leader.number})
@@ -184,8 +184,8 @@ def read_locally(world: CopyWorld, own: Member, leader: Member) -> Iterator[bool
     local_term = own.heard
 
     def position() -> int:
-        is_withdrawn = own.starts != starts or len(_changes(copy)) != len(changes)
-        return 0 if is_withdrawn and leaves_out != "the withdrawal" else len(copy)
+        is_withdrawn = own.starts != starts or len(_changes(replica)) != len(changes)
+        return 0 if is_withdrawn and leaves_out != "the withdrawal" else len(replica)
 
     for _ in range(8):
         yield from [None] * random.randint(0, 25)
@@ -202,8 +202,8 @@ def read_locally(world: CopyWorld, own: Member, leader: Member) -> Iterator[bool
             return
         if position() < answer.needed <= _applied(answer, voters, position(), leaves_out):
             yield from world.advance(own, answer.term, answer.needed)
-        if position() >= answer.needed or leaves_out == "waiting for the copy":
-            seen = {entry.write for entry in copy if entry.write is not None}
+        if position() >= answer.needed or leaves_out == "waiting for the replica":
+            seen = {entry.write for entry in replica if entry.write is not None}
             world.acknowledged |= seen
             yield must <= seen
 
@@ -233,4 +233,4 @@ def _is_confirmed(term: int, terms: dict[str, int], voters: frozenset[str], leav
 def _applied(answer: ReadIndex, voters: frozenset[str], position: int, leaves_out: str) -> int:
     if leaves_out == "a majority of followers" and answer.followers:
         return answer.needed
-    return proof.applied(answer, voters, position)
+    return proof.applied_index(answer, voters, position)

@@ -78,10 +78,10 @@ def count_queries():
     run = LocalSession.run
 
     def counted(session, statement, values):
-        left_leader_at = session._left_leader_at
+        used_leader_at = session._used_leader_at
         result = run(session, statement, values)
         if statement.kind is Kind.READ and not session.transaction.is_open:
-            counts["local" if session._left_leader_at == left_leader_at else "leader"] += 1
+            counts["local" if session._used_leader_at == used_leader_at else "leader"] += 1
         return result
 
     LocalSession.run = counted

@@ -1,5 +1,13 @@
-"""Runs queries on a replica of the databases on the caller's machine. docs/explanation/consistency.md has the proof.
+"""Runs a program's queries on the replica: the SQLite files in which this machine's member keeps the databases.
 
-The `reader` attaches to `dbaccessor.member.replica` through `replica_client`, checks the `proof`, and runs `queries`.
-Both sides use one `library`: `engine_sqlite`, or else `dbaccessor.unpatched.python_sqlite`.
+A local read first proves that the replica is current, with one small request to the leader. It then runs the query in
+the program's own process. If either step is not possible, the leader runs the query as usual.
+docs/explanation/consistency.md has the proof, and `dbaccessor.member.replica` is the side that writes the files.
+
+A query passes these modules:
+
+1. `session` (DB-API) or `database` (asyncio) takes it, and asks `freshness` how new the result must be.
+2. `reader` decides whether the replica may answer it.
+3. `replica_client` asks the leader, and checks the answer with `proof`. `attachment` keeps that client connected.
+4. `connection_pool` lends a `replica_connection`, which runs the query on the SQLite that `library` has chosen.
 """

@@ -1,13 +1,15 @@
-"""The `Database` of `connect_async` whose queries run on the copy, in threads, unless they belong to a transaction."""
+"""Local reads for asyncio: the `Database` that `connect_async` returns if this machine has a replica.
+
+A query outside a transaction runs on the replica. It does so in a thread, because SQLite would block the event loop.
+"""
 
 from __future__ import annotations
 
 import asyncio
 import contextlib
-import functools
 import itertools
 import math
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any, Final
 
@@ -16,7 +18,7 @@ from dbaccessor.client.aio import pool
 from dbaccessor.client.aio.database import Connector, Consistency, Database, Transaction
 from dbaccessor.client.aio.watch import Watch
 from dbaccessor.client.local_reads import freshness
-from dbaccessor.client.local_reads.queries import Part, Streamed
+from dbaccessor.client.local_reads.queries import LocalQuery, Part, Streamed
 from dbaccessor.client.local_reads.reader import LocalReader
 from dbaccessor.dqlite.protocol import results
 from dbaccessor.sql import statements
@@ -25,12 +27,13 @@ from dbaccessor.sql.rows import Row, Rows, named
 from dbaccessor.support import blocking
 
 _THREADS: Final = 8
-# On the wire, a value takes at most so many bytes besides its content, and a character at most four.
-_VALUE_BYTES: Final = 17
+# These are upper bounds for the size of a value in the leader's answer.
+_MAX_VALUE_OVERHEAD_BYTES: Final = 17
+_MAX_CHARACTER_BYTES: Final = 4
 
 
 class LocalDatabase(Database):
-    """A `Database` that tries the local copy first, and passes every other call on to the leader."""
+    """A `Database` whose `read` and `stream` try the replica first. The leader runs everything else."""
 
     def __init__(
         self, connector: Connector, name: str, gate: pool.Gate, reader: LocalReader, stale_seconds: float
@@ -38,9 +41,10 @@ class LocalDatabase(Database):
         super().__init__(connector, name, gate=gate)
         self._reader = reader
         self._stale_seconds = stale_seconds
-        self._left_leader_at = -math.inf
+        # When the last read or transaction on the leader ended. A later read must not see older data than that did.
+        self._used_leader_at = -math.inf
         self._is_watched = False
-        self._threads = ThreadPoolExecutor(_THREADS, "dbaccessor-read")
+        self._threads = ThreadPoolExecutor(max_workers=_THREADS, thread_name_prefix="dbaccessor-read")
 
     async def read(
         self,
@@ -51,21 +55,23 @@ class LocalDatabase(Database):
         deadline_seconds: float = 10,
     ) -> Rows:
         deadline = self._writers.deadline(deadline_seconds)
-        if (rows := await self._read_here(sql, params, deadline, _collect)) is not None:
+        rows = await self._read_replica(sql, params, deadline, fetch_all=True)
+        if rows is not None:
             return rows
         try:
             return await super().read(sql, params, consistency=consistency, deadline_seconds=retry.left(deadline))
         finally:
-            self._left_leader_at = freshness.now()
+            self._used_leader_at = freshness.now()
 
     async def stream(self, sql: str, params: Parameters = (), *, deadline_seconds: float = 300) -> AsyncIterator[Row]:
         deadline = self._writers.deadline(deadline_seconds)
-        if (rows := await self._read_here(sql, params, deadline, lambda rows: rows)) is None:
+        rows = await self._read_replica(sql, params, deadline, fetch_all=False)
+        if rows is None:
             async for row in super().stream(sql, params, deadline_seconds=retry.left(deadline)):
-                self._left_leader_at = freshness.now()
+                self._used_leader_at = freshness.now()
                 yield row
             return
-        parts = rows.parts if isinstance(rows, Streamed) else iter([rows.rows])
+        parts = _parts_of(rows)
         while part := await blocking.call(lambda: next(parts, ())):
             for row in map(named(rows.columns), part):
                 yield row
@@ -84,42 +90,65 @@ class LocalDatabase(Database):
             async with super()._transact(*arguments, **options) as transaction:
                 yield transaction
         finally:
-            self._left_leader_at = freshness.now()
+            self._used_leader_at = freshness.now()
 
-    async def _read_here(
-        self, sql: str, params: Parameters, deadline: float, finish: Callable[[Rows], Rows | None]
-    ) -> Rows | None:
-        if self._is_closed() or self._reader.replica() is None:
+    async def _read_replica(self, sql: str, params: Parameters, deadline: float, *, fetch_all: bool) -> Rows | None:
+        """Return the replica's result, or None if the leader must run the query.
+
+        With `fetch_all`, the thread also fetches all rows. Without it, the result may be `Streamed`.
+        """
+        if self._is_closed() or not self._reader.is_attached():
             return None
         statement = statements.read(sql)
-        # No cheaper level knows what a GroupCommit has read, or the position from which a Watch resumes.
-        is_strict = self._committers or self._is_watched
-        since = freshness.now() if is_strict else max(freshness.moment(self._stale_seconds), self._left_leader_at)
-        ends_at = freshness.now() + retry.left(deadline)
-        is_given_up = asyncio.Event()
-        read = functools.partial(self._reader.read, self.name, statement, statement.bind(params), since)
+        values = statement.bind(params)
+        moment = self._required_moment()
+        ends_at = freshness.now() + retry.left(deadline)  # The thread cannot use the event loop's clock.
+        cancelled = asyncio.Event()
 
-        def work() -> Rows | None:
-            rows = read(ends_at - freshness.now(), is_given_up=is_given_up.is_set)
-            return None if rows is None else finish(rows)
+        def read_in_thread() -> Rows | None:
+            seconds_left = ends_at - freshness.now()
+            query = LocalQuery(statement, values, timeout_seconds=seconds_left, is_cancelled=cancelled.is_set)
+            rows = self._reader.read(self.name, query, moment)
+            if rows is not None and fetch_all:
+                return _fetch_all(rows)
+            return rows
 
         try:
             async with retry.in_time(deadline, "the query did not end in time"):
-                return await blocking.call(work, self._threads)
+                return await blocking.call(read_in_thread, self._threads)
         except BaseException:
-            is_given_up.set()
+            cancelled.set()
             raise
 
+    def _required_moment(self) -> float:
+        """Return the moment up to which a read that begins now must see all commits."""
+        if self._committers or self._is_watched:
+            # A GroupCommit or a Watch shows the program data from the leader, without updating `_used_leader_at`.
+            # A read that is allowed to be stale could then see older data than the program already has.
+            return freshness.now()
+        return max(freshness.required_moment(self._stale_seconds), self._used_leader_at)
 
-def _collect(rows: Rows) -> Rows | None:
-    """Return the whole result. None if it may be too large for `read`, which the leader's answer then decides."""
-    parts: list[Part] = []
-    size = 0
-    unread = rows.parts if isinstance(rows, Streamed) else [rows.rows]
-    for part in unread:
+
+def _parts_of(rows: Rows) -> Iterator[Part]:
+    if isinstance(rows, Streamed):
+        return rows.parts
+    return iter([rows.rows])
+
+
+def _fetch_all(rows: Rows) -> Rows | None:
+    """Return the whole result, or None if it may exceed the size limit of `read`.
+
+    The limit applies to the size of the leader's answer, which can only be estimated here. In case of doubt, the leader
+    runs the query, so that the same queries are refused with and without a replica.
+    """
+    all_rows: list[tuple[Any, ...]] = []
+    size_bytes = 0
+    for part in _parts_of(rows):
         for value in itertools.chain.from_iterable(part):
-            size += _VALUE_BYTES + (4 * len(value) if isinstance(value, str | bytes) else 0)
-        if size > results.MAX_RESULT_BYTES // 2:
+            size_bytes += _MAX_VALUE_OVERHEAD_BYTES
+            if isinstance(value, str | bytes):
+                size_bytes += _MAX_CHARACTER_BYTES * len(value)
+        if size_bytes > results.MAX_RESULT_BYTES // 2:
             return None
-        parts.append(part)
-    return Rows(rows.columns, tuple(itertools.chain.from_iterable(parts)))
+        all_rows += part
+    return Rows(rows.columns, tuple(all_rows))

@@ -1,6 +1,7 @@
-"""A connection to the copy through the engine's SQLite, which is the leader's very build.
+"""A SQLite connection through the engine's library, so that a local read runs on the same build as the leader.
 
-engine/src/local_query.c describes the functions and their messages. Each call releases the GIL.
+This module calls the C functions in engine/src/local_query.c, which also describes their messages. Each call releases
+the GIL. When SQLite needs a callback, the C code sends a question back to Python, and `_Callbacks` answers it.
 """
 
 from __future__ import annotations
@@ -13,40 +14,30 @@ from collections.abc import Callable, Generator
 from ctypes import POINTER, c_char, c_char_p, c_size_t, c_void_p
 from typing import Any, Final
 
-import msgspec
-
 from dbaccessor import errors
-from dbaccessor.client.local_reads import guard as callbacks
-from dbaccessor.client.local_reads import queries
-from dbaccessor.client.local_reads.guard import Guard
+from dbaccessor.client.local_reads import engine_messages, sqlite_errors
+from dbaccessor.client.local_reads.engine_messages import decode, encode, to_plain_value
+from dbaccessor.client.local_reads.guard import PROGRESS_STEPS, Guard
 from dbaccessor.client.local_reads.queries import PART_ROWS, Part, PartWithInvalidText
 from dbaccessor.sql.statements import Statement
 from dbaccessor.sql.values import Value
 from dbaccessor.support import interruptions
 
-# These two lists are `enum topic` and `enum kind`.
+# What a question of the engine is about: `enum topic` in the C file.
 _PROGRESS, _AUTHORIZE, _COMPARE, _CALL, _STEP, _INVERSE, _VALUE, _FINALIZE = range(8)
+# What a program can define: `enum kind` in the C file.
 _FUNCTION, _DETERMINISTIC_FUNCTION, _AGGREGATE, _WINDOW_FUNCTION, _COLLATION = range(5)
-_METHODS: Final = {_STEP: "step", _INVERSE: "inverse", _VALUE: "value", _FINALIZE: "finalize"}
-_ASK: Final = ctypes.CFUNCTYPE(None, c_size_t)
-_PLAIN_TYPES: Final = frozenset({int, float, str, bytes, type(None)})
-# The engine begins each text with this byte and four bytes of length.
-_TEXT_TAG: Final = 0xDB
-_TEXT_HEAD_BYTES: Final = 5
-
-# These types have no Struct, so threads may share the decoders (`dbaccessor.support.decoding`).
-_Decoder: Final = msgspec.msgpack.Decoder  # noqa: TID251
-_decode: Final = _Decoder().decode
-_decode_result: Final = _Decoder(tuple[list[tuple[Any, ...]], tuple[str, ...]]).decode
-_split_result: Final = _Decoder(tuple[list[list[msgspec.Raw]], list[msgspec.Raw]]).decode
-_encode: Final = msgspec.msgpack.encode
-_INVALID_TEXT: Final = (UnicodeDecodeError, msgspec.DecodeError)  # It depends on msgspec's version.
+_AGGREGATE_METHODS: Final = {_STEP: "step", _INVERSE: "inverse", _VALUE: "value", _FINALIZE: "finalize"}
+_ALL_ROWS: Final = 0
+_AskFunction: Final = ctypes.CFUNCTYPE(None, c_size_t)
 
 
 class _Handle(ctypes.Structure):
+    """`struct handle` in the C file: the memory through which both sides pass their messages."""
+
     _fields_ = (
         ("connection", c_void_p),
-        ("ask", _ASK),
+        ("ask", _AskFunction),
         ("answer", c_char_p),
         ("output", POINTER(c_char)),
         ("output_size", c_size_t),
@@ -54,7 +45,7 @@ class _Handle(ctypes.Structure):
 
 
 def load(path: str) -> ctypes.CDLL | None:
-    """Return the library at `path`, or None if that is not our engine."""
+    """Return the library at `path`, or None if it is missing or is not our engine."""
     try:
         engine = ctypes.CDLL(path)
         # The defaults of ctypes fit all other results and arguments.
@@ -66,7 +57,7 @@ def load(path: str) -> ctypes.CDLL | None:
 
 
 class EngineSqlite:
-    """A connection to a copy through the engine's SQLite. `queries.Sqlite` describes the methods."""
+    """A connection of the engine's SQLite. `library.Sqlite` describes the methods."""
 
     def __init__(self, engine: ctypes.CDLL, uri: str, busy_seconds: float, guard: Guard) -> None:
         self._engine = engine
@@ -74,173 +65,182 @@ class EngineSqlite:
         self._pointer = ctypes.byref(self._handle)
         self._callbacks = _Callbacks(self._handle, guard)
         self._finalizer = weakref.finalize(self, engine.dbaccessor_query_close, self._pointer)
-        self._finalizer.atexit = False  # Another thread may still run a query then.
+        self._finalizer.atexit = False  # Another thread may still run a query while the interpreter exits.
         try:
             busy_ms = round(1000 * busy_seconds)
-            self._check(engine.dbaccessor_query_open(self._pointer, uri.encode(), busy_ms, callbacks.PROGRESS_STEPS))
+            self._check(engine.dbaccessor_query_open(self._pointer, uri.encode(), busy_ms, PROGRESS_STEPS))
         except BaseException:
             self.close()
             raise
 
-    def create_function(self, name: str, count: int, function: object, *, deterministic: bool = False) -> None:
-        self._define(_DETERMINISTIC_FUNCTION if deterministic else _FUNCTION, name, count, function)
+    def create_function(self, name: str, argument_count: int, function: object, *, deterministic: bool = False) -> None:
+        kind = _DETERMINISTIC_FUNCTION if deterministic else _FUNCTION
+        self._define(kind, name, argument_count, function)
 
-    def create_aggregate(self, name: str, count: int, aggregate_class: object) -> None:
-        self._define(_AGGREGATE, name, count, aggregate_class)
+    def create_aggregate(self, name: str, argument_count: int, aggregate_class: object) -> None:
+        self._define(_AGGREGATE, name, argument_count, aggregate_class)
 
-    def create_window_function(self, name: str, count: int, aggregate_class: object) -> None:
-        self._define(_WINDOW_FUNCTION, name, count, aggregate_class)
+    def create_window_function(self, name: str, argument_count: int, aggregate_class: object) -> None:
+        self._define(_WINDOW_FUNCTION, name, argument_count, aggregate_class)
 
     def create_collation(self, name: str, compare: object) -> None:
         if not callable(compare):
             raise TypeError(f"the collation {name} must be callable")
-        self._define(_COLLATION, name, 0, compare)
+        self._define(_COLLATION, name, argument_count=0, implementation=compare)
 
     def authorize(self) -> None:
         self._check(self._engine.dbaccessor_query_authorize(self._pointer))
 
     def query(self, sql: str) -> Part:
-        return self._run(_encode((sql,)), 0)[0]
+        rows, _, _ = self._run(encode((sql,)), max_rows=_ALL_ROWS)
+        return rows
 
     def start(self, statement: Statement, values: tuple[Value, ...]) -> tuple[Part, tuple[str, ...]]:
-        request = statement.sql, *values
-        is_plain = _PLAIN_TYPES.issuperset(map(type, request))
-        rows, columns, has_more = self._run(_encode(request if is_plain else list(map(_plain, request))), PART_ROWS)
-        return self._fill(rows) if has_more else rows, columns
+        request = engine_messages.encode_query(statement.sql, values)
+        rows, columns, has_more = self._run(request, max_rows=PART_ROWS)
+        if has_more:
+            return self._fill_part(rows), columns
+        return rows, columns
 
     def fetch(self) -> Part:
-        return self._fill([])
+        return self._fill_part([])
 
     def end(self) -> None:
         self._engine.dbaccessor_query_end(self._pointer)
-        self._callbacks.groups.clear()
+        self._callbacks.aggregates.clear()
 
     def close(self) -> None:
         self._engine.dbaccessor_query_close(self._pointer)
         self._finalizer.detach()
 
-    def _define(self, kind: int, name: str, count: int, implementation: object) -> None:
-        defined = self._callbacks.defined
-        count = operator.index(count)
-        if self._engine.dbaccessor_query_define(self._pointer, kind, name.encode(), count, len(defined)):
+    def _define(self, kind: int, name: str, argument_count: int, implementation: object) -> None:
+        argument_count = operator.index(argument_count)
+        number = len(self._callbacks.implementations)
+        code = self._engine.dbaccessor_query_define(self._pointer, kind, name.encode(), argument_count, number)
+        if code != sqlite3.SQLITE_OK:
             raise sqlite3.OperationalError(f"{name} cannot be defined: check its name and its number of arguments")
-        defined.append(implementation)
+        self._callbacks.implementations.append(implementation)
 
-    def _fill(self, part: list[tuple[Any, ...]]) -> Part:
-        """Complete a part. The engine returns large rows a few at a time."""
+    def _fill_part(self, part: list[tuple[Any, ...]]) -> Part:
+        """Add rows until the part is full or the result ends. The engine returns large rows only a few at a time."""
         has_more = True
         while has_more and len(part) < PART_ROWS:
-            rows, _, has_more = self._run(None, PART_ROWS - len(part))
+            rows, _, has_more = self._run(request=None, max_rows=PART_ROWS - len(part))
             if isinstance(rows, PartWithInvalidText):
                 part = PartWithInvalidText(part)
             part += rows
         return part
 
     def _run(self, request: bytes | None, max_rows: int) -> tuple[list[tuple[Any, ...]], tuple[str, ...], bool]:
-        """Return rows, the names of their columns, and whether more rows may follow."""
+        """Start the query in `request`, or continue the unfinished query if `request` is None.
+
+        Return the rows, the names of their columns, and whether more rows may follow.
+        """
         code = self._engine.dbaccessor_query_run(self._pointer, request, max_rows)
         self._check(code)
-        output = self._handle.output[: self._handle.output_size]
-        try:
-            rows, columns = _decode_result(output)
-        except _INVALID_TEXT as error:
-            interruptions.pass_on(error)
-            rows, columns = _decode_with_invalid_text(output)
+        rows, columns = engine_messages.decode_result(self._handle.output[: self._handle.output_size])
         return rows, columns, code == sqlite3.SQLITE_ROW
 
     def _check(self, code: int) -> None:
-        if (cause := self._callbacks.cause) is not None:
-            self._callbacks.cause = None
-            raise cause
+        """Raise the exception of a failed callback, or else the error that SQLite's result code stands for."""
+        callback_error = self._callbacks.error
+        if callback_error is not None:
+            self._callbacks.error = None
+            raise callback_error
         if code not in (sqlite3.SQLITE_DONE, sqlite3.SQLITE_ROW, sqlite3.SQLITE_OK):
             message = self._engine.dbaccessor_query_message(self._pointer, code)
-            raise callbacks.sqlite_error(code, message.decode(errors="replace"))
+            raise sqlite_errors.from_code(code, message.decode(errors="replace"))
 
 
 class _Callbacks:
-    """Answers the engine's requests. It does not refer to the connection, which so closes as soon as it is dropped."""
+    """Answers the questions that the engine asks during a query: those for the Guard, and calls of SQL functions.
+
+    This object does not refer to its connection. Without that cycle, a dropped connection closes at once.
+
+    - `error`: the exception that has prevented an answer. The connection raises it when the C function has returned.
+    - `implementations`: the program's functions, aggregate classes and collations. The engine knows their positions.
+    - `aggregates`: the instances of aggregate classes, by the engine's number for the group of rows that each computes
+    """
 
     def __init__(self, handle: _Handle, guard: Guard) -> None:
-        self.cause: BaseException | None = None  # Why a request has got no answer.
-        self.defined: list[Any] = []
-        self.groups: dict[int, Any] = {}  # The aggregates that are being computed.
+        self.error: BaseException | None = None
+        self.implementations: list[Any] = []
+        self.aggregates: dict[int, Any] = {}
         self._guard = guard
         server = self._serve(handle)
         next(server)
-        handle.ask = _ASK(server.send)
+        handle.ask = _AskFunction(server.send)
 
     def _serve(self, handle: _Handle) -> Generator[None, int]:
+        """Receive the size of each question, and put the answer into the handle. No answer ends the query.
+
+        This is a generator, because ctypes discards any exception that leaves a callback, even a KeyboardInterrupt. A
+        signal handler can raise before the first line of a function. A generator resumes inside its `try` instead.
+        """
         try:
             while True:
                 size = yield
                 try:
                     handle.answer = self._answer(handle.output[:size])
                 except (errors.DbAccessorError, sqlite3.Error) as error:  # The connection stays in use after these.
-                    self.cause = error
+                    self.error = error
                     handle.answer = None
         except GeneratorExit:
             return
         except BaseException as error:  # noqa: BLE001
-            self.cause = error
+            self.error = error
             handle.answer = None
-        yield  # ctypes would print a StopIteration.
+        yield  # If the generator ended here, ctypes would print its StopIteration.
 
-    def _answer(self, request: bytes) -> bytes:
+    def _answer(self, question: bytes) -> bytes:
         try:
-            topic, number, group, arguments = _decode(request)
-        except _INVALID_TEXT as error:
-            raise callbacks.failure_of(error, "a text that is not UTF-8 cannot be passed to Python") from error
+            topic, number, group, arguments = decode(question)
+        except engine_messages.INVALID_TEXT_ERRORS as error:
+            raise sqlite_errors.from_function(error, "a text that is not UTF-8 cannot be passed to Python") from error
         if topic == _AUTHORIZE:
-            return _encode(int(self._guard.authorize(*arguments)))
+            return encode(int(self._guard.authorize(*arguments)))
         if topic == _PROGRESS:
             self._guard.note_progress()
-            return _encode(None)
+            return encode(None)
         self._guard.check_time()
+        implementation = self.implementations[number]
         if topic == _CALL:
             try:
-                return _encode(_plain(self.defined[number](*arguments)))
+                return encode(to_plain_value(implementation(*arguments)))
             except Exception as error:
-                raise callbacks.failure_of(error, callbacks.FUNCTION_FAILED) from error
+                raise sqlite_errors.from_function(error, sqlite_errors.FUNCTION_FAILED) from error
         if topic == _COMPARE:
-            order = self.defined[number](*arguments)  # As in sqlite3, its exception reaches the program.
-            return _encode(int(order > 0) - int(order < 0) if hasattr(order, "__index__") else 0)
-        return self._aggregate(topic, self.defined[number], group, arguments)
+            # As in sqlite3, a collation's exception reaches the program, and a result that is no integer means "equal".
+            order = implementation(*arguments)
+            if not hasattr(order, "__index__"):
+                return encode(0)
+            if order < 0:
+                return encode(-1)
+            return encode(1 if order > 0 else 0)
+        return self._call_aggregate(topic, implementation, group, arguments)
 
-    def _aggregate(self, topic: int, make: Callable[[], object], group: int, arguments: list[Value]) -> bytes:
+    def _call_aggregate(
+        self, topic: int, aggregate_class: Callable[[], object], group: int, arguments: list[Value]
+    ) -> bytes:
+        """Call one method of a group's aggregate, and create the aggregate first if the group is new."""
+        # These two describe the current step for the error message, in the words of sqlite3.
         method = "__init__"
         problem = "raised error"
         try:
-            if group not in self.groups:
+            if group not in self.aggregates:
                 if topic == _FINALIZE:
-                    return _encode(None)  # It has had no row.
-                self.groups[group] = make()
-            aggregate = self.groups.pop(group) if topic == _FINALIZE else self.groups[group]
-            method = _METHODS[topic]
-            problem = problem if hasattr(aggregate, method) else "not defined"
+                    return encode(None)  # The group has no rows.
+                self.aggregates[group] = aggregate_class()
+            aggregate = self.aggregates[group]
+            if topic == _FINALIZE:
+                del self.aggregates[group]
+            method = _AGGREGATE_METHODS[topic]
+            if not hasattr(aggregate, method):
+                problem = "not defined"
             result = getattr(aggregate, method)(*arguments)
-            return _encode(_plain(result) if topic in (_VALUE, _FINALIZE) else None)
+            if topic in (_VALUE, _FINALIZE):
+                return encode(to_plain_value(result))
+            return encode(None)
         except Exception as error:
-            raise callbacks.failure_of(error, f"user-defined aggregate's '{method}' method {problem}") from error
-
-
-def _plain(value: Any) -> Value:
-    """Return a value of exactly one of SQLite's types, for example for a bool or an enum. Raises TypeError."""
-    if isinstance(value, str):
-        return str.__str__(value)
-    if isinstance(value, int):
-        if not -(2**63) <= value < 2**63:
-            raise OverflowError
-        return int.__int__(value)
-    if isinstance(value, float):
-        return float.__float__(value)
-    return None if value is None else bytes(memoryview(value))
-
-
-def _decode_with_invalid_text(output: bytes) -> tuple[PartWithInvalidText, tuple[str, ...]]:
-    def decode(raw: msgspec.Raw) -> Any:
-        data = bytes(raw)
-        return queries.decode_text(data[_TEXT_HEAD_BYTES:]) if data[0] == _TEXT_TAG else _decode(data)
-
-    rows, names = _split_result(output)
-    columns = tuple([bytes(name)[_TEXT_HEAD_BYTES:].decode(errors="replace") for name in names])
-    return PartWithInvalidText([tuple(map(decode, row)) for row in rows]), columns
+            message = f"user-defined aggregate's '{method}' method {problem}"
+            raise sqlite_errors.from_function(error, message) from error

@@ -1,6 +1,8 @@
-"""Runs a query with the program's own functions in a cluster that is too small for replicas.
+"""Runs a query with the program's own SQL functions in a cluster that has too few voters for replicas.
 
-Such a cluster is usually on a developer's computer, and its databases are small. So each query gets a whole database.
+The leader cannot run such a query, because the functions exist only in the program. So each query fetches a copy of the
+whole database from the leader, and runs on that. This is acceptable because a cluster of one or two members is usually
+on a developer's computer, where databases are small.
 """
 
 from __future__ import annotations
@@ -12,64 +14,69 @@ from typing import Final
 
 from dbaccessor import errors
 from dbaccessor.client.core.leader_check import MIN_VOTERS
-from dbaccessor.client.local_reads import library, queries
-from dbaccessor.client.local_reads.queries import CopyConnection, Definitions
-from dbaccessor.client.sync.connection import finish
+from dbaccessor.client.local_reads import library, sqlite_errors
+from dbaccessor.client.local_reads.queries import LocalQuery
+from dbaccessor.client.local_reads.replica_connection import ReplicaConnection
+from dbaccessor.client.sync.connection import SyncConnection, finish
 from dbaccessor.client.sync.route import SessionRoute
 from dbaccessor.dqlite.protocol.calls import Query
 from dbaccessor.dqlite.protocol.wire import Role
 from dbaccessor.sql.rows import Rows
-from dbaccessor.sql.statements import Statement
-from dbaccessor.sql.values import Value
 from dbaccessor.support import interruptions
 
-# The node answers no other request while it copies a database, which takes about a second for each GB.
+# The leader's node answers no other request while it copies a database, which takes about a second for each GB.
 MAX_BYTES = 256 << 20
-_SIZE: Final = Query("SELECT page_count * page_size FROM pragma_page_count, pragma_page_size")
+_SIZE_QUERY: Final = Query("SELECT page_count * page_size FROM pragma_page_count, pragma_page_size")
 
 
-def read(
-    route: SessionRoute,
-    statement: Statement,
-    values: tuple[Value, ...],
-    definitions: Definitions,
-    schema_version: int | None,
-) -> Rows | None:
-    """Return a linearizable result, or None if the cluster has enough voters for replicas. Raises OtherSchema."""
+def read(route: SessionRoute, query: LocalQuery) -> Rows | None:
+    """Return a linearizable result, or None if the cluster has enough voters for replicas.
+
+    Raises DbAccessorError, and SchemaMismatch if the query asks for another version of the schema.
+    """
     retries = route.retries()
     try:
-        # The connection keeps the files after they are deleted, until its query ends.
+        # The files are deleted at the end of this block. The open connection can still read them until it closes.
         with tempfile.TemporaryDirectory(prefix="dbaccessor-") as folder:
             path = Path(folder, "copy")
-            if not finish(retries.run(_fetch, route, path, retries.deadline)):
+            is_fetched = finish(retries.run(_fetch_if_cluster_is_small, route, path, retries.deadline))
+            if not is_fetched:
                 return None
-            copy = CopyConnection(library.chosen(), path, definitions)
-        return copy.run(statement, values, route.limits.statement_seconds, None, copy.close, schema_version)
+            connection = ReplicaConnection(library.chosen(), path, query.definitions)
+        return connection.run(query, release=connection.close)
     except sqlite3.Error as error:
         interruptions.pass_on(error)
-        raise queries.translate(error) from error
+        raise sqlite_errors.to_client_error(error) from error
     except OSError as error:
         interruptions.pass_on(error)
         raise errors.Refused(f"the query needs a copy of the database in the temporary directory: {error}") from error
 
 
-async def _fetch(route: SessionRoute, path: Path, deadline: float) -> bool:
-    connection = route.borrow(deadline, writes=False)
+async def _fetch_if_cluster_is_small(route: SessionRoute, path: Path, deadline: float) -> bool:
+    """If the cluster has too few voters for replicas, write the database to `path`, and return True."""
+    leader = route.borrow(deadline, writes=False)
     try:
-        is_small = sum(member.role is Role.VOTER for member in await connection.cluster()) < MIN_VOTERS
+        voters = [member for member in await leader.cluster() if member.role is Role.VOTER]
+        is_small = len(voters) < MIN_VOTERS
         if is_small:
-            # After a confirmed read, this node has all that was committed before the query began.
-            size = await route.leader_check.run(connection, _SIZE, deadline, route.limits.wait_seconds)
-            if isinstance(size, errors.Refused):
-                raise size
-            if size.returned.scalar() > MAX_BYTES:
-                raise errors.Refused(
-                    f"the database {route.database} has more than {MAX_BYTES >> 20} MiB, so a query with a function in"
-                    f" Python needs a replica: run {MIN_VOTERS} members, or compute the value in the program"
-                )
-            names = path, path.with_name(f"{path.name}-wal")
-            await connection.dump(route.database, lambda n: names[n].open("wb"), route.limits.statement_seconds)
-        route.release(connection)
+            await _fetch(route, leader, path, deadline)
+        route.release(leader)
     finally:
         route.close_borrowed()
     return is_small
+
+
+async def _fetch(route: SessionRoute, leader: SyncConnection, path: Path, deadline: float) -> None:
+    # This read also confirms that the node still leads. So the copy has every commit from before the query began.
+    size = await route.leader_check.run(leader, _SIZE_QUERY, deadline, route.limits.wait_seconds)
+    if isinstance(size, errors.Refused):
+        raise size
+    if size.returned.scalar() > MAX_BYTES:
+        raise errors.Refused(
+            f"the database {route.database} has more than {MAX_BYTES >> 20} MiB, so a query with a function in"
+            f" Python needs a replica: run {MIN_VOTERS} members, or compute the value in the program"
+        )
+    files = (path, path.with_name(f"{path.name}-wal"))
+    await leader.dump(
+        route.database, files=lambda number: files[number].open("wb"), deadline_seconds=route.limits.statement_seconds
+    )

@@ -1,4 +1,9 @@
-"""How fresh a local read must be: the copy must have all that was committed before one moment."""
+"""Decides how fresh a local read must be.
+
+The answer is a moment on the clock `now`: the read must see every transaction that was committed before that moment.
+Normally, that is the moment at which the read begins. `read_barrier` and the argument `stale_seconds` allow an earlier
+one, so that several reads can share one request to the leader.
+"""
 
 from __future__ import annotations
 
@@ -6,40 +11,59 @@ import contextlib
 import contextvars
 import math
 from collections.abc import Iterator
+from dataclasses import dataclass
 
 from dbaccessor import errors
 from dbaccessor.client import last_write
 from dbaccessor.client.last_write import now as now
 
-# The start of the present block. A task that outlives the block inherits this list, and then finds it empty.
-_block: contextvars.ContextVar[list[float] | None] = contextvars.ContextVar("dbaccessor-read-barrier", default=None)
+
+@dataclass
+class _Barrier:
+    """One block of `read_barrier`.
+
+    A task that is created in the block inherits this object, and may outlive the block. So the end of the block sets
+    `began_at` to infinity, which allows no earlier moment.
+    """
+
+    began_at: float
+
+
+_barrier: contextvars.ContextVar[_Barrier | None] = contextvars.ContextVar("dbaccessor-read-barrier", default=None)
 
 
 @contextlib.contextmanager
 def read_barrier() -> Iterator[None]:
     """Let the local reads in this block share one request to the leader. Put it around a web request.
 
-    They see all that was committed before the block began, and what this process has written. They are no snapshot.
+    The reads see everything that was committed before the block began, and everything that this process has written.
+    The block is not a snapshot: a later read may see newer data than an earlier one.
     """
-    began = [now()]
-    token = _block.set(began)
+    barrier = _Barrier(began_at=now())
+    token = _barrier.set(barrier)
     try:
         yield
     finally:
-        began.clear()
-        _block.reset(token)
+        barrier.began_at = math.inf
+        _barrier.reset(token)
 
 
-one_proof = read_barrier  # Its name in 0.4.0.
+one_proof = read_barrier  # This was its name in 0.4.0.
 
 
-def moment(stale_seconds: float) -> float:
-    """Return the moment for a read that begins now."""
-    oldest = now() - stale_seconds
-    began = _block.get()
-    return max(min([oldest, *began]) if began else oldest, last_write.ended_at())
+def required_moment(stale_seconds: float) -> float:
+    """Return the moment up to which a read that begins now must see all commits.
+
+    It never lies before the last write of this process, so a program always reads its own writes.
+    """
+    moment = now() - stale_seconds
+    barrier = _barrier.get()
+    if barrier is not None:
+        moment = min(moment, barrier.began_at)
+    return max(moment, last_write.ended_at())
 
 
 def check_staleness(seconds: object) -> None:
+    """Raise Refused unless `seconds` is a valid value for the argument `stale_seconds`."""
     if not isinstance(seconds, int | float) or isinstance(seconds, bool) or not 0 <= seconds < math.inf:
         raise errors.Refused(f"`stale_seconds` is {repr(seconds)[:60]}: give a number of seconds, or 0")

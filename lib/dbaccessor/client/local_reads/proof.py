@@ -1,8 +1,12 @@
-"""The two rules of a local read: how far the copy may go, and whether the leader's answer counts. Pure."""
+"""The two rules that make a local read linearizable. Pure. docs/explanation/consistency.md has the proof.
+
+One rule says how far the replica may advance in the log. The other says whether the member that answered as the leader
+was still the leader.
+"""
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 
 from dbaccessor.client.core.leader_check import MIN_VOTERS
 from dbaccessor.dqlite.raft.read_index import ReadIndex
@@ -10,15 +14,30 @@ from dbaccessor.state.identity import dqlite_id_of
 from dbaccessor.support.majority import quorum
 
 
-def applied(answer: ReadIndex, voters: frozenset[str], position: int) -> int:
-    """Return an index that the leader has applied. `voters` are those of a copy at `position`."""
-    are_the_leaders = position >= answer.changed
-    if are_the_leaders and sum(dqlite_id_of(name) in answer.followers for name in voters) >= quorum(len(voters)):
+def applied_index(answer: ReadIndex, voters: frozenset[str], position: int) -> int:
+    """Return a log index that the leader has certainly applied. The replica may advance as far as that.
+
+    The leader's commit index always qualifies. So does `answer.needed`, if a majority of the voters has acknowledged
+    it. `voters` are those of the replica, whose last entry has the index `position`. They are also the leader's voters
+    only if the replica contains the last change of members.
+    """
+    if position < answer.changed:
+        return answer.commit
+    acknowledgements = sum(dqlite_id_of(name) in answer.followers for name in voters)
+    if acknowledgements >= quorum(len(voters)):
         return answer.needed
     return answer.commit
 
 
 def is_confirmed(term: int, newest_terms: Mapping[str, int], voters: frozenset[str]) -> bool:
-    """Return whether no leader after `term` had committed anything before these members were asked for their terms."""
-    is_majority = len(voters & newest_terms.keys()) >= quorum(len(voters))
-    return len(voters) >= MIN_VOTERS and is_majority and max(newest_terms.values()) <= term
+    """Return whether the leader of `term` was still the only one that had committed anything when the read began.
+
+    `newest_terms` has the newest term that each member knew when it was asked. A later leader needs the votes of a
+    majority. So there was none if a majority of the voters knew no later term.
+    """
+    return can_confirm(newest_terms, voters) and max(newest_terms.values()) <= term
+
+
+def can_confirm(members: Iterable[str], voters: frozenset[str]) -> bool:
+    """Return whether the answers of these members are enough for `is_confirmed`."""
+    return len(voters) >= MIN_VOTERS and len(voters.intersection(members)) >= quorum(len(voters))

@@ -1,4 +1,9 @@
-"""A program's hold on one Offer of the copy, with its connections to the leader and to the voters that confirm it."""
+"""Finds out whether the replica is current, by asking the leader, other voters, and this machine's applier.
+
+The leader says up to which index it has committed its log. A majority of the voters must confirm that there is no newer
+leader. The leader and this machine's member count towards that majority, and the other voters that it needs are called
+witnesses. If the replica is behind the leader's index, the applier is asked to advance it.
+"""
 
 from __future__ import annotations
 
@@ -23,172 +28,204 @@ from dbaccessor.dqlite.raft import read_index
 from dbaccessor.dqlite.raft.read_index import ReadIndex
 from dbaccessor.network import raft_terms
 from dbaccessor.network.dial import Dialer, DialError
+from dbaccessor.network.handshake import Purpose
 from dbaccessor.state import unix_sockets
 from dbaccessor.support import decoding, interruptions
 
-# A applier that takes longer is adding a large transaction. The leader then answers sooner.
+_OFFER_SECONDS: Final = 3.0
+# If the applier needs longer for an answer, it is applying a large transaction. The leader then runs the query sooner.
 _APPLIER_SECONDS: Final = 0.2
-# A busy leader gets this long, because new connections would only add to its work. A new term ends the wait early.
+# This timeout is long, because giving up means new connections, which would only add to a busy leader's work.
 _LEADER_SECONDS: Final = 3.0
-_LOOK_SECONDS: Final = 0.1
-# Between two commits, all answers are the same.
-_decode = functools.lru_cache(4)(ReadIndex.decode)
+# While the leader is silent, the local term is checked at this interval. A new term ends the wait early.
+_TERM_CHECK_SECONDS: Final = 0.1
+_WITHDRAWN: Final = "the replica is withdrawn"
+
+# The cache saves time, because the leader sends the same bytes until its next commit.
+_decode_read_index = functools.lru_cache(4)(ReadIndex.decode)
 
 
 class ReplicaClient:
-    """A process's connections to the applier, the leader and voters, which tell whether the copy is fresh.
+    """A process's connections to the applier, to the leader and to the witnesses. Thread-safe.
 
-    Thread-safe. After any error, it is closed for good, because a late answer must never count for another read.
+    A client serves one Offer of the applier, and one leader. It closes after any error, and is never used again,
+    because a late answer must not be taken for the answer to a later request. `folder` has the replica's files.
     """
 
     def __init__(self, state_dir: Path, dialer: Dialer) -> None:
-        """Take the applier's Offer. Raises OSError."""
+        """Connect to the applier, and receive its Offer. Call `dial` next. Raises OSError."""
         self.is_closed = False
         self._dialer = dialer
-        self._caller = dialer.caller
-        self._lock = threading.RLock()  # A signal handler may read while its thread holds it.
-        self._is_asking = False
+        self._caller = dialer.caller  # It has the cluster and the epoch in which the connections were opened.
+        self._lock = threading.RLock()  # A signal handler may run a query while its own thread holds the lock.
+        self._is_exchanging = False
         self._leader: Stream
         self._leader_name = ""
-        self._applier_is_late = False
         self._witnesses: dict[str, Stream] = {}
-        self._fresh_at = -math.inf  # The copy has all that was committed before this moment.
-        with contextlib.ExitStack() as opened:
-            self._applier = opened.enter_context(socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET))
-            unix_sockets.connect(self._applier, state_dir / shared_state.FOLDER, shared_state.SOCKET, _LEADER_SECONDS)
-            self._offer, self._shared = _receive_offer(self._applier)
-            self._applier_stream = Stream(self._applier)
-            self._opened = opened.pop_all()
-        self.folder = state_dir / shared_state.FOLDER / self._offer.folder
+        self._applier_owes_answer = False
+        self._fresh_at = -math.inf  # The replica has everything that was committed before this moment.
+        home = state_dir / shared_state.FOLDER
+        with contextlib.ExitStack() as sockets:
+            self._applier_socket = sockets.enter_context(socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET))
+            unix_sockets.connect(self._applier_socket, home, shared_state.SOCKET, _OFFER_SECONDS)
+            self._offer, self._shared = _receive_offer(self._applier_socket)
+            self._applier = Stream(self._applier_socket)
+            self._sockets = sockets.pop_all()
+        self.folder = home / self._offer.folder
 
     def dial(self, leader: str) -> None:
-        """Connect to the leader, and to enough voters. Call this once. Raises OSError."""
+        """Connect to the leader, and to as many witnesses as a majority needs. Call this once. Raises OSError."""
         offer = self._offer
         self._caller = self._dialer.caller
         if (self._caller.cluster_uuid, self._caller.epoch) != (offer.cluster_uuid, offer.epoch):
-            raise DialError(f"the copy is of epoch {offer.epoch}, and the leader is in epoch {self._caller.epoch}")
-        self._leader = self._open(leader, is_leader=True)
+            raise DialError(f"the replica is of epoch {offer.epoch}, and the leader is in epoch {self._caller.epoch}")
+        self._leader = self._open_stream(leader, purpose="read-index")
         self._leader_name = leader
-        others = sorted(offer.voters - {leader, offer.name})
-        for name in random.sample(others, len(others)):
+        candidates = sorted(offer.voters - {leader, offer.name})
+        random.shuffle(candidates)
+        for name in candidates:
             if self._has_majority():
                 return
             with contextlib.suppress(DialError):
-                self._witnesses[name] = self._open(name, is_leader=False)
+                self._witnesses[name] = self._open_stream(name, purpose="terms")
         if not self._has_majority():
             raise DialError("no majority of at least three voters can be reached")
 
     def close(self) -> None:
         with self._lock:
-            self._close()
+            self._close_sockets()
 
     def is_offered(self) -> bool:
-        """Return whether the applier still feeds this copy."""
-        return self._converse(self._applier_runs)
+        """Return whether the applier still keeps this replica up to date."""
+        return self._exchange(self._is_applier_connected)
 
-    def is_fresh(self, since: float) -> bool:
-        """Return whether the copy has all that was committed before the moment `since`. Asks if necessary."""
-        if self._fresh_at <= since:
-            # The threads that have waited for the lock share the next request.
-            self._converse(lambda: self._fresh_at > since or self._prove())
-        if (caller := self._dialer.caller) is not self._caller:
-            if caller != self._caller:
+    def is_fresh(self, moment: float) -> bool:
+        """Return whether the replica has everything that was committed before `moment`.
+
+        This asks the leader, unless an earlier request was sent after that moment.
+        """
+        if self._fresh_at <= moment:
+            # The condition is checked again under the lock, so that all threads that have waited share one request.
+            self._exchange(lambda: self._fresh_at > moment or self._prove_freshness())
+        caller = self._dialer.caller
+        if caller is not self._caller:
+            if caller != self._caller:  # The process has learned of another epoch or cluster.
                 return False
-            self._caller = caller  # The next comparison is quicker.
-        return self._fresh_at > since
+            self._caller = caller  # The next query then needs only the quick comparison with `is`.
+        return self._fresh_at > moment
 
-    def has_files(self, database: str) -> bool:
-        """Return whether the names of this database's files have led to the applier's until now."""
-        return self._converse(lambda: self._ask_applier(shared_state.CHECK_MARK + database.encode()))
+    def has_intact_files(self, database: str) -> bool:
+        """Return whether the applier confirms that no other program has deleted, replaced or changed these files."""
+        return self._exchange(lambda: self._ask_applier(shared_state.CHECK_MARK + database.encode()))
 
-    def _converse(self, ask: Callable[[], bool]) -> bool:
-        """Return what `ask` returns, or False if the connections cannot be used. Each of its waits has a deadline."""
+    def _exchange(self, ask: Callable[[], bool]) -> bool:
+        """Call `ask` with exclusive use of the connections, and return its result. Return False if they are unusable.
+
+        The wait for the lock needs no deadline, because every wait in `ask` has one.
+        """
         with self._lock:
-            if self._is_asking:  # A request was interrupted, and its answer may still arrive.
+            if self._is_exchanging:  # An exception has interrupted an earlier request, whose answer may still arrive.
                 self.is_closed = True
             if self.is_closed:
                 return False
-            self._is_asking = True
+            self._is_exchanging = True
             try:
                 answer = ask()
             except Disconnected:
-                self._close()
+                self._close_sockets()
                 return False
-            self._is_asking = False
+            self._is_exchanging = False
             return answer
 
-    def _prove(self) -> bool:
-        began = freshness.now()
-        offer = self._offer
+    def _prove_freshness(self) -> bool:
+        """Return whether the replica has everything that is committed now, and update `_fresh_at` if it has.
+
+        Raises Disconnected if this client must not be used any more.
+        """
+        began_at = freshness.now()
+        answer = self._ask_leader_and_witnesses(deadline=began_at + _LEADER_SECONDS)
+        position = self._shared.position
+        is_behind = 0 < position < answer.needed  # The position of a withdrawn replica is 0.
+        if is_behind and answer.needed <= proof.applied_index(answer, self._offer.voters, position):
+            self._ask_applier(shared_state.ADVANCE.pack(shared_state.ADVANCE_MARK, answer.term, answer.needed))
+            position = self._shared.position
+        if position < answer.needed:
+            return False
+        self._fresh_at = began_at
+        return True
+
+    def _ask_leader_and_witnesses(self, deadline: float) -> ReadIndex:
+        """Return the leader's answer if a majority confirms that it still leads. Raises Disconnected otherwise."""
         self._leader.send_at_once(raft_terms.QUESTION)
         for witness in self._witnesses.values():
             witness.send_at_once(raft_terms.QUESTION)
+        # The order of these two checks matters. A term in shared memory is current only if the member's process was
+        # still running after it was read, because the next process of the member would not update that memory.
         local_term = self._shared.newest_term
-        # The term counts only if the member's process still ran afterwards: another process would not update it.
-        if local_term < 0 or not self._applier_runs():
-            raise Disconnected("the copy is withdrawn")
-        answer = self._receive_answer(began + _LEADER_SECONDS, local_term)
-        terms = {self._leader_name: answer.term, offer.name: local_term}
+        if local_term < 0 or not self._is_applier_connected():
+            raise Disconnected(_WITHDRAWN)
+        answer = self._receive_read_index(deadline, local_term)
+        newest_terms = {self._leader_name: answer.term, self._offer.name: local_term}
         for name, witness in self._witnesses.items():
             report = witness.receive_exactly(raft_terms.ANSWER.size, self._dialer.timing.ask_seconds)
-            terms[name] = raft_terms.ANSWER.unpack(report)[0]
-        if not answer.term or not proof.is_confirmed(answer.term, terms, offer.voters):
+            newest_terms[name] = raft_terms.ANSWER.unpack(report)[0]
+        # A member answers with the term 0 if it knows that it no longer leads.
+        if answer.term == 0 or not proof.is_confirmed(answer.term, newest_terms, self._offer.voters):
             raise Disconnected("there is a newer leader")
-        position = self._shared.position
-        if 0 < position < answer.needed <= proof.applied(answer, offer.voters, position):
-            self._ask_applier(shared_state.ADVANCE.pack(shared_state.ADVANCE_MARK, answer.term, answer.needed))
-            position = self._shared.position
-        if position >= answer.needed:
-            self._fresh_at = began
-        return position >= answer.needed
+        return answer
 
-    def _receive_answer(self, deadline: float, local_term: int) -> ReadIndex:
+    def _receive_read_index(self, deadline: float, local_term: int) -> ReadIndex:
         data = b""
         while len(data) < read_index.ANSWER.size:
-            more = self._leader.receive(read_index.ANSWER.size - len(data), _LOOK_SECONDS)
-            if not more and (freshness.now() >= deadline or self._shared.newest_term != local_term):
+            received = self._leader.receive(read_index.ANSWER.size - len(data), _TERM_CHECK_SECONDS)
+            if not received and (freshness.now() >= deadline or self._shared.newest_term != local_term):
                 raise Disconnected("the leader does not answer")
-            data += more
-        return _decode(data)
+            data += received
+        return _decode_read_index(data)
 
-    def _applier_runs(self) -> bool:
-        """The applier sends nothing unasked. This does without `select`, which gevent replaces by one that waits."""
+    def _is_applier_connected(self) -> bool:
+        """Return whether the applier's end of the socket is still open. This also discards a late answer.
+
+        The applier sends nothing unasked, so a read from an open socket would block. This method reads instead of
+        calling `select`, because gevent replaces `select` with a function that waits.
+        """
         try:
-            while os.read(self._applier.fileno(), 1) and self._applier_is_late:
-                self._applier_is_late = False
+            while os.read(self._applier_socket.fileno(), 1) and self._applier_owes_answer:
+                self._applier_owes_answer = False
         except OSError as error:
             interruptions.pass_on(error)
             return isinstance(error, BlockingIOError)
         return False
 
     def _ask_applier(self, request: bytes) -> bool:
-        """Return False while the applier is busy. `_applier_runs` drops its late answer."""
-        if not self._applier_is_late:
-            self._applier_stream.send_at_once(request)
-            if answer := self._applier_stream.receive(1, _APPLIER_SECONDS):
-                return answer == shared_state.YES
-            self._applier_is_late = True
-        return False
+        """Return whether the applier answers YES in time. While it owes an earlier answer, it gets no new request."""
+        if self._applier_owes_answer:
+            return False
+        self._applier.send_at_once(request)
+        answer = self._applier.receive(1, _APPLIER_SECONDS)
+        if not answer:
+            self._applier_owes_answer = True
+        return answer == shared_state.YES
 
     def _has_majority(self) -> bool:
-        asked = (self._leader_name, self._offer.name, *self._witnesses)
-        return proof.is_confirmed(0, dict.fromkeys(asked, 0), self._offer.voters)
+        members = (self._leader_name, self._offer.name, *self._witnesses)
+        return proof.can_confirm(members, self._offer.voters)
 
-    def _open(self, name: str, *, is_leader: bool) -> Stream:
-        stream = dialing.open_socket(self._dialer, self._caller, name, "read-index" if is_leader else "terms")
-        return Stream(self._opened.enter_context(stream))
+    def _open_stream(self, member: str, purpose: Purpose) -> Stream:
+        connected = dialing.open_socket(self._dialer, self._caller, member, purpose)
+        return Stream(self._sockets.enter_context(connected))
 
-    def _close(self) -> None:
+    def _close_sockets(self) -> None:
         self.is_closed = True
-        self._opened.close()
+        self._sockets.close()
 
 
 def _receive_offer(applier: socket.socket) -> tuple[Offer, SharedState]:
-    message, descriptors, _, _ = socket.recv_fds(applier, shared_state.MAX_MESSAGE_BYTES, 1)
+    message, descriptors, _, _ = socket.recv_fds(applier, shared_state.MAX_MESSAGE_BYTES, maxfds=1)
     try:
         return decoding.from_json(message, Offer), SharedState(descriptors[0])
-    except (msgspec.DecodeError, IndexError):
-        raise ConnectionAbortedError("the copy is withdrawn") from None
+    except (msgspec.DecodeError, IndexError):  # The applier has closed the socket instead of sending its offer.
+        raise ConnectionAbortedError(_WITHDRAWN) from None
     finally:
         for descriptor in descriptors:
             os.close(descriptor)

@@ -1,4 +1,4 @@
-"""The session of a DB-API connection whose queries run on the copy, unless they belong to a transaction."""
+"""Local reads for the DB-API: a session that runs a query on the replica, unless the query is part of a transaction."""
 
 from __future__ import annotations
 
@@ -8,9 +8,9 @@ import time
 from typing import Any, Final
 
 from dbaccessor import errors
-from dbaccessor.client.local_reads import fetched_copy, freshness, queries
-from dbaccessor.client.local_reads.queries import Definitions, OpenResults
-from dbaccessor.client.local_reads.reader import VERBS, LocalReader
+from dbaccessor.client.local_reads import fetched_copy, freshness
+from dbaccessor.client.local_reads.queries import Definitions, LocalQuery, OpenResults, SchemaMismatch
+from dbaccessor.client.local_reads.reader import LOCAL_VERBS, LocalReader
 from dbaccessor.client.sync.session import Limits, Session
 from dbaccessor.dqlite.protocol.results import Result, TypedResult
 from dbaccessor.sql import statements, wide_rows
@@ -18,12 +18,13 @@ from dbaccessor.sql.rows import Rows
 from dbaccessor.sql.statements import Kind, Statement
 from dbaccessor.sql.values import Value
 
-_PAUSE_SECONDS: Final = 0.002
-_TYPES: Final = dataclasses.replace(statements.read("SELECT ?, 1, 2"), sql=wide_rows.TYPES_QUERY)
+_RETRY_SECONDS: Final = 0.002
+# `statements.read` would refuse the internal function in this query. So it reads a query of the same shape instead.
+_TYPES_STATEMENT: Final = dataclasses.replace(statements.read("SELECT ?, 1, 2"), sql=wide_rows.TYPES_QUERY)
 
 
 class LocalSession(Session):
-    """A session that tries the local copy first, and passes every other statement on to the leader."""
+    """A session that tries each query on the replica first. The leader runs all other statements."""
 
     def __init__(
         self, reader: LocalReader, database: str, limits: Limits, stale_seconds: float, *, foreign_keys: bool
@@ -31,68 +32,90 @@ class LocalSession(Session):
         super().__init__(reader.client, database, limits, foreign_keys=foreign_keys)
         self.reader = reader
         self._stale_seconds = stale_seconds
-        self._results = OpenResults()
-        self._left_leader_at = -math.inf  # No later read may see less than the leader has shown.
+        self._open_results = OpenResults()
+        # When this session's last statement on the leader ended. A later read must not see older data than that did.
+        self._used_leader_at = -math.inf
 
     def run(self, statement: Statement, values: tuple[Value, ...]) -> Result:
         if statement.kind is Kind.READ and not self.transaction.is_open:
-            since = max(freshness.moment(self._stale_seconds), self._left_leader_at)
-            if (result := self._read_copy(statement, values, since, ())) is not None:
+            moment = max(freshness.required_moment(self._stale_seconds), self._used_leader_at)
+            result = self._read_replica(LocalQuery(statement, values, self._limits.statement_seconds), moment)
+            if result is not None:
                 return result
         try:
             return super().run(statement, values)
         finally:
-            self._left_leader_at = freshness.now()
+            self._used_leader_at = freshness.now()
 
     def close_results(self) -> None:
         """End the queries whose rows are not all fetched."""
-        self._results.close()
+        self._open_results.close()
 
     def run_here(self, statement: Statement, values: tuple[Value, ...], definitions: Definitions) -> Result | str:
-        """Run a query that needs the program's own functions, and so waits for the copy. Or return why it cannot."""
-        if statement.verb not in VERBS:
+        """Run a query that calls the program's own functions, and so cannot go to the leader.
+
+        If the replica is not ready, this method waits for it, and raises NotReady after the session's `wait_seconds`.
+        If waiting would not help, it returns the reason instead of a result.
+        """
+        if statement.verb not in LOCAL_VERBS:
             return f"{statement.verb} runs on the leader"
-        since = max(freshness.moment(self._stale_seconds), self._left_leader_at)
+        query = LocalQuery(statement, values, timeout_seconds=self._limits.statement_seconds, definitions=definitions)
+        moment = max(freshness.required_moment(self._stale_seconds), self._used_leader_at)
         deadline = time.monotonic() + self._limits.wait_seconds
-        outdated = self.reader.state
-        while (result := self._read_copy(statement, values, since, definitions)) is None:
-            if self.reader.state.lasting and (result := self._read_fetched(statement, values, definitions)):
-                break
-            if (state := self.reader.state).lasting and state is not outdated:
+        state_at_start = self.reader.state
+        while True:
+            result = self._read_replica(query, moment)
+            if result is None and self.reader.state.lasting:
+                result = self._read_fetched_copy(query)
+            if result is not None:
+                return result
+            state = self.reader.state
+            # The cluster may have changed since `state_at_start` was stored, so only a new attempt to attach counts.
+            if state.lasting and state is not state_at_start:
                 return f"reads are not local: {state.reason}"
             if time.monotonic() >= deadline:
                 reason = state.reason or f"it is behind, or lacks the database {self._database}"
                 raise errors.NotReady(f"this query needs the replica, which is not ready: {reason}")
-            time.sleep(_PAUSE_SECONDS)
-        return result
+            time.sleep(_RETRY_SECONDS)
 
-    def _read_copy(
-        self, statement: Statement, values: tuple[Value, ...], since: float, definitions: Definitions
-    ) -> Result | None:
-        """sqlite3 does not tell declared types. So the leader does, and the copy must then have the same schema."""
-        types = None
-        version = None
-        if statement.wants_types:
-            if self.reader.replica() is None:
+    def _read_replica(self, query: LocalQuery, moment: float) -> Result | None:
+        """Return the replica's result, or None if the replica cannot answer the query now."""
+        encoded_types = None
+        if query.statement.wants_types:
+            if not self.reader.is_attached():
                 return None
-            types, version, _ = super().run(_TYPES, (statement.sql,)).returned.one()
-        seconds = self._limits.statement_seconds
-        rows = self.reader.read(self._database, statement, values, since, seconds, definitions, schema_version=version)
-        return None if rows is None else self._result(statement, rows, types)
+            query, encoded_types = self._ask_leader_for_types(query)
+        rows = self.reader.read(self._database, query, moment)
+        if rows is None:
+            return None
+        return self._make_result(query.statement, rows, encoded_types)
 
-    def _read_fetched(self, statement: Statement, values: tuple[Value, ...], definitions: Definitions) -> Result | None:
-        types = None
-        version = None
-        if statement.wants_types:
-            types, version, _ = super().run(_TYPES, (statement.sql,)).returned.one()
+    def _read_fetched_copy(self, query: LocalQuery) -> Result | None:
+        """Return the result from a copy of the leader's database, or None if the cluster is too large for that."""
+        encoded_types = None
+        if query.statement.wants_types:
+            query, encoded_types = self._ask_leader_for_types(query)
         try:
-            rows = self._guarded(fetched_copy.read, self._route, statement, values, definitions, version)
-        except queries.OtherSchema:
+            rows = self._guarded(fetched_copy.read, self._route, query)
+        except SchemaMismatch:
             raise errors.NotReady("the schema has changed while the query began: repeat it") from None
         finally:
-            self._left_leader_at = freshness.now()
-        return None if rows is None else self._result(statement, rows, types)
+            self._used_leader_at = freshness.now()
+        if rows is None:
+            return None
+        return self._make_result(query.statement, rows, encoded_types)
 
-    def _result(self, statement: Statement, rows: Rows, types: Any) -> Result:
-        self._results.add(rows)
-        return TypedResult(None, 0, rows, wide_rows.decode(types)) if statement.wants_types else Result(None, 0, rows)
+    def _ask_leader_for_types(self, query: LocalQuery) -> tuple[LocalQuery, Any]:
+        """Get the declared types of the query's columns from the leader, because sqlite3 does not report them.
+
+        The types are valid for one version of the schema. Return a query that requires this version, and the types.
+        """
+        encoded_types, schema_version, _ = super().run(_TYPES_STATEMENT, (query.statement.sql,)).returned.one()
+        return query._replace(schema_version=schema_version), encoded_types
+
+    def _make_result(self, statement: Statement, rows: Rows, encoded_types: Any) -> Result:
+        self._open_results.add(rows)
+        if statement.wants_types:
+            declared_types = wide_rows.decode(encoded_types)
+            return TypedResult(last_insert_id=None, rows_affected=0, returned=rows, declared_types=declared_types)
+        return Result(last_insert_id=None, rows_affected=0, returned=rows)

@@ -1,6 +1,10 @@
-"""What the applier and the programs of a machine share: a folder, a socket, and two words in memory.
+"""The protocol between the applier, which writes the replica, and the programs of its machine, which read it.
 
-The applier sends each caller an Offer, with the descriptor of the SharedState. It answers each request with YES or NO.
+Both sides share a folder in the state directory. It contains the replica's files, and a Unix socket on which the
+applier listens. A program that connects gets an `Offer`, with the file descriptor of a `SharedState`. The program can
+then send two kinds of request, and the applier answers each with YES or NO.
+
+A program and its member may have different versions, so the names and formats in this module must not change.
 """
 
 from __future__ import annotations
@@ -17,20 +21,34 @@ from dbaccessor.epoch import Epoch
 from dbaccessor.network.raft_terms import TermReport
 
 FOLDER: Final = "read-copy"
-SOCKET: Final = "keeper-1.socket"  # A program and its member may differ in version. The number is that of this format.
+SOCKET: Final = "keeper-1.socket"  # The number is the version of this protocol.
 MAX_MESSAGE_BYTES: Final = 1 << 16
-YES = b"y"
-NO = b"n"
-# Asks to advance the copy: a term, and an index that its leader has applied.
-ADVANCE: Final = struct.Struct("<cQQ")
+
+# The first request asks the applier to advance the replica. It has this mark, a term, and a log index that the leader
+# of this term has applied.
 ADVANCE_MARK: Final = b">"
-# Asks whether the files of a database are still the applier's. The database's name follows.
+ADVANCE: Final = struct.Struct("<cQQ")
+# The second request asks whether the files of a database are intact. It has this mark, and then the database's name.
 CHECK_MARK: Final = b"?"
+YES: Final = b"y"
+NO: Final = b"n"
+
+# The shared memory consists of two words of 64 bits.
+_POSITION_WORD: Final = 0
+_TERM_WORD: Final = 1  # It holds the term plus one, so that 0 can stand for a stopped node.
 _STATE_BYTES: Final = 16
+
+# The size of a file, and the time of its last change. Every write to the file changes its stamp.
+Stamp = tuple[int, int]
 
 
 class Offer(msgspec.Struct, frozen=True):
-    """A copy in `folder`, from the log of the node `name`. It is withdrawn before its `voters` change."""
+    """The applier's description of the replica that programs may read.
+
+    - `folder`: the subfolder of FOLDER that has the files
+    - `cluster_uuid`, `epoch` and `name`: the identity of the node from whose log the replica is built
+    - `voters`: the names of the cluster's voters. The applier withdraws the offer before they change.
+    """
 
     folder: str
     cluster_uuid: str
@@ -40,19 +58,23 @@ class Offer(msgspec.Struct, frozen=True):
 
 
 def file_of(folder: Path, database: str) -> Path:
+    """Return the SQLite file of a database in the replica's folder."""
     return folder / f"{database}.sqlite"
 
 
-def stamp_of(path: Path | str) -> tuple[int, int]:
-    """Return a value that changes with each write to the file. Raises OSError."""
+def stamp_of(path: Path | str) -> Stamp:
+    """Return the current stamp of a file. Raises OSError."""
     status = os.stat(path)  # noqa: PTH116
     return status.st_size, status.st_mtime_ns
 
 
 def new_descriptor() -> int:
-    """Return memory for a SharedState. It has no file, so that neither a reboot nor a full disk leaves a wrong one."""
+    """Create the memory for a SharedState, and return its file descriptor.
+
+    The memory has no file on the disk, so neither a reboot nor a full disk can leave wrong values in it.
+    """
     if hasattr(os, "memfd_create"):
-        descriptor = os.memfd_create("dbaccessor-board")
+        descriptor = os.memfd_create("dbaccessor-replica")
     else:  # This Python was built for an old glibc, as conda's is.
         descriptor = os.open("/dev/shm", os.O_TMPFILE | os.O_RDWR, 0o600)
     try:
@@ -64,9 +86,9 @@ def new_descriptor() -> int:
 
 
 class SharedState:
-    """The copy's position and the member's newest term, in shared memory.
+    """Two numbers in shared memory, which a program reads for each proof without a request to the member.
 
-    Only the member's process writes. Each word is read and written as a whole.
+    Only the member's process writes them. They need no lock, because each word is read and written as a whole.
     """
 
     def __init__(self, descriptor: int) -> None:
@@ -74,17 +96,18 @@ class SharedState:
 
     @property
     def position(self) -> int:
-        """The copy has all entries up to this index. 0 for good once the offer is withdrawn."""
-        return self._words[0]
+        """The index of the last log entry in the replica. It is 0 once the offer is withdrawn, and then stays 0."""
+        return self._words[_POSITION_WORD]
 
     @position.setter
     def position(self, index: int) -> None:
-        self._words[0] = index
+        self._words[_POSITION_WORD] = index
 
     @property
     def newest_term(self) -> int:
-        """The newest term that the member's proxy has seen. -1 once its node has stopped."""
-        return self._words[1] - 1
+        """The newest Raft term that the member's proxy has seen. It is -1 once the member's node has stopped."""
+        return self._words[_TERM_WORD] - 1
 
     def show_term(self, report: TermReport | None) -> None:
-        self._words[1] = 0 if report is None else report.newest + 1
+        """Update `newest_term`. `report` is None if the node has stopped."""
+        self._words[_TERM_WORD] = 0 if report is None else report.newest + 1

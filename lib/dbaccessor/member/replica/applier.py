@@ -1,219 +1,211 @@
-"""The thread that keeps the copy for one run of the member's node, and offers it to the programs of this machine."""
+"""The thread that builds the replica, keeps it up to date, and offers it to the programs of this machine.
+
+The replica is only a cache, and must never harm the node. After any failure, and when disk space or file descriptors
+become scarce, the applier deletes the replica. It builds a new one after a pause, and reads go to the leader meanwhile.
+"""
 
 from __future__ import annotations
 
 import contextlib
 import logging
-import os
 import resource
 import secrets
-import selectors
 import shutil
-import socket
 import sqlite3
 import threading
 import time
 from pathlib import Path
 from typing import Final
 
-import msgspec
-
 from dbaccessor.client.local_reads import shared_state
-from dbaccessor.client.local_reads.shared_state import Offer, SharedState
+from dbaccessor.client.local_reads.shared_state import Offer
 from dbaccessor.dqlite.raft import snapshot_file
 from dbaccessor.dqlite.raft.file_format import Listing
 from dbaccessor.member.replica.log_tail import Gap
+from dbaccessor.member.replica.offer_server import OfferServer
 from dbaccessor.member.replica.replica import Replica
 from dbaccessor.member.replica.wal_file import WalFile
 from dbaccessor.network.raft_terms import Terms
-from dbaccessor.state import store, unix_sockets
+from dbaccessor.state import store
 from dbaccessor.state.identity import Identity
 
 log = logging.getLogger("dbaccessor.localreads.keeper")  # The manual names the parent logger.
 
-BUILDING: Final = "the copy is being built"
-# Without readers, the copy follows at this interval. So a page that changes all the time is written only once in it.
+BUILDING: Final = "the replica is being built"
+# If no reader asks for newer entries, the replica advances at this interval. A page that changes many times in one
+# interval is then written only once.
 _TICK_SECONDS: Final = 0.5
-# The copy leaves the node this much room, and as much as the databases take, for its next snapshot.
+# This much of the disk must stay free for the node. So must the size of all databases, for the node's next snapshot.
 MIN_FREE_BYTES: Final = 256 << 20
-# A cursor that stays open keeps a write-ahead log from being emptied. Beyond this size, the cursor keeps the old copy.
-MAX_LOG_BYTES: Final = 512 << 20
-# A database takes six descriptors. The copy leaves three quarters of the process's limit to the node and the proxy.
-_LIMIT_PER_DATABASE: Final = 24
+# A build needs this much more, so that a nearly full disk does not lose the new replica again at once.
+_BUILD_MARGIN_BYTES: Final = MIN_FREE_BYTES // 4
+# While a program keeps a cursor open, the write-ahead log cannot be emptied. If it grows beyond this size, and beyond
+# twice the size of all databases, the replica is built again. The cursor keeps the old files, which then stop growing.
+MAX_WAL_BYTES: Final = 512 << 20
+# A database takes six file descriptors. Three quarters of the process's limit must remain for the node and the proxy.
+_FILE_LIMIT_PER_DATABASE: Final = 6 * 4
+# A failed attempt is followed by a pause. The next attempt starts no sooner than _PAUSE_FACTOR times the processor time
+# of the failed one after its start. So a replica that fails again and again takes at most a fifth of a core.
 _MIN_PAUSE_SECONDS: Final = 1.0
-_PAUSE_FACTOR: Final = 5  # A copy that fails again and again takes at most a fifth of a core.
-_MAX_BUILD_SECONDS: Final = 60.0
+_PAUSE_FACTOR: Final = 5
+_MAX_COUNTED_CPU_SECONDS: Final = 60.0
 
 
 class _Obstacle(Exception):
-    """The copy must be given up for now. The message is the reason."""
+    """The replica must be deleted, and can be built again later. The message is the reason for the member's status."""
 
 
 class Applier:
-    """The thread that applies the log to the replica. It runs from now until `stop`.
+    """Keeps the replica during one run of the member's node. The constructor starts the thread, and `stop` ends it.
 
-    `reason` says why no copy is offered, and is "" while one is.
+    `terms` is what the member's proxy has learned from the Raft messages of that run. `reason` says why no replica is
+    offered, and is "" while one is.
     """
 
     def __init__(self, state_dir: Path, identity: Identity, terms: Terms) -> None:
         self.reason = BUILDING
         self.terms = terms
         self._identity = identity
-        self._log = state_dir / store.DATA
+        self._raft_dir = state_dir / store.DATA
         self._home = state_dir / shared_state.FOLDER
+        # These two outlast a failed replica, so that the next attempt fails before it has written much.
         self._size_bytes = 0
-        self._databases = 0
+        self._database_count = 0
         self._stopping = threading.Event()
-        self._thread = threading.Thread(target=self._run, name="dbaccessor-copy", daemon=True)
+        self._thread = threading.Thread(target=self._run, name="dbaccessor-replica", daemon=True)
         self._thread.start()
 
-    def stop(self, seconds: float) -> bool:
-        """Return whether the thread has ended in time, and has deleted the copy."""
+    def stop(self, timeout_seconds: float) -> bool:
+        """Ask the thread to delete the replica and to end. Return whether it has done so in time."""
         self._stopping.set()
-        self._thread.join(seconds)
+        self._thread.join(timeout_seconds)
         return not self._thread.is_alive()
 
     def _run(self) -> None:
         while not self._stopping.is_set():
-            replica = Replica(self._log, self._home / secrets.token_hex(8), self._check)
-            began = time.monotonic()
-            worked = time.thread_time()
-            try:
-                self._build(replica)
-                while True:
-                    self._offer(replica)
-            except Gap:
-                self.reason = BUILDING
-            except _Obstacle as obstacle:
-                self.reason = str(obstacle)
-            except Exception as error:  # The member must go on without its copy.
-                before = self.reason
-                self.reason = f"the copy in {self._home} has failed: {error}"
-                is_foreseen = isinstance(error, OSError | ValueError | sqlite3.Error)
-                if self.reason != before:
-                    log.log(logging.INFO if is_foreseen else logging.ERROR, "%s", self.reason, exc_info=not is_foreseen)
-            finally:
-                replica.discard()
-                shutil.rmtree(self._home, ignore_errors=True)
-            due = began + _PAUSE_FACTOR * min(time.thread_time() - worked, _MAX_BUILD_SECONDS)
-            self._stopping.wait(max(_MIN_PAUSE_SECONDS, due - time.monotonic()))
+            began_at = time.monotonic()
+            cpu_seconds_before = time.thread_time()
+            self._keep_one_replica()
+            cpu_seconds = min(time.thread_time() - cpu_seconds_before, _MAX_COUNTED_CPU_SECONDS)
+            next_attempt_at = began_at + _PAUSE_FACTOR * cpu_seconds
+            self._stopping.wait(max(_MIN_PAUSE_SECONDS, next_attempt_at - time.monotonic()))
+
+    def _keep_one_replica(self) -> None:
+        """Build a replica, and serve it until something fails. Then update `reason`, and delete the replica."""
+        # Each replica gets a new folder, so a program with an old Offer cannot open a file that is still being built.
+        folder = self._home / secrets.token_hex(8)
+        replica = Replica(self._raft_dir, folder, before_write=self._check_resources)
+        try:
+            self._build(replica)
+            while True:
+                self._serve_until_members_change(replica)
+        except Gap:
+            self.reason = BUILDING
+        except _Obstacle as obstacle:
+            self.reason = str(obstacle)
+        except Exception as error:  # noqa: BLE001  # The member must go on without its replica.
+            self._report_failure(error)
+        finally:
+            replica.discard()
+            shutil.rmtree(self._home, ignore_errors=True)
+
+    def _report_failure(self, error: Exception) -> None:
+        reason = f"the replica in {self._home} has failed: {error}"
+        if reason == self.reason:
+            return
+        self.reason = reason
+        if isinstance(error, OSError | ValueError | sqlite3.Error):
+            log.info("%s", reason)
+        else:
+            log.error("%s", reason, exc_info=error)
 
     def _build(self, replica: Replica) -> None:
+        """Fill a new replica from the newest snapshot, and apply the log until the replica has caught up."""
         shutil.rmtree(self._home, ignore_errors=True)
-        snapshot = Listing.of(self._log).snapshot[3]
-        self._size_bytes = max(self._size_bytes, snapshot_file.state_bytes(self._log / snapshot) if snapshot else 0)
-        self._check(self._size_bytes + MIN_FREE_BYTES // 4)
-        self._home.mkdir(0o700, exist_ok=True)
+        _, _, _, snapshot_name = Listing.of(self._raft_dir).snapshot
+        if snapshot_name:
+            self._size_bytes = max(self._size_bytes, snapshot_file.state_bytes(self._raft_dir / snapshot_name))
+        self._check_resources(self._size_bytes + _BUILD_MARGIN_BYTES, self._database_count)
+        self._home.mkdir(mode=0o700, exist_ok=True)
         replica.load_snapshot()
         while True:
-            term, commit = self.terms.indexes.committed
-            replica.advance(term, commit)
-            if replica.position >= commit > 0:
+            term, commit_index = self.terms.indexes.committed
+            replica.advance(term, commit_index)
+            # The commit index is 0 until the proxy has seen a leader's message.
+            if commit_index > 0 and replica.position >= commit_index:
                 return
             self._stopping.wait(_TICK_SECONDS)
 
-    def _check(self, more_bytes: int, databases: int = 0) -> None:
+    def _check_resources(self, more_bytes: int, database_count: int) -> None:
+        """Raise _Obstacle if the node has stopped, or if there is no room for so many more bytes, or databases."""
         # Once the node has stopped, its directory may get the log of another epoch.
         if self._stopping.is_set() or self.terms.report is None:
             raise _Obstacle("the node has stopped, or its Raft messages cannot be read")
-        self._databases = max(self._databases, databases)  # The node keeps even a deleted database.
+        # The count never falls, because the node keeps even a deleted database.
+        self._database_count = max(self._database_count, database_count)
         limit, _ = resource.getrlimit(resource.RLIMIT_NOFILE)
-        if self._databases * _LIMIT_PER_DATABASE > limit:
+        if self._database_count * _FILE_LIMIT_PER_DATABASE > limit:
             raise _Obstacle(f"the member's limit of {limit} open files is too low for its databases: raise `ulimit -n`")
-        needed = MIN_FREE_BYTES + self._size_bytes + more_bytes
-        if shutil.disk_usage(self._log).free < needed:
-            raise _Obstacle(f"the disk of {self._home.parent} has less than {needed >> 20} MiB free")
+        needed_bytes = MIN_FREE_BYTES + self._size_bytes + more_bytes
+        if shutil.disk_usage(self._raft_dir).free < needed_bytes:
+            raise _Obstacle(f"the disk of {self._home.parent} has less than {needed_bytes >> 20} MiB free")
 
-    def _offer(self, replica: Replica) -> None:
-        """Serve the readers until the members change."""
-        identity = self._identity
-        changed = replica.changed
-        offer = Offer(replica.folder.name, identity.cluster_uuid, identity.epoch, identity.name, replica.voters)
-        with contextlib.closing(_OfferServer(self._home, offer)) as server:
+    def _serve_until_members_change(self, replica: Replica) -> None:
+        """Offer the replica, and answer the programs' requests. An Offer names the voters, so it ends with a change."""
+        members_index = replica.members_index
+        with contextlib.closing(OfferServer(self._home, self._make_offer(replica))) as server:
             self.terms.watch(server.shared.show_term)
             server.shared.position = replica.position
             self.reason = ""
-            tick_at = 0.0
+            next_tick_at = 0.0
             while True:
-                caller, request = server.receive(tick_at - time.monotonic())
-                if request[:1] == shared_state.CHECK_MARK:
-                    file = replica.files.get(request[1:].decode(errors="replace"))
-                    server.answer(caller, file is not None and _is_intact(file))
+                request = server.receive(timeout_seconds=next_tick_at - time.monotonic())
+                if request is not None and request.data.startswith(shared_state.CHECK_MARK):
+                    database = request.data.removeprefix(shared_state.CHECK_MARK).decode(errors="replace")
+                    file = replica.files.get(database)
+                    server.answer(request, is_yes=file is not None and _is_intact(file))
                     continue
-                if len(request) == shared_state.ADVANCE.size:
-                    replica.advance(*shared_state.ADVANCE.unpack(request)[1:])
-                if time.monotonic() >= tick_at:
+                if request is not None and len(request.data) == shared_state.ADVANCE.size:
+                    _, term, index = shared_state.ADVANCE.unpack(request.data)
+                    replica.advance(term, index)
+                if time.monotonic() >= next_tick_at:
                     self._tick(replica)
-                    tick_at = time.monotonic() + _TICK_SECONDS
-                if replica.changed != changed:
+                    next_tick_at = time.monotonic() + _TICK_SECONDS
+                # A program must never see a position that lies after a change of the voters in its Offer.
+                if replica.members_index != members_index:
                     return
                 server.shared.position = replica.position
-                server.answer(caller, True)
-                replica.checkpoint()
+                if request is not None:
+                    server.answer(request, is_yes=True)
+                replica.checkpoint()  # This comes last, so that the program does not wait for it.
+
+    def _make_offer(self, replica: Replica) -> Offer:
+        return Offer(
+            folder=replica.folder.name,
+            cluster_uuid=self._identity.cluster_uuid,
+            epoch=self._identity.epoch,
+            name=self._identity.name,
+            voters=replica.voters,
+        )
 
     def _tick(self, replica: Replica) -> None:
+        """Apply what has been committed since the last tick. Raises _Obstacle if the replica must be built again."""
         self._size_bytes = replica.size_bytes
-        replica.advance(*self.terms.indexes.committed)
+        term, commit_index = self.terms.indexes.committed
+        replica.advance(term, commit_index)
         files = replica.files.values()
-        if not (self._home / shared_state.SOCKET).exists() or not all(map(_is_intact, files)):
+        has_socket = (self._home / shared_state.SOCKET).exists()
+        if not has_socket or not all(_is_intact(file) for file in files):
             raise _Obstacle(BUILDING)
         replica.checkpoint()
-        if any(file.log_bytes > max(MAX_LOG_BYTES, 2 * self._size_bytes) for file in files):
+        max_wal_bytes = max(MAX_WAL_BYTES, 2 * self._size_bytes)
+        if any(file.wal_bytes > max_wal_bytes for file in files):
             raise _Obstacle(BUILDING)
 
 
 def _is_intact(file: WalFile) -> bool:
-    """Return False if a file is deleted or replaced. Raises OSError if another program has written to one."""
+    """Return False if one of a database's files is deleted or replaced. Raises OSError if one was overwritten."""
     if not file.is_in_place():
         return False
     file.check_unchanged()
     return True
-
-
-class _OfferServer:
-    """Serves one Offer to the programs of this machine, through a socket and a SharedState."""
-
-    def __init__(self, home: Path, offer: Offer) -> None:
-        self._offer = msgspec.json.encode(offer)
-        with contextlib.ExitStack() as opened:
-            self._descriptor = shared_state.new_descriptor()
-            opened.callback(os.close, self._descriptor)
-            self.shared = SharedState(self._descriptor)
-            self._listener = opened.enter_context(
-                unix_sockets.listening(home, shared_state.SOCKET, socket.SOCK_SEQPACKET)
-            )
-            self._listener.setblocking(False)
-            self._events = opened.enter_context(selectors.DefaultSelector())
-            self._events.register(self._listener, selectors.EVENT_READ, self._listener)
-            self._opened = opened.pop_all()
-        self._ready: list[socket.socket] = []
-
-    def close(self) -> None:
-        self.shared.position = 0
-        for key in self._events.get_map().values():
-            key.data.close()
-        self._opened.close()
-
-    def receive(self, seconds: float) -> tuple[socket.socket | None, bytes]:
-        """Return the next request with its sender, or (None, b"") at the latest after so many seconds."""
-        self._ready = self._ready or [key.data for key, _ in self._events.select(seconds)]
-        if not self._ready:
-            return None, b""
-        if (caller := self._ready.pop()) is self._listener:
-            caller, _ = self._listener.accept()
-            caller.setblocking(False)
-            self._events.register(caller, selectors.EVENT_READ, caller)
-            with contextlib.suppress(OSError):
-                socket.send_fds(caller, [self._offer], [self._descriptor], socket.MSG_NOSIGNAL)
-            return None, b""
-        with contextlib.suppress(OSError):
-            if request := caller.recv(shared_state.MAX_MESSAGE_BYTES):
-                return caller, request
-        self._events.unregister(caller)
-        caller.close()
-        return None, b""
-
-    def answer(self, caller: socket.socket | None, is_yes: bool) -> None:
-        if caller is not None:
-            with contextlib.suppress(OSError):
-                caller.send(shared_state.YES if is_yes else shared_state.NO, socket.MSG_NOSIGNAL)

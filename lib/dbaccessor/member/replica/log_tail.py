@@ -1,176 +1,154 @@
-"""Reads the committed entries of a running node's log, while the node appends to it, truncates it and prunes it."""
+"""Follows the Raft log of a running node on the disk, like `tail -f`, and yields only committed entries.
+
+The node takes no notice of this reader. At any moment, it may append entries, truncate uncommitted ones, rename a full
+segment, or delete old segments after a snapshot. docs/explanation/consistency.md says why reading is safe nevertheless.
+"""
 
 from __future__ import annotations
 
 import contextlib
-import mmap
 import os
 from collections.abc import Iterator
 from pathlib import Path
-from typing import Final, NamedTuple
+from typing import NamedTuple
 
 from dbaccessor.dqlite.raft import file_format
-from dbaccessor.dqlite.raft.file_format import WORD, Batch, Listing
-
-_BLOCK_BYTES: Final = 4096
-# A reader waits for one entry, but a tick finds hundreds. So each further read in a row takes twice as much.
-_MIN_READ_BYTES = 8 * _BLOCK_BYTES
-_MAX_READ_BYTES = 64 * _BLOCK_BYTES
+from dbaccessor.dqlite.raft.file_format import Listing
+from dbaccessor.member.replica.segment_reader import SegmentReader
 
 
 class Gap(Exception):
-    """The log no longer has the next entry: only a snapshot has it."""
+    """The node has deleted the next entry from its log. The reader must start again from a snapshot."""
 
 
-class Entry(NamedTuple):
-    """A committed log entry. `number` is its index."""
+class CommittedEntry(NamedTuple):
+    """An entry of the Raft log. `kind` is one of the kinds in `file_format`, such as CHANGE."""
 
-    number: int
+    log_index: int
     kind: int
     data: memoryview
 
 
-class LogTail:
-    """A reader that follows the log of a running node.
+class _SegmentName(NamedTuple):
+    """The name of a segment's file, and the index of the segment's first entry."""
 
-    `position` is the index of the last entry that was read. The methods raise Gap and OSError.
+    name: str
+    first_index: int
+
+
+class LogTail:
+    """A reader of the log in `directory`. `position` is the index of the last entry that it has yielded.
+
+    The methods raise Gap and OSError.
     """
 
     def __init__(self, directory: Path, position: int) -> None:
         self.position = position
         self._directory = directory
-        self._agrees_with = 0  # The term of the leader whose entry was found in the log.
-        self._segment: _Segment | None = None
+        self._verified_term = 0  # The log on the disk is known to agree with the log of this term's leader.
+        self._segment: SegmentReader | None = None
 
-    def read(self, term: int, last: int) -> Iterator[Entry]:
-        """Yield the next entries up to `last`, which the leader of `term` has committed, as far as they are on disk."""
-        if last <= self.position:
+    def read(self, term: int, last_index: int) -> Iterator[CommittedEntry]:
+        """Yield the entries after `position`, up to `last_index`, which the leader of `term` must have committed.
+
+        The iteration ends early if the node has not stored all of these entries yet.
+        """
+        if last_index <= self.position:
             return
-        if term != self._agrees_with:
-            if self._term_at(last) != term:
+        if term != self._verified_term:
+            # The disk may still have entries of a deposed leader at these indexes. But if the last entry has the
+            # leader's term, all earlier entries are the leader's too (Raft's Log Matching).
+            if self._term_at(last_index) != term:
                 return
-            # Whatever was opened or read before this moment may have been truncated since.
-            self.close()
-            self._agrees_with = term
+            self.close()  # The node may have truncated the open segment since it was opened.
+            self._verified_term = term
         while True:
             if self._segment is not None:
-                yield from self._read_segment(self._segment, last)
-            if self.position >= last or (following := self._open(self.position + 1, self._segment)) is None:
+                yield from self._read_segment(self._segment, last_index)
+            if self.position >= last_index:
+                return
+            next_segment = self._open_segment(self.position + 1, already_open=self._segment)
+            if next_segment is None:
                 return
             self.close()
-            self._segment = following
+            self._segment = next_segment
 
     def close(self) -> None:
+        """Close the current segment. A later `read` opens it again."""
         segment = self._segment
         self._segment = None
         if segment is not None:
             segment.close()
 
-    def _read_segment(self, segment: _Segment, last: int) -> Iterator[Entry]:
-        for first, batch in segment.batches():
-            if first + len(batch.entries) <= self.position + 1:
+    def _read_segment(self, segment: SegmentReader, last_index: int) -> Iterator[CommittedEntry]:
+        for first_index, batch in segment.batches():
+            last_in_batch = first_index + len(batch.entries) - 1
+            if last_in_batch <= self.position:
                 continue
-            if (data := segment.data(batch)) is None:
+            data = segment.read_data(batch)
+            if data is None:
                 return
-            for number, (_, kind, size, _) in enumerate(batch.entries, first):
-                if number > self.position:
-                    self.position = number
-                    yield Entry(number, kind, data[:size])
-                if number == last:
+            for index, (_term, kind, size, _offset) in enumerate(batch.entries, start=first_index):
+                if index > self.position:
+                    self.position = index
+                    yield CommittedEntry(index, kind, data[:size])
+                if index == last_index:
                     return
                 data = data[file_format.padded(size) :]
 
-    def _term_at(self, index: int) -> int:
-        """Return the term of an entry on disk, 0 if there is none."""
-        if (segment := self._open(index)) is not None:
-            with contextlib.closing(segment):
-                for first, batch in segment.batches():
-                    if index < first + len(batch.entries):
-                        return batch.entries[index - first][0]
-        return 0
-
-    def _open(self, index: int, known: _Segment | None = None) -> _Segment | None:
-        """Return the segment in which this entry is or will be. None if that is `known`, or in doubt."""
-        listing = Listing.of(self._directory)
-        first, name = _locate(listing, index)
-        with contextlib.ExitStack() as failure, contextlib.suppress(FileNotFoundError):
-            if not name or (known is not None and os.path.samestat(known.file, (self._directory / name).stat())):
-                return None
-            segment = failure.enter_context(contextlib.closing(_Segment(self._directory / name, first)))
-            # The name of an open segment has no index. Its first entry follows the files that were there when it came.
-            if next(segment.batches(), None) is not None and Listing.of(self._directory) == listing:
-                if not segment.has_known_format():
-                    raise file_format.UnknownFormat(f"{name} has an unknown format: install a tested libdqlite")
-                failure.pop_all()
-                return segment
+    def _term_at(self, index: int) -> int | None:
+        """Return the term of the entry with this index, or None if the disk has no such entry."""
+        segment = self._open_segment(index)
+        if segment is None:
+            return None
+        with contextlib.closing(segment):
+            for first_index, batch in segment.batches():
+                if index < first_index + len(batch.entries):
+                    term, _kind, _size, _offset = batch.entries[index - first_index]
+                    return term
         return None
 
+    def _open_segment(self, index: int, already_open: SegmentReader | None = None) -> SegmentReader | None:
+        """Open the segment that contains the entry with this index, or that will contain it.
 
-def _locate(listing: Listing, index: int) -> tuple[int, str]:
-    """Return the first index and the name of the segment for this entry, "" for none."""
-    for first, last, name in listing.closed:
-        if first <= index <= last:
-            return first, name
-    if index <= listing.snapshot[1]:
-        raise Gap
-    first = max(listing.snapshot[1], listing.closed[-1][1] if listing.closed else 0) + 1
-    return first, listing.opened[0][1] if listing.opened and first <= index else ""
-
-
-class _Segment:
-    """A reader of one segment file.
-
-    It bypasses the page cache, as the node does, because cached pages would make the node's writes slow.
-    """
-
-    def __init__(self, path: Path, first: int) -> None:
-        try:
-            self._fd = os.open(path, os.O_RDONLY | os.O_DIRECT)
-        except OSError:
-            self._fd = os.open(path, os.O_RDONLY)
-        self.file = os.fstat(self._fd)
-        # The offset of the next batch, and the index of its first entry.
-        self._offset = WORD.size
-        self._first = first
-        self._window = memoryview(b"")
-        self._window_at = 0
-        self._read_bytes = _MIN_READ_BYTES
-
-    def close(self) -> None:
-        os.close(self._fd)
-
-    def has_known_format(self) -> bool:
-        return self._read(0, WORD.size) == file_format.BEGINNING
-
-    def batches(self) -> Iterator[tuple[int, Batch]]:
-        """Yield each batch with an intact header, after the index of its first entry.
-
-        The next call begins with the batch at which the caller stops.
+        Return None if that is the segment `already_open`, or if it is not certain yet which segment it is.
         """
-        self._window = memoryview(b"")
-        self._read_bytes = _MIN_READ_BYTES
-        while (batch := file_format.parse_batch(self._read, self._offset)) is not None:
-            yield self._first, batch
-            self._offset = batch.end
-            self._first += len(batch.entries)
+        listing = Listing.of(self._directory)
+        located = _locate(listing, index)
+        if located is None:
+            return None
+        path = self._directory / located.name
+        with contextlib.ExitStack() as on_failure, contextlib.suppress(FileNotFoundError):
+            if already_open is not None and os.path.samestat(already_open.stat, path.stat()):
+                return None
+            segment = SegmentReader(path, located.first_index)
+            on_failure.callback(segment.close)
+            # The name of a segment that is still being written has no index, so `_locate` has inferred it from the
+            # other files. That is right only if the segment has begun, and the files have not changed meanwhile.
+            has_begun = next(segment.batches(), None) is not None
+            if not has_begun or Listing.of(self._directory) != listing:
+                return None
+            if not segment.has_known_format():
+                raise file_format.UnknownFormat(f"{located.name} has an unknown format: install a tested libdqlite")
+            on_failure.pop_all()
+            return segment
+        return None  # The node has renamed or deleted the file since it was listed.
 
-    def data(self, batch: Batch) -> memoryview | None:
-        """Return the entries' content, None while the node is still writing it."""
-        size = batch.end - batch.data
-        data = self._read(batch.data, size)
-        if len(self._window) > _MAX_READ_BYTES:
-            self._window = memoryview(b"")  # An entry may have hundreds of megabytes.
-        return data if len(data) == size and file_format.buffer_checksum(data) == batch.data_sum else None
 
-    def _read(self, offset: int, size: int) -> memoryview:
-        """Return so many bytes, or none if the file ends before them."""
-        if not self._window_at <= offset <= self._window_at + len(self._window) - size:
-            if offset + size > os.fstat(self._fd).st_size:
-                return memoryview(b"")
-            self._window_at = offset - offset % _BLOCK_BYTES
-            wanted = max(offset + size - self._window_at, self._read_bytes)
-            self._read_bytes = min(2 * self._read_bytes, _MAX_READ_BYTES)
-            aligned = mmap.mmap(-1, wanted + -wanted % _BLOCK_BYTES, mmap.MAP_PRIVATE)
-            self._window = memoryview(aligned)[: os.preadv(self._fd, [aligned], self._window_at)]
-        found = self._window[offset - self._window_at :][:size]
-        return found if len(found) == size else memoryview(b"")
+def _locate(listing: Listing, index: int) -> _SegmentName | None:
+    """Return the segment to which the entry with this index belongs, or None if there is none yet. Raises Gap."""
+    for first_index, last_index, name in listing.closed:
+        if first_index <= index <= last_index:
+            return _SegmentName(name, first_index)
+    _, snapshot_index, _, _ = listing.snapshot
+    if index <= snapshot_index:
+        raise Gap
+    # The oldest open segment continues after the snapshot and after the last closed segment.
+    last_closed_index = 0
+    if listing.closed:
+        _, last_closed_index, _ = listing.closed[-1]
+    first_open_index = max(snapshot_index, last_closed_index) + 1
+    if not listing.opened or index < first_open_index:
+        return None
+    _, name = listing.opened[0]
+    return _SegmentName(name, first_open_index)

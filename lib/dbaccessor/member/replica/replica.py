@@ -1,4 +1,7 @@
-"""The copy of all databases in one folder: begins with the node's newest snapshot, and follows its log."""
+"""The replica's files: one SQLite database for each of the node's databases, all in one folder.
+
+A replica begins with the content of the node's newest snapshot, and then applies the entries of the Raft log.
+"""
 
 from __future__ import annotations
 
@@ -13,100 +16,124 @@ from dbaccessor.client.local_reads import shared_state
 from dbaccessor.dqlite.raft import file_format, membership, snapshot_file
 from dbaccessor.member.replica import wal_file
 from dbaccessor.member.replica.log_tail import LogTail
-from dbaccessor.member.replica.wal_file import WalFile
+from dbaccessor.member.replica.wal_file import Pages, WalFile
 from dbaccessor.sql import statements
 
-# Several entries become one transaction of the copy, until it has so many pages.
-_STEP_PAGES: Final = 2000
+# Consecutive entries are merged into one transaction of the replica, until they have changed this many pages.
+_MAX_MERGED_PAGES: Final = 2000
+
+# The new content of changed pages, by the database's name and the page's number.
+_Changes = dict[str, dict[int, bytes | memoryview]]
 
 
 class Replica:
-    """A copy of the node's databases as SQLite files.
+    """Writes the databases of the node in `raft_dir` as SQLite files into `folder`. Call `load_snapshot` first.
 
-    `position` is the index of the last entry in the files, and `changed` that of the entry that set `voters`.
+    - `position`: the index of the last log entry that the files contain
+    - `voters`: the names of the cluster's voters at that position
+    - `members_index`: the index of the entry or snapshot from which `voters` was read
+    - `files`: the writer of each database, by the database's name
 
-    `check` gets the bytes that are about to be written and the number of databases, and may raise. The other errors are
-    Gap, OSError, ValueError and sqlite3.Error. After any of them, only `discard` may be called.
+    `before_write` is called with the number of bytes that are about to be written, and the number of databases. It may
+    raise an exception to prevent the write. The methods also raise Gap, OSError, ValueError and sqlite3.Error. After
+    any exception, only `discard` may be called.
     """
 
-    def __init__(self, log: Path, folder: Path, check: Callable[[int, int], None]) -> None:
+    def __init__(self, raft_dir: Path, folder: Path, before_write: Callable[[int, int], None]) -> None:
         self.folder = folder
         self.position = 0
-        self.changed = 0
         self.voters: frozenset[str] = frozenset()
+        self.members_index = 0
         self.files: dict[str, WalFile] = {}
-        self._log = log
-        self._check = check
-        self._tail = LogTail(log, 0)
+        self._raft_dir = raft_dir
+        self._before_write = before_write
+        self._log_tail = LogTail(raft_dir, position=0)
 
     @property
     def size_bytes(self) -> int:
-        return sum(file.pages * wal_file.PAGE_BYTES for file in self.files.values())
+        """The size of all databases, without their write-ahead logs."""
+        return sum(file.page_count * wal_file.PAGE_BYTES for file in self.files.values())
 
     def load_snapshot(self) -> None:
-        self.folder.mkdir(0o700)
-        _, index, _, name = file_format.Listing.of(self._log).snapshot
+        """Create the folder, and fill it with the databases of the node's newest snapshot, if there is one."""
+        self.folder.mkdir(mode=0o700)
+        _, index, _, name = file_format.Listing.of(self._raft_dir).snapshot
         if not name:
             return
-        description = self._log / (name + file_format.META_SUFFIX)
-        if damage := snapshot_file.meta_damage(description):
+        meta_file = self._raft_dir / (name + file_format.META_SUFFIX)
+        if damage := snapshot_file.meta_damage(meta_file):
             raise ValueError(damage)
-        self.voters = membership.voters_in(description.read_bytes()[file_format.SNAPSHOT_HEAD.size :])
+        self.voters = membership.voters_in(meta_file.read_bytes()[file_format.SNAPSHOT_HEAD.size :])
         unpacked = self.folder / "snapshot"
         unpacked.mkdir()
-        for database, path in log_content.write_snapshot(self._log / name, unpacked).items():
-            self._check(0, len(self.files))
-            if _is_copied(database) and path.stat().st_size:
-                self.files[database] = WalFile(path.rename(shared_state.file_of(self.folder, database)))
+        for database, path in log_content.write_snapshot(self._raft_dir / name, unpacked).items():
+            self._before_write(0, len(self.files))
+            if _belongs_in_replica(database) and path.stat().st_size > 0:
+                final_path = path.rename(shared_state.file_of(self.folder, database))
+                self.files[database] = WalFile(final_path)
         shutil.rmtree(unpacked)
-        self.position = self.changed = self._tail.position = index
+        self.position = index
+        self.members_index = index
+        self._log_tail.position = index
 
-    def advance(self, term: int, last: int) -> None:
-        """Add the entries up to `last`, which the leader of `term` has applied, as far as the node has stored them."""
-        changes: dict[str, dict[int, bytes | memoryview]] = {}
-        count = 0
-        for entry in self._tail.read(term, last):
+    def advance(self, term: int, last_index: int) -> None:
+        """Apply the log up to `last_index`, which the leader of `term` must have applied.
+
+        If this member's node has not stored all of these entries yet, `position` stays below `last_index`.
+        """
+        changes: _Changes = {}
+        merged_pages = 0
+        for entry in self._log_tail.read(term, last_index):
             if not log_content.is_understood(entry.kind, entry.data, wal_file.PAGE_BYTES):
-                raise ValueError(f"the log's entry {entry.number} has an unknown format: install a tested libdqlite")
+                raise ValueError(f"the log's entry {entry.log_index} has an unknown format: install a tested libdqlite")
             if entry.kind == file_format.CHANGE:
                 self.voters = membership.voters_in(bytes(entry.data))
-                self.changed = entry.number
+                self.members_index = entry.log_index
             elif log_content.is_transaction(entry.kind, entry.data):
                 database, pages = log_content.decode(entry.data)
                 changes.setdefault(database, {}).update(pages)
-                count += len(pages)
-            if count >= _STEP_PAGES:
+                merged_pages += len(pages)
+            if merged_pages >= _MAX_MERGED_PAGES:
                 self._commit(changes)
                 changes = {}
-                count = 0
+                merged_pages = 0
                 self.checkpoint()
         self._commit(changes)
 
     def checkpoint(self) -> None:
+        """Empty the write-ahead logs that have grown long."""
         for file in self.files.values():
             file.checkpoint_if_due()
 
     def discard(self) -> None:
-        """Delete the files. A query that is running keeps them until it ends."""
+        """Delete the files. A running query can still read them until it ends."""
         shutil.rmtree(self.folder, ignore_errors=True)
-        self._tail.close()
+        self._log_tail.close()
         while self.files:
-            self.files.popitem()[1].close()
+            _, file = self.files.popitem()
+            file.close()
 
-    def _commit(self, changes: dict[str, dict[int, bytes | memoryview]]) -> None:
-        more_bytes = 2 * wal_file.PAGE_BYTES * sum(map(len, changes.values()))  # A checkpoint writes them again.
-        self._check(more_bytes, len(self.files.keys() | filter(_is_copied, changes)))
+    def _commit(self, changes: _Changes) -> None:
+        """Write one transaction into each changed database, and move `position` to the last entry that was read."""
+        page_count = sum(len(pages) for pages in changes.values())
+        more_bytes = 2 * page_count * wal_file.PAGE_BYTES  # Each page goes into the log, and later into the database.
+        databases = self.files.keys() | filter(_belongs_in_replica, changes)
+        self._before_write(more_bytes, len(databases))
         for database, pages in changes.items():
             if database in self.files:
                 self.files[database].commit(pages)
-            elif _is_copied(database):
-                if 1 not in pages:
-                    raise ValueError(f"the log lacks the first page of the database {database}")
-                path = shared_state.file_of(self.folder, database)
-                wal_file.create(path, pages)
-                self.files[database] = WalFile(path)
-        self.position = self._tail.position
+            elif _belongs_in_replica(database):
+                self._create(database, pages)
+        self.position = self._log_tail.position
+
+    def _create(self, database: str, pages: Pages) -> None:
+        if wal_file.FIRST_PAGE not in pages:
+            raise ValueError(f"the log lacks the first page of the database {database}")
+        path = shared_state.file_of(self.folder, database)
+        wal_file.create(path, pages)
+        self.files[database] = WalFile(path)
 
 
-def _is_copied(database: str) -> bool:
+def _belongs_in_replica(database: str) -> bool:
+    """Return whether programs can read this database locally. A valid name is also safe as the name of a file."""
     return database != CONTROLLER and statements.is_database_name(database)

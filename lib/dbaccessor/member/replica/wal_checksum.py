@@ -1,6 +1,7 @@
-"""The little-endian checksum of SQLite's write-ahead log. The engine computes it, or else Python does.
+"""Computes the checksum of SQLite's write-ahead log, in its little-endian form.
 
-Each member sums every changed page for its copy. In Python, that holds the GIL long enough to delay the proxy.
+Every member computes it for every changed page. Doing that in Python holds the GIL long enough to delay the member's
+proxy, so the engine has a C function for it. The Python version is used with a distribution's libdqlite.
 """
 
 from __future__ import annotations
@@ -10,24 +11,34 @@ import functools
 import struct
 from collections.abc import Callable
 from ctypes import c_char_p, c_size_t, c_uint32, c_uint64
+from typing import Final
 
 from dbaccessor.dqlite import library_file
 
+# A checksum consists of two sums of 32 bits.
+Checksum = tuple[int, int]
+INITIAL: Final[Checksum] = (0, 0)
+_WORD_MASK: Final = 0xFFFFFFFF
 
-def extend(data: bytes | memoryview, first: int, second: int) -> tuple[int, int]:
-    """Return the two sums, continued over `data`, whose length is a multiple of 8."""
-    if (compiled := _load()) is not None:
-        return divmod(compiled(bytes(data), len(data), first, second), 1 << 32)
-    for x, y in struct.iter_unpack("<II", data):
-        first = (first + x + second) & 0xFFFFFFFF
-        second = (second + y + first) & 0xFFFFFFFF
+
+def extend(checksum: Checksum, data: bytes | memoryview) -> Checksum:
+    """Return the checksum after `data` has been added to it. The length of `data` must be a multiple of 8."""
+    first, second = checksum
+    c_function = _load_c_function()
+    if c_function is not None:
+        both = c_function(bytes(data), len(data), first, second)
+        return both >> 32, both & _WORD_MASK
+    for even_word, odd_word in struct.iter_unpack("<II", data):
+        first = (first + even_word + second) & _WORD_MASK
+        second = (second + odd_word + first) & _WORD_MASK
     return first, second
 
 
 @functools.cache
-def _load() -> Callable[[bytes, int, int, int], int] | None:
+def _load_c_function() -> Callable[[bytes, int, int, int], int] | None:
+    """Return the function of engine/src/wal_checksum.c, or None if the library is not our engine."""
     prototype = ctypes.PYFUNCTYPE(c_uint64, c_char_p, c_size_t, c_uint32, c_uint32)
     try:
         return prototype(("dbaccessor_wal_checksum", ctypes.PyDLL(library_file.path())))
-    except (OSError, AttributeError):  # A distribution's libdqlite lacks the function.
+    except (OSError, AttributeError):
         return None

@@ -1,17 +1,16 @@
-"""Commits pages to a SQLite file as its only writer, so that any sqlite3 in any process reads whole transactions.
+"""Commits whole pages to a SQLite database, so that any SQLite in any process sees them as an ordinary transaction.
 
-SQLite has no call that takes pages. So this module writes the write-ahead log and its index itself, as
-https://sqlite.org/walformat.html describes them. SQLite does the checkpoints. Nothing is synced: the file is a cache.
+The Raft log contains pages, but SQLite has no function that accepts pages. So this module appends them to the
+database's write-ahead log (WAL) itself, in the format of https://sqlite.org/fileformat2.html#the_write_ahead_log, and
+updates the `wal_index`. Only checkpoints are left to SQLite. Nothing is synced, because the replica is a cache.
 
-Other programs must not change the files. This module keeps SQLite's write lock, so their statements fail with "database
-is locked". A change that goes around the lock shows in a file's size or time, or in the header of the index.
+No other program may change the files. This module holds SQLite's write lock, so another program's statement fails with
+"database is locked". A write that ignores the lock is detected by a file's size or time, or by the header of the index.
 """
 
 from __future__ import annotations
 
 import contextlib
-import fcntl
-import mmap
 import os
 import struct
 import time
@@ -21,194 +20,197 @@ from typing import Final
 
 from dbaccessor.client.local_reads import library
 from dbaccessor.client.local_reads.guard import Guard
-from dbaccessor.client.local_reads.shared_state import stamp_of
-from dbaccessor.member.replica import wal_checksum
+from dbaccessor.client.local_reads.shared_state import Stamp, stamp_of
+from dbaccessor.member.replica import wal_checksum, wal_index
+from dbaccessor.member.replica.wal_checksum import Checksum
+from dbaccessor.member.replica.wal_index import COMMIT_COUNT_BYTES, IndexHeader, WalIndex
 
 PAGE_BYTES: Final = 4096
-_PAGE_COUNT: Final = slice(28, 32)  # In the first page.
+FIRST_PAGE: Final = 1
+_PAGE_COUNT_BYTES: Final = slice(28, 32)  # This is where the first page has the size of the database.
 
-_LOG_HEAD: Final = struct.Struct(">4I8s")  # Magic, version, page size, number of the checkpoint, salt.
-# This magic means little-endian checksums.
-_MAGIC = 0x377F0682
-_VERSION = 3007000
-_TWO_WORDS: Final = struct.Struct(">II")
-_LOG_HEAD_BYTES = 32
-_FRAME_BYTES = 24 + PAGE_BYTES
-_SUMMED: Final = struct.Struct("<II")
+# The WAL begins with a header: a magic number, the version, the page size, the number of the checkpoint, the salt, and
+# then the checksum of these fields.
+_WAL_HEADER: Final = struct.Struct(">4I8s")
+_CHECKSUM: Final = struct.Struct(">II")
+_WAL_HEADER_BYTES: Final = _WAL_HEADER.size + _CHECKSUM.size
+_LITTLE_ENDIAN_MAGIC: Final = 0x377F0682
+_SALT_BYTES: Final = 8
+# Each frame has the page's number, the size of the database if the frame ends a transaction, the salt, a checksum, and
+# then the page. The checksum covers the first two fields and the page, and continues that of the previous frame.
+_FRAME_START: Final = struct.Struct(">II")
+_FRAME_BYTES: Final = _FRAME_START.size + _SALT_BYTES + _CHECKSUM.size + PAGE_BYTES
 
-# Version, count of changes, "is valid", "big-endian", page size, frames, pages, the last frame's checksum, salt.
-_INDEX_HEAD: Final = struct.Struct("<I4xIBBHIIII8s")
-_COMMIT_COUNT: Final = slice(8, 12)  # The count of changes, which a checkpoint leaves as it is.
-_BLOCK_BYTES = 32768
-_BLOCK_FRAMES = 4096
-_SLOTS = 8192
-_HASH_FACTOR = 383
-_HEAD_WORDS: Final = 34  # The headers take the place of so many page numbers in the first block.
-_WRITE_LOCK_BYTE: Final = 120
-_LOCK_RANGE: Final = struct.Struct("hhqqi4x")
-_LOCK_SECONDS: Final = 1.0
-# A file's time is only as fine as the kernel's tick. Set back by this much, it differs after any later write.
+# The kernel updates a file's time only once in each of its ticks, so a foreign write right after ours could keep the
+# same time. Therefore, the time is set back by this much after each of our writes.
 _BACKDATE_SECONDS: Final = 2.0
 
-_CHECKPOINT_FRAMES: Final = 1000
-_CHECKPOINT_WAIT_SECONDS: Final = 0.005
+_CHECKPOINT_FRAMES: Final = 1000  # A checkpoint is due after this many new frames.
+_CHECKPOINT_WAIT_SECONDS: Final = 0.005  # A checkpoint waits this long for readers.
 
+# The content of pages, by their numbers.
 Pages = Mapping[int, bytes | memoryview]
 
 
 def create(path: Path, pages: Pages) -> None:
-    """Write a new database from its first transactions. It appears under its name only when it is whole."""
-    with (new := path.with_name("new")).open("wb") as file:
+    """Write a new database that consists of these pages. The file gets its name only when it is complete."""
+    temporary = path.with_name("new")
+    with temporary.open("wb") as file:
         for number, page in pages.items():
             file.seek((number - 1) * PAGE_BYTES)
             file.write(page)
-        file.truncate(_count_pages(pages[1]) * PAGE_BYTES)
-    new.rename(path)
+        file.truncate(_read_page_count(pages[FIRST_PAGE]) * PAGE_BYTES)
+    temporary.rename(path)
 
 
 class WalFile:
-    """The only writer of one SQLite file.
+    """The only writer of one SQLite database, which consists of three files: the database, its WAL and its index.
 
-    Its methods raise OSError and sqlite3.Error. After either, only `close` may be called.
+    `page_count` is the size of the database, and `wal_bytes` the size of the frames in its WAL.
+
+    The methods raise OSError and sqlite3.Error. After either, only `close` may be called.
     """
 
     def __init__(self, path: Path) -> None:
-        self.log_bytes = 0
+        self.wal_bytes = 0
         self._path = path
-        self._log_path = Path(f"{path}-wal")
-        self._stamps: dict[Path, tuple[int, int]] = {}
-        self._blocks: list[memoryview] = []
-        self._checkpoint_at = _CHECKPOINT_FRAMES * _FRAME_BYTES
-        with contextlib.ExitStack() as opened:
-            uri = f"{path.as_uri()}?mode=rw"
-            self._sqlite = library.chosen()(uri, _CHECKPOINT_WAIT_SECONDS, Guard())
-            opened.callback(self._sqlite.close)
-            # With writable_schema, an older SQLite than the leader's skips what it cannot parse.
+        self._wal_path = Path(f"{path}-wal")
+        self._checkpoint_at_bytes = _CHECKPOINT_FRAMES * _FRAME_BYTES
+        # These two describe the files as our last write has left them.
+        self._expected_stamps: dict[Path, Stamp] = {}
+        self._expected_header = b""
+        index_path = Path(f"{path}-shm")
+        with contextlib.ExitStack() as resources:
+            connect = library.chosen()
+            self._sqlite = connect(f"{path.as_uri()}?mode=rw", _CHECKPOINT_WAIT_SECONDS, Guard())
+            resources.callback(self._sqlite.close)
+            # With writable_schema, an older SQLite than the leader's skips what it cannot parse in the schema.
             self._sqlite.query("PRAGMA writable_schema = ON")
             self._sqlite.query("PRAGMA synchronous = OFF")
-            (self.pages,) = self._sqlite.query("PRAGMA page_count")[0]
-            # Closing any descriptor of a file drops the locks of this process's SQLite. So these stay open.
-            index_path = Path(f"{path}-shm")
-            self._log = opened.enter_context(self._log_path.open("r+b", buffering=0)).fileno()
-            self._index = opened.enter_context(index_path.open("r+b", buffering=0)).fileno()
-            self._files = {path: path.stat(), self._log_path: os.fstat(self._log), index_path: os.fstat(self._index)}
-            self._take_write_lock()
-            self._note_own_write(path, self._log_path)
-            if os.fstat(self._log).st_size:
-                raise self._changed()
-            self._opened = opened.pop_all()
+            self.page_count: int = self._sqlite.query("PRAGMA page_count")[0][0]
+            # SQLite has now created the two other files. They must stay open as long as its connection, because
+            # closing any descriptor of a file drops all POSIX locks that the process holds on that file.
+            self._wal_descriptor = resources.enter_context(self._wal_path.open("r+b", buffering=0)).fileno()
+            index_descriptor = resources.enter_context(index_path.open("r+b", buffering=0)).fileno()
+            self._index = WalIndex(index_descriptor)
+            self._opened_files = {
+                path: path.stat(),
+                self._wal_path: os.fstat(self._wal_descriptor),
+                index_path: os.fstat(index_descriptor),
+            }
+            self._index.take_write_lock()
+            self._note_own_write(path, self._wal_path)
+            if os.fstat(self._wal_descriptor).st_size > 0:  # Another program has committed before we had the lock.
+                raise self._foreign_write_error()
+            self._resources = resources.pop_all()
 
     def close(self) -> None:
-        self._opened.close()
-        self._blocks.clear()
+        self._resources.close()
+        self._index.unmap()
 
     def is_in_place(self) -> bool:
-        """Return whether the three names still lead to these files. With a new log, a reader would miss commits."""
+        """Return whether the three paths still lead to the files that this object has opened.
+
+        If the WAL was deleted, for example, a new reader would create an empty one, and miss the commits in ours.
+        """
         try:
-            return all(os.path.samestat(file, path.stat()) for path, file in self._files.items())
+            return all(os.path.samestat(opened, path.stat()) for path, opened in self._opened_files.items())
         except OSError:
             return False
 
     def check_unchanged(self) -> None:
         """Raise OSError if another program has written to one of the files."""
-        if self._read_head() != self._head or any(stamp_of(path) != stamp for path, stamp in self._stamps.items()):
-            raise self._changed()
+        if self._index.read_header_bytes() != self._expected_header:
+            raise self._foreign_write_error()
+        for path, stamp in self._expected_stamps.items():
+            if stamp_of(path) != stamp:
+                raise self._foreign_write_error()
 
     def commit(self, pages: Pages) -> None:
+        """Write these pages as one transaction."""
         self.check_unchanged()
-        self.pages = _count_pages(pages[1]) if 1 in pages else self.pages
-        kept = [number for number in pages if number <= self.pages]
-        head = self._block(0)
-        _, changes, _, _, _, frames, _, first, second, salt = _INDEX_HEAD.unpack_from(head)
-        sums = first, second
-        if not frames:
-            salt = os.urandom(8)
-            begin = _LOG_HEAD.pack(_MAGIC, _VERSION, PAGE_BYTES, 0, salt)
-            sums = wal_checksum.extend(begin, 0, 0)
-            self._write(0, begin + _TWO_WORDS.pack(*sums))
-        for number in kept:
-            begin = _TWO_WORDS.pack(number, self.pages if number == kept[-1] else 0)
-            sums = wal_checksum.extend(pages[number], *wal_checksum.extend(begin, *sums))
-            frame = begin + salt + _TWO_WORDS.pack(*sums) + pages[number]
-            self._write(_LOG_HEAD_BYTES + frames * _FRAME_BYTES, frame)
-            frames += 1
-            self._add_to_index(frames, number)
-        new = _INDEX_HEAD.pack(_VERSION, (changes + 1) % 2**32, 1, 0, PAGE_BYTES, frames, self.pages, *sums, salt)
-        new += _SUMMED.pack(*wal_checksum.extend(new, 0, 0))
-        # A reader compares the two headers in the opposite order. Only x86 keeps this order without a barrier.
-        head[len(new) : 2 * len(new)] = new
-        head[: len(new)] = new
-        self._note_own_write(self._log_path)
-        self.log_bytes = frames * _FRAME_BYTES
+        if FIRST_PAGE in pages:
+            self.page_count = _read_page_count(pages[FIRST_PAGE])
+        previous = self._index.read_header()
+        if previous.frame_count == 0:
+            salt = os.urandom(_SALT_BYTES)
+            checksum = self._write_wal_header(salt)
+        else:
+            salt = previous.salt
+            checksum = (previous.first_sum, previous.second_sum)
+        # `pages` may merge several transactions, and the last of them may have made the database smaller.
+        page_numbers = [number for number in pages if number <= self.page_count]
+        frame_count = previous.frame_count
+        for page_number in page_numbers:
+            is_last = page_number == page_numbers[-1]
+            start = _FRAME_START.pack(page_number, self.page_count if is_last else 0)
+            checksum = wal_checksum.extend(checksum, start)
+            checksum = wal_checksum.extend(checksum, pages[page_number])
+            frame = start + salt + _CHECKSUM.pack(*checksum) + pages[page_number]
+            self._write_to_wal(_WAL_HEADER_BYTES + frame_count * _FRAME_BYTES, frame)
+            frame_count += 1
+            self._index.add_frame(frame_count, page_number)
+        header = IndexHeader(
+            version=wal_index.VERSION,
+            commit_count=(previous.commit_count + 1) % 2**32,
+            is_initialized=True,
+            is_big_endian=False,
+            page_bytes=PAGE_BYTES,
+            frame_count=frame_count,
+            page_count=self.page_count,
+            first_sum=checksum[0],
+            second_sum=checksum[1],
+            salt=salt,
+        )
+        self._index.publish(header)
+        self._note_own_write(self._wal_path)
+        self.wal_bytes = frame_count * _FRAME_BYTES
 
     def checkpoint_if_due(self) -> None:
-        """Move a long log into the database. A reader of an old state prevents that, and the log then grows."""
-        if self.log_bytes >= self._checkpoint_at:
-            self.check_unchanged()
-            # Only the truncation needs the write lock. So the pages are moved first, and the lock is free very briefly.
-            self._sqlite.query("PRAGMA wal_checkpoint(PASSIVE)")
-            self._set_lock(fcntl.F_UNLCK)
-            is_busy, *_ = self._sqlite.query("PRAGMA wal_checkpoint(TRUNCATE)")[0]
-            self._take_write_lock()
-            if self._read_head()[_COMMIT_COUNT] != self._head[_COMMIT_COUNT]:
-                raise self._changed()
-            self._note_own_write(self._path, self._log_path)
-            self.log_bytes = self.log_bytes if is_busy else 0
-            self._checkpoint_at = self.log_bytes + _CHECKPOINT_FRAMES * _FRAME_BYTES
+        """Move the pages of a long WAL into the database, and empty the WAL.
 
-    def _note_own_write(self, *paths: Path) -> None:
-        self._head = self._read_head()
-        moment = time.time() - _BACKDATE_SECONDS
-        for path in paths:
-            os.utime(path, (moment, moment))
-            self._stamps[path] = stamp_of(path)
+        A query that still reads an older state prevents that. The WAL then keeps growing until the next attempt.
+        """
+        if self.wal_bytes < self._checkpoint_at_bytes:
+            return
+        self.check_unchanged()
+        # SQLite needs the write lock to empty the WAL, but not to move the pages. So the slow step comes first, and
+        # the lock is released only for a moment.
+        self._sqlite.query("PRAGMA wal_checkpoint(PASSIVE)")
+        self._index.release_write_lock()
+        is_blocked = self._sqlite.query("PRAGMA wal_checkpoint(TRUNCATE)")[0][0]
+        self._index.take_write_lock()
+        if self._index.read_header_bytes()[COMMIT_COUNT_BYTES] != self._expected_header[COMMIT_COUNT_BYTES]:
+            raise self._foreign_write_error()
+        self._note_own_write(self._path, self._wal_path)
+        if not is_blocked:
+            self.wal_bytes = 0
+        self._checkpoint_at_bytes = self.wal_bytes + _CHECKPOINT_FRAMES * _FRAME_BYTES
 
-    def _read_head(self) -> bytes:
-        """Return both headers of the index. Reading the mapping of a truncated file would end the process."""
-        return os.pread(self._index, 2 * (_INDEX_HEAD.size + _SUMMED.size), 0)
+    def _write_wal_header(self, salt: bytes) -> Checksum:
+        """Begin an empty WAL. Return the checksum that its first frame continues."""
+        checkpoint_number = 0
+        header = _WAL_HEADER.pack(_LITTLE_ENDIAN_MAGIC, wal_index.VERSION, PAGE_BYTES, checkpoint_number, salt)
+        checksum = wal_checksum.extend(wal_checksum.INITIAL, header)
+        self._write_to_wal(0, header + _CHECKSUM.pack(*checksum))
+        return checksum
 
-    def _changed(self) -> OSError:
-        return OSError(f"another program has changed {self._path}")
-
-    def _write(self, offset: int, data: bytes) -> None:
-        if os.pwrite(self._log, data, offset) < len(data):
+    def _write_to_wal(self, offset: int, data: bytes) -> None:
+        if os.pwrite(self._wal_descriptor, data, offset) < len(data):
             raise OSError("the disk is full")
 
-    def _add_to_index(self, frame: int, number: int) -> None:
-        part, word = divmod(frame - 1 + _HEAD_WORDS, _BLOCK_FRAMES)
-        block = self._block(part)
-        skipped = 0 if part else _HEAD_WORDS
-        if word == skipped:
-            block[4 * skipped :] = bytes(_BLOCK_BYTES - 4 * skipped)
-        block.cast("I")[word] = number
-        slots = block[4 * _BLOCK_FRAMES :].cast("H")
-        slot = number * _HASH_FACTOR % _SLOTS
-        while slots[slot]:
-            slot = (slot + 1) % _SLOTS
-        slots[slot] = word - skipped + 1
+    def _note_own_write(self, *written: Path) -> None:
+        """Remember the present state of the index and of these files, as the one that `check_unchanged` expects."""
+        self._expected_header = self._index.read_header_bytes()
+        backdated = time.time() - _BACKDATE_SECONDS
+        for path in written:
+            os.utime(path, times=(backdated, backdated))
+            self._expected_stamps[path] = stamp_of(path)
 
-    def _block(self, part: int) -> memoryview:
-        while len(self._blocks) <= part:
-            offset = len(self._blocks) * _BLOCK_BYTES
-            os.posix_fallocate(self._index, offset, _BLOCK_BYTES)  # On a full disk, a store would end the process.
-            self._blocks.append(memoryview(mmap.mmap(self._index, _BLOCK_BYTES, offset=offset)))
-        return self._blocks[part]
-
-    def _take_write_lock(self) -> None:
-        """Take SQLite's write lock. A reader that finds a half-written header may hold it briefly, so wait for it."""
-        deadline = time.monotonic() + _LOCK_SECONDS
-        while True:
-            try:
-                self._set_lock(fcntl.F_WRLCK)
-                break
-            except BlockingIOError:
-                if time.monotonic() > deadline:
-                    raise
-                time.sleep(_LOCK_SECONDS / 1000)
-
-    def _set_lock(self, kind: int) -> None:
-        fcntl.fcntl(self._index, fcntl.F_OFD_SETLK, _LOCK_RANGE.pack(kind, os.SEEK_SET, _WRITE_LOCK_BYTE, 1, 0))
+    def _foreign_write_error(self) -> OSError:
+        return OSError(f"another program has changed {self._path}")
 
 
-def _count_pages(first_page: bytes | memoryview) -> int:
-    return int.from_bytes(first_page[_PAGE_COUNT]) or 1  # libdqlite marks a deleted database with 0.
+def _read_page_count(first_page: bytes | memoryview) -> int:
+    """Return the size of a database in pages. libdqlite marks a deleted one with 0, but a file needs its first page."""
+    return max(1, int.from_bytes(first_page[_PAGE_COUNT_BYTES]))

@@ -28,7 +28,7 @@ from dbaccessor.standalone import messages, sockets
 from dbaccessor.standalone.messages import Ending, Hello, State
 from dbaccessor.standalone.process import bootstrap, member_conf, membership_service
 from dbaccessor.standalone.process.clients import Clients, LogSender
-from dbaccessor.standalone.process.replica_lifecycle import CopyingAccessor
+from dbaccessor.standalone.process.replica_lifecycle import AccessorWithReplica
 from dbaccessor.standalone.settings import Settings, unpack
 from dbaccessor.standalone.wait_warnings import WaitWarnings
 from dbaccessor.state import socket_server
@@ -235,10 +235,10 @@ class Member:
 
         That is a member that has moved, and then lost its disk. It joins with a new Dqlite id, so with no vote.
         """
-        self._accessor = accessor = CopyingAccessor(self._state_dir, self._settings.local_reads)
+        self._accessor = accessor = AccessorWithReplica(self._state_dir, self._settings.local_reads)
         async with asyncio.TaskGroup() as group:
             commands = membership_service.run(accessor, self._state_dir, self._settings.departed, self._save)
-            tasks = [group.create_task(part) for part in (commands, accessor.keep_copy(), self._serve(accessor))]
+            tasks = [group.create_task(part) for part in (commands, accessor.keep_replica(), self._serve(accessor))]
             while not self.has_served:
                 await asyncio.sleep(_TICK_SECONDS)
                 self._adopt_cluster_name(accessor)

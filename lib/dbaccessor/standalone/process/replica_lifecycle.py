@@ -27,7 +27,7 @@ _STOP_SECONDS: Final = 5.0
 
 
 def lasting_obstacle(is_wanted: bool, members: Sequence[Member], local_id: int | None) -> str | None:
-    """Return why this member keeps no copy, until its arguments or the members change."""
+    """Return why this member keeps no replica, until its arguments or the members change."""
     if not is_wanted:
         return OFF
     if platform.machine() != "x86_64":
@@ -39,8 +39,8 @@ def lasting_obstacle(is_wanted: bool, members: Sequence[Member], local_id: int |
     return None
 
 
-class CopyingAccessor(DbAccessor):
-    """The accessor of a member's process. Run `keep_copy` concurrently with its block."""
+class AccessorWithReplica(DbAccessor):
+    """The accessor of a member's process. Run `keep_replica` concurrently with its block."""
 
     def __init__(self, state_dir: Path, is_wanted: bool) -> None:
         super().__init__(state_dir, ready_seconds=math.inf)
@@ -51,7 +51,7 @@ class CopyingAccessor(DbAccessor):
         status = super().describe()
         return msgspec.structs.replace(status, local_reads=self._describe_reads(status.cluster))
 
-    async def keep_copy(self) -> None:
+    async def keep_replica(self) -> None:
         """Run until cancelled."""
         await asyncio.to_thread(shutil.rmtree, self._state_dir / shared_state.FOLDER, ignore_errors=True)
         try:

@@ -131,7 +131,7 @@ class LocalRead(Story):
     def prepare(self):
         self.insert("a")
         self.db.execute("SELECT 1")  # This notices if the last exception has spoilt the replica.
-        wait_until(self.db._session.reader.replica)
+        wait_until(self.db._session.reader.is_attached)
 
     def call(self):
         """The text is new, so SQLite compiles it."""
@@ -347,7 +347,7 @@ def interrupt(three, monkeypatch):
     monkeypatch.setattr("dbaccessor.client.sync.writer._RECENT_SECONDS", 60)
     monkeypatch.setattr("dbaccessor.client.sync.writer._QUEUE_SECONDS", 60)
     monkeypatch.setattr(group_commit, "REST_SECONDS", 0)
-    monkeypatch.setattr("dbaccessor.client.local_reads.reader._PAUSE_SECONDS", 0)
+    monkeypatch.setattr("dbaccessor.client.local_reads.attachment._MIN_PAUSE_SECONDS", 0)
     monkeypatch.setattr("dbaccessor.client.sync.leader_check._DIAL_PAUSE_SECONDS", 0)
 
     def play(story_class, choose, kinds=(Anything, Exit)):

@@ -8,7 +8,7 @@ CHANGES = (
     Change(
         "a local read runs without its proof",
         "dbaccessor.client.local_reads.replica_client:ReplicaClient.is_fresh",
-        "lambda self, since: True",
+        "lambda self, moment: True",
         "tests/functional/dbaccessor/client/local_reads/test_freshness.py::test_a_local_read_sees_each_write_of_another_machine",
     ),
     Change(
@@ -19,7 +19,7 @@ CHANGES = (
     ),
     Change(
         "a local read shows an entry that only one follower has stored",
-        "dbaccessor.client.local_reads.proof:applied",
+        "dbaccessor.client.local_reads.proof:applied_index",
         "lambda answer, voters, position: answer.needed if answer.followers else answer.commit",
         "tests/unit/dbaccessor/client/local_reads/test_proof.py::test_local_and_leader_reads_see_all_that_was_acknowledged_or_shown",
     ),
@@ -30,11 +30,11 @@ CHANGES = (
         "tests/unit/dbaccessor/member/proxy/test_terms.py::test_an_acknowledgement_counts_only_once_the_node_has_read_it",
     ),
     Change(
-        "the copy for local reads takes a deposed leader's entries",
+        "the replica for local reads takes a deposed leader's entries",
         "dbaccessor.member.replica.log_tail:LogTail.read",
         """
 def changed(self, term, last):
-    self._agrees_with = term
+    self._verified_term = term
     return original(self, term, last)
 """,
         "tests/unit/dbaccessor/member/replica/test_log_tail.py::test_a_deposed_leaders_entries_are_never_read",
@@ -46,7 +46,7 @@ def changed(self, term, last):
         "tests/functional/dbaccessor/client/local_reads/test_freshness.py::test_the_cheaper_levels_ask_once_and_read_the_writes_of_their_process",
     ),
     Change(
-        "a local read opens a copy whose write-ahead log was deleted",
+        "a local read opens a replica whose write-ahead log was deleted",
         "dbaccessor.member.replica.wal_file:WalFile.is_in_place",
         "lambda self: True",
         "tests/unit/dbaccessor/member/replica/test_wal_file.py::test_a_replaced_file_is_not_in_place",
@@ -55,11 +55,11 @@ def changed(self, term, last):
         "a local read can change its connection",
         "dbaccessor.client.local_reads.guard:Guard._allows",
         "lambda self, *_: True",
-        f"{_UNIT}/test_queries.py::test_what_writes_attaches_or_describes_the_copy_raises",
+        f"{_UNIT}/test_queries.py::test_what_writes_attaches_or_describes_the_replica_raises",
     ),
     Change(
         "a local read runs on another build of SQLite than the leader's",
-        "dbaccessor.client.local_reads.reader:LocalReader._has_leaders_build",
+        "dbaccessor.client.local_reads.attachment:Attachment._has_leaders_build",
         "lambda self: original(self) or True",
         "tests/functional/dbaccessor/client/local_reads/test_results.py::test_another_build_of_sqlite_runs_only_the_queries_with_the_programs_functions",
     ),
@@ -70,9 +70,9 @@ def changed(self, term, last):
         "tests/unit/dbaccessor/client/local_reads/test_proof.py::test_with_one_member_down_a_read_shows_a_write_as_soon_as_the_leader_has_stored_it",
     ),
     Change(
-        "the copy for local reads skips an entry that it does not understand",
+        "the replica for local reads skips an entry that it does not understand",
         "dbaccessor.backup.log_content:is_understood",
         "lambda kind, entry, page_bytes: True",
-        "tests/unit/dbaccessor/member/replica/test_applier.py::test_an_entry_of_a_later_libdqlite_ends_the_copy",
+        "tests/unit/dbaccessor/member/replica/test_applier.py::test_an_entry_of_a_later_libdqlite_ends_the_replica",
     ),
 )

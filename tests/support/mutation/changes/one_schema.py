@@ -2,7 +2,7 @@
 
 from mutation.change import Change
 
-_COPY = "tests/unit/dbaccessor/client/local_reads"
+_LOCAL_READS = "tests/unit/dbaccessor/client/local_reads"
 _COUNTERS = "tests/functional/dbaccessor/client/test_task_counters.py"
 _MIGRATIONS = "tests/functional/dbaccessor/dbapi/test_migrations.py"
 
@@ -35,26 +35,26 @@ def changed(connection, before, call, after, *more):
         f"{_MIGRATIONS}::test_a_refused_query_leaves_no_old_state_on_its_connection",
     ),
     Change(
-        "another program commits to the copy",
-        "dbaccessor.member.replica.wal_file:WalFile._take_write_lock",
+        "another program commits to the replica",
+        "dbaccessor.member.replica.wal_index:WalIndex.take_write_lock",
         "lambda self: None",
         "tests/unit/dbaccessor/member/replica/test_wal_file.py::test_another_sqlite_cannot_write_before_or_after_a_checkpoint",
     ),
     Change(
-        "a copy that another program has overwritten is served",
+        "a replica that another program has overwritten is served",
         "dbaccessor.member.replica.wal_file:WalFile.check_unchanged",
         "lambda self: None",
-        "tests/functional/dbaccessor/client/local_reads/test_freshness.py::test_an_overwritten_copy_answers_no_query_and_is_built_again",
+        "tests/functional/dbaccessor/client/local_reads/test_freshness.py::test_an_overwritten_replica_answers_no_query_and_is_built_again",
     ),
     Change(
-        "the copy answers from a view that was replaced",
-        "dbaccessor.client.local_reads.queries:CopyConnection._refresh_schema",
+        "the replica answers from a view that was replaced",
+        "dbaccessor.client.local_reads.replica_connection:ReplicaConnection._refresh_schema",
         "lambda self: None",
-        f"{_COPY}/test_queries.py::test_a_cached_query_follows_a_view_without_a_table",
+        f"{_LOCAL_READS}/test_queries.py::test_a_cached_query_follows_a_view_without_a_table",
     ),
     Change(
-        "the copy's rows get the declared types of an earlier schema",
-        "dbaccessor.client.local_reads.queries:CopyConnection._require_schema",
+        "the replica's rows get the declared types of an earlier schema",
+        "dbaccessor.client.local_reads.replica_connection:ReplicaConnection._require_schema",
         "lambda self, version: None",
         "tests/functional/dbaccessor/client/local_reads/test_results.py::test_declared_types_are_those_of_the_rows_if_a_migration_comes_between",
     ),

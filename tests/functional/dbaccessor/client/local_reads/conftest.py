@@ -1,10 +1,10 @@
-"""The copy of a follower among three members under TLS. tests/cluster has the fault runs."""
+"""The replica of a follower among three members under TLS. tests/cluster has the fault runs."""
 
 import pytest
 
 from clusters.embedded_members import Members
 from clusters.reader_pair import Pair
-from dbaccessor.client.local_reads.queries import CopyConnection
+from dbaccessor.client.local_reads.replica_connection import ReplicaConnection
 
 
 @pytest.fixture(scope="module")
@@ -18,15 +18,15 @@ def three(tmp_path_factory):
 
 @pytest.fixture
 def answers(monkeypatch):
-    """The queries that the copy has answered."""
-    answered, run = [], CopyConnection.run
+    """The queries that the replica has answered."""
+    answered, run = [], ReplicaConnection.run
 
-    def counted(self, statement, *more):
-        rows = run(self, statement, *more)
-        answered.append(statement.sql)
+    def counted(self, query, release):
+        rows = run(self, query, release)
+        answered.append(query.statement.sql)
         return rows
 
-    monkeypatch.setattr(CopyConnection, "run", counted)
+    monkeypatch.setattr(ReplicaConnection, "run", counted)
     return answered
 
 

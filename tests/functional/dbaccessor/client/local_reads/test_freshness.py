@@ -1,4 +1,4 @@
-"""When the copy answers a query, and that its answer is never too old."""
+"""When the replica answers a query, and that its answer is never too old."""
 
 import asyncio
 import itertools
@@ -20,8 +20,8 @@ from dbaccessor.client.local_reads.replica_client import ReplicaClient
 
 @pytest.fixture
 def requests(monkeypatch):
-    asked, prove = [], ReplicaClient._prove
-    monkeypatch.setattr(ReplicaClient, "_prove", lambda self: (asked.append(self), prove(self)))
+    asked, prove = [], ReplicaClient._prove_freshness
+    monkeypatch.setattr(ReplicaClient, "_prove_freshness", lambda self: (asked.append(self), prove(self)))
     return asked
 
 
@@ -37,9 +37,9 @@ def test_a_local_read_sees_each_write_of_another_machine(three, pair, answers, m
 
 
 def test_a_process_that_reads_no_more_gives_its_place_on_the_leader_back(three, pair):
-    replica = pair.local._session.reader._replica
+    replica = pair.local._session.reader._attachment._replica_client
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr("dbaccessor.client.local_reads.reader._UNUSED_SECONDS", 0)
+        patch.setattr("dbaccessor.client.local_reads.attachment._UNUSED_SECONDS", 0)
         three.wait_for_status(three.follower, lambda _: replica.is_closed)
 
     assert pair.until_local(pair.value) == 0
@@ -107,7 +107,7 @@ def test_connect_async_reads_the_writes_of_a_shared_commit(pair):
             await asyncio.sleep(0)
         ended_at = freshness.now()
         await writes
-        assert freshness.moment(3600) > ended_at
+        assert freshness.required_moment(3600) > ended_at
         return await db.scalar("SELECT a FROM t")
 
     with asyncio.Runner() as loop:
@@ -131,7 +131,8 @@ def view(request):
     session = connection.connection._session
     for _ in range(3):
         assert cursor.execute("SELECT django_date_extract('year', '2001-02-03'), a FROM t").fetchone() == (2001, 0)
-        moments.add((session._left_leader_at, session.reader._replica and session.reader._replica._fresh_at))
+        replica_client = session.reader._attachment._replica_client
+        moments.add((session._used_leader_at, replica_client and replica_client._fresh_at))
     return len(moments) == 1
 
 def until_one_proof():
@@ -146,7 +147,7 @@ if not (child := os.fork()):
     os._exit(0)
 assert os.waitpid(child, 0)[1] == 0
 rows = connection.cursor().execute("SELECT * FROM json_each(%s)", [json.dumps([0] * 5000)])
-if connection.connection._session.reader._idle == [] and not os.fork():
+if connection.connection._session.reader._pool._idle == [] and not os.fork():
     view(None)
     while not connection.connection._session.reader.state.lasting:
         view(None)
@@ -165,11 +166,11 @@ def test_django_shares_one_proof_for_a_request_also_after_a_fork(pair):
 
 
 @pytest.mark.parametrize("pattern", [pytest.param("*", marks=pytest.mark.long), "*/*.sqlite-*"])
-def test_a_deleted_copy_gives_no_old_answer_and_is_built_again(three, pair, pattern):
+def test_a_deleted_replica_gives_no_old_answer_and_is_built_again(three, pair, pattern):
     pair.remote.execute("UPDATE t SET a = 1")
     pair.until_local(pair.value)
     home, reader = three.directory / shared_state.FOLDER, pair.local._session.reader
-    old = reader._replica.folder
+    old = reader._attachment._replica_client.folder
     reader.close_idle()
 
     for path in list(home.glob(pattern)):
@@ -180,10 +181,10 @@ def test_a_deleted_copy_gives_no_old_answer_and_is_built_again(three, pair, patt
     assert pair.until_local(lambda: (reader.close_idle(), pair.value())[1]) == 1
 
 
-def test_an_overwritten_copy_answers_no_query_and_is_built_again(three, pair, answers):
+def test_an_overwritten_replica_answers_no_query_and_is_built_again(three, pair, answers):
     pair.remote.execute("UPDATE t SET a = 1")
     pair.until_local(pair.value)
-    path = shared_state.file_of(pair.local._session.reader._replica.folder, pair.name)
+    path = shared_state.file_of(pair.local._session.reader._attachment._replica_client.folder, pair.name)
     answers.clear()
 
     subprocess.run(["dd", "if=/dev/zero", f"of={path}", "seek=8", "count=1", "conv=notrunc", "status=none"], check=True)

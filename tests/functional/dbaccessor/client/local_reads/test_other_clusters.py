@@ -23,7 +23,8 @@ def test_one_member_says_why_its_reads_go_to_the_leader(tmp_path):
 
         assert db.execute("SELECT 1").scalar() == 1
         assert db.execute("SELECT here()").scalar() == 1
-        assert db._session.reader.state.reason == "they need 3 voters, and the cluster has 1"
+        assert db._session.reader.state.lasting
+        assert "3 voters" in db._session.reader.state.reason
 
 
 @pytest.mark.long

@@ -1,4 +1,4 @@
-"""The copy's rows, types and errors are those of the leader, through every interface."""
+"""The replica's rows, types and errors are those of the leader, through every interface."""
 
 import asyncio
 import contextlib
@@ -22,7 +22,7 @@ from clusters.reader_pair import Pair
 from dbaccessor import dbapi
 from dbaccessor.client.local_reads import freshness, library
 from dbaccessor.client.local_reads.guard import Guard
-from dbaccessor.client.local_reads.queries import CopyConnection
+from dbaccessor.client.local_reads.replica_connection import ReplicaConnection
 from dbaccessor.dqlite import native
 from dbaccessor.sql import statements
 from injection.interrupter import Interrupter
@@ -87,7 +87,7 @@ def test_random_queries_are_local_and_get_the_leaders_answers(pair, answers, cou
         assert outcome(local, sql, values) == expected, (sql, values)
         if isinstance(expected[0], type):
             failed += 1
-            # The leader repeats a query that fails on the copy, unless it calls a function of the program.
+            # The leader repeats a query that fails on the replica, unless it calls a function of the program.
             assert outcome(local, f"{sql} LIMIT -here()", values) == expected, (sql, values)
         else:
             assert answers == [sql]
@@ -132,7 +132,7 @@ def test_random_content_with_fresh_seeds(three, answers):
 
 def test_a_streamed_result_keeps_its_state_while_later_reads_see_new_writes(pair):
     endless = "WITH RECURSIVE n (i) AS (VALUES (1) UNION ALL SELECT i + 1 FROM n) SELECT i, a FROM n CROSS JOIN t"
-    pair.local.create_function("here", 0, lambda: 1)  # With it, the query waits for the copy.
+    pair.local.create_function("here", 0, lambda: 1)  # With it, the query waits for the replica.
     cursor = pair.local.execute(f"{endless} WHERE here()")
     pair.local.execute("UPDATE t SET a = 1")
 
@@ -152,7 +152,7 @@ def test_close_ends_a_half_read_query(pair, closed):
 
 
 @library_version.patched
-def test_opening_a_copy_beside_a_node_runs_no_callback_that_would_discard_an_exception():
+def test_opening_a_replica_beside_a_node_runs_no_callback_that_would_discard_an_exception():
     native.load()
     tracer = Interrupter()
 
@@ -179,7 +179,7 @@ def test_an_interrupted_stream_does_not_look_complete(pair, sqlite_class, monkey
         ("PRAGMA max_page_count = 1; CREATE TABLE t (a)", "this machine's temporary"),
     ],
 )
-def test_a_query_that_is_too_costly_for_the_copy_spares_the_leader(pair, sqlite_class, monkeypatch, script, words):
+def test_a_query_that_is_too_costly_for_the_replica_spares_the_leader(pair, sqlite_class, monkeypatch, script, words):
     with contextlib.closing(sqlite3.connect(":memory:")) as failing:
         monkeypatch.setattr(sqlite_class, "start", lambda *_: failing.executescript(script))
 
@@ -192,10 +192,10 @@ def test_declared_types_are_those_of_the_rows_if_a_migration_comes_between(pair,
     query = statements.read("SELECT a FROM t").with_types
     read = session.reader.read
 
-    def migrate_and_read(database, statement, values, since, *more, **options):
+    def migrate_and_read(database, local_query, moment):
         pair.remote.executescript("DROP TABLE t; CREATE TABLE t (a MONEY); INSERT INTO t VALUES (5)")
-        pair.until_local(lambda: read(database, statement, values, freshness.now(), *more))
-        return read(database, statement, values, since, *more, **options)
+        pair.until_local(lambda: read(database, local_query._replace(schema_version=None), freshness.now()))
+        return read(database, local_query, moment)
 
     assert pair.until_local(lambda: session.run(query, ())).declared_types == ("",)
     monkeypatch.setattr(session.reader, "read", migrate_and_read)
@@ -210,7 +210,7 @@ def test_a_schema_that_this_sqlite_cannot_read_is_named(pair, monkeypatch, caplo
 
     pair.local._session.reader.close_idle()
     pair.local.create_function("here", 0, lambda: 1)
-    monkeypatch.setattr(CopyConnection, "_check_schema", fail)
+    monkeypatch.setattr(ReplicaConnection, "_inspect_schema", fail)
 
     assert pair.value() == 0
     assert f"cannot read the schema of {pair.name}" in caplog.text
@@ -249,14 +249,14 @@ def test_another_build_of_sqlite_runs_only_the_queries_with_the_programs_functio
     reader = pair.local._session.reader
     pair.local.create_function("here", 0, lambda: 1)
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(reader, "_build", ("3.0.0", *reader._build[1:]))
-        reader._replica.close()
+        patch.setattr(reader._attachment, "_build", ("3.0.0", *library.build()[1:]))
+        reader._attachment._replica_client.close()
         answers.clear()
 
         assert [pair.local.execute("SELECT here()").scalar(), pair.value(), pair.value()] == [1, 0, 0]
         assert answers == ["SELECT here()"]
-        assert "SQLite 3.0.0 is another build than the leader's" in caplog.text
-    reader._replica.close()  # A new leader has this effect.
+        assert any("3.0.0" in line and library.build()[0] in line for line in caplog.messages)
+    reader._attachment._replica_client.close()  # A new leader has this effect.
 
     assert pair.until_local(pair.value) == 0
 
@@ -288,7 +288,7 @@ def test_sqlalchemy_reads_locally_with_its_regexp(pair):
     engine.dispose()
 
 
-# A query with a function of the program runs only on the copy.
+# A query with a function of the program runs only on the replica.
 COUNTING = """
 import json, sys, dbaccessor
 db = dbaccessor.connect(**json.loads(sys.argv[1]), autocommit=True, wait_seconds=60)
@@ -301,7 +301,7 @@ print(dbaccessor.__version__)
 
 
 @pytest.mark.parametrize("released", ["0.4.0", pytest.param("0.5.0", marks=releases.BUILDING)], indirect=True)
-def test_a_released_program_reads_the_copy_of_a_new_member(pair, released, request):
+def test_a_released_program_reads_the_replica_of_a_new_member(pair, released, request):
     line = [sys.executable, "-c", COUNTING, json.dumps(pair.arguments)]
 
     said = subprocess.check_output(line, env={"PYTHONPATH": str(released)}, text=True, timeout=100)

@@ -6,8 +6,8 @@ from collections.abc import Container, Iterable, Iterator
 
 import pytest
 
-from models.replica_model import CopyWorld, read_locally
 from models.raft_model import Entry, read
+from models.replica_model import ReplicaWorld, read_locally
 
 ALL = range(100)
 
@@ -15,7 +15,7 @@ ALL = range(100)
 def verdicts(seeds: Iterable[int], leaves_out: str = "", pinned: Container[int] = ()) -> Iterator[tuple[str, bool]]:
     """Yield for each read its kind, and whether it saw all that was acknowledged or shown before it began."""
     for seed in seeds:
-        world = CopyWorld(seed, leaves_out=leaves_out, pinned=pinned)
+        world = ReplicaWorld(seed, leaves_out=leaves_out, pinned=pinned)
         readers: list[tuple[str, Iterator[bool | None]]] = []
         for _ in range(600):
             world.happen()
@@ -48,7 +48,7 @@ def test_local_and_leader_reads_see_all_that_was_acknowledged_or_shown(tries: in
 
 # A step of the proof, and the first world in which a read without it is too old, or shows what a later one lacks.
 STEPS = {
-    "waiting for the copy": 0,
+    "waiting for the replica": 0,
     "the acknowledgements": 0,
     "the entries of earlier terms": 105,
     "the voters' terms": 16,
@@ -79,7 +79,7 @@ def test_each_step_lists_the_first_seed_that_needs_it(leaves_out: str):
 @pytest.mark.parametrize(("leaves_out", "is_stale"), [("", False), ("that the node has read them", True)])
 def test_the_leader_shows_no_less_than_a_local_read_has_shown(leaves_out: str, is_stale: bool):
     """Both followers have stored a write, but their acknowledgements still wait in the leader's sockets."""
-    world = CopyWorld(0, voters=3, leaves_out=leaves_out)
+    world = ReplicaWorld(0, voters=3, leaves_out=leaves_out)
     leader, own, other, *_ = world.members
     leader.state, leader.term = "leader", 2
     world.replicate(leader, Entry(2), own, other)
@@ -94,7 +94,7 @@ def test_the_leader_shows_no_less_than_a_local_read_has_shown(leaves_out: str, i
 
 
 def test_with_one_member_down_a_read_shows_a_write_as_soon_as_the_leader_has_stored_it():
-    world = CopyWorld(0, voters=3, pinned=ALL)
+    world = ReplicaWorld(0, voters=3, pinned=ALL)
     leader, own, *_ = world.members
     leader.state, leader.term = "leader", 2
     world.replicate(leader, Entry(2), own)
@@ -104,7 +104,7 @@ def test_with_one_member_down_a_read_shows_a_write_as_soon_as_the_leader_has_sto
     list(world.advance(own, 2, leader.commit))
 
     assert True in read_locally(world, own, leader)
-    assert own.copy[-1].write is None
+    assert own.replica[-1].write is None
     world.store(leader)
     assert True in read_locally(world, own, leader)
-    assert own.copy[-1].write == 1
+    assert own.replica[-1].write == 1

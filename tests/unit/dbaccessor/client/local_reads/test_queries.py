@@ -1,4 +1,4 @@
-"""The guards of a query on the copy. They hold even for a statement that the check of statements would refuse."""
+"""The guards of a query on the replica. They hold even for a statement that the check of statements would refuse."""
 
 from __future__ import annotations
 
@@ -18,7 +18,8 @@ import pytest
 from dbaccessor import errors
 from dbaccessor.client.local_reads import library
 from dbaccessor.client.local_reads.guard import Guard
-from dbaccessor.client.local_reads.queries import PART_ROWS, CopyConnection, OpenResults, PartWithInvalidText, Streamed
+from dbaccessor.client.local_reads.queries import PART_ROWS, LocalQuery, OpenResults, PartWithInvalidText, Streamed
+from dbaccessor.client.local_reads.replica_connection import ReplicaConnection
 from dbaccessor.dqlite import library_file
 from dbaccessor.sql import statements
 from dbaccessor.sql.values import InvalidText
@@ -29,30 +30,30 @@ NUMBERS = "WITH RECURSIVE n (i) AS (VALUES (1) UNION ALL SELECT i + 1 FROM n) "
 
 @pytest.fixture
 def writer(tmp_path: Path):
-    with contextlib.closing(sqlite3.connect(tmp_path / "copy", isolation_level=None)) as db:
+    with contextlib.closing(sqlite3.connect(tmp_path / "replica", isolation_level=None)) as db:
         db.executescript("PRAGMA journal_mode = WAL; CREATE TABLE t (a); INSERT INTO t VALUES (1)")
         yield db
 
 
 @pytest.fixture(params=["chosen", "python"])
 def connect(request, writer, tmp_path: Path):
-    """Opens the copy with these definitions. The chosen library is the engine's wherever that is built."""
+    """Opens the replica with these definitions. The chosen library is the engine's wherever that is built."""
     sqlite = library.chosen() if request.param == "chosen" else PythonSqlite
     with contextlib.ExitStack() as opened:
         yield lambda *defined: opened.enter_context(
-            contextlib.closing(CopyConnection(sqlite, tmp_path / "copy", defined))
+            contextlib.closing(ReplicaConnection(sqlite, tmp_path / "replica", defined))
         )
 
 
-def rows_of(connection: CopyConnection, sql: str, *values):
-    return connection.run(statements.read(sql), values, 30, bool, bool).rows
+def rows_of(connection: ReplicaConnection, sql: str, *values):
+    return connection.run(LocalQuery(statements.read(sql), values, timeout_seconds=30), release=lambda: None).rows
 
 
 @pytest.fixture
 def run(connect):
     def run(sql: str, seconds: float = 30):
         statement = dataclasses.replace(statements.read("SELECT 1"), sql=sql)
-        return connection.run(statement, (), seconds, bool, lambda: run.ended.append(sql))
+        return connection.run(LocalQuery(statement, (), timeout_seconds=seconds), release=lambda: run.ended.append(sql))
 
     run.ended = []
     connection = connect()
@@ -77,7 +78,7 @@ def run(connect):
     ],
     ids=lambda sql: sql[:40],
 )
-def test_what_writes_attaches_or_describes_the_copy_raises(run, writer, tmp_path: Path, sql: str):
+def test_what_writes_attaches_or_describes_the_replica_raises(run, writer, tmp_path: Path, sql: str):
     with pytest.raises(sqlite3.Error):
         run(sql.format(folder=tmp_path))
 
@@ -126,7 +127,7 @@ def test_an_exception_of_a_signal_handler_within_an_sql_function_is_not_lost(con
     before = signal.signal(signal.SIGUSR1, handler)
     try:
         with pytest.raises(TimeoutError):
-            connection.run(statements.read("SELECT interrupted()"), (), 30, bool, bool)
+            rows_of(connection, "SELECT interrupted()")
     finally:
         signal.signal(signal.SIGUSR1, before)
 
@@ -138,16 +139,17 @@ import gevent.monkey; gevent.monkey.patch_all()
 import pathlib, sys
 from dbaccessor.sql import statements
 from dbaccessor.client.local_reads import library
-from dbaccessor.client.local_reads.queries import CopyConnection
+from dbaccessor.client.local_reads.queries import LocalQuery
+from dbaccessor.client.local_reads.replica_connection import ReplicaConnection
 
 with gevent.Timeout(0.05, False):
-    connection = CopyConnection(library.chosen(), pathlib.Path(sys.argv[1]), ())
-    connection.run(statements.read(sys.argv[2]), (), 20, bool, bool)
+    connection = ReplicaConnection(library.chosen(), pathlib.Path(sys.argv[1]), ())
+    connection.run(LocalQuery(statements.read(sys.argv[2]), (), timeout_seconds=20), release=lambda: None)
 """
 
 
 def test_under_gevent_a_long_query_lets_a_timeout_end_it(writer, tmp_path: Path):
-    line = [sys.executable, "-c", UNDER_GEVENT, tmp_path / "copy", f"{NUMBERS} SELECT count(*) FROM n"]
+    line = [sys.executable, "-c", UNDER_GEVENT, tmp_path / "replica", f"{NUMBERS} SELECT count(*) FROM n"]
 
     subprocess.run(line, env={"PYTHONPATH": ":".join(sys.path)}, timeout=60, check=True)
 
@@ -185,7 +187,8 @@ def test_a_cached_query_follows_the_columns_of_its_table(run, writer):
 
 def test_a_closed_result_frees_its_connection_and_does_not_look_complete(run):
     results = OpenResults()
-    rows = results.add(run(f"{NUMBERS} SELECT i FROM n"))
+    rows = run(f"{NUMBERS} SELECT i FROM n")
+    results.add(rows)
 
     results.close()
 
@@ -196,9 +199,9 @@ def test_a_closed_result_frees_its_connection_and_does_not_look_complete(run):
 
 def test_a_result_in_a_reference_cycle_leaves_a_usable_connection(writer, tmp_path: Path):
     def leave_half_read():
-        connection = CopyConnection(library.chosen(), tmp_path / "copy", ())
+        connection = ReplicaConnection(library.chosen(), tmp_path / "replica", ())
         query = statements.read(f"{NUMBERS} SELECT i FROM n")
-        cycle = [connection.run(query, (), 30, bool, lambda: idle.append(connection))]
+        cycle = [connection.run(LocalQuery(query, (), timeout_seconds=30), release=lambda: idle.append(connection))]
         cycle.append(cycle)
 
     idle = []
@@ -302,7 +305,7 @@ def test_a_failed_definition_leaves_nothing_for_the_next_query(connect, value: s
 @pytest.mark.skipif(library.chosen() is PythonSqlite, reason="only the engine has engine/src/local_query.c")
 def test_a_query_without_memory_leaves_the_unfinished_one_as_it_was(writer, tmp_path: Path):
     engine = ctypes.CDLL(library_file.path())
-    with contextlib.closing(library.chosen()(str(tmp_path / "copy"), 0, Guard())) as db:
+    with contextlib.closing(library.chosen()(str(tmp_path / "replica"), 0, Guard())) as db:
         db.start(statements.read(f"{NUMBERS} SELECT i FROM n CROSS JOIN t"), ())
         engine.sqlite3_hard_heap_limit64(ctypes.c_int64(400_000_000))
         try:

@@ -1,4 +1,4 @@
-"""When a program may read the copy. The applier's server is real; the answers of the other members are given."""
+"""When a program may read the replica. The applier's server is real; the answers of the other members are given."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from dbaccessor.client.local_reads.replica_client import ReplicaClient
 from dbaccessor.client.sync import dialing
 from dbaccessor.dqlite.raft.read_index import ReadIndex
 from dbaccessor.epoch import Epoch
-from dbaccessor.member.replica import applier
+from dbaccessor.member.replica.offer_server import OfferServer
 from dbaccessor.network import raft_terms
 from dbaccessor.network.dial import AddressBook, Caller, Dialer, DialError
 from dbaccessor.network.raft_terms import TermReport, Terms
@@ -29,13 +29,14 @@ AT_TEN = ReadIndex(term=7, needed=10, commit=10, changed=1)
 
 
 class Machine:
-    """The member `name` with a copy at position 10, in term 7."""
+    """The member `name` with a replica at position 10, in term 7."""
 
     def __init__(self, state_dir: Path, name: str, patch: pytest.MonkeyPatch, ending: contextlib.ExitStack) -> None:
         (state_dir / shared_state.FOLDER).mkdir()
-        offer = shared_state.Offer("copy", "u", EPOCH, name, frozenset((LEADER, SECOND, THIRD)))
-        self.server, self.terms = applier._OfferServer(state_dir / shared_state.FOLDER, offer), Terms(1)
-        ending.callback(self.server._opened.close)
+        offer = shared_state.Offer("replica", "u", EPOCH, name, frozenset((LEADER, SECOND, THIRD)))
+        self.server = OfferServer(state_dir / shared_state.FOLDER, offer)
+        self.terms = Terms(1)
+        ending.callback(self.server._resources.close)
         self.terms.begin(7)
         self.terms.watch(self.server.shared.show_term)
         self.server.shared.position = 10
@@ -52,7 +53,7 @@ class Machine:
         (accepting := threading.Thread(target=self.server.receive, args=(30,))).start()
         self.replica = ending.enter_context(contextlib.closing(ReplicaClient(state_dir, self.dialer)))
         accepting.join()
-        self.callers = [ending.enter_context(key.data) for key in self.server._events.get_map().values()]
+        self.callers = [ending.enter_context(key.data) for key in self.server._selector.get_map().values()]
 
     def is_fresh(self, answer: ReadIndex = AT_TEN, witness_term: int = 7) -> bool:
         if not self.others:
@@ -73,7 +74,7 @@ def test_a_voter_asks_only_the_leader(machine: Machine):
     assert list(machine.others) == [LEADER]
 
 
-def test_a_copy_behind_an_acknowledged_index_is_not_read(machine: Machine):
+def test_a_replica_behind_an_acknowledged_index_is_not_read(machine: Machine):
     assert not machine.is_fresh(AT_TEN._replace(needed=11, followers=(2,)))
     assert machine.is_fresh(), "the replica stays usable"
 
@@ -103,20 +104,20 @@ def test_the_shared_words_count_only_while_they_are_kept(machine: Machine, event
     assert not machine.is_fresh()
 
 
-def test_a_copy_of_another_epoch_than_the_leaders_is_not_used(machine: Machine):
+def test_a_replica_of_another_epoch_than_the_leaders_is_not_used(machine: Machine):
     machine.dialer.caller = Caller("u", Epoch(2, "a-b"))
 
-    with pytest.raises(DialError, match="the copy is of epoch 1"):
+    with pytest.raises(DialError, match="epoch 1.*epoch 2"):
         machine.replica.dial(LEADER)
 
 
 def test_a_late_answer_of_the_applier_answers_no_later_request(machine: Machine):
-    assert not machine.replica.has_files("main")
-    machine.server.answer(machine.server.receive(30)[0], True)
+    assert not machine.replica.has_intact_files("main")
+    machine.server.answer(machine.server.receive(30), is_yes=True)
 
-    assert not machine.replica.has_files("main")
+    assert not machine.replica.has_intact_files("main")
     assert machine.is_fresh()
-    assert not machine.replica.has_files("main")
+    assert not machine.replica.has_intact_files("main")
 
 
 def test_an_exception_of_a_signal_handler_leaves_no_lock_behind(machine: Machine):

@@ -1,4 +1,4 @@
-"""The applier gives its copy up with a reason, and never takes the node's room."""
+"""The applier gives its replica up with a reason, and never takes the node's room."""
 
 from __future__ import annotations
 
@@ -57,7 +57,7 @@ def running(tmp_path: Path, monkeypatch):
         yield running
 
 
-def test_a_full_disk_loses_the_copy_until_there_is_room(running: Applier, tmp_path: Path):
+def test_a_full_disk_loses_the_replica_until_there_is_room(running: Applier, tmp_path: Path):
     with pytest.MonkeyPatch.context() as full:
         full.setattr(applier, "MIN_FREE_BYTES", 1 << 60)
         until(lambda: "MiB free" in running.reason and not (tmp_path / shared_state.FOLDER).exists())
@@ -65,7 +65,7 @@ def test_a_full_disk_loses_the_copy_until_there_is_room(running: Applier, tmp_pa
     until(lambda: not running.reason)
 
 
-def test_too_many_databases_lose_the_copy_before_they_take_the_nodes_descriptors(running, tmp_path: Path, monkeypatch):
+def test_too_many_databases_lose_the_replica_before_the_node_lacks_descriptors(running, tmp_path: Path, monkeypatch):
     monkeypatch.setattr(resource, "getrlimit", lambda _: (100, 100))
     with (tmp_path / store.DATA / "open-1").open("ab") as log:
         for n in range(5):
@@ -76,7 +76,7 @@ def test_too_many_databases_lose_the_copy_before_they_take_the_nodes_descriptors
 
 
 @pytest.mark.parametrize("novelty", [{"kind": 4}, {"version": 2}, {"command": 5}, {"is_commit": 0}, {"more": bytes(8)}])
-def test_an_entry_of_a_later_libdqlite_ends_the_copy(running: Applier, tmp_path: Path, novelty):
+def test_an_entry_of_a_later_libdqlite_ends_the_replica(running: Applier, tmp_path: Path, novelty):
     with (tmp_path / store.DATA / "open-1").open("ab") as log:
         log.write(creation("known") + creation("later", **novelty))
     running.terms.indexes.committed = 1, 4
@@ -84,7 +84,7 @@ def test_an_entry_of_a_later_libdqlite_ends_the_copy(running: Applier, tmp_path:
     until(lambda: "entry 4 has an unknown format" in running.reason and not (tmp_path / shared_state.FOLDER).exists())
 
 
-def test_a_segment_of_a_later_libdqlite_ends_the_copy(running: Applier, tmp_path: Path):
+def test_a_segment_of_a_later_libdqlite_ends_the_replica(running: Applier, tmp_path: Path):
     (tmp_path / store.DATA / f"{3:016}-{3:016}").write_bytes(struct.pack("<Q", 2) + creation("later"))
     (tmp_path / store.DATA / "open-1").rename(tmp_path / store.DATA / f"{1:016}-{2:016}")
     running.terms.indexes.committed = 1, 3
@@ -92,7 +92,7 @@ def test_a_segment_of_a_later_libdqlite_ends_the_copy(running: Applier, tmp_path
     until(lambda: "0003 has an unknown format" in running.reason)
 
 
-def test_the_copy_ends_with_its_node(running: Applier, tmp_path: Path):
+def test_the_replica_ends_with_its_node(running: Applier, tmp_path: Path):
     running.terms.end()
 
     until(lambda: "the node has stopped" in running.reason and not (tmp_path / shared_state.FOLDER).exists())

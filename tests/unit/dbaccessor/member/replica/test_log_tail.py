@@ -25,7 +25,7 @@ def closed(directory: Path, first: int, *entries: tuple[int, int]) -> Path:
 
 
 def read(tail: LogTail, term: int, last: int) -> list[tuple[int, int]]:
-    return [(entry.number, len(entry.data)) for entry in tail.read(term, last)]
+    return [(entry.log_index, len(entry.data)) for entry in tail.read(term, last)]
 
 
 @pytest.fixture
@@ -60,7 +60,7 @@ def test_a_deposed_leaders_entries_are_never_read(tmp_path: Path, tail: LogTail)
 def test_a_truncation_between_listing_and_opening_misnumbers_no_entry(tmp_path: Path, tail: LogTail, monkeypatch):
     old = closed(tmp_path, 1, (1, 8), (1, 16))
     (tmp_path / "open-2").write_bytes(bytes(512))
-    opening = log_tail._Segment
+    opening = log_tail.SegmentReader
 
     def truncate_first(path: Path, first: int):
         if old.exists():
@@ -69,7 +69,7 @@ def test_a_truncation_between_listing_and_opening_misnumbers_no_entry(tmp_path: 
             segment(tmp_path / "open-2", (2, 32))
         return opening(path, first)
 
-    monkeypatch.setattr(log_tail, "_Segment", truncate_first)
+    monkeypatch.setattr(log_tail, "SegmentReader", truncate_first)
 
     assert read(tail, 2, 3) == [], "entry 2 was taken for entry 3"
 

@@ -10,7 +10,8 @@ from pathlib import Path
 import pytest
 
 from dbaccessor.client.local_reads import library
-from dbaccessor.client.local_reads.queries import CopyConnection
+from dbaccessor.client.local_reads.queries import LocalQuery
+from dbaccessor.client.local_reads.replica_connection import ReplicaConnection
 from dbaccessor.member.replica import wal_file
 from dbaccessor.member.replica.wal_file import PAGE_BYTES, WalFile
 from dbaccessor.sql import statements
@@ -20,17 +21,17 @@ _STATE = "SELECT count(*), total(length(a)) FROM t"
 
 
 class Source:
-    """A database whose changed pages go to `copy` after each script."""
+    """A database whose changed pages go to `replica` after each script."""
 
     def __init__(self, folder: Path) -> None:
         self.db = sqlite3.connect(folder / "source", isolation_level=None)
-        self.path = folder / "copy"
+        self.path = folder / "replica"
         self._source, self._pages = folder / "source", {}
         wal_file.create(self.path, self._run("PRAGMA journal_mode = WAL; PRAGMA synchronous = 0; CREATE TABLE t (a)"))
-        self.copy = WalFile(self.path)
+        self.replica = WalFile(self.path)
 
     def write(self, script: str) -> None:
-        self.copy.commit(self._run(script))
+        self.replica.commit(self._run(script))
 
     @property
     def first_page(self) -> bytes:
@@ -54,7 +55,7 @@ class Source:
 def source(tmp_path: Path, monkeypatch):
     monkeypatch.setattr(library, "chosen", lambda: PythonSqlite)  # The readers of these tests use that library.
     source = Source(tmp_path)
-    with contextlib.closing(source.db), contextlib.closing(source.copy):
+    with contextlib.closing(source.db), contextlib.closing(source.replica):
         yield source
 
 
@@ -63,10 +64,10 @@ def test_readers_see_each_commit_across_index_blocks_checkpoints_and_shrinking(s
         for script in ("INSERT INTO t VALUES (zeroblob(17e6))", "DELETE FROM t; VACUUM", "INSERT INTO t VALUES (1)"):
             source.write(script)
             assert source.is_shown_by(db)
-            source.copy.checkpoint_if_due()
+            source.replica.checkpoint_if_due()
             assert source.is_shown_by(db)
 
-    assert source.copy.log_bytes < 10 * PAGE_BYTES
+    assert source.replica.wal_bytes < 10 * PAGE_BYTES
 
 
 def test_an_open_query_keeps_its_state_and_only_delays_the_checkpoint(source: Source):
@@ -74,21 +75,21 @@ def test_an_open_query_keeps_its_state_and_only_delays_the_checkpoint(source: So
     with source.reader() as old, source.reader() as new:
         rows = old.execute("SELECT a FROM t")
         source.write("UPDATE t SET a = zeroblob(15e5)")
-        source.copy.checkpoint_if_due()
+        source.replica.checkpoint_if_due()
 
         assert source.is_shown_by(new)
-        assert source.copy.log_bytes > 4e6
+        assert source.replica.wal_bytes > 4e6
         assert rows.fetchall() == [(1,), (2,), (3,)]
 
 
 def test_the_writer_sees_the_locks_of_a_local_read_in_its_own_process(tmp_path: Path):
     source = Source(tmp_path)
     source.write(f"INSERT INTO t SELECT zeroblob(1500) FROM json_each('{[0] * 2000}')")
-    reader = CopyConnection(library.chosen(), source.path, ())
-    with contextlib.closing(source.db), contextlib.closing(source.copy), contextlib.closing(reader):
-        rows = reader.run(statements.read("SELECT a FROM t"), (), 30, bool, bool)
+    reader = ReplicaConnection(library.chosen(), source.path, ())
+    with contextlib.closing(source.db), contextlib.closing(source.replica), contextlib.closing(reader):
+        rows = reader.run(LocalQuery(statements.read("SELECT a FROM t"), (), timeout_seconds=30), release=lambda: None)
         source.write("UPDATE t SET a = randomblob(1500)")
-        source.copy.checkpoint_if_due()
+        source.replica.checkpoint_if_due()
 
         assert set(rows.rows) == {(bytes(1500),)}
 
@@ -105,21 +106,21 @@ def test_sqlite_recovers_the_log_without_its_index(source: Source, tmp_path: Pat
 
 @pytest.mark.parametrize("end", ["", "-wal", "-shm"])
 def test_a_replaced_file_is_not_in_place(source: Source, end: str):
-    assert source.copy.is_in_place()
+    assert source.replica.is_in_place()
     Path(f"{source.path}{end}").unlink()
     Path(f"{source.path}{end}").touch()
 
-    assert not source.copy.is_in_place()
+    assert not source.replica.is_in_place()
 
 
 def test_a_schema_with_newer_sql_does_not_stop_checkpoints(source: Source, tmp_path: Path):
     source.write("PRAGMA writable_schema = ON; UPDATE sqlite_schema SET sql = 'CREATE TABLE t (a) OF THE FUTURE'")
-    with contextlib.closing(WalFile(Path(shutil.copy(tmp_path / "source", tmp_path / "later")))) as copy:
+    with contextlib.closing(WalFile(Path(shutil.copy(tmp_path / "source", tmp_path / "later")))) as replica:
         for _ in range(wal_file._CHECKPOINT_FRAMES):
-            copy.commit({1: source.first_page})
-        copy.checkpoint_if_due()
+            replica.commit({1: source.first_page})
+        replica.checkpoint_if_due()
 
-        assert copy.log_bytes == 0
+        assert replica.wal_bytes == 0
 
 
 def insert_from_outside(path: Path) -> None:
@@ -132,7 +133,7 @@ def test_another_sqlite_cannot_write_before_or_after_a_checkpoint(source: Source
         with pytest.raises(sqlite3.OperationalError, match="database is locked"):
             insert_from_outside(source.path)
         source.write("INSERT INTO t VALUES (zeroblob(5e6))")
-        source.copy.checkpoint_if_due()
+        source.replica.checkpoint_if_due()
 
     with source.reader() as db:
         assert source.is_shown_by(db)
@@ -140,11 +141,11 @@ def test_another_sqlite_cannot_write_before_or_after_a_checkpoint(source: Source
 
 def test_a_commit_that_gets_the_lock_during_a_checkpoint_is_noticed(source: Source, monkeypatch):
     source.write("INSERT INTO t VALUES (zeroblob(5e6))")
-    take = source.copy._take_write_lock
-    monkeypatch.setattr(source.copy, "_take_write_lock", lambda: (insert_from_outside(source.path), take()))
+    take = source.replica._index.take_write_lock
+    monkeypatch.setattr(source.replica._index, "take_write_lock", lambda: (insert_from_outside(source.path), take()))
 
     with pytest.raises(OSError, match="another program has changed"):
-        source.copy.checkpoint_if_due()
+        source.replica.checkpoint_if_due()
 
 
 @pytest.mark.parametrize("end", ["", "-wal", "-shm"])

@@ -1,0 +1,177 @@
+"""Attaches a process to the replica in a background thread, so that no query has to wait for new connections.
+
+A process is attached while it has an open `ReplicaClient`. A query that finds none goes to the leader, and wakes the
+thread, which attaches for later queries. The thread detaches when the replica is withdrawn, or is no longer used.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import functools
+import logging
+import os
+import queue
+import threading
+import time
+from collections.abc import Callable
+from pathlib import Path
+from typing import Final
+
+import msgspec
+
+from dbaccessor import errors
+from dbaccessor.client.aio.namespaces import CONTROLLER
+from dbaccessor.client.local_reads import forks, library
+from dbaccessor.client.local_reads.replica_client import ReplicaClient
+from dbaccessor.client.sync import background_logs, loop_thread
+from dbaccessor.client.sync.client import Client
+from dbaccessor.client.sync.session import Limits, Session
+from dbaccessor.sql import statements
+from dbaccessor.state import status_socket
+from dbaccessor.status import LocalReads, Status
+from dbaccessor.support import decoding
+
+log = logging.getLogger("dbaccessor.localreads.reader")  # The manual names the parent logger.
+
+# The pause after an attempt to attach doubles, as long as queries keep asking for another attempt.
+_MIN_PAUSE_SECONDS: Final = 0.1
+_MAX_PAUSE_SECONDS: Final = 1.0
+# The thread checks at this interval whether it should detach.
+_CHECK_SECONDS: Final = 1.0
+# An idle process detaches after this time. The leader accepts a limited number of clients, and writers need them too.
+_UNUSED_SECONDS: Final = 30.0
+_LEADER_LIMITS: Final = Limits(wait_seconds=10.0, statement_seconds=10.0, idle_seconds=10.0)
+_DETACHED: Final = LocalReads(on=False, reason="this process is not connected to the replica yet")
+_FORKED: Final = "this process was forked during a local read"
+
+
+class Attachment:
+    """Owns the thread that opens and closes a process's `ReplicaClient`. Thread-safe.
+
+    - `state`: whether the process is attached, or why it is not. Each attempt to attach stores a new object here.
+    - `client_with_same_build`: the last ReplicaClient whose leader had the same build of SQLite as this process
+    - `used_at`: when a query last used the replica, on the clock of `time.monotonic`. The reader sets it.
+
+    The thread calls `on_detach` after it has closed a ReplicaClient.
+    """
+
+    def __init__(self, state_dir: Path, client: Client, on_detach: Callable[[], None]) -> None:
+        self.state = _DETACHED
+        self.client_with_same_build: ReplicaClient | None = None
+        self.used_at = 0.0
+        self._state_dir = state_dir
+        self._client = client
+        self._on_detach = on_detach
+        self._build = library.build()
+        self._pid = os.getpid()
+        self._replica_client: ReplicaClient | None = None
+        self._closed = threading.Event()
+        # An item wakes the thread, and says whether to attach. This is a queue, because an Event would stay locked
+        # forever if a signal handler raised an exception inside its `set`.
+        self._wakeups: queue.SimpleQueue[bool] = queue.SimpleQueue()
+        self._wakeups.put(True)
+        self._thread = threading.Thread(target=self._run, name="dbaccessor-reader", daemon=True)
+        self._thread.start()
+
+    def replica_client(self) -> ReplicaClient | None:
+        """Return the open ReplicaClient. If there is none, return None, and ask the thread to attach."""
+        replica_client = self._replica_client
+        if replica_client is not None and not replica_client.is_closed:
+            return replica_client
+        if self._wakeups.empty():
+            self._wakeups.put(True)
+        return None
+
+    def close(self) -> None:
+        """Detach, and wait until the thread has ended."""
+        self._closed.set()
+        self._wakeups.put(False)
+        self._thread.join()
+
+    @background_logs.deferred()
+    def _run(self) -> None:
+        pause_seconds = _MIN_PAUSE_SECONDS
+        while not self._closed.is_set():
+            try:
+                is_wanted = self._wakeups.get(timeout=_CHECK_SECONDS)
+            except queue.Empty:
+                is_wanted = False
+            loop_thread.stay_in(self._pid)
+            if self._should_detach():
+                self._detach()
+            if is_wanted and self._replica_client is None and not self._closed.is_set():
+                self.state = self._attach()
+                self._closed.wait(pause_seconds)
+                loop_thread.stay_in(self._pid)
+            pause_seconds = min(2 * pause_seconds, _MAX_PAUSE_SECONDS) if is_wanted else _MIN_PAUSE_SECONDS
+        self._detach()
+
+    def _should_detach(self) -> bool:
+        if self._replica_client is None:
+            return False
+        is_unused = time.monotonic() > self.used_at + _UNUSED_SECONDS
+        # The files of a withdrawn replica are deleted, but they take disk space until all connections are closed.
+        return is_unused or not self._replica_client.is_offered()
+
+    def _detach(self) -> None:
+        replica_client = self._replica_client
+        self._replica_client = None
+        self.state = _DETACHED
+        if replica_client is not None:
+            replica_client.close()
+        self._on_detach()
+
+    def _attach(self) -> LocalReads:
+        """Try to open a ReplicaClient, and return the new `state`."""
+        if forks.WATCH.has_inherited_connection:
+            warn_once(_FORKED)  # The member does not know of this, so its status cannot show it.
+            return LocalReads(on=False, reason=_FORKED, lasting=True)
+        try:
+            replica_client = ReplicaClient(self._state_dir, self._client.connector.dialer)
+        except OSError as error:
+            return self._explain_missing_offer(error)
+        with contextlib.ExitStack() as on_failure:
+            on_failure.callback(replica_client.close)
+            try:
+                replica_client.dial(self._find_leader())
+                # The builds are compared after the dial. If another member has become the leader in between, the
+                # comparison is with the wrong one, but the client then closes at its first use anyway.
+                self.client_with_same_build = replica_client if self._has_leaders_build() else None
+            except (errors.DbAccessorError, OSError) as error:
+                return LocalReads(on=False, reason=str(error))
+            on_failure.pop_all()
+        self._replica_client = replica_client
+        self.used_at = time.monotonic()
+        return LocalReads(on=True)
+
+    def _find_leader(self) -> str:
+        deadline = time.monotonic() + _LEADER_LIMITS.wait_seconds
+        return self._client.call(lambda: self._client.connector.find_leader(deadline=deadline))
+
+    def _has_leaders_build(self) -> bool:
+        """Return whether the leader has the same build of SQLite as this process, and log a warning if it has not."""
+        session = Session(self._client, CONTROLLER, _LEADER_LIMITS, foreign_keys=False)
+        leaders_build = session.run(statements.read(library.BUILD_QUERY), ()).returned.rows[0]
+        if leaders_build == self._build:
+            return True
+        warn_once(
+            f"this program's SQLite {self._build[0]} is another build than the leader's {leaders_build[0]}; install"
+            " the same wheel of dbaccessor for both"
+        )
+        return False
+
+    def _explain_missing_offer(self, error: OSError) -> LocalReads:
+        """Return why the applier cannot be reached. The member's status usually has a better reason than `error`."""
+        with contextlib.suppress(OSError, msgspec.DecodeError):
+            reported = decoding.from_json(status_socket.ask(self._state_dir), Status).local_reads
+            if reported is None:
+                return LocalReads(on=False, reason=f"the member in {self._state_dir} keeps no replica", lasting=True)
+            if not reported.on:
+                return reported
+        return LocalReads(on=False, reason=f"the replica in {self._state_dir} cannot be reached: {error}")
+
+
+@functools.lru_cache(256)
+def warn_once(problem: str) -> None:
+    """Log why reads are not local. The cache suppresses a repetition of the same text."""
+    log.warning("reads go to the leader: %s", problem)

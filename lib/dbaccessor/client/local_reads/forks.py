@@ -1,0 +1,55 @@
+"""Notices whether this process has inherited an open connection to the replica through a fork.
+
+A child process does not inherit its parent's POSIX locks. But SQLite keeps one record of the locks for each file, and
+the child does inherit that. All its connections to the file, even new ones, would then rely on locks that it does not
+hold. So idle connections are closed before a fork. If a connection was in use, the child never reads locally.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import weakref
+from collections.abc import Iterator
+from typing import Protocol
+
+from dbaccessor.client.local_reads.replica_connection import ReplicaConnection
+
+
+class Pool(Protocol):
+    """What a fork needs of a `ConnectionPool`."""
+
+    def close_idle(self) -> None: ...
+
+
+class ForkWatch:
+    """Knows all pools and connections of this process, and checks them at each fork."""
+
+    def __init__(self) -> None:
+        self.has_inherited_connection = False
+        self.pools: weakref.WeakSet[Pool] = weakref.WeakSet()
+        self.connections: weakref.WeakSet[ReplicaConnection] = weakref.WeakSet()
+        # This list has one item for each connection that is being opened. Unlike `+= 1`, `append` needs no lock.
+        self._being_opened: list[None] = []
+        os.register_at_fork(before=self._close_idle_connections, after_in_child=self._check_inheritance)
+
+    @contextlib.contextmanager
+    def opening_connection(self) -> Iterator[None]:
+        """Count a connection as open during this block, which must create it and add it to `connections`."""
+        self._being_opened.append(None)
+        try:
+            yield
+        finally:
+            self._being_opened.pop()
+
+    def _close_idle_connections(self) -> None:
+        for pool in list(self.pools):
+            pool.close_idle()
+
+    def _check_inheritance(self) -> None:
+        if self._being_opened or any(connection.is_open for connection in self.connections):
+            self.has_inherited_connection = True
+        self.pools.clear()  # They belong to the parent, and one of its threads may have held a pool's lock.
+
+
+WATCH = ForkWatch()

@@ -1,0 +1,188 @@
+"""Runs queries on one database file of the replica. A query cannot write or attach, and always ends at its deadline.
+
+If the result could differ from the leader's, the query raises sqlite3.Error, as if it had failed. The caller then sends
+it to the leader.
+"""
+
+from __future__ import annotations
+
+import sqlite3
+import time
+from collections.abc import Callable, Generator
+from pathlib import Path
+from typing import Final
+
+from dbaccessor import errors
+from dbaccessor.client.local_reads import sqlite_errors
+from dbaccessor.client.local_reads.guard import Guard
+from dbaccessor.client.local_reads.library import Connect
+from dbaccessor.client.local_reads.queries import (
+    PART_ROWS,
+    Definitions,
+    LocalQuery,
+    Part,
+    PartIterator,
+    PartWithInvalidText,
+    RowsWithValidText,
+    SchemaMismatch,
+    Streamed,
+)
+from dbaccessor.dqlite import udf_loader
+from dbaccessor.dqlite.protocol import pipeline
+from dbaccessor.sql import wide_rows
+from dbaccessor.sql.rows import Rows
+from dbaccessor.support import interruptions
+
+_BUSY_SECONDS: Final = 0.1
+# libdqlite converts the values of columns of these types, and SQLite does not (`dbaccessor.sql.column_types`).
+_FIND_CONVERTED_COLUMNS: Final = (
+    "SELECT 1 FROM sqlite_schema AS s, pragma_table_xinfo(s.name) AS c"
+    " WHERE s.type = 'table' AND s.rootpage AND upper(c.type) IN ('BOOLEAN', 'DATE', 'DATETIME', 'TIMESTAMP')"
+)
+_FIND_VIEW: Final = "SELECT 1 FROM sqlite_schema WHERE type = 'view' LIMIT 1"
+
+# This set keeps a connection alive while its result is streamed. A program may drop a result that is part of a
+# reference cycle. The garbage collector would then close the connection, although it has just returned to the pool.
+_streaming: set[ReplicaConnection] = set()
+
+
+class ReplicaConnection:
+    """A read-only SQLite connection to one database of the replica. It runs one query at a time.
+
+    `connect` is the SQLite library to use. The constructor raises sqlite3.Error.
+    """
+
+    def __init__(self, connect: Connect, path: Path, definitions: Definitions = ()) -> None:
+        self.is_open = True
+        self._guard = Guard()
+        self._has_definitions = bool(definitions)
+        self._schema_version: int | None = None
+        self._has_converted_columns = True
+        self._has_views = False
+        self._sqlite = connect(f"{path.as_uri()}?mode=ro", _BUSY_SECONDS, self._guard)
+        try:
+            self._sqlite.query("PRAGMA query_only = ON")
+            udf_loader.define_on(self._sqlite)
+            for define in definitions:
+                define(self._sqlite)
+            self._inspect_schema()  # This first read also opens the write-ahead log.
+        except BaseException:
+            self.close()
+            raise
+
+    def close(self) -> None:
+        self._sqlite.close()
+        self.is_open = False
+
+    def run(self, query: LocalQuery, release: Callable[[], None]) -> Rows:
+        """Run a query, and return its result. The connection must have been opened with the query's definitions.
+
+        This method calls `release` as soon as the connection can run another query. For a `Streamed` result, that is
+        when the program has fetched, closed or dropped it. It also calls `release` after these errors:
+
+        - sqlite3.Error if the query has failed, or if only the leader can answer it
+        - NotReady if the query has timed out or was cancelled, and Refused if it has exceeded another limit
+        - SchemaMismatch if the query asks for another version of the schema
+
+        Any other exception closes the connection instead.
+        """
+        guard = self._guard
+        guard.deadline = time.monotonic() + query.timeout_seconds
+        guard.is_cancelled = query.is_cancelled
+        try:
+            self._refresh_schema()
+            # The applier may commit a migration at any moment, so the version is checked before and after the start.
+            self._require_schema(query.schema_version)
+            first_part, columns = self._sqlite.start(query.statement, query.values)
+            if guard.has_compiled:
+                self._inspect_schema()
+            self._require_schema(query.schema_version)
+            if self._has_converted_columns or len(columns) > wide_rows.MAX_COLUMNS:
+                raise sqlite3.NotSupportedError("only the leader gives this query's result")
+        except BaseException as error:
+            self._end_failed_query(error, release)
+            raise
+        if len(first_part) < PART_ROWS:
+            release()
+            if isinstance(first_part, PartWithInvalidText):
+                return Rows(columns, tuple(first_part))
+            return RowsWithValidText(columns, tuple(first_part))
+        parts = self._stream(first_part, guard.deadline - time.monotonic(), release)
+        next(parts)  # This enters the generator's `try`. From now on, it cleans up even if the program drops it.
+        return Streamed(columns, PartIterator(parts))
+
+    def _stream(self, part: Part, seconds_left: float, release: Callable[[], None]) -> Generator[Part]:
+        """Yield an empty part, which `run` takes. Then yield `part` and all that follow it."""
+        try:
+            _streaming.add(self)
+            yield ()
+            while len(part) == PART_ROWS:
+                yield part
+                self._guard.deadline = time.monotonic() + seconds_left
+                part = self._sqlite.fetch()
+                seconds_left = self._guard.deadline - time.monotonic()
+            _streaming.discard(self)
+        except GeneratorExit:
+            self._end_query()
+            release()
+            raise
+        except BaseException as error:
+            self._end_failed_query(error, release)
+            # The program already has some rows, so it is too late to send the query to the leader.
+            if isinstance(error, sqlite3.Error) and not interruptions.is_from_handler(error):
+                raise sqlite_errors.to_client_error(error) from error
+            raise
+        release()
+        yield part
+
+    def _end_query(self) -> None:
+        _streaming.discard(self)
+        self._sqlite.end()
+
+    def _end_failed_query(self, error: BaseException, release: Callable[[], None]) -> None:
+        """Release the connection after an ordinary error. Close it after any other, because its state is unknown."""
+        self._end_query()
+        is_ordinary = isinstance(error, sqlite3.Error | errors.DbAccessorError | SchemaMismatch)
+        if is_ordinary and not interruptions.is_from_handler(error):
+            release()
+        else:
+            self.close()
+
+    def _require_schema(self, version: int | None) -> None:
+        if version is not None:
+            self._inspect_schema()
+            if self._schema_version != version:
+                raise SchemaMismatch
+
+    def _refresh_schema(self) -> None:
+        """Make SQLite load the current schema, if the next query might otherwise use an outdated one.
+
+        SQLite notices a migration only when a statement opens a table. So most queries need no refresh: they either
+        open a table, or they fail on the old schema, and the leader then answers them. There are two exceptions. A
+        query of a view may succeed without opening any table. And a query with definitions cannot go to the leader.
+
+        `has_compiled` is still set here if the previous query has failed before the schema was inspected.
+        """
+        if self._has_views or self._has_definitions or self._guard.has_compiled:
+            self._sqlite.query(pipeline.REFRESH_SQL)
+            if self._guard.has_compiled:
+                self._inspect_schema()
+
+    def _inspect_schema(self) -> None:
+        """Update what this connection knows about the schema.
+
+        Call this whenever SQLite has compiled a statement. After a migration, SQLite compiles its cached statements
+        again, so that is a cheap sign that the schema may have changed.
+        """
+        self._guard.allows_all = True
+        try:
+            version = self._sqlite.query("PRAGMA schema_version")[0][0]
+            if version != self._schema_version:
+                self._has_converted_columns = bool(self._sqlite.query(_FIND_CONVERTED_COLUMNS))
+                self._has_views = bool(self._sqlite.query(_FIND_VIEW))
+                # This also discards the cached statements that open no table, which SQLite itself would keep.
+                self._sqlite.authorize()
+            self._schema_version = version
+            self._guard.has_compiled = False
+        finally:
+            self._guard.allows_all = False
