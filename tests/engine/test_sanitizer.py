@@ -11,7 +11,7 @@ from system.sanitizer import Sanitizer
 
 ROOT = Path(__file__).parents[2]
 TESTS = {
-    "local_query": "tests/unit/dbaccessor/client/local_reads/test_queries.py",
+    "local_query": "tests/unit/dbaccessor/client/local_reads/test_replica_connection.py",
     "local_reads": "tests/functional/dbaccessor/client/local_reads",
     "wal_checksum": "tests/unit/dbaccessor/member/replica/test_wal_checksum.py",
     "confinement": "tests/functional/dbaccessor/member/test_applications.py",

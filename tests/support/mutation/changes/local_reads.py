@@ -55,7 +55,7 @@ def changed(self, term, last):
         "a local read can change its connection",
         "dbaccessor.client.local_reads.guard:Guard._allows",
         "lambda self, *_: True",
-        f"{_UNIT}/test_queries.py::test_what_writes_attaches_or_describes_the_replica_raises",
+        f"{_UNIT}/test_replica_connection.py::test_what_writes_attaches_or_describes_the_replica_raises",
     ),
     Change(
         "a local read runs on another build of SQLite than the leader's",

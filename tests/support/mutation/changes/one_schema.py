@@ -50,7 +50,7 @@ def changed(connection, before, call, after, *more):
         "the replica answers from a view that was replaced",
         "dbaccessor.client.local_reads.replica_connection:ReplicaConnection._refresh_schema",
         "lambda self: None",
-        f"{_LOCAL_READS}/test_queries.py::test_a_cached_query_follows_a_view_without_a_table",
+        f"{_LOCAL_READS}/test_replica_connection.py::test_a_cached_query_follows_a_view_without_a_table",
     ),
     Change(
         "the replica's rows get the declared types of an earlier schema",
