@@ -273,7 +273,7 @@ def main(arguments: list[str] | None = None) -> int:
         options.state_dir.mkdir(mode=0o700, parents=True, exist_ok=True)
         library = native.load()
         kernel_aio.require()
-        udf_loader.load("sqlalchemy")  # Related applications run no member that could load `regexp` for them.
+        udf_loader.load_for_applications()
         with directory_lock.sole_owner(options.state_dir):
             log.info("controllerd %s, libdqlite %s, %s", __version__, library.version, options.state_dir)
             sqlite_version.check(options.state_dir)

@@ -109,7 +109,7 @@ async def _run(
             if monitored is not None:
                 group.create_task(monitoring.serve(monitored, member, directory))
 
-    await member.run(locks, sockets.listen(directory, locks), udf_loader.installed(), companion)
+    await member.run(locks, sockets.listen(directory, locks), udf_loader.FRAMEWORKS, companion)
 
 
 async def _create(member: Member, parsed: Settings, names: list[str]) -> None:

@@ -11,16 +11,25 @@ from ctypes import CFUNCTYPE, POINTER, c_char_p, c_double, c_int, c_int64, c_voi
 from typing import Any, Final
 
 from dbaccessor import errors
+from dbaccessor.dqlite.udf_limits import LIMITS
 
 _UTF8 = 1
 _DETERMINISTIC = 0x800
 _INTEGER = 1
 _FLOAT = 2
 _TEXT = 3
+_BLOB = 4
 _NULL = 5
 _TRANSIENT: Final = -1  # SQLite copies the value.
 _CALL: Final = CFUNCTYPE(None, c_void_p, c_int, POINTER(c_void_p))
 _FINISH: Final = CFUNCTYPE(None, c_void_p)
+_MAX_INT: Final = 2**31 - 1
+_MAX_BYTES_PER_CHARACTER: Final = 4  # In Python's memory.
+_AGGREGATE_BYTES: Final = 2048
+_MAX_REASON_LENGTH: Final = 1000
+
+# The address of a sqlite3_value, its type, and its bytes if it is a text or a blob.
+_Argument = tuple[int, int, int]
 
 
 class Functions:
@@ -59,66 +68,98 @@ class Functions:
                 return int(code)
         return 0
 
-    def create_function(self, name: str, count: int, fn: Callable[..., object], *, deterministic: bool = False) -> None:
-        """Define a function. The first definition of a name stays, because open connections refer to it."""
+    def create_function(
+        self, name: str, count: int, fn: Callable[..., object], *, deterministic: bool = False, expands: bool = False
+    ) -> None:
+        """Define a function. The first definition of a name stays, because open connections refer to it.
+
+        A function that `expands` can build a large result from small arguments.
+        """
 
         def call(context: int, given: int, values: Any) -> None:
-            self._answer(name, context, lambda: fn(*self._arguments(given, values)))
+            try:
+                arguments, size_bytes = self._measure(values[:given])
+                with LIMITS.admit(size_bytes, expands=expands):
+                    self._return(context, fn(*self._read(arguments)))
+            except BaseException as error:  # noqa: BLE001  # It must not reach C.
+                self._fail(name, context, error)
 
         flags = _UTF8 | (_DETERMINISTIC if deterministic else 0)
         self._defined.setdefault((name, count), (flags, _CALL(call), None, None))
         self.for_sqlite3.insert(0, lambda db: db.create_function(name, count, fn, deterministic=deterministic))
 
     def create_aggregate(self, name: str, count: int, make: Callable[[], Any]) -> None:
-        """Define an aggregate. `make` returns an object with the methods `step` and `finalize`."""
+        """Define an aggregate. `make` returns an object with the methods `step` and `finalize`.
+
+        The object may keep the values of its first row, and a few numbers. SQLite allocates as much for each group,
+        so that the node's limit on memory counts it.
+        """
 
         def step(context: int, given: int, values: Any) -> None:
-            def add() -> None:
-                key = self._aggregate(context, 1)
-                if key not in self._running:
-                    self._running[key] = make()
-                self._running[key].step(*self._arguments(given, values))
-
-            self._answer(name, context, add)
+            try:
+                arguments, size_bytes = self._measure(values[:given])
+                with LIMITS.admit(size_bytes):
+                    kept_bytes = min(_AGGREGATE_BYTES + _MAX_BYTES_PER_CHARACTER * size_bytes, _MAX_INT)
+                    if (key := self._aggregate(context, kept_bytes)) is None:
+                        raise MemoryError
+                    if key not in self._running:
+                        self._running[key] = make()
+                    self._running[key].step(*self._read(arguments))
+            except BaseException as error:  # noqa: BLE001  # It must not reach C.
+                self._fail(name, context, error)
 
         def finish(context: int) -> None:
-            aggregate = self._running.pop(self._aggregate(context, 0), None)
-            self._answer(name, context, lambda: None if aggregate is None else aggregate.finalize())
+            try:
+                if (aggregate := self._running.pop(self._aggregate(context, 0), None)) is not None:
+                    self._return(context, aggregate.finalize())
+            except BaseException as error:  # noqa: BLE001  # It must not reach C.
+                self._fail(name, context, error)
 
         self._defined.setdefault((name, count), (_UTF8, None, _CALL(step), _FINISH(finish)))
         self.for_sqlite3.insert(0, lambda db: db.create_aggregate(name, count, make))
 
-    def _arguments(self, count: int, values: Any) -> list[object]:
-        return [self._value(values[n]) for n in range(count)]
+    def _measure(self, values: list[int]) -> tuple[list[_Argument], int]:
+        """Return the arguments without copying them, and the bytes of their texts and blobs."""
+        arguments = []
+        total_bytes = 0
+        for value in values:
+            kind = self._type(value)
+            size_bytes = self._size(value) if kind in (_TEXT, _BLOB) else 0
+            arguments.append((value, kind, size_bytes))
+            total_bytes += size_bytes
+        return arguments, total_bytes
 
-    def _value(self, value: int) -> object:
-        kind = self._type(value)
+    def _read(self, arguments: list[_Argument]) -> list[object]:
+        return [self._value(*argument) for argument in arguments]
+
+    def _value(self, value: int, kind: int, size_bytes: int) -> object:
         if kind == _NULL:
             return None
         if kind in (_INTEGER, _FLOAT):
             return (self._integer if kind == _INTEGER else self._float)(value)
         address = (self._text if kind == _TEXT else self._blob)(value)
-        data = ctypes.string_at(address, self._size(value)) if address else b""
+        data = ctypes.string_at(address, size_bytes) if address else b""
         return data.decode() if kind == _TEXT else data
 
-    def _answer(self, name: str, context: int, compute: Callable[[], object]) -> None:
-        try:
-            match value := compute():
-                case None:
-                    pass
-                case int() if -(2**63) <= value < 2**63:
-                    self._return_integer(context, value)
-                case float():
-                    self._return_float(context, value)
-                case str():
-                    self._return_text(context, data := value.encode(), len(data), _TRANSIENT)
-                case bytes():
-                    self._return_blob(context, value, len(value), _TRANSIENT)
-                case _:
-                    raise TypeError(f"this {type(value).__name__} cannot be stored")
-        except BaseException as error:  # noqa: BLE001  # It must not reach C.
-            reason = str(error) if isinstance(error, errors.Refused) else repr(error)
-            self._return_error(context, f"{name}() failed: {reason}".encode(errors="replace"), -1)
+    def _return(self, context: int, value: object) -> None:
+        match value:
+            case None:
+                pass
+            case int() if -(2**63) <= value < 2**63:
+                self._return_integer(context, value)
+            case float():
+                self._return_float(context, value)
+            case str():
+                data = value.encode()
+                self._return_text(context, data, len(data), _TRANSIENT)
+            case bytes():
+                self._return_blob(context, value, len(value), _TRANSIENT)
+            case _:
+                raise TypeError(f"this {type(value).__name__} cannot be stored")
+
+    def _fail(self, name: str, context: int, error: BaseException) -> None:
+        reason = str(error) if isinstance(error, errors.Refused) else f"{type(error).__name__}: {error}"
+        self._return_error(context, f"{name}() failed: {reason[:_MAX_REASON_LENGTH]}".encode(errors="replace"), -1)
 
 
 FUNCTIONS: Final = Functions()

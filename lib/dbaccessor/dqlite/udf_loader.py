@@ -3,19 +3,21 @@
 from __future__ import annotations
 
 import importlib
-import importlib.util
 import logging
 from typing import Final
 
 from dbaccessor.dqlite.udf_bindings import FUNCTIONS
+from dbaccessor.dqlite.udf_limits import LIMITS
 from dbaccessor.support import interruptions
 
 log = logging.getLogger(__name__)
 
-# The module that defines each framework's functions when it is imported.
+# Each of these modules has a function `define`, and needs only the standard library.
 _MODULES: Final = {"django": "dbaccessor.frameworks.django_functions", "sqlalchemy": "dbaccessor.frameworks.regexp"}
+FRAMEWORKS: Final = tuple(_MODULES)
 
 _wanted: set[str] = set()
+_loaded: set[str] = set()
 _has_local_node = False
 
 
@@ -35,7 +37,7 @@ def load_for_local_node() -> None:
 
 
 def define_on(connection: object) -> None:
-    """Give a connection to a local copy the functions that this program wants of its member."""
+    """Give a connection to a replica the functions that this program wants of its member."""
     for framework in wanted():
         load(framework)
     for define in tuple(FUNCTIONS.for_sqlite3):
@@ -46,15 +48,21 @@ def wanted() -> tuple[str, ...]:
     return tuple(sorted(_wanted))
 
 
-def installed() -> tuple[str, ...]:
-    """Return the frameworks whose functions this Python can load. SQLAlchemy's need only the standard library."""
-    return ("django", "sqlalchemy") if importlib.util.find_spec("django") else ("sqlalchemy",)
-
-
 def load(framework: str) -> None:
     """Define the functions on the SQLite connections that this process's node opens from now on. Logs a failure."""
+    if framework in _loaded:
+        return
     try:
-        importlib.import_module(_MODULES[framework])
+        importlib.import_module(_MODULES[framework]).define(FUNCTIONS)
     except Exception as error:  # noqa: BLE001  # Queries without these functions still work.
         interruptions.pass_on(error)
-        log.error("the member lacks the SQL functions of %s: %r; install that in the member's Python", framework, error)
+        log.error("the member lacks the SQL functions of %s: %r; install dbaccessor again", framework, error)
+    else:
+        _loaded.add(framework)
+
+
+def load_for_applications() -> None:
+    """Define all functions, with limits on their values. Related applications run no member that could load them."""
+    LIMITS.is_confined = True
+    for framework in FRAMEWORKS:
+        load(framework)

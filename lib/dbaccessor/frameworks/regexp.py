@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from dbaccessor.dqlite.udf_bindings import FUNCTIONS
+from dbaccessor.dqlite.udf_bindings import Functions
 from dbaccessor.frameworks.matching import search
 
 
@@ -10,4 +10,5 @@ def regexp(pattern: str | None, value: object) -> bool | None:
     return None if pattern is None or value is None else search.is_found(pattern, str(value))
 
 
-FUNCTIONS.create_function("regexp", 2, regexp, deterministic=True)
+def define(functions: Functions) -> None:
+    functions.create_function("regexp", 2, regexp, deterministic=True)

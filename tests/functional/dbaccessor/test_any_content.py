@@ -20,10 +20,12 @@ from pathlib import Path
 
 import pytest
 
-import dbaccessor.frameworks.regexp  # noqa: F401  # It gives the nodes REGEXP, which backup and restore lack.
 from clusters import carriers
+from dbaccessor.dqlite import udf_loader
 from samples import random_sql
 from system import engine_sqlite3
+
+udf_loader.load("sqlalchemy")  # It gives the nodes REGEXP, which backup and restore lack.
 
 SEEDS = [int(seed) for seed in os.environ.get("HA_CONTROLLER_SEEDS", "").split()]
 SECONDS = float(os.environ.get("HA_CONTROLLER_CONTENT_SECONDS", "60"))

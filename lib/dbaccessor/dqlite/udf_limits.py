@@ -1,0 +1,58 @@
+"""Limits the values that SQL functions in Python take and build, because the engine cannot count Python's memory."""
+
+from __future__ import annotations
+
+import contextlib
+import threading
+from collections.abc import Iterator
+from typing import Final
+
+from dbaccessor import errors
+from dbaccessor.dqlite.workarounds import size_limits
+
+# For a member that serves related applications. A call with so many bytes holds the GIL for some milliseconds.
+MAX_CONFINED_BYTES: Final = 4 << 20
+# Every thread of the node may run a call of this size at the same time.
+MAX_SMALL_BYTES: Final = 64 << 10
+_WAIT_SECONDS = 10.0
+_AT_ONCE: Final = contextlib.nullcontext()
+
+
+class CallLimits:
+    """Until `is_confined` is set, only the node's limit on the length of a value applies."""
+
+    def __init__(self) -> None:
+        self.is_confined = False
+        self._large_call = threading.Lock()
+
+    def admit(self, argument_bytes: int, *, expands: bool = False) -> contextlib.AbstractContextManager[None]:
+        """Return the context in which a call runs. Large calls run one at a time. Raises Refused.
+
+        A call that `expands` can build a large result from small arguments.
+        """
+        if not self.is_confined or (argument_bytes <= MAX_SMALL_BYTES and not expands):
+            return _AT_ONCE
+        self.require(argument_bytes)
+        return self._alone()
+
+    def require(self, size_bytes: int) -> None:
+        """Raise Refused if a function may not handle a value of this size."""
+        if self.is_confined and size_bytes > MAX_CONFINED_BYTES:
+            raise errors.Refused(
+                f"it would handle {size_bytes} bytes, and the controllers' limit for this function is"
+                f" {MAX_CONFINED_BYTES >> 20} MiB: shorten the value with substr(), or compute this in your program"
+            )
+        if size_bytes > size_limits.for_value(0):
+            raise errors.from_failure(errors.TOO_BIG, "string or blob too big", changes=False)
+
+    @contextlib.contextmanager
+    def _alone(self) -> Iterator[None]:
+        if not self._large_call.acquire(timeout=_WAIT_SECONDS):
+            raise errors.Refused(f"other statements' calls with large values took {_WAIT_SECONDS:g} s: try again later")
+        try:
+            yield
+        finally:
+            self._large_call.release()
+
+
+LIMITS: Final = CallLimits()

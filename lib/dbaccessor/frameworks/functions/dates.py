@@ -1,0 +1,178 @@
+"""Dates, times and durations as Django stores them: texts without a time zone, and numbers of microseconds.
+
+Each function returns None for a value that is no date or time. `zone` is the time zone of the result, and
+`stored_zone` that of the stored value. Both are None for a site without time zones.
+"""
+
+from __future__ import annotations
+
+import operator
+import re
+from collections.abc import Callable, Mapping
+from datetime import date, datetime, time, timedelta
+from typing import Final, TypeVar
+from zoneinfo import ZoneInfo
+
+_T = TypeVar("_T")
+
+_MAX_TEXT_LENGTH: Final = 64
+_CLOCK: Final = r"(\d+):(\d+):(\d+)(?:\.(\d*))?"
+_TIME: Final = re.compile(_CLOCK)
+# Django ignores an offset at the end.
+_MOMENT: Final = re.compile(rf"(\d+)-(\d+)-(\d+)(?:\s+{_CLOCK}(?:[+-]\S*)?\s*)?")
+_ZONE: Final = re.compile(r"[\w+/-]{1,64}", re.ASCII)
+_ZONE_WITH_OFFSET: Final = re.compile(r"(.{0,64})([+-])(\d\d|\d\d?:\d\d?)")
+_MICROSECOND: Final = timedelta(microseconds=1)
+
+_PARTS: Final[Mapping[str, Callable[[datetime], int]]] = {
+    "year": lambda moment: moment.year,
+    "iso_year": lambda moment: moment.isocalendar().year,
+    "quarter": lambda moment: (moment.month + 2) // 3,
+    "month": lambda moment: moment.month,
+    "week": lambda moment: moment.isocalendar().week,
+    "week_day": lambda moment: moment.isoweekday() % 7 + 1,  # Sunday is 1.
+    "iso_week_day": lambda moment: moment.isoweekday(),
+    "day": lambda moment: moment.day,
+    "hour": lambda moment: moment.hour,
+    "minute": lambda moment: moment.minute,
+    "second": lambda moment: moment.second,
+    "microsecond": lambda moment: moment.microsecond,
+}
+_FIRST_DAYS: Final[Mapping[str, Callable[[date], date]]] = {
+    "year": lambda day: date(day.year, 1, 1),
+    "quarter": lambda day: date(day.year, (day.month - 1) // 3 * 3 + 1, 1),
+    "month": lambda day: day.replace(day=1),
+    "week": lambda day: day - timedelta(days=day.weekday()),
+    "day": lambda day: day,
+}
+_CLOCK_FORMATS: Final = {"hour": "%H:00:00", "minute": "%H:%M:00", "second": "%H:%M:%S"}
+_SUMS: Final = {"+": operator.add, "-": operator.sub}
+_PRODUCTS: Final = {"*": operator.mul, "/": operator.truediv}
+
+
+def extract(part: str, value: object, zone: str | None = None, stored_zone: str | None = None) -> int | None:
+    moment = _local_moment(value, zone, stored_zone)
+    return None if moment is None else _choose(_PARTS, part)(moment)
+
+
+def extract_from_time(part: str, value: object) -> int | None:
+    moment = _time_of_day(value)
+    return None if moment is None else _choose(_PARTS, part)(moment)
+
+
+def truncate(unit: str, value: object, zone: str | None, stored_zone: str | None) -> str | None:
+    """Return the date and time at which the value's `unit` begins."""
+    if (moment := _local_moment(value, zone, stored_zone)) is None:
+        return None
+    if unit in _CLOCK_FORMATS:
+        return f"{moment.date()} {moment.strftime(_CLOCK_FORMATS[unit])}"
+    return f"{_choose(_FIRST_DAYS, unit)(moment.date())} 00:00:00"
+
+
+def truncate_to_date(unit: str, value: object, zone: str | None, stored_zone: str | None) -> str | None:
+    moment = _local_moment(value, zone, stored_zone)
+    return None if moment is None else str(_choose(_FIRST_DAYS, unit)(moment.date()))
+
+
+def truncate_to_time(unit: str, value: object, zone: str | None, stored_zone: str | None) -> str | None:
+    moment = _local_moment(value, zone, stored_zone) or _time_of_day(value)
+    return None if moment is None else moment.strftime(_choose(_CLOCK_FORMATS, unit))
+
+
+def to_date(value: object, zone: str | None, stored_zone: str | None) -> str | None:
+    return truncate_to_date("day", value, zone, stored_zone)
+
+
+def to_time(value: object, zone: str | None, stored_zone: str | None) -> str | None:
+    moment = _local_moment(value, zone, stored_zone)
+    return None if moment is None else str(moment.time())
+
+
+def subtract_moments(left: object, right: object) -> int | None:
+    return _microseconds_between(_local_moment(left), _local_moment(right))
+
+
+def subtract_times(left: object, right: object) -> int | None:
+    return _microseconds_between(_time_of_day(left), _time_of_day(right))
+
+
+def combine(sign: str | None, left: object, right: object) -> object:
+    """Add or subtract dates and durations, or multiply or divide numbers."""
+    if sign is None or left is None or right is None:
+        return None
+    sign = sign.strip()
+    if sign in _SUMS:
+        terms = _term(left), _term(right)
+        return None if None in terms else str(_SUMS[sign](*terms))
+    # Python would repeat a text, to any length.
+    if not isinstance(left, int | float) or not isinstance(right, int | float):
+        raise TypeError("only numbers and durations can be multiplied or divided")
+    return _choose(_PRODUCTS, sign)(left, right)
+
+
+def _term(value: object) -> timedelta | date | None:
+    return value * _MICROSECOND if isinstance(value, int) else _parse(value)
+
+
+def _microseconds_between(later: datetime | None, earlier: datetime | None) -> int | None:
+    return None if later is None or earlier is None else (later - earlier) // _MICROSECOND
+
+
+def _local_moment(value: object, zone: str | None = None, stored_zone: str | None = None) -> datetime | None:
+    """Return what a clock in `zone` shows at the stored moment. A date stands for its midnight, in every zone."""
+    moment = _parse(value)
+    if not isinstance(moment, datetime):
+        return None if moment is None else datetime.combine(moment, time())
+    if zone is None or zone == stored_zone:
+        return moment
+    stored_zone = stored_zone or "UTC"
+    if with_offset := _ZONE_WITH_OFFSET.fullmatch(zone):
+        zone, sign, offset = with_offset.groups()
+        hours, _, minutes = offset.partition(":")
+        moment = _SUMS[sign](moment, timedelta(hours=int(hours), minutes=int(minutes or 0)))
+    return moment.replace(tzinfo=_find_zone(stored_zone)).astimezone(_find_zone(zone or stored_zone))
+
+
+def _find_zone(name: str) -> ZoneInfo:
+    if not _ZONE.fullmatch(name):
+        raise ValueError(f"{name[:_MAX_TEXT_LENGTH]!r} is not the name of a time zone")
+    return ZoneInfo(name)
+
+
+def _parse(value: object) -> date | None:
+    """Return a datetime, or a date if the text has no time."""
+    if (fields := _fields(_MOMENT, value)) is None:
+        return None
+    year, month, day, hour, *rest = fields
+    try:
+        parsed = date(int(year), int(month), int(day))
+        return parsed if not hour else datetime.combine(parsed, _clock(hour, *rest))
+    except (ValueError, OverflowError):
+        return None
+
+
+def _time_of_day(value: object) -> datetime | None:
+    """Return the time on an arbitrary day, which is always the same."""
+    if (fields := _fields(_TIME, value)) is None:
+        return None
+    try:
+        return datetime.combine(date.min, _clock(*fields))
+    except (ValueError, OverflowError):
+        return None
+
+
+def _fields(pattern: re.Pattern[str], value: object) -> tuple[str, ...] | None:
+    if not isinstance(value, str) or len(value) > _MAX_TEXT_LENGTH:
+        return None
+    matched = pattern.fullmatch(value)
+    return None if matched is None else matched.groups("")
+
+
+def _clock(hour: str, minute: str, second: str, fraction: str) -> time:
+    return time(int(hour), int(minute), int(second), int(fraction[:6].ljust(6, "0")))
+
+
+def _choose(choices: Mapping[str, _T], name: str) -> _T:
+    if name not in choices:
+        raise ValueError(f"the first argument must be one of {', '.join(choices)}")
+    return choices[name]

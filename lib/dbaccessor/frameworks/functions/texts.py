@@ -1,0 +1,41 @@
+"""Pads, repeats, reverses and hashes texts. A result that would be too long is refused before it is built."""
+
+from __future__ import annotations
+
+import hashlib
+import operator
+from typing import AnyStr
+
+from dbaccessor.dqlite.udf_limits import LIMITS
+
+
+def pad_left(text: AnyStr, length: int, filler: AnyStr) -> AnyStr:
+    return (_padding(filler, length - len(text)) + text)[:length]
+
+
+def pad_right(text: AnyStr, length: int, filler: AnyStr) -> AnyStr:
+    return (text + _padding(filler, length - len(text)))[:length]
+
+
+def repeat(text: AnyStr, times: int) -> AnyStr:
+    LIMITS.require(_count_bytes(text) * operator.index(times))
+    return text * times
+
+
+def reverse(text: AnyStr) -> AnyStr:
+    return text[::-1]
+
+
+def digest(algorithm: str, text: str) -> str:
+    return hashlib.new(algorithm, text.encode(), usedforsecurity=False).hexdigest()
+
+
+def _count_bytes(text: str | bytes) -> int:
+    return len(text.encode() if isinstance(text, str) else text)
+
+
+def _padding(filler: AnyStr, length: int) -> AnyStr:
+    if length <= 0 or not filler:
+        return filler[:0]
+    whole, rest = divmod(length, len(filler))
+    return repeat(filler, whole) + filler[:rest]
