@@ -19,7 +19,7 @@ ROOT = Path(__file__).parents[2]
 PAGES = sorted([*ROOT.glob("*.md"), *(ROOT / "docs").rglob("*.md")])
 
 # `src/charm.py` in backticks is a promise. A bare `charm.py` may be any file of that name.
-_FILE = re.compile(r"`((?:src|lib|localjuju|scripts|tests|docs|demo)/[\w./-]+|[\w-]+\.(?:py|toml|ini|yaml|txt))`")
+_FILE = re.compile(r"`((?:src|lib|tools|scripts|tests|docs)/[\w./-]+|[\w-]+\.(?:py|toml|ini|yaml|txt))`")
 _LINK = re.compile(r"\]\((?!https?://|#)([^)#\s]+)")
 _SECTION_LINK = re.compile(r"\]\((?!https?://)([^)#\s]*)#([^)\s]+)\)")
 
@@ -47,6 +47,15 @@ def test_a_link_to_a_section_finds_its_heading(page):
     links = _SECTION_LINK.findall(page.read_text())
 
     assert [(to, name) for to, name in links if name not in anchors(page.parent / (to or page.name))] == []
+
+
+def test_each_test_in_the_table_of_jujus_design_exists():
+    named = set(re.findall(r"<br>`(test_\w+)`", (ROOT / "docs/explanation/controller-ha.md").read_text()))
+    files = [path for suite in ("unit", "functional") for path in (ROOT / "tests" / suite).rglob("test_*.py")]
+    defined = {name for path in files for name in re.findall(r"def (test_\w+)", path.read_text())}
+
+    assert named
+    assert named - defined == set()
 
 
 def anchors(page):
