@@ -75,8 +75,11 @@ class Run:
         return JobConnection(session, autocommit=autocommit)
 
     @contextlib.contextmanager
-    def checking_writes(self) -> Iterator[None]:
-        """Raise RuntimeError after the block if it has forgotten an `await` or a `commit`. The runner calls this."""
+    def checking_writes(self) -> Iterator[Callable[[], bool]]:
+        """Raise RuntimeError after the block if it has forgotten an `await` or a `commit`. The runner calls this.
+
+        The block gets a function that returns whether all writes so far are committed.
+        """
         show = warnings.showwarning
         forgotten = []
 
@@ -87,7 +90,7 @@ class Run:
         with warnings.catch_warnings():
             warnings.filterwarnings("always", _NEVER_AWAITED, RuntimeWarning)
             warnings.showwarning = note
-            yield
+            yield lambda: not forgotten and not self._uncommitted
         if forgotten:
             raise RuntimeError(f"the job has called async_db.{forgotten[0]} without `await`, so it did not run")
         if self._uncommitted:

@@ -20,7 +20,7 @@ import site
 import socket
 import sys
 import traceback
-from collections.abc import Awaitable
+from collections.abc import Awaitable, Callable
 from pathlib import Path
 from typing import Any, Final
 
@@ -50,8 +50,16 @@ def main(order_file: int, dial: int, ending_file: int, stacks_file: int, lifelin
     stacks.dump_at_signal(stacks_file)
     home_mib = shutil.disk_usage(".").total >> 20
     loop = asyncio.Runner()
+
+    def report(ending: Ending) -> None:
+        if os.getpid() == pid:  # The job may have forked.
+            os.pwrite(ending_file, messages.line(ending), 0)
+
     try:
-        ending = _run(order, socket.socket(fileno=dial), loop) if order.name else Ending(result=_describe(order))
+        if order.name:
+            ending = _run(order, socket.socket(fileno=dial), loop, report)
+        else:
+            ending = Ending(result=_describe(order))
     except (Stopped, asyncio.CancelledError):
         ending = Ending("it was sent SIGTERM, or its task was cancelled")
     except BaseException as error:  # noqa: BLE001 - Whatever ends the function is the outcome of the run.
@@ -59,10 +67,12 @@ def main(order_file: int, dial: int, ending_file: int, stacks_file: int, lifelin
         hint = f"; a run's home and temporary files share {home_mib} MiB" if is_full else ""
         ending = Ending(_sentence(error)[:_MAX_ERROR_CHARACTERS] + hint)
         traceback.print_exception(error)
-    if os.getpid() == pid:  # The job may have forked.
-        os.pwrite(ending_file, messages.line(ending), 0)
+    report(ending)
     # Close the loop only now, because that waits for its other tasks and its threads, which may never end.
-    with contextlib.suppress(Exception):
+    with contextlib.suppress(Exception, Stopped):
+        # Closing would reset SIGTERM to its default, which skips the job's `atexit` functions.
+        loop.get_loop().remove_signal_handler(signal.SIGTERM)
+        signal.signal(signal.SIGTERM, _stop)
         loop.close()
     if ending.error is not None or not order.name:
         _flush()
@@ -95,7 +105,7 @@ def _stop(*_: object) -> None:
     raise Stopped(1)
 
 
-def _run(order: Order, dial: socket.socket, loop: asyncio.Runner) -> Ending:
+def _run(order: Order, dial: socket.socket, loop: asyncio.Runner, report: Callable[[Ending], None]) -> Ending:
     job = _load(order.entry_points[order.name])
     run = Run(
         order.name,
@@ -107,20 +117,21 @@ def _run(order: Order, dial: socket.socket, loop: asyncio.Runner) -> Ending:
         model=order.model,
         attempt=order.attempt,
     )
-    with run.checking_writes():
+    with run.checking_writes() as has_committed_all:
         try:
             if inspect.isawaitable(result := job.call(run)):
-                loop.run(_until_stopped(result))
+                loop.run(_until_stopped(result, lambda: report(Ending()) if has_committed_all() else None))
         except SystemExit as error:
             if error.code not in (None, 0):  # click and argparse end even a good command with sys.exit.
                 raise
     return Ending()
 
 
-async def _until_stopped(result: Awaitable[object]) -> None:
+async def _until_stopped(result: Awaitable[object], on_return: Callable[[], None]) -> None:
     task = asyncio.ensure_future(result)
     asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, task.cancel)
     await task
+    on_return()
     # End the other tasks now, so that `checking_writes` sees what they leave undone. One of them may refuse to end.
     if others := asyncio.all_tasks() - {asyncio.current_task()}:
         for other in others:

@@ -179,13 +179,46 @@ LINGERS_AND_TELLS = """
 """
 
 
-def test_run_that_has_returned_succeeds_although_it_is_stopped_afterwards(trial):
+@pytest.mark.parametrize("head", ["def", "async def"])
+def test_run_that_has_returned_succeeds_although_it_is_stopped_afterwards(trial, head):
     body = f"import atexit; atexit.register(print, 'flushed'){LINGERS_AND_TELLS}"
 
-    ending = trial.run(body, lambda: setattr(trial, "stops", True), timeout_seconds=60)
+    ending = trial.run(body, lambda: setattr(trial, "stops", True), head=head, timeout_seconds=60)
 
     assert ending.error is None
     assert "flushed" in ending.output and "join them before the function returns" in ending.output
+
+
+def test_async_run_that_has_returned_succeeds_although_it_is_stopped_while_its_tasks_end(trial):
+    body = """
+    async def heartbeat():
+        try:
+            await asyncio.sleep(60)
+        finally:
+            open(run.settings["pids"], "w").close()
+            await asyncio.sleep(1.5)
+    run.task = asyncio.create_task(heartbeat())
+    await asyncio.sleep(0)
+    """
+
+    ending = trial.run(body, lambda: setattr(trial, "stops", True), head="async def", timeout_seconds=60)
+
+    assert ending.error is None
+
+
+def test_async_run_that_has_forgotten_an_await_fails_although_it_is_killed_while_its_tasks_end(trial):
+    body = """
+    async def heartbeat():
+        try:
+            await asyncio.sleep(60)
+        finally:
+            os.abort()
+    run.task = asyncio.create_task(heartbeat())
+    await asyncio.sleep(0)
+    run.async_db.execute("DELETE FROM t")
+    """
+
+    assert trial.run(body, head="async def", timeout_seconds=60).error is not None
 
 
 @pytest.mark.parametrize(
