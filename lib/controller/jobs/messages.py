@@ -23,6 +23,9 @@ from typing import Any, Final, Literal
 from controller.jobs.definition import DEFAULT_MEMORY_MIB
 
 STOP: Final = b"stop\n"
+# The supervisor sends this before the `Ending` if a scheduled run has succeeded, but its process has not ended yet.
+# It is white space, so a controllerd that does not know it reads it as part of the `Ending`'s JSON.
+RETURNED: Final = b" "
 # A job has this long between SIGTERM and SIGKILL, unless its lease ends first.
 GRACE_SECONDS: Final = 3.0
 MAX_LINE_BYTES: Final = 32 << 20

@@ -164,6 +164,8 @@ class Supervisor:
                     return
                 if lingers_at == math.inf and self._has_succeeded():
                     lingers_at = now + _LINGER_SECONDS
+                    with contextlib.suppress(OSError):
+                        self._control.send(messages.RETURNED)
                 look_at = processes.boottime() + _TICK_SECONDS
             if output in ready:
                 self._log.feed(os.read(output, 1 << 12))

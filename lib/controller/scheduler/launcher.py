@@ -36,7 +36,12 @@ class Launcher:
         self._activation = activation
 
     async def run(
-        self, order: Order, dial: socket.socket, seconds_left: Callable[[], float], must_stop: Callable[[], bool]
+        self,
+        order: Order,
+        dial: socket.socket,
+        seconds_left: Callable[[], float],
+        must_stop: Callable[[], bool],
+        on_return: Callable[[], None] = lambda: None,
     ) -> Ending:
         """Run the order for as long as `seconds_left` allows. Cancelling this kills the job, but does not wait."""
         try:
@@ -44,7 +49,7 @@ class Launcher:
                 with open(os.memfd_create("order"), "wb", buffering=0) as file:  # noqa: ASYNC230, PTH123 - In memory.
                     file.write(messages.line(order))
                     socket.send_fds(control, [b"."], [file.fileno(), dial.fileno()])
-                answer = await _attend(control, seconds_left, must_stop)
+                answer = await _attend(control, seconds_left, must_stop, on_return)
         except OSError as error:
             return Ending(f"its process cannot be started: {error}")
         try:
@@ -85,10 +90,15 @@ class Launcher:
                     await asyncio.wait_for(process.wait(), messages.GRACE_SECONDS)
 
 
-async def _attend(control: socket.socket, seconds_left: Callable[[], float], must_stop: Callable[[], bool]) -> bytes:
+async def _attend(
+    control: socket.socket,
+    seconds_left: Callable[[], float],
+    must_stop: Callable[[], bool],
+    on_return: Callable[[], None],
+) -> bytes:
     """Return the supervisor's answer. Without one, return b"" once it has died, or its last deadline has passed."""
     boottime = Clock().boottime
-    reading = asyncio.ensure_future(_read_answer(control))
+    reading = asyncio.ensure_future(_read_answer(control, on_return))
     promised = 0.0
     sent = 0.0
     last_until = math.inf
@@ -114,9 +124,11 @@ async def _attend(control: socket.socket, seconds_left: Callable[[], float], mus
         await asyncio.wait([reading])
 
 
-async def _read_answer(control: socket.socket) -> bytes:
+async def _read_answer(control: socket.socket, on_return: Callable[[], None]) -> bytes:
     answer = b""
     with contextlib.suppress(OSError):
         while not answer.endswith(b"\n") and (data := await asyncio.get_running_loop().sock_recv(control, 1 << 16)):
             answer = (answer + data)[-messages.MAX_ENDING_BYTES :]
+            if answer == messages.RETURNED:
+                on_return()
     return answer

@@ -60,6 +60,7 @@ class Started(msgspec.Struct, frozen=True):
     attempt: int = 1
     request: str = ""  # The id of the operator's request, if that has started the run.
     ignores_pause: bool = False
+    has_returned: bool = False  # The run has succeeded, but its process has not ended yet.
 
 
 class Ended(msgspec.Struct, frozen=True):
@@ -132,7 +133,9 @@ class Record(msgspec.Struct, frozen=True, rename="kebab"):
     def adopt(self, definition: Definition, epoch: str, now: float) -> Record:
         """Return the record for a new holder of the lease. The lease proves that no earlier run goes on."""
         record = self
-        if self.running is not None:
+        if self.running is not None and self.running.has_returned:
+            record = self.end(definition, Ended(self.running, "succeeded", now))
+        elif self.running is not None:
             record = self.end(definition, Ended(self.running, "interrupted", now, LOST))
             # A job that has not run well yet may be the cause. It must not go from controller to controller unseen.
             if not (definition.is_scheduled or self.is_paused) and (self.last_success or 0.0) < self.running.time:
@@ -190,6 +193,12 @@ class Record(msgspec.Struct, frozen=True, rename="kebab"):
             return replace(self, cursor=slot)
         gaps = (*self.gaps, _count_between(definition, self.cursor, slot))[-_MAX_GAPS:]
         return replace(self, running=replace(run, slot=slot), cursor=slot, retry=None, gaps=gaps)
+
+    def note_return(self, run_id: str) -> Record:
+        """Return the record after the run's function has returned. Even if its controller is lost, it has succeeded."""
+        if self.running is None or self.running.id != run_id:
+            return self
+        return replace(self, running=replace(self.running, has_returned=True))
 
     def end(self, definition: Definition, ended: Ended, move_to: str | None = None) -> Record:
         """Return the record after its run has ended. After a failure, the next run is on the controller `move_to`."""

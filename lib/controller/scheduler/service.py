@@ -64,9 +64,13 @@ class Jobs:
             if (asked := record.request) and job.model in models and request in ("", asked.id) and not outcome
         ]
         alive = {record.running.id for record in stored.values() if record.running is not None} - lost
+        returned = {record.running.id for record in stored.values() if record.running and record.running.has_returned}
         for row in rows:
             is_lost = row.outcome == "running" and row.id not in alive  # Only the next holder corrects the row.
-            found.append(replace(row, outcome="interrupted", reason=records.LOST) if is_lost else row)
+            if is_lost and row.id in returned:
+                found.append(replace(row, outcome="succeeded"))
+            else:
+                found.append(replace(row, outcome="interrupted", reason=records.LOST) if is_lost else row)
         return found[:limit]
 
     async def pause(self, name: str, model: str) -> list[JobStatus]:

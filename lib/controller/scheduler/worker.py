@@ -228,16 +228,25 @@ class JobWorker:
             setup.definition.memory_mib,
             attempt=run.attempt,
         )
-        recovery = None if setup.definition.is_scheduled else asyncio.create_task(self._recover(record))
+        returned = asyncio.Event()
+        if setup.definition.is_scheduled:
+            recording = asyncio.create_task(self._record_return(run, returned))
+        else:
+            recording = asyncio.create_task(self._recover(record))
         database = self._held.fenced(self._around.databases.database(self._job.database))
         try:
             async with broker.serving(database, self._assignment.limits) as dial:
                 launcher = self._around.launcher
-                return await launcher.run(order, dial, lambda: self._held.seconds_left, lambda: self._must_stop(setup))
+                return await launcher.run(
+                    order, dial, lambda: self._held.seconds_left, lambda: self._must_stop(setup), returned.set
+                )
         finally:
-            if recovery is not None:
-                recovery.cancel()
-                await asyncio.gather(recovery, return_exceptions=True)
+            recording.cancel()
+            await asyncio.gather(recording, return_exceptions=True)
+
+    async def _record_return(self, run: Started, returned: asyncio.Event) -> None:
+        await returned.wait()
+        await self._change(lambda record: record.note_return(run.id))
 
     async def _recover(self, record: Record) -> None:
         await asyncio.sleep(record.recovery_seconds)

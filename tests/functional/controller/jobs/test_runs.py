@@ -50,6 +50,25 @@ def test_failed_slot_is_repeated_by_hand_while_the_job_is_paused(single):
 
 
 @pytest.mark.long
+def test_run_that_has_returned_succeeds_although_its_controller_is_killed_while_a_thread_lingers(cluster):
+    program = """
+        @job(cron="@yearly", retries=3, retry_delay=1)
+        def mail(run):
+            threading.Thread(target=time.sleep, args=(600,)).start()
+    """
+    cluster.ready(1).install("mail", "1", program)
+    cluster.ask("run-job", "mail", "--slot", SLOT)
+    returned = "SELECT 1 FROM controller_job WHERE state ->> '$.running.has_returned'"
+    cluster.wait(lambda: cluster.rows("controller", returned), "the return is recorded", 60)
+
+    cluster.kill(0)
+    cluster.start(0)
+
+    cluster.until("mail", "last-success")
+    assert [run["outcome"] for run in runs(cluster, "mail")] == ["succeeded"]
+
+
+@pytest.mark.long
 def test_wait_for_a_run_names_the_missing_setting(single):
     program = """
         @job(cron="@yearly", secrets=["token"])

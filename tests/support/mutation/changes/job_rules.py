@@ -14,6 +14,12 @@ CHANGES = (
         f"{_LAUNCHER}::test_run_that_has_returned_succeeds_although_it_is_stopped_afterwards",
     ),
     Change(
+        "a run that has returned is repeated after its controller is lost",
+        "controller.scheduler.records:Record.note_return",
+        "lambda self, run_id: self",
+        f"{_RUNS}::test_run_that_has_returned_is_not_retried_after_its_controller_is_lost",
+    ),
+    Change(
         "a job outlives its lease while controllerd hangs",
         "controller.jobs.messages:deadline_line",
         "lambda boottime: original(boottime + 30)",

@@ -44,6 +44,9 @@ class Trial:
         self.launcher, self.folder = launcher, folder
         self.deadline, self.stops = time.monotonic() + 60, False
 
+    def on_return(self):
+        pass
+
     def pids(self):
         return list(map(int, (self.folder / "pids").read_text().split()))
 
@@ -56,7 +59,7 @@ class Trial:
         async def run():
             async with broker.serving() as dial:
                 left = lambda: max(0, self.deadline - time.monotonic())  # noqa: E731
-                task = asyncio.create_task(self.launcher.run(order, dial, left, lambda: self.stops))
+                task = asyncio.create_task(self.launcher.run(order, dial, left, lambda: self.stops, self.on_return))
                 while meanwhile and not task.done() and not (self.folder / "pids").exists():
                     await asyncio.sleep(0.01)
                 if meanwhile and asyncio.iscoroutine(waiting := meanwhile()):
@@ -187,6 +190,15 @@ def test_run_that_has_returned_succeeds_although_it_is_stopped_afterwards(trial,
 
     assert ending.error is None
     assert "flushed" in ending.output and "join them before the function returns" in ending.output
+
+
+def test_controllerd_learns_of_a_return_before_the_threads_have_ended(trial):
+    trial.on_return = lambda: setattr(trial, "stops", True)
+
+    ending = trial.run(LINGERS, timeout_seconds=60)
+
+    assert trial.stops
+    assert ending.error is None
 
 
 def test_async_run_that_has_returned_succeeds_although_it_is_stopped_while_its_tasks_end(trial):

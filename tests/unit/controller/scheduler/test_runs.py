@@ -28,6 +28,18 @@ def test_run_is_a_row_from_its_start_and_outlives_its_controller():
     assert job.run().slot == 2 * HOUR
 
 
+def test_run_that_has_returned_is_not_retried_after_its_controller_is_lost():
+    job = ScheduledJob(RETRIED, 1)
+    job.now = HOUR + 1
+    run = job.start()
+    job.change(lambda record: record.note_return(run.id))
+
+    job.adopt()
+
+    assert job.rows("outcome") == [("succeeded",)]
+    assert job.run().slot == 2 * HOUR
+
+
 @pytest.mark.parametrize(
     ("output", "stored"),
     [("007", "007"), ("café\n\0\x1b[2J\udcff\n", "café\n\\x00\\x1b[2J\\udcff"), ("a" + "b" * 4096, "b" * 4096)],
