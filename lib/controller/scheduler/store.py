@@ -11,6 +11,7 @@ from typing import Final
 import msgspec
 
 from controller import changes
+from controller.domain.models import store as model_store
 from controller.jobs.definition import Definition
 from controller.plugins.rollout import Release, Wheel
 from controller.plugins.wheel_table import WheelTable
@@ -119,6 +120,9 @@ async def change_record(tx: Transaction, job: JobId, change: Callable[[Record], 
         before = (await change_record(tx, JobId(job.name), lambda record: record))[1].for_new_model()
     if (after := change(before)) == before:
         return changed, after
+    if found is None and job.model:
+        # The pruner takes a record without a model as proof that the model was destroyed.
+        await model_store.require_database(tx, job.model)
     row = (*job, msgspec.json.encode(after).decode())
     written = await tx.execute("INSERT OR REPLACE INTO controller_job (name, model, state) VALUES (?, ?, ?)", row)
     return written.last_insert_id or 0, after

@@ -20,6 +20,12 @@ CHANGES = (
         f"{_RUNS}::test_run_that_has_returned_is_not_retried_after_its_controller_is_lost",
     ),
     Change(
+        "a job's database is deleted because a restored backup lacks its model",
+        "controller.domain.models.store:require_database",
+        "lambda tx, uuid: find(tx, uuid)",
+        "tests/unit/controller/scheduler/test_pruning.py::test_late_write_for_a_model_that_a_restored_backup_lacks_deletes_no_database",
+    ),
+    Change(
         "a job outlives its lease while controllerd hangs",
         "controller.jobs.messages:deadline_line",
         "lambda boottime: original(boottime + 30)",
