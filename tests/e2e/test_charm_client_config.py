@@ -11,6 +11,7 @@ import pytest
 from clusters.outsider import Outsider
 from controller.api import registration
 from localjuju.client import Client
+from message_facts import has_facts
 
 UNIT = "controller/0"
 PASSWORD = "correct horse battery"
@@ -36,7 +37,7 @@ def test_registration_string_registers_a_client_and_stays_secret(one_unit: Clien
     client = one_unit
     refused = get_client_config(client, user="bob")
     assert refused["status"] == "failed"
-    assert "there is no user bob; there are: admin" in refused["message"]
+    assert has_facts(refused["message"], "no user bob", "admin")
 
     earlier = get_client_config(client)
     assert earlier["status"] == "completed", earlier

@@ -22,6 +22,7 @@ from clusters.outsider import Outsider
 from controller.api.agent.conf_file import AgentConfFile
 from controller.api.client.store import Store
 from localjuju.client import Client
+from message_facts import has_facts
 
 ROOT = Path(__file__).parents[2]
 APP = "controller"
@@ -188,7 +189,7 @@ def test_only_the_charm_option_sets_the_management_space(run: Run):
     assert "juju config controller juju-mgmt-space=" in said
     configure(juju_mgmt_space="Not A Name")
     run.client.wait(lambda _: all(workload(run, n)[0] == "blocked" for n in range(2)), 30, "a bad name blocks")
-    assert "option juju-mgmt-space: 'Not A Name' is not a valid name for a space" in workload(run, 0)[1]
+    assert has_facts(workload(run, 0)[1], "juju-mgmt-space", "Not A Name", "valid name")
     assert run.list_of(run.agents[0]) == {BACK[0], FRONT[1]}, "the previous space must stay in force"
     configure(juju_mgmt_space="backend")
 

@@ -4,6 +4,8 @@ import pytest
 from deployment import APP, Deployment, until
 from machines import ON_LOCALJUJU
 
+from message_facts import has_facts
+
 
 def add_slowly(app: Deployment, units: int = 1) -> None:
     """Add units whose machines come later than the next command, as on any cloud."""
@@ -44,7 +46,7 @@ def test_the_last_copy_holds_up_its_removal_until_the_operator_acts(deployment: 
     juju.remove_unit(first)
     deployment.wait("a blocked unit", lambda units: units[first].is_blocked)
     message = deployment.message(first)
-    assert message.startswith("may hold the last copy of the data: controllerd is stopped on purpose")
+    assert has_facts(message, "last copy", "stopped on purpose")
     remedy = message.partition("to start it: juju ")[2].partition(";")[0]
     if ON_LOCALJUJU:  # Its `juju exec --machine` waits for the running hook.
         deployment.on(first, *remedy.partition(" sudo ")[2].split())

@@ -5,6 +5,8 @@ import json
 import pytest
 from deployment import APP, Deployment, until
 
+from message_facts import has_facts
+
 STORAGE = {"data": "lxd,1G"}
 
 
@@ -27,7 +29,7 @@ def test_the_data_follows_its_storage_back_to_its_unit_and_on_to_a_new_one(deplo
 
     juju.cli("detach-storage", "data/0")
     wait_until_detached(deployment, "data/0")
-    assert deployment.message(first) == "this unit's storage (name: data) is not attached"
+    assert has_facts(deployment.message(first), "storage", "data", "not attached")
     juju.cli("attach-storage", first, "data/0")
     deployment.settle(1)
     deployment.check_rows()

@@ -12,6 +12,7 @@ from pathlib import Path
 import pytest
 from engine import recipe, sources
 
+from message_facts import has_facts
 from plugins import member_processes
 from samples import releases
 
@@ -211,9 +212,9 @@ def test_without_a_compiler_pip_falls_back_but_never_replaces_an_engine(wheel, c
 
     assert refused.returncode != 0
     assert "The installed version stays" in refused.stderr
-    assert "engine: not built, because there is no C compiler" in fallen_back.stderr
+    assert has_facts(fallen_back.stderr, "engine", "not built", "no C compiler")
     # The machine has an older SQLite than the data, or no libdqlite at all.
-    assert "The engine was not built, because there is no C compiler" in member.stderr
+    assert has_facts(member.stderr, "engine", "not built", "no C compiler")
 
 
 def test_pip_does_not_put_the_library_over_another_version_of_the_controller(checkout, tmp_path):

@@ -19,6 +19,7 @@ from clusters.loopback import Cluster
 from controller.unit import unix_http
 from fakes import hostless_cloud
 from localjuju.provider.cloud import BadSpec
+from message_facts import has_facts
 
 
 @dataclass
@@ -152,10 +153,8 @@ def test_failed_machine_is_retried_by_an_operator_and_counted(cluster: Cluster, 
     assert (done.returncode, done.stdout) == (0, "machine 0 tried again: pending\n")
     cluster.wait(lambda: states(cluster, 0) == ["started"], "the operator's try")
     refused = hactl.run(here, "retry-provisioning", "0")
-    assert (refused.returncode, refused.stderr) == (
-        1,
-        "hactl: only a machine in error is tried again: machine 0 is started\n",
-    )
+    assert refused.returncode == 1
+    assert has_facts(refused.stderr, "in error", "machine 0", "started")
 
     cluster.wait(lambda: counted(cluster, 0).get(("ha_controller_machines", "controller", "started")) == 1, "the count")
     found = counted(cluster, 0)

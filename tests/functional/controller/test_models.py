@@ -12,6 +12,7 @@ import pytest
 from clusters import hactl
 from clusters.loopback import Cluster
 from demo import pace
+from message_facts import has_facts
 
 PROMISED_SECONDS = 5.0
 
@@ -81,7 +82,7 @@ def test_controller_model_exists_from_bootstrap_and_stays(cluster: Cluster):
     assert f"model-{uuid}" in databases(cluster, 0)
     done = hactl.run(cluster.state_dir(0), "destroy-model", "--yes", "controller")
     assert (done.returncode, done.stdout) == (1, "")
-    assert done.stderr == "hactl: the model controller belongs to the controllers themselves, and cannot be destroyed\n"
+    assert has_facts(done.stderr, "model controller", "cannot be destroyed")
 
     assert cluster.terminate(0) == 0
     cluster.start(0)
@@ -97,7 +98,7 @@ def test_models_are_added_listed_and_destroyed_and_a_name_may_be_used_again(clus
     assert models(cluster, 0)["staging"] == added | {"life": "alive"}
     again = hactl.run(cluster.state_dir(0), "add-model", "staging")
     assert (again.returncode, again.stdout) == (1, "")
-    assert f"there is a model staging already ({added['uuid']}, alive)" in again.stderr
+    assert has_facts(again.stderr, "staging", "already", added["uuid"], "alive")
     assert hactl.run(cluster.state_dir(0), "add-model", "Staging").returncode == 1
     listed = hactl.run(cluster.state_dir(0), "models").stdout.splitlines()
     assert [line.split()[:2] for line in listed] == [["MODEL", "LIFE"], ["controller", "alive"], ["staging", "alive"]]

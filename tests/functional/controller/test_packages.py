@@ -9,6 +9,7 @@ from clusters import hactl
 from clusters.loopback import Cluster
 from controller.controllerd.manifolds import PRIMARY
 from controller.unit import hold
+from message_facts import has_facts
 from samples import wheel_files
 
 
@@ -54,7 +55,7 @@ def test_install_of_broken_worker_stops_at_the_first_controller(cluster: Cluster
 
     assert (refused.returncode, "cannot be imported" in refused.stderr) == (1, True)
     assert failed.returncode == 1
-    assert "went back from census 1: worker census of model controller failed: OSError: no cloud" in failed.stderr
+    assert has_facts(failed.stderr, "went back", "census 1", "worker census", "model controller", "OSError: no cloud")
     assert sorted(starts(cluster, n) for n in range(3)) == [1, 1, 3]
     first = max(range(3), key=lambda n: starts(cluster, n))
     cluster.wait(lambda: "no cloud" in (cluster.status(first)["workers"]["note"] or ""), "its status says why")
@@ -146,9 +147,7 @@ def test_failed_trial_names_its_patches_and_holds_back_the_breaking_one(cluster:
     failed = install(cluster, wheel_files.plugin(tmp_path, "clock", "2", patching(*texts), "sys.exit(4)"))
 
     said = " ".join(failed.stderr.split())
-    assert (
-        "SystemExit: 4; patch 0002-p.sql of database clock has run; patch 0003-p.sql of database clock has not" in said
-    )
+    assert has_facts(said, "SystemExit: 4", "0002-p.sql", "clock", "has run", "0003-p.sql", "clock", "has not")
     assert reads("SELECT a FROM t")
     assert install(cluster, wheel_files.plugin(tmp_path, "clock", "3", patching(*texts))).returncode == 0
     cluster.wait(lambda: reads("SELECT b FROM t") and not reads("SELECT a FROM u"), "the patches run after the trial")

@@ -15,6 +15,7 @@ from dbaccessor import errors
 from dbaccessor.accessor import DbAccessor
 from dbaccessor.backup import archive
 from dbaccessor.modes import Mode
+from message_facts import with_facts
 
 
 @pytest.fixture
@@ -107,7 +108,7 @@ def test_an_embedded_member_leaves_for_good_and_the_others_go_on(cluster: Cluste
 
 def test_the_last_member_does_not_leave(cluster: Cluster):
     async def play(accessor: DbAccessor) -> None:
-        with pytest.raises(errors.NotReady, match="does not leave: this is the last controller"):
+        with pytest.raises(errors.NotReady, match=with_facts("not leave", "last controller")):
             await accessor.leave()
         assert accessor.status()["state"] == "serving"
 

@@ -15,6 +15,7 @@ from dbaccessor.accessor import DbAccessor
 from dbaccessor.client.aio.database import Database, Transaction
 from dbaccessor.schema import Patch
 from dbaccessor.sql import internal_tables
+from message_facts import with_facts
 
 
 @pytest.fixture
@@ -65,7 +66,7 @@ def test_patch_that_rebuilds_a_table_keeps_referring_rows(cluster: Cluster):
         assert (await database.read("SELECT id, customer FROM purchase")).rows == ((10, 1),)
         assert (await database.read("SELECT id, customer FROM visit")).rows == ((20, 1),)
         with pytest.raises(
-            errors.Refused, match=r"0005-empty.*: rows of purchase refer to missing rows of customer, and rows of vis"
+            errors.Refused, match=with_facts("0005-empty", "purchase", "missing rows", "customer", "visit")
         ):
             await accessor.create_database("shop", [*patches, loses])
         with pytest.raises(
@@ -84,7 +85,7 @@ def test_patch_edited_after_it_ran_is_refused(cluster: Cluster):
     async def play(accessor: DbAccessor) -> None:
         await accessor.create_database("m", [FIRST])
         assert await accessor.create_database("m", [commented]) == ()
-        with pytest.raises(errors.Refused, match=r"0001-first\.sql has another text than when it ran .* a new patch"):
+        with pytest.raises(errors.Refused, match=with_facts("0001-first.sql", "another text", "new patch")):
             await accessor.create_database("m", [changed, SECOND])
 
         # The first release kept no digest, and did not say in the list which databases are complete.
@@ -130,7 +131,7 @@ def test_contracting_patch_waits_until_all_controllers_are_upgraded(cluster: Clu
         await other(accessor, 2)
         last = OnHandles(lambda name: Database(accessor.database(name)._connector, name), version=2)
         assert await last.create("m", [FIRST, SECOND, CONTRACT]) == ()
-        with pytest.raises(errors.Refused, match=r"no column named b .*; the schema patch 0003-contract\.sql has run"):
+        with pytest.raises(errors.Refused, match=with_facts("no column named b", "0003-contract.sql", "has run")):
             await insert(accessor, "m", 2)
         assert await accessor.create_database("m", [FIRST, SECOND, CONTRACT]) == ()
         with pytest.raises(errors.Refused, match="no column named b"):

@@ -18,6 +18,7 @@ from clusters.loopback import LIB, Cluster
 from clusters.offline import database, hactl, insert, json_output, rows
 from controller.unit import unix_http
 from dbaccessor import errors
+from message_facts import has_facts
 from plugins.library_version import queries_on_threads, unpatched
 
 ENDLESS = "WITH RECURSIVE c(n) AS (SELECT 1 UNION ALL SELECT n + 1 FROM c) SELECT count(*) FROM c"
@@ -190,7 +191,7 @@ def test_endless_write_does_not_block_the_stop(cluster):
     # The node does not interrupt this writer, as if its client were of an earlier version.
     # Its process ends all the same, and says why it did so in this way.
     assert cluster.terminate(0) == 1
-    assert "it waits for a request that does not end" in (cluster.root / "0.log").read_text()
+    assert has_facts((cluster.root / "0.log").read_text(), "waits", "request", "not end")
     cluster.start(0)
     cluster.wait(lambda: cluster.serving(0), "the controller to serve again")
     assert rows(cluster, [0]) == [1]

@@ -14,6 +14,7 @@ import workload
 from db_cluster import UnitBag
 from fakes.charm_machine import FOUNDED, OWN, Machine, on_disk, own_bag, relation, relation_of, state
 from jobs import services
+from message_facts import has_facts
 
 # The service.
 
@@ -93,7 +94,8 @@ def test_hook_does_not_wait_if_conf_omits_the_unit(machine: Machine, monkeypatch
 
     out = machine.run(machine.context.on.config_changed(), state(relation(others, OWN), "10.0.0.4/24", leader=False))
 
-    assert out.unit_status == ops.WaitingStatus("waiting for the leader to publish this unit's address")
+    assert isinstance(out.unit_status, ops.WaitingStatus)
+    assert has_facts(out.unit_status.message, "leader", "publish", "address")
 
 
 # Statuses and version.

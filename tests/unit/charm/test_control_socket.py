@@ -10,6 +10,7 @@ from controller.unit import control_client
 from controller.unit.failure import InDoubt
 from fakes.charm_machine import Machine, with_headline
 from fakes.raw_socket import TORN, raw_socket
+from message_facts import has_facts
 
 
 def test_status_and_db_state_are_none_without_controllerd(machine: Machine):
@@ -116,22 +117,22 @@ def test_no_hook_waits_until_a_member_lets_a_new_node_join(machine: Machine, mon
 
 
 @pytest.mark.parametrize(
-    ("answer", "said"),
+    ("answer", "facts"),
     [
-        ((200, {"left": True, "reason": "removed"}), "left the cluster: removed"),
-        ((200, {"left": False, "reason": "it is the last member"}), "did not leave the cluster: it is the last member"),
-        ((503, {}), "did not leave the cluster: controllerd answered 503"),
-        ((200, []), "may not have left the cluster: outcome unknown"),
+        ((200, {"left": True, "reason": "removed"}), ["left", "removed"]),
+        ((200, {"left": False, "reason": "it is the last member"}), ["not leave", "it is the last member"]),
+        ((503, {}), ["not leave", "503"]),
+        ((200, []), ["may not have left", "unknown"]),
     ],
 )
-def test_leave_returns_its_outcome_in_one_sentence(machine: Machine, answer: tuple[int, dict[str, object]], said: str):
+def test_leave_returns_its_outcome_in_one_sentence(machine: Machine, answer: tuple[int, object], facts: list[str]):
     machine.controllerd.leave = answer
 
     with machine.controllerd:
         has_left, sentence = control_socket.leave(machine.state_dir)
 
-    assert sentence.startswith(said)
-    assert has_left == said.startswith("left")
+    assert has_facts(sentence, *facts)
+    assert has_left == (facts[0] == "left")
 
 
 def test_torn_answer_to_leave_or_rebuild_is_in_doubt(machine: Machine):
@@ -142,6 +143,4 @@ def test_torn_answer_to_leave_or_rebuild_is_in_doubt(machine: Machine):
 
 
 def test_leave_without_controllerd_reports_that_it_did_not_leave(machine: Machine):
-    assert control_socket.leave(machine.state_dir)[1].startswith(
-        "did not leave the cluster: there is no controller on this machine"
-    )
+    assert has_facts(control_socket.leave(machine.state_dir)[1], "not leave", "no controller")

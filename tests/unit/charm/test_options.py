@@ -12,6 +12,7 @@ import paths
 import workload
 from db_cluster import AppBag
 from fakes.charm_machine import FOUNDED, OWN, Machine, app_bag, on_disk, relation, state
+from message_facts import has_facts
 from options import Options, Ports
 
 
@@ -52,16 +53,12 @@ def test_all_bad_values_are_named_at_once_and_change_nothing(machine: Machine):
     out = machine.run(machine.context.on.config_changed(), dataclasses.replace(given, config=bad))
 
     assert isinstance(out.unit_status, ops.BlockedStatus)
-    assert out.unit_status.message.split("; ")[:5] == [
-        "option network-latency-ms is 2000: set it to 5...1000",
-        "option lease-seconds is 4: set it to 5...300",
-        "option log-level is loud: set it to debug, info, warning or error",
-        (
-            "option juju-mgmt-space: 'Mgmt' is not a valid name for a space:"
-            " up to 250 lower case letters, digits and single hyphens"
-        ),
-        "option api-port is 0: set it to 1...65535",
-    ]
+    latency, lease, level, space, port, *_ = out.unit_status.message.split("; ")
+    assert has_facts(latency, "network-latency-ms", 2000, "5...1000")
+    assert has_facts(lease, "lease-seconds", 4, "5...300")
+    assert has_facts(level, "log-level", "loud", "debug", "info", "warning", "error")
+    assert has_facts(space, "juju-mgmt-space", "Mgmt", 250, "lower case")
+    assert has_facts(port, "api-port", 0, "1...65535")
     assert paths.UNIT_FILE.read_text() == before
     assert "--log-level warning" in before
     assert on_disk(machine).network_latency_ms == 50
@@ -93,9 +90,7 @@ def test_ports_cannot_change_after_the_cluster_is_founded(machine: Machine):
 
     later = machine.run(machine.context.on.start(), dataclasses.replace(out, config={"dqlite-port": 7001}))
 
-    assert (
-        "option api-port is 17070, and the cluster was bootstrapped with 7002: set it back" in later.unit_status.message
-    )
+    assert has_facts(later.unit_status.message, "api-port", 17070, "bootstrapped", 7002)
     assert app_bag(later).ports == Ports(7001, 7002)
 
 
@@ -123,7 +118,8 @@ def test_unknown_pause_value_is_reported_and_treated_as_all():
     found = read(pause_after_unit_refresh="second")
 
     assert found.pause == "all"
-    assert found.problems == ("option pause-after-unit-refresh is second: set it to none, first or all",)
+    (problem,) = found.problems
+    assert has_facts(problem, "pause-after-unit-refresh", "second", "none", "first", "all")
 
 
 def test_equal_dqlite_and_api_ports_are_refused():
@@ -152,4 +148,5 @@ def test_invalid_api_hostnames_are_reported_and_ignored(typed: str):
     found = read(api_hostnames=typed)
 
     assert found.hostnames is None
-    assert found.problems == (f"option api-hostnames has {typed}: give host names such as api.example.com",)
+    (problem,) = found.problems
+    assert has_facts(problem, "api-hostnames", typed, "host names")

@@ -12,6 +12,7 @@ import charm
 import paths
 from db_cluster import UnitBag
 from fakes.charm_machine import APP, FOUNDED, OWN, Machine, app_bag, on_disk, own_bag, relation, relation_of, state
+from message_facts import has_facts
 
 BLOCKED = ops.BlockedStatus(f"{APP}/0 uses this machine: remove {APP}/1, and add a unit on another machine")
 
@@ -88,7 +89,7 @@ def test_a_unit_of_another_application_is_refused_too(taken: Machine):
 
     out = taken.run(taken.context.on.start(), state(relation(), "10.0.0.4/24"))
 
-    assert out.unit_status.message == f"{APP}/0 uses this machine: remove other/0, and add a unit on another machine"
+    assert has_facts(out.unit_status.message, f"{APP}/0", "this machine", "remove other/0")
 
 
 def test_second_unit_does_not_affect_the_first(taken: Machine):

@@ -15,6 +15,7 @@ import paths
 from db_cluster import AppBag, UnitBag, assigned_id
 from dbaccessor.support import files
 from fakes.charm_machine import APP, FOUNDED, OWN, Machine, app_bag, on_disk, own_bag, relation, state
+from message_facts import has_facts
 
 DATA = testing.Storage("data")
 
@@ -70,10 +71,7 @@ def test_unit_with_data_on_the_machine_stays_there_and_reports_it(machine: Machi
         out = machine.run(machine.context.on.storage_attached(DATA), given)
 
     assert not machine.state_dir.is_symlink()
-    assert out.unit_status.message.endswith(
-        "its data is not in the storage data, but on the machine;"
-        f" to move it: juju add-unit {APP}, then juju remove-unit {APP}/0"
-    )
+    assert has_facts(out.unit_status.message, "not in the storage", f"juju add-unit {APP}", f"juju remove-unit {APP}/0")
 
 
 def test_a_new_unit_continues_as_the_controller_whose_data_it_gets(new: Machine):
@@ -173,7 +171,7 @@ def test_status_shows_set_aside_data_of_another_epoch_until_deleted(new: Machine
 
     with new.controllerd:
         out = new.settle(new.context.on.update_status(), given)
-        assert out.unit_status.message.startswith(f"{aside} may hold writes that the cluster lacks") == is_shown
+        assert has_facts(out.unit_status.message, aside, "writes") == is_shown
         aside.rename(new.root / "elsewhere")
         assert isinstance(new.run(new.context.on.update_status(), out).unit_status, ops.ActiveStatus)
 
@@ -206,7 +204,8 @@ def test_a_unit_whose_storage_is_taken_away_waits_for_it(new: Machine):
 
     new.run(new.context.on.storage_detaching(DATA), given)
     out = new.run(new.context.on.update_status(), state(relation(FOUNDED, OWN), "10.0.0.4/24"))
-    assert out.unit_status == ops.WaitingStatus("this unit's storage (name: data) is not attached")
+    assert isinstance(out.unit_status, ops.WaitingStatus)
+    assert has_facts(out.unit_status.message, "storage", "data", "not attached")
     assert not new.systemd.running
 
     new.run(new.context.on.storage_attached(DATA), given)
@@ -248,10 +247,8 @@ def test_a_unit_does_not_follow_a_storage_without_its_data(new: Machine, found):
 
     assert new.state_dir.readlink() == folder(new)
     assert not new.systemd.running
-    assert out.unit_status == ops.BlockedStatus(
-        f"data/{other.index} does not hold this unit's data: juju detach-storage data/{other.index},"
-        " then attach the right storage"
-    )
+    assert isinstance(out.unit_status, ops.BlockedStatus)
+    assert has_facts(out.unit_status.message, f"data/{other.index}", f"juju detach-storage data/{other.index}")
 
 
 def test_a_unit_waits_for_a_storage_that_juju_lists_but_has_not_mounted(new: Machine, monkeypatch: pytest.MonkeyPatch):
@@ -263,7 +260,8 @@ def test_a_unit_waits_for_a_storage_that_juju_lists_but_has_not_mounted(new: Mac
 
     out = new.run(new.context.on.update_status(), with_storage(given))
 
-    assert out.unit_status == ops.WaitingStatus("this unit's storage (name: data) is not attached")
+    assert isinstance(out.unit_status, ops.WaitingStatus)
+    assert has_facts(out.unit_status.message, "storage", "data", "not attached")
 
 
 def test_assigned_id_skips_ids_in_use_or_departed():
@@ -283,4 +281,4 @@ def test_status_notes_set_aside_data_only_of_an_ended_epoch(machine: Machine, ta
         out = machine.run(machine.context.on.start(), state(relation(FOUNDED, OWN), "10.0.0.4/24"))
 
     assert isinstance(out.unit_status, ops.ActiveStatus)
-    assert ("aside may hold writes that the cluster lacks" in out.unit_status.message) == is_shown
+    assert has_facts(out.unit_status.message, "aside", "writes") == is_shown

@@ -7,6 +7,7 @@ import pytest
 from controller import transactor
 from dbaccessor import errors
 from fakes import jumping_loop
+from message_facts import with_facts
 
 DOUBT = errors.Indefinite("the connection ended")
 REFUSED = errors.Refused("no such table")
@@ -34,5 +35,5 @@ def test_until_done_raises_refused():
 
 
 def test_refused_after_indefinite_raises_indefinite():
-    with pytest.raises(errors.Indefinite, match="the connection ended; asked again: no such table"):
+    with pytest.raises(errors.Indefinite, match=with_facts("the connection ended", "no such table")):
         outcome(DOUBT, errors.NotReady("no leader"), REFUSED)

@@ -13,6 +13,7 @@ from dbaccessor import authority
 from dbaccessor.authority import NotDone
 from dbaccessor.network.tls import cert_files, signing
 from dbaccessor.network.tls.tls_contexts import Keyring, Peer
+from message_facts import has_facts, with_facts
 from samples.certificate_authority import run_handshake
 from system import preloaded
 
@@ -107,7 +108,7 @@ def test_invalid_key_is_kept_and_not_quoted(own: Path, key: bytes):
     (folder := own.parent / "0" / cert_files.DIRECTORY).mkdir(parents=True)
     (folder / cert_files.KEY).write_bytes(key)
 
-    with pytest.raises(NotDone, match="holds no key that can be signed: move it away") as refused:
+    with pytest.raises(NotDone, match=with_facts("no key", "move it")) as refused:
         authority.sign(own, "0", own.parent / "0")
 
     assert contents(folder) == {cert_files.KEY: key}
@@ -128,21 +129,21 @@ def test_the_command_says_what_it_did_and_what_to_do_next(tmp_path: Path, capsys
 
 
 @pytest.mark.parametrize(
-    ("arguments", "sentence"),
+    ("arguments", "facts"),
     [
-        (["found", "ca"], "ca holds an authority already"),
-        (["sign", "ca", "", "0"], "a controller's id is not empty"),
-        (["sign", "none", "0", "0"], "none holds no authority: the command `found` makes one"),
-        (["rotate", "none"], "none holds no authority: the command `found` makes one"),
-        (["retire", "damaged"], "damaged/authority.json is damaged: restore it"),
-        (["retire", "newer"], "newer/authority.json has schema 2, and this version knows 1: use a newer version"),
-        (["sign", "ca", "0", "a-file"], "a-file: File exists"),
+        (["found", "ca"], ["ca", "already"]),
+        (["sign", "ca", "", "0"], ["id", "empty"]),
+        (["sign", "none", "0", "0"], ["none", "no authority", "`found`"]),
+        (["rotate", "none"], ["none", "no authority", "`found`"]),
+        (["retire", "damaged"], ["damaged/authority.json", "damaged", "restore"]),
+        (["retire", "newer"], ["newer/authority.json", "schema 2", 1, "newer version"]),
+        (["sign", "ca", "0", "a-file"], ["a-file", "File exists"]),
     ],
 )
 def test_failed_command_exits_with_one_and_the_reason(
     own: Path,
     arguments: list[str],
-    sentence: str,
+    facts: list[object],
     monkeypatch: pytest.MonkeyPatch,
     capsys: pytest.CaptureFixture[str],
 ):
@@ -154,7 +155,8 @@ def test_failed_command_exits_with_one_and_the_reason(
     Path("a-file").touch()
 
     assert authority.main(arguments) == 1
-    assert capsys.readouterr().err == f"{sentence}\n"
+    (line,) = capsys.readouterr().err.splitlines()
+    assert has_facts(line, *facts)
     assert (own / authority.FILE_NAME).read_text() == text
 
 

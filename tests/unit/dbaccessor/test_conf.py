@@ -8,6 +8,7 @@ import pytest
 
 from dbaccessor.conf import BadConf, ConfReader, parse, successor_problem
 from dbaccessor.sql import values
+from message_facts import with_facts
 
 GOOD = """\
 schema: 1
@@ -57,8 +58,8 @@ def test_a_good_file_is_read_and_unknown_keys_pass_through():
         ("schema: 1", "tls: maybe", "tls"),
         ("schema: 1", "tls: true", "tls"),
         ("schema: 1", "tls: off", "10.6.6.6 of controller 0 is no loopback address"),
-        ("schema: 1", "management-space: {name: Mgmt}", "management-space: 'Mgmt' is not a valid name for a space"),
-        ("schema: 1", f"management-space: {{name: {'m' * 251}}}", "is not a valid name for a space: up to 250"),
+        ("schema: 1", "management-space: {name: Mgmt}", with_facts("management-space", "Mgmt", "valid name")),
+        ("schema: 1", f"management-space: {{name: {'m' * 251}}}", with_facts("valid name", 250)),
         ("schema: 1", "management-space: {name: alpha}", "'alpha' has no subnets of its own"),
         ("schema: 1", "management-space: {name: m, subnets: [10.1.0.1/24]}", "'10.1.0.1/24' is no subnet"),
         ("schema: 1", "management-space: mgmt", "object"),

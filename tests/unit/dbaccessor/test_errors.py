@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 
 from dbaccessor import errors
+from message_facts import has_facts
 
 # Every code that libdqlite 1.18.1 and 1.18.7 answer with: Dqlite's own, and SQLite's primary codes. An extended code
 # of SQLite (its low byte is the primary one) follows its primary code, except where it is listed.
@@ -122,7 +123,7 @@ def test_from_library_keeps_the_message_and_picks_the_class():
     error = errors.from_library("start of x", 1, "raft_start(): io: load closed segment")
 
     assert type(error) is errors.Refused
-    assert "start of x failed: raft_start(): io: load closed segment (code 1)" in str(error)
+    assert has_facts(str(error), "start of x", "raft_start(): io: load closed segment", "code 1")
     assert "misuse" in str(errors.from_library("start of x", 2, ""))
     assert type(errors.from_library("start", 1, "couldn't lock the raft directory")) is errors.NotReady
     assert type(errors.from_library("creation", 1, "raft_init(): io: not enough space", passes=True)) is errors.NotReady

@@ -10,6 +10,7 @@ import pytest
 from engine import cache, recipe, sources
 
 from dbaccessor.unpatched import versions
+from message_facts import has_facts
 
 ROOT = Path(__file__).parents[3]
 
@@ -21,7 +22,8 @@ def test_without_a_compiler_the_reason_is_one_line_and_nothing_is_installed(tmp_
     done = subprocess.run(command, cwd=ROOT, env=environment, capture_output=True, text=True, check=False)
 
     assert done.returncode == 3
-    assert done.stdout + done.stderr == "there is no C compiler with headers for Linux at CC=no-such-compiler\n"
+    (line,) = (done.stdout + done.stderr).splitlines()
+    assert has_facts(line, "no C compiler", "CC=no-such-compiler")
     assert not (tmp_path / "lib").exists()
 
 

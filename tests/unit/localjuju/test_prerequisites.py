@@ -5,6 +5,7 @@ from pathlib import Path
 import pytest
 
 from localjuju import prerequisites
+from message_facts import has_facts
 
 
 @pytest.fixture
@@ -19,14 +20,14 @@ def programs(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
 def test_missing_program_is_named_with_its_package(programs: Path):
     (programs / "nft").unlink()
 
-    assert prerequisites.problem() == "this machine lacks nft. As root, run: apt-get install nftables"
+    assert has_facts(prerequisites.problem(), "nft", "apt-get install nftables")
 
 
 @pytest.mark.parametrize(("status", "what"), [(1, "namespaces"), (77, "a network")])
 def test_refusal_is_quoted(programs: Path, status: int, what: str):
     (programs / "unshare").write_text(f"#!/bin/sh\necho not permitted >&2; exit {status}\n")
 
-    assert prerequisites.problem().startswith(f"cannot make {what} for the units (not permitted). ")
+    assert has_facts(prerequisites.problem(), what, "not permitted")
 
 
 @pytest.mark.parametrize(

@@ -7,6 +7,7 @@ import subprocess
 import sys
 from pathlib import Path
 
+from message_facts import has_facts
 from plugins import forked_tests
 
 CONFTEST = "from plugins.forked_tests import pytest_addoption, pytest_runtestloop\n"
@@ -51,7 +52,7 @@ def test_forks_report_as_one_process_does_and_a_lost_one_fails_its_test(tmp_path
 
     assert ran.returncode == 1
     assert "5 failed, 2 passed" in ran.stdout, ran.stdout + ran.stderr
-    assert "it ended with 7, and left out the rest of its file" in ran.stdout
+    assert has_facts(ran.stdout, "ended with 7", "left out")
     failed = ran.stdout.partition("short test summary")[0].split("test_that_fails[")[1:]
     assert sorted(part[:3] for part in failed) == ["one", "one", "two", "two"]
     for part in failed:

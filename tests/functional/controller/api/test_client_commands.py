@@ -16,6 +16,7 @@ import yaml
 from clusters import hactl
 from clusters.api_cluster import PORT, form
 from clusters.loopback import Cluster
+from message_facts import has_facts
 from system import preloaded
 
 
@@ -70,7 +71,7 @@ def test_hactl_registers_logs_in_and_out_and_fails_over(cluster: Cluster, tmp_pa
     person = Person(tmp_path / "person")
 
     assert "hactl register" in person.run("controllers").stderr
-    assert "there is no new password of admin on stdin" in person.fails(2, "register", made.stdout)
+    assert has_facts(person.fails(2, "register", made.stdout), "no new password", "admin", "stdin")
     assert "incomplete: copy all of it" in person.fails(1, "register", made.stdout.strip()[:-8], types="pw\n")
     out = person.says("register", "--name", "prod", types=f"{made.stdout.strip()}\nfirst\n")
     assert "logged in to prod" in out
@@ -158,4 +159,4 @@ def test_operator_adds_a_user_and_controls_login_access(cluster: Cluster, tmp_pa
     assert hactl.run(here, "enable-user", "ann").returncode == 0
     assert "access: login" in ann.says("show-controller")
     assert hactl.run(here, "remove-user", "ann").stdout == "user ann: removed\n"
-    assert "there is no user ann; there are: admin" in hactl.run(here, "remove-user", "ann").stderr
+    assert has_facts(hactl.run(here, "remove-user", "ann").stderr, "no user ann", "admin")

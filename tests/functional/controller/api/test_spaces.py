@@ -11,6 +11,7 @@ import pytest
 from clusters import hactl
 from clusters.loopback import Cluster
 from demo import pace
+from message_facts import has_facts
 
 
 @pytest.fixture(scope="module")
@@ -77,9 +78,9 @@ def test_configured_management_space_holds_under_any_responsible_controller(clus
     configure([0, 1, 2], "blue")
     cluster.wait(lambda: shown(1)["charm-space"] == "blue", "the rows say what the configuration says")
     cluster.wait(lambda: shown(2).get("management-space") == "blue", "another controller says the same")
-    assert "space blue is set by the charm's option" in hactl.run(cluster.state_dir(2), "spaces").stdout
+    assert has_facts(hactl.run(cluster.state_dir(2), "spaces").stdout, "space blue", "charm's option")
     cluster.wait(lambda: all(len(notes(n)) == 2 for n in range(3)), "every status says who is outside")
-    assert "controller 1 has no address in juju-mgmt-space blue: agents get all of its addresses" in notes(0)[0]
+    assert has_facts(notes(0)[0], "controller 1", "no address", "juju-mgmt-space blue")
     done = hactl.run(cluster.state_dir(0), "status")
     assert (done.returncode, notes(0)[0] in " ".join(done.stdout.split())) == (0, True), done
     for words in (

@@ -11,6 +11,7 @@ import pytest
 
 from contracts import job_database
 from controller.unit import charm_settings, unix_http
+from message_facts import has_facts
 from samples import job_files, wheel_files
 
 PAGE = Path(__file__).parents[4] / "docs" / "how-to" / "run-a-job.md"
@@ -24,14 +25,12 @@ def test_the_database_behaves_as_under_the_harness(single):
         single.ask("run-job", name)
 
     single.wait(lambda: all(job["last-success"] or job["last-error"] for job in single.jobs("")), "all have run")
-    assert {job["name"]: job["last-error"] for job in single.jobs("")} == {
-        "awaiting": "",
-        "blocking": "",
-        "forgetful": "RuntimeError: the job has returned without commit(), so its last writes are rolled back",
-        "hasty": "RuntimeError: the job has called async_db.execute without `await`, so it did not run",
-    }
+    failures = {job["name"]: job["last-error"] for job in single.jobs("")}
+    assert has_facts(failures.pop("forgetful"), "RuntimeError", "without commit()", "rolled back")
+    assert has_facts(failures.pop("hasty"), "RuntimeError", "async_db.execute", "without `await`")
+    assert failures == {"awaiting": "", "blocking": ""}
     single.wait(lambda: "(and 1 more: " in single.hactl("status").stdout, "the status counts the other failure")
-    assert "hasty is a job: pause it, or remove its package checks" in single.hactl("remove-workers", "hasty").stderr
+    assert has_facts(single.hactl("remove-workers", "hasty").stderr, "hasty", "job", "pause", "package checks")
     assert single.rows("job-forgetful", "SELECT count(*) FROM parent") == [[0]]
 
 

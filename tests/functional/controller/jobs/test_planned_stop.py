@@ -4,6 +4,8 @@ import signal
 
 import pytest
 
+from message_facts import has_facts
+
 PROGRAM = """
     @job(cron="@yearly", schema="CREATE TABLE step (what)")
     def export(run):
@@ -28,7 +30,7 @@ def stopping(cluster):
 
 
 def test_run_finishes_before_controllerd_stops(stopping):
-    assert "a stop is waiting for job export to finish" in stopping.hactl("status").stdout
+    assert has_facts(stopping.hactl("status").stdout, "stop", "waiting", "job export")
 
     stopping.ask("sql", "--namespace", "job-export", "--write", "--yes", "INSERT INTO step VALUES ('go on')")
     stopping.wait(lambda: not stopping.alive(0), "controllerd exits", 40)

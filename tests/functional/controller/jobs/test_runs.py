@@ -8,6 +8,7 @@ from pathlib import Path
 import pytest
 
 from controller.unit import charm_settings
+from message_facts import has_facts
 from samples import job_files, releases
 
 BACKUP = Path(__file__).parents[3] / "golden" / "released-data" / "format-4" / "backup.tar.gz"
@@ -79,7 +80,7 @@ def test_wait_for_a_run_names_the_missing_setting(single):
 
     waited = single.hactl("run-job", "upload", "--wait", "--timeout", 1)
 
-    assert "the run of job upload waits: token is not set" in waited.stderr
+    assert has_facts(waited.stderr, "job upload", "waits", "token is not set")
 
 
 @pytest.mark.long

@@ -5,6 +5,7 @@ import signal
 
 import pytest
 
+from message_facts import has_facts
 from samples import job_files
 
 # `steady` blocks in a thread, and ignores SIGTERM. `ticker` is in a run nearly all the time.
@@ -97,7 +98,8 @@ def test_killed_controllers_run_is_known_as_interrupted_and_a_failing_job_moves(
     assert next(step[3] for step in steps(three, "ticker") if int(step[1]) != first) == "interrupted"
     three.wait(lambda: f"job ticker was interrupted on controller {first}" in three.history(other), "the history")
     lost = three.ask("job-runs", "ticker", "--outcome", "interrupted", on=other)["runs"][-1]
-    assert (lost["controller"], lost["reason"]) == (str(first), "its controller has stopped, or has lost the lease")
+    assert lost["controller"] == str(first)
+    assert has_facts(lost["reason"], "stopped", "lease")
 
     three.start(first)
     three.wait(lambda: three.serving(first), "it is back")

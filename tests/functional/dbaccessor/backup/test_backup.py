@@ -21,6 +21,7 @@ from dbaccessor import errors
 from dbaccessor.backup import archive
 from dbaccessor.schema import Patch
 from injection.stepwise import enumerate_steps
+from message_facts import has_facts
 from plugins.library_version import missing_databases_refused
 
 
@@ -418,7 +419,8 @@ def test_a_backup_of_a_database_that_is_not_there_is_refused_by_name(cluster, tm
 
     made = hactl(*asked, "--namespace", "nowhere")
 
-    assert (made.returncode, "there is no database nowhere; there are controller" in made.stderr) == (1, True)
+    assert made.returncode == 1
+    assert has_facts(made.stderr, "no database nowhere", "controller")
     assert not (tmp_path / "b.tar").exists()
     assert hactl(*asked).returncode == 0
 

@@ -15,6 +15,7 @@ from dbaccessor import dbapi
 from dbaccessor.cli import entry_point
 from dbaccessor.dqlite.workarounds import size_limits
 from dbaccessor.embedded import launcher
+from message_facts import has_facts
 from samples import awkward_content
 
 # Starts a member whose databases have at most 1 MiB.
@@ -95,7 +96,9 @@ def test_sql_on_a_terminal_goes_on_after_an_error_and_ends_at_ctrl_c(directory, 
     assert entry_point.main(["sql", str(directory)]) == 1
     said = capsys.readouterr()
     assert said.out.endswith("main> … a\n7\nmain> ")
-    assert said.err == "no such column: missing (code 1)\ndbaccessor: interrupted; nothing was changed\n"
+    failed, interrupted = said.err.splitlines()
+    assert failed == "no such column: missing (code 1)"
+    assert has_facts(interrupted, "interrupted", "nothing was changed")
 
 
 def test_sql_loads_a_dump_keeps_cr_in_texts_and_names_the_line_of_an_error(run, directory, monkeypatch):
@@ -172,7 +175,7 @@ def test_a_file_above_the_size_limit_is_imported_with_a_warning(run, tmp_path, m
         small.write_text(SMALL_LAUNCHER)
         db = dbaccessor.connect(**members.arguments(0), autocommit=True)
 
-        assert "main: cannot grow, because it has 2 MiB, and the limit is 1 MiB" in said
+        assert has_facts(said, "main", "cannot grow", "2 MiB", "limit", "1 MiB")
         assert db.execute("SELECT length(b) FROM t").scalar() == 2200000
         with pytest.raises(dbapi.OperationalError, match="delete rows"):
             db.execute("INSERT INTO t VALUES (zeroblob(9000))")

@@ -9,6 +9,7 @@ import pytest
 from clusters.dqlite_nodes import Processes
 from dbaccessor import errors
 from dbaccessor.client.aio.leader_check import AsyncLeaderCheck
+from message_facts import with_facts
 
 
 def test_voters_vouch_for_the_leader_they_follow_and_for_no_other(three: Processes):
@@ -44,7 +45,7 @@ def test_voters_vouch_for_the_leader_they_follow_and_for_no_other(three: Process
             # Whoever has voted goes on naming its old leader until it hears from the new one.
             while (named := await follower.leader()) is None or named[1] != three.name(new):
                 await asyncio.sleep(0.005)
-        with pytest.raises(errors.NotReady, match=f"^member {old} is not confirmed.*names member {new}"):
+        with pytest.raises(errors.NotReady, match=with_facts(f"member {old}", "not confirmed", f"names member {new}")):
             await ask()
         confirmer.close()
 

@@ -14,6 +14,7 @@ from dbaccessor.client.aio.database import Database, Transaction
 from dbaccessor.client.aio.leader_check import AsyncLeaderCheck
 from dbaccessor.dqlite.protocol.connection import Connection
 from dbaccessor.dqlite.protocol.results import Rows
+from message_facts import with_facts
 
 
 def on_one_node(nodes: InProcess, play: Callable[[Database], Awaitable[None]]) -> None:
@@ -151,7 +152,7 @@ def test_idle_transaction_releases_the_write_lock_at_its_deadline(nodes: InProce
                 await transaction.execute("INSERT INTO t(b) VALUES(?)", (f"{number}",))
             assert not waiting.done()
             goes_on.set()
-            with pytest.raises(errors.NotReady, match="nothing was committed: .* rolled back at its deadline"):
+            with pytest.raises(errors.NotReady, match=with_facts("nothing was committed", "deadline")):
                 await waiting
         assert await content(other) == ["0", "1"]
         other.close()

@@ -13,6 +13,7 @@ from dbaccessor.dqlite.protocol import wire_connection
 from dbaccessor.sql import marks
 from injection.lost_requests import MARK
 from injection.lost_requests import lose as lose
+from message_facts import with_facts
 from plugins import library_version
 
 ADD = "UPDATE counter SET n = n + 1"
@@ -227,7 +228,7 @@ def test_a_slow_statement_is_not_sent_to_the_next_leader(other, lose, monkeypatc
     other.executescript(before)
     lose(sql.encode(), arrives=False, then=after_a_long_run)
 
-    with pytest.raises(dbapi.Unavailable, match="had run for 3 s.*not sent to the next leader"):
+    with pytest.raises(dbapi.Unavailable, match=with_facts("3 s", "not sent", "next leader")):
         other.execute(sql)
 
     other.rollback()

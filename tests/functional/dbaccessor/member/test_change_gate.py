@@ -22,6 +22,7 @@ from dbaccessor.dqlite.protocol.connection import Connection, Role
 from dbaccessor.dqlite.raft import protocol
 from dbaccessor.member.leader import change_gate
 from dbaccessor.member.leader.change_gate import ChangeGate
+from message_facts import with_facts
 from plugins import library_version
 
 # A leader that hears from no follower steps down after 15 latencies.
@@ -82,7 +83,7 @@ def test_new_leader_changes_nothing_before_it_has_committed_an_entry(nodes: Rela
                 lambda: gate.assign(nodes.ids[2], Role.STANDBY),
                 lambda: gate.remove(nodes.ids[2]),
             ):
-                with pytest.raises(errors.NotReady, match="has not committed an entry of its term"):
+                with pytest.raises(errors.NotReady, match=with_facts("not committed", "term")):
                     await change()
                 assert await new.cluster() == before
                 assert not gate.is_changing()

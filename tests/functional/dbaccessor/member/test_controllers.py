@@ -16,6 +16,7 @@ from clusters.loopback import Cluster
 from clusters.rows import read, retry_transaction, write
 from dbaccessor.client.aio.database import Database
 from dbaccessor.modes import Mode
+from message_facts import has_facts
 
 
 def identity(cluster: Cluster, n: int) -> dict:
@@ -216,7 +217,7 @@ def test_leader_with_outdated_conf_admits_a_unit_by_its_certificate(cluster):
 
     cluster.wait(lambda: cluster.serving(3), "it is let in", 40)
     assert "join of controller-3" in (cluster.root / f"{outdated}.log").read_text()
-    assert not any("too old to let a new node join" in (cluster.root / f"{n}.log").read_text() for n in range(3))
+    assert not any(has_facts((cluster.root / f"{n}.log").read_text(), "too old", "join") for n in range(3))
     assert (cluster.epoch(3), read(cluster, 0, 1, 2, 3)) == (1, [1])
 
 
@@ -235,7 +236,7 @@ def test_leader_with_outdated_conf_hands_over_so_new_member_joins(cluster):
     cluster.wait(lambda: cluster.serving(3), "it is let in", 40)
     assert cluster.leader(3) in others
     logs = "".join((cluster.root / f"{n}.log").read_text() for n in others)
-    assert "its configuration is too old to let a new node join" in logs
+    assert has_facts(logs, "configuration", "too old", "join")
     assert (cluster.epoch(3), read(cluster, 0, 1, 2, 3)) == (1, [1])
 
 

@@ -10,6 +10,7 @@ import pytest
 
 from clusters.loopback import Cluster
 from injection import freezing
+from message_facts import has_facts
 from system import preloaded
 
 
@@ -74,7 +75,7 @@ def test_blocked_event_loop_in_leader_transaction_lets_others_write(members: lis
     assert [second.asked("write"), third.asked("write")] == ["committed"] * 2
 
     first.tell()
-    assert "the event loop of this process stood still for" in first.answer()
+    assert has_facts(first.answer(), "event loop", "stood still")
 
 
 def test_slow_transaction_commits_although_other_writers_wait(members: list[Member]):

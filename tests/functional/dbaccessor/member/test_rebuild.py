@@ -11,6 +11,7 @@ import pytest
 
 from clusters.loopback import Cluster
 from clusters.rows import read, write
+from message_facts import has_facts
 
 
 def rebuild(cluster: Cluster, n: int, *, force: bool = False) -> tuple[bool, str]:
@@ -110,7 +111,7 @@ def test_rebuild_is_refused_if_stopped_nodes_hold_newer_data(cluster: Cluster):
         for force in (False, True):
             done, reason = rebuild(cluster, 0, force=force)
             assert not done
-            assert "and its node does not run: get that node to run" in reason
+            assert has_facts(reason, "node does not run")
         cluster.kill(1, 2)
     assert cluster.epoch(0) == 1
     cluster.start(1, 2)

@@ -18,6 +18,7 @@ from dbaccessor import errors
 from dbaccessor.client.connectors import OutsideConnector
 from dbaccessor.dqlite.protocol.connection import Member, Role
 from dbaccessor.state.identity import controller_of
+from message_facts import has_facts
 from system import private_network
 
 
@@ -41,7 +42,7 @@ def test_leader_change_advises_nothing_for_healthy_members(cluster: Cluster):
     cluster.request(old, "POST", "/switchover", 20)
     cluster.wait(all_name_another_leader, "all are healthy under another leader")
 
-    assert problems <= {"", "it has not heard from the leader yet"}
+    assert all(has_facts(problem, "not heard", "leader") for problem in problems - {""})
 
 
 @pytest.mark.long

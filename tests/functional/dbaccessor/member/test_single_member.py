@@ -15,6 +15,7 @@ import pytest
 from clusters.loopback import Cluster
 from clusters.rows import read, write
 from dbaccessor import errors, timing
+from message_facts import has_facts
 from system import crowding
 
 # Addresses of clusters that run beside each other in one test.
@@ -69,7 +70,7 @@ def test_two_voters_of_a_superseded_epoch_form_no_quorum(cluster):
     for n in (0, 1):
         cluster.wait(lambda n=n: [w["for"] for w in cluster.status(n).get("waits", [])] == ["epoch"], "it waits")
         (wait,) = cluster.status(n)["waits"]
-        assert wait["reason"] == "epoch 2 was begun elsewhere, this node's data is of epoch 1"
+        assert has_facts(wait["reason"], "epoch 2", "elsewhere", "epoch 1")
         assert "hactl recover" in wait["remedy"]
         assert cluster.status(n)["cluster"]["leader"] in (None, "")
 

@@ -15,6 +15,7 @@ from dbaccessor.member.proxy import listener
 from dbaccessor.network import lookup
 from dbaccessor.network.dial import AddressBook, Caller, Dialer, DialError
 from dbaccessor.standalone import command_socket, member_client
+from message_facts import has_facts
 from system import private_dns, private_network
 
 
@@ -46,7 +47,8 @@ def slow_dns_story(hosts, _):
     with hosts.silent_dns():
         hosts.set({"db": []})
         began = time.monotonic()
-        assert asyncio.run(dial_often()) == {"the name new does not resolve: DNS has not answered"}
+        (reason,) = asyncio.run(dial_often())
+        assert has_facts(reason, "name new", "DNS", "not answered")
         assert ips("db") == ["127.0.0.4"]
         assert time.monotonic() - began < 10
         assert sum(thread.name == "dbaccessor-lookup" for thread in threading.enumerate()) == 2

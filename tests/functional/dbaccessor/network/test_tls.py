@@ -22,6 +22,7 @@ from dbaccessor.network.tls import cert_files
 from dbaccessor.network.tls.tls_contexts import Keyring
 from dbaccessor.network.tls_stream import Stream
 from dbaccessor.state.identity import Epoch
+from message_facts import has_facts
 from samples.certificate_authority import TestAuthority
 
 PORT = 17666
@@ -128,7 +129,7 @@ def test_certificate_of_another_controller_is_reported_and_not_used(cluster: Clu
     cluster.start(1)
     cluster.wait(lambda: cluster.state(1) == "waiting", "it waits")
 
-    assert "cert.pem is of controller 0, and this is controller 1" in cluster.status(1)["reason"]
+    assert has_facts(cluster.status(1)["reason"], "cert.pem", "controller 0", "controller 1")
     cluster.certify(1)
     cluster.wait(lambda: cluster.serving(1), "it joins", 40)
 
@@ -142,7 +143,7 @@ def test_a_controller_of_another_authority_stays_out_and_both_sides_say_why(clus
 
     cluster.wait(lambda: cluster.state(1) == "waiting", "the other waits")
     waits = {w["for"]: w["reason"] for w in cluster.status(1)["waits"]}
-    assert "its certificate is not of a trusted authority" in waits["certificate of 0"]
+    assert has_facts(waits["certificate of 0"], "its certificate", "not", "trusted authority")
     assert cluster.roles(0) == {0: "voter"}
     cluster.certify(1)
     cluster.wait(lambda: cluster.serving(1), "it joins with the right one", 40)

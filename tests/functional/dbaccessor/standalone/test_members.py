@@ -15,6 +15,7 @@ import dbaccessor
 from clusters.embedded_members import Members
 from clusters.rows import retry_transaction
 from dbaccessor import dbapi
+from message_facts import with_facts
 from plugins import library_version
 
 
@@ -168,10 +169,10 @@ def test_a_leader_without_its_voters_answers_no_read(members, monkeypatch):
         ({"address": "tcp://db1"}, "`address` has a URL"),
         ({"address": "0.0.0.0"}, "names no machine"),
         ({"directory": None}, "needs a directory"),
-        ({"secret": "/nonexistent"}, "does not exist: correct it; only for a new cluster, make one with"),
+        ({"secret": "/nonexistent"}, with_facts("does not exist", "new cluster")),
         ({"secret": __file__}, "is damaged"),
         ({"secret": None, "address": "10.0.0.1", "members": "10.0.0.1, 10.0.0.2"}, "need TLS and a secret"),
-        ({"address": None}, "for a client, only directory or only members"),
+        ({"address": None}, with_facts("client", "only directory", "only members")),
         ({"address": None, "members": (), "secret": None}, "no member has run in"),
         ({"port": 0}, "`port` is 0: give a whole number"),
         ({"database": Path("shop.db")}, "`database` takes a name"),

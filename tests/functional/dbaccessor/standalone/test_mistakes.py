@@ -12,6 +12,7 @@ from clusters.embedded_members import Members
 from dbaccessor import dbapi
 from dbaccessor.cli import entry_point
 from dbaccessor.standalone.program import supervisor
+from message_facts import with_facts
 from plugins import member_processes
 from samples import releases
 
@@ -69,7 +70,7 @@ def test_a_directory_never_reaches_the_cluster_of_another(members):
         same_place = {"directory": members.root / name, "members": members.addresses[:1]}
         with pytest.raises(dbapi.ProgrammingError, match=f"cannot listen on {members.addresses[0]} port 17666"):
             dbaccessor.connect(**{**members.arguments(0), **same_place})
-    with pytest.raises(dbapi.Unavailable, match="is of another cluster than the data in"):
+    with pytest.raises(dbapi.Unavailable, match=with_facts("another cluster", "data")):
         dbaccessor.connect(members.root / "stopped", wait_seconds=1).execute("SELECT 1")
     members.start(1, start_seconds=1)
     members.wait_for_status(1, lambda status: status["cluster"])

@@ -15,6 +15,7 @@ import dbaccessor
 from dbaccessor import authority, conf, dbapi, ownconf
 from dbaccessor.cli import entry_point
 from dbaccessor.standalone import wait_warnings
+from message_facts import has_facts, with_facts
 from plugins import member_processes
 from system import preloaded
 
@@ -158,7 +159,7 @@ def test_serve_names_a_metrics_port_that_is_taken(serve, tmp_path):
     with socket.create_server((NETWORK + "1", 17667)):
         assert serve(tmp_path / "a", "--address", NETWORK + "1", "--metrics-listen", NETWORK + "1").wait(60) == 1
 
-    assert "give --metrics-listen an address of this machine, and a free port" in (tmp_path / "said").read_text()
+    assert has_facts((tmp_path / "said").read_text(), "--metrics-listen", "free port")
 
 
 @pytest.mark.long
@@ -247,7 +248,7 @@ def test_connect_warns_while_it_waits_and_a_client_gets_the_cause(serve, tmp_pat
 
     until(has_warned)
 
-    with pytest.raises(dbapi.Unavailable, match=r"is in no cluster yet.*all others answer"):
+    with pytest.raises(dbapi.Unavailable, match=with_facts("no cluster yet", "all others")):
         dbaccessor.connect(tmp_path / "a")
     assert entry_point.main(["status", str(tmp_path / "a")]) == 5
     assert "runs, but has no status yet" in capsys.readouterr().err
@@ -258,7 +259,7 @@ def test_a_client_waits_for_the_database_that_serve_creates(serve, tmp_path):
     until((tmp_path / "a" / conf.FILE_NAME).exists)
 
     assert dbaccessor.connect(tmp_path / "a", wait_seconds=60).execute("SELECT 1").scalar() == 1
-    with pytest.raises(dbapi.Error, match="there is no database 'typo'.* add it to --database"):
+    with pytest.raises(dbapi.Error, match=with_facts("no database 'typo'", "--database")):
         dbaccessor.connect(tmp_path / "a", database="typo").execute("SELECT 1")
 
 

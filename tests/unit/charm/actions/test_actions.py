@@ -11,6 +11,7 @@ from ops import testing
 from controller.unit import hold
 from db_cluster import UnitBag
 from fakes.charm_machine import APP, FOUNDED, OWN, SECRET, Machine, app_bag, relation, relation_of, state, with_headline
+from message_facts import has_facts, with_facts
 
 
 def test_get_cluster_answers_flat_and_as_json(machine: Machine):
@@ -62,7 +63,7 @@ def test_get_cluster_fails_with_a_remedy_if_controllerd_is_silent(machine: Machi
             machine.run(machine.context.on.action(name), given)
         return failed.value.message
 
-    assert f"{APP}/0 is not set up yet: run this again when `juju status` shows it as active" in reason()
+    assert has_facts(reason(), f"{APP}/0", "not set up", "juju status")
     (machine.state_dir / "controller.conf").touch()
     assert "journalctl" in reason()
     hold.hold(machine.state_dir)
@@ -81,7 +82,7 @@ def test_a_switchover_hands_leadership_from_this_unit_to_another(machine: Machin
 @pytest.mark.parametrize(
     ("members", "leader", "silent", "reason"),
     [
-        (3, "1", None, f"this unit does not lead the database; to move the leader: juju run {APP}/1 switchover"),
+        (3, "1", None, with_facts("not lead", f"juju run {APP}/1 switchover")),
         (3, None, None, "the cluster has no leader"),
         (3, "0", 2, "controller 2 does not answer"),
         (2, "0", None, "with two controllers, both must run"),
@@ -114,11 +115,10 @@ def test_pre_refresh_check_lists_every_obstacle(machine: Machine):
     with machine.controllerd:
         machine.run(check, state(relation(FOUNDED, ready, unit1=ready, unit2=ready)))
 
-    assert refused.value.message.split("; ") == [
-        "controller 2 does not answer: revive it, or remove its unit",
-        f"{APP}/1 has not restarted since the last refresh or change of an option: see its status",
-        f"{APP}/2 is stopped on purpose, or has not started yet: juju run {APP}/2 start-service",
-    ]
+    silent, outdated, stopped = refused.value.message.split("; ")
+    assert has_facts(silent, "controller 2", "not answer", "revive", "remove")
+    assert has_facts(outdated, f"{APP}/1", "not restarted")
+    assert has_facts(stopped, f"{APP}/2", "stopped", f"juju run {APP}/2 start-service")
     assert machine.context.action_results == {
         "result": "ready; the units restart one by one",
         "next": f"juju refresh {APP}",
@@ -150,7 +150,7 @@ def test_rebuild_cluster_says_what_was_done_and_passes_force_on(machine: Machine
     with machine.controllerd:
         machine.run(action, state(relation(FOUNDED, OWN), "10.0.0.4/24"))
 
-    assert machine.context.action_results == {"result": "this node is the only member now, left behind: b, c"}
+    assert has_facts(machine.context.action_results["result"], "only member", "b, c")
     assert machine.controllerd.asked_to_rebuild == [{"force": True}]
 
 

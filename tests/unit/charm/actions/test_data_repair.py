@@ -13,6 +13,7 @@ from ops import testing
 import paths
 from controller.unit import hold
 from fakes.charm_machine import FOUNDED, OWN, Machine, relation, state
+from message_facts import has_facts
 
 ARCHIVE = {"made": "2026-11-22T03:00:00Z", "databases": [{"name": "controller"}, {"name": "prod"}]}
 PLAN = {
@@ -69,11 +70,10 @@ def test_restore_dry_run_reports_losses_and_the_apply_command(machine: Machine, 
     results = run(machine, "restore-backup", file=str(file))
 
     assert hactl.calls == [f"restore --put-aside --force --dry-run --format json -- {file}"]
-    assert results == {
-        "would-do": f"replace the data of all units with 2 databases from {file}",
-        "lost": "everything that was written after 2026-11-22T03:00:00Z",
-        "next": f"juju run control/0 restore-backup apply=control/0 file={file}",
-    }
+    assert results.keys() == {"would-do", "lost", "next"}
+    assert has_facts(results["would-do"], "replace", "all units", "2 databases", file)
+    assert has_facts(results["lost"], "after 2026-11-22T03:00:00Z")
+    assert results["next"] == f"juju run control/0 restore-backup apply=control/0 file={file}"
     assert not machine.systemd.running, "a dry run starts and stops nothing"
 
 
@@ -134,8 +134,8 @@ def test_recover_dry_run_reports_chosen_data_and_unknowns(machine: Machine, hact
     results = run(machine, "recover-cluster", from_="/old /new", salvage=True)
 
     assert hactl.calls == [f"recover --into {machine.state_dir} --salvage --format json -- /old /new"]
+    assert has_facts(results.pop("would-do"), "continue", "/new", "index 9")
     assert results == {
-        "would-do": "continue with the data in /new, whose log ends at index 9",
         "lost": "/old: 2 entries",
         "not-compared": "controller 1",
         "next": "juju run control/0 recover-cluster apply=control/0 salvage=true 'from=/old /new'",

@@ -10,6 +10,7 @@ from hypothesis import strategies as st
 from addresses import bind_address
 from addresses.bind_address import Ambiguous, Candidate, Missing, NoneLocal, Unique
 from controller.api.scopes import Scope
+from message_facts import has_facts
 
 ETH0 = Candidate("10.0.0.4", "eth0", "10.0.0.0/24")
 ETH1 = Candidate("10.0.9.4", "eth1", "10.0.9.0/24")
@@ -90,10 +91,10 @@ def test_none_local_names_each_address_its_reason_and_the_remedy():
     choice = bind_address.choose([PUBLIC, Candidate("fe80::1", "eth0", "fe80::/64"), Candidate("node.example", "eth3")])
 
     assert isinstance(choice, NoneLocal)
-    assert choice.reason("control") == (
-        "no local-cloud address among 8.8.8.8 (eth2, 8.8.8.0/24): public; fe80::1 (eth0, fe80::/64): link-local;"
-        " node.example (eth3): not an address to bind to; run `juju bind control db-cluster=<space>`"
-    )
+    reason = choice.reason("control")
+    assert has_facts(reason, "no local-cloud address", "juju bind control db-cluster=<space>")
+    assert has_facts(reason, "8.8.8.8", "eth2", "8.8.8.0/24", "public", "fe80::1", "eth0", "fe80::/64", "link-local")
+    assert has_facts(reason, "node.example", "eth3", "not an address")
 
 
 def test_two_local_addresses_are_ambiguous_and_name_the_remedy():

@@ -14,6 +14,7 @@ from addresses.local_addresses import LocalAddresses
 from controller.api import interfaces
 from db_cluster import UnitBag
 from fakes.charm_machine import FOUNDED, Machine, app_bag, own_bag, relation, state
+from message_facts import has_facts
 from samples import netlink
 
 CARD = Candidate("10.0.0.4", "eth0", "10.0.0.0/24")
@@ -215,6 +216,5 @@ def test_unit_waits_if_another_unit_has_its_only_address(machine: Machine):
     out = machine.run(machine.context.on.config_changed(), given)
 
     assert app_bag(out).unresolved == ("0",)
-    assert out.unit_status == ops.WaitingStatus(
-        "10.0.0.4 is the address of controller 1, too: give this machine an address of its own"
-    )
+    assert isinstance(out.unit_status, ops.WaitingStatus)
+    assert has_facts(out.unit_status.message, "10.0.0.4", "controller 1")

@@ -15,6 +15,7 @@ from addresses.management_space import SpaceRequest
 from db_cluster import UnitBag
 from dbaccessor.conf import ManagementSpace
 from fakes.charm_machine import APP, FOUNDED, OWN, Machine, app_bag, network, on_disk, own_bag, relation, state
+from message_facts import has_facts
 
 INSIDE = Candidate("10.1.0.4", "eth1", "10.1.0.0/24")
 PEER = UnitBag("1", "10.0.0.5")
@@ -39,9 +40,9 @@ def test_undialable_addresses_add_no_subnet():
 def test_management_binding_on_the_db_cluster_subnets_gets_a_note():
     beside = Candidate("10.0.0.4", "eth0", "10.0.0.0/24")
 
-    assert management_space.find("mgnt", APP, [beside], "", [beside]).note == (
-        "juju-mgmt-space is mgnt: agents dial 10.0.0.0/24, the subnets of db-cluster;"
-        f" for others run `juju bind {APP} management=<space>`"
+    note = management_space.find("mgnt", APP, [beside], "", [beside]).note
+    assert has_facts(
+        note, "juju-mgmt-space", "mgnt", "10.0.0.0/24", "db-cluster", f"juju bind {APP} management=<space>"
     )
     assert management_space.find("mgmt", APP, [INSIDE], "", [beside]).note == ""
     assert management_space.find("mgmt", APP, [INSIDE], "", [INSIDE, beside]).note == ""
@@ -160,7 +161,7 @@ def test_a_unit_outside_of_the_space_says_so_in_its_status(machine: Machine):
 
     assert own_bag(out).management == (), "the unit must report that it has no subnet"
     assert isinstance(out.unit_status, ops.WaitingStatus)
-    assert out.unit_status.message.startswith("juju-mgmt-space is mgmt: no address on the management binding")
+    assert has_facts(out.unit_status.message, "juju-mgmt-space", "mgmt", "no address", "management")
 
 
 def test_app_status_notes_a_space_without_its_own_binding(machine: Machine):

@@ -14,6 +14,7 @@ from backup import due_times, last_backup, names, scheduled
 from controller.unit.failure import Failure
 from dbaccessor.state import backup_times
 from fakes.charm_machine import FOUNDED, OWN, Machine, relation, state
+from message_facts import has_facts
 
 NIGHT = datetime.datetime(2026, 12, 21, 3, 30, tzinfo=datetime.UTC)
 UUID = "4f1c9a2e-0000-4000-8000-000000000000"
@@ -167,7 +168,7 @@ def test_backup_timer_follows_the_schedule_option(unit: Machine):
     assert unit.timer.calls == ["daemon-reload", "restart ha-controller-backup.timer"]
 
     told = status_of(unit, **{"backup-schedule": "noon"})
-    assert "option backup-schedule is noon: set it to hourly, or to a time in UTC such as 03:30" in told
+    assert has_facts(told, "backup-schedule", "noon", "hourly", "UTC")
     assert "03:30" in timer.read_text(), "a bad value leaves the one in force"
 
     last_backup.remember("the disk is full")

@@ -20,6 +20,7 @@ from controller.unit.failure import Failure
 from dbaccessor.network.tls import signing
 from dbaccessor.state import backup_times
 from fakes.charm_machine import FOUNDED, OWN, SECRET, Machine, relation, state
+from message_facts import with_facts
 from system import s3_server
 
 KEYS = {"access-key": "AKIAIOSFODNN7EXAMPLE", "secret-key": "1e5"}
@@ -47,7 +48,7 @@ def parse(environment=None, **changes: str) -> s3_settings.Access:
             {"endpoint": "https://user:password@s3.example.com"},
             "its endpoint is no URL such as https://s3.example.com$",
         ),
-        ({"region": "eu\u2013west\u20131"}, "its region has a space, or a character that is not ASCII"),
+        ({"region": "eu\u2013west\u20131"}, with_facts("region", "ASCII")),
         ({"tls_ca_chain": '["x"]'}, "its tls-ca-chain is not a list of certificates"),
         ({"attributes": '["encrypted"]'}, "its attributes are no list of HEADER=VALUE"),
     ],

@@ -14,6 +14,7 @@ from controller.scheduler.listing import RunStatus
 from controller.unit import charm_settings
 from fakes.charm_machine import APP, FOUNDED, OWN, Machine, relation, state
 from jobs import settings
+from message_facts import has_facts, with_facts
 from samples import wheel_files
 
 PROXY = "http://proxy.invalid:3128"
@@ -39,10 +40,10 @@ def test_values_stay_as_they_were_typed():
         ("census: {url: hidden", "is not YAML in line 1"),
         ("census.url=hidden", "its text is no mapping"),
         ("census: [hidden]", "the job census is no mapping"),
-        ("census: {urls: [hidden]}", "urls of census is a list or a mapping; put it in quotes"),
-        ("census: &a {url: *a}", "url of census is a list or a mapping"),
+        ("census: {urls: [hidden]}", with_facts("urls", "census", "list", "quotes")),
+        ("census: &a {url: *a}", with_facts("url", "census", "mapping")),
         ("census: {url: hidden, url: b}", "the job census has url twice"),
-        ('census: {url: "hidden\\ud83d"}', "url of census has an escape that is no character"),
+        ('census: {url: "hidden\\ud83d"}', with_facts("url", "census", "escape")),
     ],
 )
 def test_bad_settings_are_refused_without_their_values(text: str, problem: str):
@@ -103,7 +104,7 @@ def test_bad_options_block_the_unit_and_keep_the_previous_values(machine: Machin
     assert status.name == "blocked"
     assert "option job-settings: the job census is no mapping" in status.message
     assert f"juju grant-secret {secret.id} {APP}" in status.message
-    assert f"keep their old secrets until then, or until: juju config {APP} --reset job-secrets" in status.message
+    assert has_facts(status.message, "old secrets", f"juju config {APP} --reset job-secrets")
     assert charm_settings.read(machine.state_dir) == before
 
 

@@ -25,6 +25,7 @@ from fakes.charm_machine import (
     state,
     with_relation,
 )
+from message_facts import has_facts, with_facts
 from refresh import restarts
 from tls import certificates
 
@@ -103,7 +104,8 @@ def test_only_one_of_three_refreshed_units_restarts_first(monkeypatch: pytest.Mo
         said.append(f"{out.unit_status.name}: {out.unit_status.message}")
 
     assert calls == [["daemon-reload", "restart ha-controller.service"], ["daemon-reload"], ["daemon-reload"]]
-    assert said[1:] == [f"waiting: restart pending: {APP}/0 first, for at most 10 minutes"] * 2
+    assert said[1] == said[2]
+    assert has_facts(said[1], "waiting: restart pending", f"{APP}/0", "10 minutes")
 
 
 def test_unit_restarts_once_the_previous_unit_serves(machine: Machine):
@@ -137,9 +139,8 @@ def test_paused_refresh_continues_after_resume_refresh(machine: Machine):
 
         paused = machine.run(machine.context.on.update_status(), given)
 
-        assert paused.unit_status == ops.BlockedStatus(
-            f"restart pending: paused after {APP}/0; to continue: juju run {APP}/1 resume-refresh"
-        )
+        assert isinstance(paused.unit_status, ops.BlockedStatus)
+        assert has_facts(paused.unit_status.message, "paused", f"{APP}/0", f"juju run {APP}/1 resume-refresh")
         assert (workload.due_seconds() or 0) < 60, "a pause must not use up the wait for the margin"
         assert RESTART not in machine.systemd.calls
 
@@ -191,7 +192,7 @@ def test_refresh_pauses_although_a_process_restarted_early(machine: Machine):
 def test_resume_refresh_fails_when_it_is_another_units_turn(machine: Machine):
     with machine.controllerd:
         _, out = refreshed(machine, 1)
-        with pytest.raises(testing.ActionFailed, match="has not restarted yet: this unit's status says why"):
+        with pytest.raises(testing.ActionFailed, match=with_facts("not restarted", "status")):
             machine.run(machine.context.on.action("resume-refresh"), out)
 
     assert RESTART not in machine.systemd.calls

@@ -204,7 +204,11 @@ def test_with_pauses_only_the_first_unit_restarts_out_of_turn(own: int):
 
     decision = decide(dataclasses.replace(seen, pause="first"))
 
-    assert decision == (Wait("no leader", soon=True) if own else Restart("no leader, so a restart may be the cure"))
+    if own:
+        assert decision == Wait("no leader", soon=True)
+    else:
+        assert isinstance(decision, Restart)
+        assert "no leader" in decision.reason
 
 
 # All of them together.

@@ -13,6 +13,7 @@ from db_cluster import AppBag
 from dbaccessor.network.tls import cert_files
 from fakes.charm_machine import APP, AUTHORITY, FOUNDED, REQUEST, SECRET, Machine, on_disk, own_bag, relation, state
 from fakes.charm_machine import with_relation as changed
+from message_facts import has_facts
 from tls import certificates
 
 
@@ -105,4 +106,4 @@ def test_the_unit_signs_only_with_the_published_authority(new: Machine, given: t
     out = new.settle(new.context.on.config_changed(), given)
 
     assert not certificate(new)
-    assert out.unit_status.message == "waiting for the leader to sign this unit's certificate"
+    assert has_facts(out.unit_status.message, "leader", "sign", "certificate")

@@ -16,6 +16,7 @@ from controller.unit import hold
 from db_cluster import AppBag
 from dbaccessor.status import Cluster, Member
 from fakes.charm_machine import APP, FOUNDED, OWN, Machine, relation, relation_of, state, with_relation
+from message_facts import has_facts
 from removal import handover, last_copy
 from topology import Goal
 
@@ -91,27 +92,24 @@ def test_a_staying_unit_counts_under_its_published_controller_id():
 
 
 @pytest.mark.parametrize(
-    ("seen", "level", "reason"),
+    ("seen", "level", "facts"),
     [
-        (view("34", node("0")), "waiting", f"waiting for {APP}/3, {APP}/4 to join; if that fails, add another unit"),
-        (view("3", None), "blocked", "controllerd does not answer: see `journalctl -u ha-controller`"),
-        (
-            view("3", node("0", leader=None)),
-            "blocked",
-            "the cluster has no leader: start the machines of the other units",
-        ),
-        (dataclasses.replace(view("3", None), goal=None), "waiting", "Juju does not say which units stay"),
+        (view("34", node("0")), "waiting", [f"{APP}/3, {APP}/4", "join", "add another unit"]),
+        (view("3", None), "blocked", ["controllerd", "not answer", "journalctl -u ha-controller"]),
+        (view("3", node("0", leader=None)), "blocked", ["no leader", "start", "other units"]),
+        (dataclasses.replace(view("3", None), goal=None), "waiting", ["Juju", "which units stay"]),
         (
             dataclasses.replace(view("3", node("0", standbys="3")), refusal="did not leave the cluster: busy"),
             "waiting",
-            "this unit did not leave the cluster: busy",
+            ["this unit", "not leave", "busy"],
         ),
     ],
 )
-def test_holding_status_gives_the_reason_and_the_remedy(seen: last_copy.View, level: str, reason: str):
+def test_holding_status_gives_the_reason_and_the_remedy(seen: last_copy.View, level: str, facts: list[str]):
     status = last_copy.holding(seen)
 
-    assert (status.name, status.message) == (level, f"may hold the last copy of the data: {reason}; {FORCE}")
+    assert status.name == level
+    assert has_facts(status.message, "last copy", *facts, FORCE)
 
 
 # The hook.

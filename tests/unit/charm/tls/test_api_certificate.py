@@ -12,6 +12,7 @@ from charms.signer.src.companyca import DAY, CompanyCA, pem
 from controller.api import external_ca
 from dbaccessor.network.tls import cert_files, signing
 from fakes.charm_machine import FOUNDED, OWN, SECRET, Machine, app_bag, relation, state
+from message_facts import has_facts
 from samples.pki import NOW
 from tls import tls_relation
 
@@ -84,7 +85,7 @@ def story(machine: Machine) -> Story:
 
 def test_external_certificate_is_used_once_linked_and_removed_with_relation(story: Story):
     waiting = story.hooks()
-    assert "the API uses its own certificate: company has not issued one yet; see `juju status company`" in waiting
+    assert has_facts(waiting, "own certificate", "company", "not issued", "juju status company")
     assert story.names == {ADDRESS, "203.0.113.4"}
     assert story.served() is None
 
@@ -133,7 +134,7 @@ def test_new_address_or_near_expiry_requests_a_new_certificate(story: Story):
 def test_an_expired_certificate_is_named(story: Story):
     story.hooks()
 
-    assert "own certificate: the one that company has issued expired at" in story.sign(begins=NOW - 91 * DAY)
+    assert has_facts(story.sign(begins=NOW - 91 * DAY), "own certificate", "company", "expired")
 
 
 def test_revoked_or_withdrawn_certificate_is_no_longer_served(story: Story):
@@ -142,14 +143,12 @@ def test_revoked_or_withdrawn_certificate_is_no_longer_served(story: Story):
     story.publish(certificates=[entry])
     assert story.served() is not None
 
-    assert "own certificate: company has revoked the previous certificate" in story.publish(
-        certificates=[entry | {"revoked": True}]
-    )
+    assert has_facts(story.publish(certificates=[entry | {"revoked": True}]), "own certificate", "company", "revoked")
     assert story.served() is None
 
     story.publish(certificates=[entry])
     assert story.served() is not None
-    assert "own certificate: company has not issued one yet" in story.publish(certificates=[])
+    assert has_facts(story.publish(certificates=[]), "own certificate", "company", "not issued")
     assert story.served() is None
 
 

@@ -30,6 +30,7 @@ from fakes.charm_machine import (
     relation_of,
     state,
 )
+from message_facts import has_facts
 from samples.pki import NOW, YEAR, certificate_request, controller_in, issue
 from tls import certificate_secret, certificates
 from tls.certificates import CertificateRequest, PublishedCertificates
@@ -192,7 +193,8 @@ def test_unit_waits_until_the_leader_signs_its_certificate(machine: Machine):
 
     out = machine.run(machine.context.on.start(), state(relation(unsigned, OWN), "10.0.0.4/24", leader=False))
 
-    assert out.unit_status == ops.WaitingStatus("waiting for the leader to sign this unit's certificate")
+    assert isinstance(out.unit_status, ops.WaitingStatus)
+    assert has_facts(out.unit_status.message, "leader", "sign", "certificate")
     assert own_bag(out).request == REQUEST
 
 
@@ -222,7 +224,8 @@ def test_certificate_published_for_another_key_is_not_used(machine: Machine):
     out = machine.run(machine.context.on.start(), state(relation(FOUNDED, OWN), "10.0.0.4/24", leader=False))
 
     assert not (machine.tls / "cert.pem").exists()
-    assert out.unit_status == ops.WaitingStatus("waiting for the leader to sign this unit's certificate")
+    assert isinstance(out.unit_status, ops.WaitingStatus)
+    assert has_facts(out.unit_status.message, "leader", "sign", "certificate")
 
 
 @pytest.mark.parametrize("damage", ["", "garbage", KEY[: len(KEY) // 2]])
@@ -257,7 +260,7 @@ def test_mismatched_certificates_replace_no_file(machine: Machine):
 
     assert {file.name: file.read_bytes() for file in machine.tls.iterdir()} == before
     assert isinstance(out.unit_status, ops.WaitingStatus)
-    assert "the certificate that was published is not used" in out.unit_status.message
+    assert has_facts(out.unit_status.message, "certificate", "not used")
 
 
 @pytest.mark.parametrize(

@@ -8,6 +8,7 @@ from cryptography import x509
 
 from dbaccessor.network.tls import cert_files, signing
 from fakes.charm_machine import AUTHORITY, PUBLISHED, REQUEST
+from message_facts import has_facts
 from samples.pki import NOW, YEAR, certificate_request, controller_of, issue
 from tls import certificates
 from tls.certificates import CertificateRequest, PublishedCertificates
@@ -124,7 +125,7 @@ def test_an_authority_is_replaced_long_before_its_own_end():
     pki, authority, _ = issue(PublishedCertificates(), None, units)
     late = NOW + 9 * YEAR
 
-    assert "the authority expires soon: a new one takes over" in certificates.due(pki, units, (), late)
+    assert any(has_facts(reason, "authority", "expires") for reason in certificates.due(pki, units, (), late))
     after, new, _ = issue(pki, authority, units, now=late)
 
     assert new != authority
@@ -143,7 +144,7 @@ class TestRotation:
         (reason,) = certificates.due(before, units, ("1",), NOW)
         after, new, _ = issue(before, old, units, ("1",))
 
-        assert reason == "controller 1 departed with a certificate: a new authority takes over"
+        assert has_facts(reason, "controller 1", "departed", "new authority")
         assert after.trusted == (new.certificate, old.certificate)
         assert set(after.issued) == {"0"}
         assert after.issued["0"].authority == new.id
@@ -188,7 +189,7 @@ class TestRotation:
         (reason,) = certificates.due(meanwhile, units, ("2",), NOW)
         after, new, _ = issue(meanwhile, same, units, ("2",))
 
-        assert reason == "controller 2 departed with a certificate: a new authority takes over"
+        assert has_facts(reason, "controller 2", "departed", "new authority")
         assert new != old
         assert set(after.issued) == set(units)
         assert certificates.due(after, units, ("2",), NOW) == []

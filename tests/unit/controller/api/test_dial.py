@@ -12,6 +12,7 @@ from controller.api import dial
 from controller.api.dial import DialError, Failure, Kind, Pace, PeerError, Untrusted
 from controller.api.scopes import HostPort
 from fakes import jumping_loop
+from message_facts import has_facts
 
 A, B, C = (HostPort(f"10.0.0.{n}", 17070) for n in (1, 2, 3))
 PACE = Pace(interval=0.2, attempt=3, total=10)
@@ -123,9 +124,7 @@ def test_silent_address_fails_after_the_attempt_timeout():
 
     error = net.fails(A, B)
 
-    assert str(error) == (
-        "no controller can be reached: 10.0.0.1:17070: no answer within 3 s; 10.0.0.2:17070: no answer within 3 s"
-    )
+    assert has_facts(str(error), "reached", A, "no answer", "3 s", B, "no answer", "3 s")
     assert net.log[-1] == (3.2, "end", B)
 
 
@@ -147,9 +146,7 @@ def test_without_retry_each_address_is_dialled_once():
     error = net.fails(A, B)
 
     assert net.starts() == [(0, A), (0, B)]
-    assert str(error) == (
-        "no controller can be reached: 10.0.0.1:17070: connection refused; 10.0.0.2:17070: connection refused"
-    )
+    assert has_facts(str(error), "reached", A, "connection refused", B, "connection refused")
 
 
 def test_retry_redials_until_the_total_timeout():
@@ -182,7 +179,7 @@ def test_certificate_error_is_not_retried_and_is_reported_first():
 
     assert isinstance(error, Untrusted)
     assert [f.kind for f in error.failures] == [Kind.CERTIFICATE, Kind.SILENCE, Kind.NETWORK]
-    assert str(error).startswith("no controller can be trusted: 10.0.0.2:17070: its certificate is not of a trusted")
+    assert has_facts(str(error), "trusted", B, "certificate", "authority")
     assert [address for _, address in net.starts()].count(B) == 1
     assert [address for _, address in net.starts()].count(A) > 1
 

@@ -6,28 +6,35 @@ import pytest
 
 from controller.api import epoch
 from dbaccessor.epoch import Epoch
+from message_facts import has_facts
 
 NONE, ONE, TWO, OTHER_TWO = Epoch(0, ""), Epoch(1, "a"), Epoch(2, "b"), Epoch(2, "c")
 
 
 @pytest.mark.parametrize(
-    ("known", "offered", "newer", "reason"),
+    ("known", "offered", "newer", "facts"),
     [
-        (None, None, False, ""),
-        (None, NONE, False, ""),
-        (NONE, None, False, ""),
-        (None, ONE, True, ""),
-        (ONE, ONE, False, ""),
-        (ONE, TWO, True, ""),
-        (TWO, ONE, False, "it was left behind: it has epoch 1, and epoch 2 was seen before"),
-        (TWO, OTHER_TWO, False, "it belongs to a rival cluster with epoch 2: compare `hactl status -v` on all"),
-        (ONE, None, False, "it was left behind: it has epoch 0, and epoch 1 was seen before"),
+        (None, None, False, []),
+        (None, NONE, False, []),
+        (NONE, None, False, []),
+        (None, ONE, True, []),
+        (ONE, ONE, False, []),
+        (ONE, TWO, True, []),
+        (TWO, ONE, False, ["left behind", "epoch 1", "epoch 2"]),
+        (TWO, OTHER_TWO, False, ["rival", "epoch 2", "hactl status -v"]),
+        (ONE, None, False, ["left behind", "epoch 0", "epoch 1"]),
     ],
 )
 def test_only_a_newer_epoch_replaces_the_known_one(
-    known: Epoch | None, offered: Epoch | None, newer: bool, reason: str
+    known: Epoch | None, offered: Epoch | None, newer: bool, facts: list[str]
 ):
-    assert (epoch.is_newer(known, offered), epoch.why_refused(known, offered)) == (newer, reason or None)
+    refusal = epoch.why_refused(known, offered)
+
+    assert epoch.is_newer(known, offered) == newer
+    if facts:
+        assert has_facts(refusal, *facts)
+    else:
+        assert refusal is None
 
 
 def test_epoch_round_trips_through_text():

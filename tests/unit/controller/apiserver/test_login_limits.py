@@ -21,6 +21,7 @@ from controller.api.messages import (
 )
 from controller.apiserver.attempts import BURST, SECONDS
 from controller.apiserver.users import User
+from message_facts import has_facts
 
 
 def test_failed_logins_are_limited_for_users_but_not_agents(tmp_path: Path):
@@ -164,9 +165,8 @@ def test_flood_of_unknown_names_does_not_block_other_sources(tmp_path: Path, mon
         made_up = [login(f"user-{n}", f"guess {n}") for n in range(40)]
         tasks = [asyncio.create_task(logins.login(asked, "10.0.0.66", "")) for asked in made_up]
         await until(lambda: sum(task.done() for task in tasks) == 24, "the others are refused at once")
-        assert {await refused(task, messages.TRY_AGAIN) for task in tasks if task.done()} == {
-            "too many logins at once from this address; try again"
-        }
+        (reason,) = {await refused(task, messages.TRY_AGAIN) for task in tasks if task.done()}
+        assert has_facts(reason, "too many logins", "this address")
         hers = asyncio.create_task(logins.login(login("user-admin"), "10.0.0.1", ""))
         go.set()
         identity, _ = await hers

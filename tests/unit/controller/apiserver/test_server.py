@@ -24,6 +24,7 @@ from controller.api.messages import (
 )
 from dbaccessor import errors
 from fakes.fake_domain import MODEL_UUID, UUID, model
+from message_facts import has_facts
 from samples.certificate_authority import TestAuthority
 
 
@@ -227,15 +228,11 @@ def test_users_and_agents_change_only_their_own_password(tmp_path: Path):
         served.fakes.agents.give("machine-1", SECRET)
         async with await served.enter() as connection:
             assert await change(connection, "UserManager", 3, "SetPassword", "user-admin", "other") == ""
-            assert (
-                await change(connection, "UserManager", 3, "SetPassword", "user-bob", "x")
-                == "permission denied: you can change only your own password"
-            )
+            refusal = await change(connection, "UserManager", 3, "SetPassword", "user-bob", "x")
+            assert has_facts(refusal, "permission denied", "own password")
         async with await served.enter("machine-0", SECRET) as connection:
-            assert (
-                await change(connection, "Agent", 3, "SetPasswords", "machine-1", fresh)
-                == "permission denied: you can change only your own password"
-            )
+            refusal = await change(connection, "Agent", 3, "SetPasswords", "machine-1", fresh)
+            assert has_facts(refusal, "permission denied", "own password")
             assert "characters" in await change(connection, "Agent", 3, "SetPasswords", "machine-0", "short")
             assert await change(connection, "Agent", 3, "SetPasswords", "machine-0", fresh) == ""
         await refused(served.enter(), messages.UNAUTHORIZED)

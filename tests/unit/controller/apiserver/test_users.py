@@ -11,6 +11,7 @@ from controller.apiserver.users import UserStore
 from dbaccessor import errors
 from fakes.fake_domain import FakeUsers
 from fakes.sqlite_database import CONTROLLER, SqliteDatabase
+from message_facts import with_facts
 
 
 @pytest.fixture(params=[lambda: UserStore(SqliteDatabase(*CONTROLLER)), FakeUsers], ids=["rows", "fake"])
@@ -95,7 +96,7 @@ def test_users_are_added_disabled_enabled_and_removed_by_name():
 
         assert (await users.remove("ann"))["state"] == "removed"
         for change in (users.remove, users.disable):
-            with pytest.raises(errors.Refused, match="there is no user ann; there are: admin"):
+            with pytest.raises(errors.Refused, match=with_facts("no user ann", "admin")):
                 await change("ann")
         await users.add("ann", "superuser", "s", 60)
         assert await state_of("ann") == "not registered"
@@ -111,9 +112,7 @@ def test_one_superuser_is_always_left():
         await users.add("bob", "superuser", "s", 60)
         await users.disable("bob")
         for change in (users.remove, users.disable):
-            with pytest.raises(
-                errors.Refused, match="admin is the last superuser: first run `hactl add-user NAME --su"
-            ):
+            with pytest.raises(errors.Refused, match=with_facts("admin", "last superuser", "hactl add-user")):
                 await change("admin")
         assert (await users.disable("ann"))["state"] == "disabled", "another user"
         await users.disable("bob", disabled=False)

@@ -19,6 +19,7 @@ from hypothesis import strategies as st
 from controller.engine import Bounce, Engine, EngineError, Getter, Manifold, Missing, Uninstall, Worker
 from controller.engine.engine import Delays
 from fakes import jumping_loop
+from message_facts import has_facts, with_facts
 
 NO_DICE = random.Random()
 NO_DICE.uniform = lambda a, b: 1.0  # type: ignore[method-assign]
@@ -283,7 +284,7 @@ def test_undeclared_input_fails_and_names_both_manifolds(caplog: pytest.LogCaptu
         with caplog.at_level(logging.CRITICAL):
             async with running({"a": stage.manifold("a"), "b": Manifold(start)}) as engine:
                 why = engine.report()["manifolds"]["b"]["why"]
-        assert "b asks for a, which it did not declare as an input" in why
+        assert has_facts(why, "b asks for a", "not declare")
 
     jumping_loop.run(play())
 
@@ -293,7 +294,7 @@ def test_a_cycle_and_an_unknown_input_are_refused_by_name():
     table = {"a": stage.manifold("a", "c"), "b": stage.manifold("b", "a"), "c": stage.manifold("c", "b")}
     with pytest.raises(EngineError, match="in a circle: a -> c -> b -> a"):
         Engine(table)
-    with pytest.raises(EngineError, match="b needs nobody, which is not in the table"):
+    with pytest.raises(EngineError, match=with_facts("b needs nobody", "table")):
         Engine({"b": stage.manifold("b", "nobody")})
     with pytest.raises(EngineError, match="in a circle: b -> b"):
         Engine({"b": stage.manifold("b", "b")})

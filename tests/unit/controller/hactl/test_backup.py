@@ -23,6 +23,7 @@ from dbaccessor.backup import archive
 from dbaccessor.backup.archive import Manifest
 from dbaccessor.state.reading import JOURNAL, MEMBERS
 from dbaccessor.state.store import Store
+from message_facts import has_facts
 from samples.situations import ME
 
 
@@ -46,7 +47,7 @@ def test_torn_backup_names_the_journal_and_leaves_no_file(short: Path, tmp_path:
         done = CliRunner().invoke(app, ["--state-dir", str(short), "backup", str(tmp_path / "b.tar")])
 
     assert done.exit_code == 1
-    assert "no backup was made: it ended early; journalctl -u ha-controller says why" in done.output
+    assert has_facts(done.output, "no backup", "ended early", "journalctl -u ha-controller")
     assert list(tmp_path.iterdir()) == []
 
 
@@ -66,7 +67,7 @@ def test_stalled_backup_is_reported_as_ended_early(short: Path, tmp_path: Path, 
         over.set()
 
     assert done.exit_code == 1
-    assert "no backup was made: it ended early; journalctl -u ha-controller says why" in done.output
+    assert has_facts(done.output, "no backup", "ended early", "journalctl -u ha-controller")
     assert list(tmp_path.iterdir()) == []
 
 

@@ -17,6 +17,7 @@ from controller.api.dial import Pace
 from controller.api.registration import Registration
 from controller.hactl.app import app
 from controller.hactl.verbs import client
+from message_facts import has_facts
 from samples.certificate_authority import TestAuthority
 
 ON_A_CONTROLLER = [
@@ -75,7 +76,7 @@ def test_on_a_machine_without_a_controller_a_verb_says_where_to_run_it(place: Pa
 
     assert done.exit_code == 5
     assert "there is no controller on this machine" in done.stderr
-    assert "run this command as root on a controller's machine" in done.stderr
+    assert has_facts(done.stderr, "as root", "controller's machine")
     assert (REGISTER in done.stderr) == (words == "status")
 
 
@@ -145,7 +146,7 @@ def test_unreachable_registered_controller_is_exit_5(place: Path, monkeypatch: p
     done = hactl(place / "none", words)
 
     assert done.exit_code == 5
-    assert 'cannot log in to any controller of "prod": 127.0.0.1:1: connection refused' in done.stderr
+    assert has_facts(done.stderr, "log in", "prod", "127.0.0.1:1", "connection refused")
 
 
 def test_a_wrong_registration_string_is_refused_before_a_password_is_asked_for(place: Path):

@@ -222,9 +222,8 @@ def test_a_lease_that_cannot_be_claimed_for_long_is_logged_once(caplog: pytest.L
 
     caplog.set_level("INFO", "controller.leases.singular")
     jumping_loop.run(story())
-    assert [r.message for r in caplog.records if "cannot be claimed" in r.message] == [
-        f"lease {KEY} cannot be claimed yet: no leader"
-    ]
+    (logged,) = [r.message for r in caplog.records if "no leader" in r.message and str(KEY) in r.message]
+    assert "claimed" in logged
 
 
 def test_long_database_outage_causes_no_backoff():

@@ -35,7 +35,7 @@ def test_entry_points_are_by_group_and_name(made):
         ("", {"WHEEL": "Tag: what\n"}, "has invalid metadata"),
         ("", {"entry_points_txt": "a = b"}, "has invalid metadata"),
         ("", {"entry_points_txt": "[ha-controller.manifolds]\na = a:f"}, "has .* unknown group .*ha_controller.jobs"),
-        ("", {"entry_points_txt": "[ha_controler.jobs]\na = a:f"}, "has an entry point in the unknown group"),
+        ("", {"entry_points_txt": "[ha_controler.jobs]\na = a:f"}, "has .* unknown group .*ha_controler.jobs"),
         ("Requires-Python: <3.9", {}, "needs Python <3.9"),
         ("Requires-Dist: absent", {}, "needs absent, which is missing"),
         ("Requires-Dist: absent; python_version > '3'", {}, "needs absent, which is missing"),

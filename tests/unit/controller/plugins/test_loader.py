@@ -11,6 +11,7 @@ import pytest
 from controller.engine import Manifold, offer
 from controller.plugins import loader, wheels
 from controller.plugins.loader import CONTROLLER_GROUP, MODEL_GROUP, Plugins
+from message_facts import has_facts
 from samples import wheel_files
 
 TABLE = {"base": offer(lambda _: 1)}
@@ -81,27 +82,28 @@ def test_plugins_merge_in_any_dependency_order():
 
 
 @pytest.mark.parametrize(
-    ("name", "why"),
+    ("name", "facts"),
     [
-        ("takes_a_name", "base: there is a manifold of that name already"),
-        ("needs_nobody", "five needs no-such, which is not in the table"),
-        ("circle", "these need one another in a circle: a -> b -> a"),
-        ("raises", "ZeroDivisionError: on purpose"),
-        ("a_list", "TypeError: it returned list, not a mapping of names to Manifolds"),
-        ("no_inputs_at_all", "TypeError: 'NoneType' object is not iterable"),
-        ("a_number_for_a_name", "TypeError: it returned dict, not a mapping of names to Manifolds"),
-        ("ends_the_program", "SystemExit: 2"),
-        ("TABLE", "TypeError: TABLE is no function"),
-        ("no_such_thing", "KeyError: 'no_such_thing'"),
+        ("takes_a_name", ["base", "manifold", "already"]),
+        ("needs_nobody", ["five needs no-such"]),
+        ("circle", ["circle", "a -> b -> a"]),
+        ("raises", ["ZeroDivisionError: on purpose"]),
+        ("a_list", ["TypeError", "list", "Manifolds"]),
+        ("no_inputs_at_all", ["TypeError", "NoneType"]),
+        ("a_number_for_a_name", ["TypeError", "dict", "Manifolds"]),
+        ("ends_the_program", ["SystemExit: 2"]),
+        ("TABLE", ["TypeError", "TABLE", "no function"]),
+        ("no_such_thing", ["KeyError", "no_such_thing"]),
     ],
 )
-def test_a_broken_plugin_is_left_out_as_a_whole_and_named_with_the_reason(name: str, why: str, caplog):
+def test_a_broken_plugin_is_left_out_as_a_whole_and_named_with_the_reason(name: str, facts: list[str], caplog):
     found = plugins(name, "two")
 
     assert sorted(found.merge(TABLE)) == ["base", "one", "two"]
     told = found.report()[name.replace("_", "-")]
-    assert (told["state"], told["why"], told["manifolds"]) == ("refused", why, [])
-    assert why in caplog.text
+    assert (told["state"], told["manifolds"]) == ("refused", [])
+    assert has_facts(told["why"], *facts)
+    assert told["why"] in caplog.text
 
 
 def test_plugin_error_with_invalid_unicode_is_still_reported(monkeypatch: pytest.MonkeyPatch):

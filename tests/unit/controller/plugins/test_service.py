@@ -10,6 +10,7 @@ from controller.plugins.folder import Folder
 from controller.plugins.rollout import Release, Rollout
 from controller.plugins.service import Packages
 from dbaccessor import errors
+from message_facts import with_facts
 from samples import wheel_files
 
 
@@ -32,7 +33,7 @@ class Store:
 @pytest.mark.parametrize(
     ("fields", "reason"),
     [
-        ("", "census 2 has lost the entry point of its manifolds: the valid groups are ha_controller.jobs"),
+        ("", with_facts("census 2", "entry point", "manifolds", "ha_controller.jobs")),
         ("Requires-Dist: msgspec<0.1\n", "census 2 needs msgspec<0.1, but the controller's own"),
     ],
 )

@@ -16,6 +16,7 @@ from controller.jobs.messages import Order
 from controller.scheduler import broker
 from controller.scheduler.cache import Cache
 from controller.scheduler.launcher import Launcher
+from message_facts import has_facts
 from samples import job_files
 
 # Notes the ids of the supervisor, of the job's process, of a child, and of a child that has left the process group.
@@ -270,7 +271,8 @@ def test_run_that_returns_because_of_sigterm_is_interrupted(trial):
 def test_job_that_ignores_sigterm_is_killed_after_its_timeout(trial):
     ending = trial.run(SPREADS + "    time.sleep(60)", timeout_seconds=1.5)
 
-    assert ending == messages.Ending("it has not ended within its timeout of 1.5 s")
+    assert ending == messages.Ending(ending.error)
+    assert has_facts(ending.error, "timeout", "1.5 s")
     assert ending.output.endswith(" in work\n")
     assert not any(map(job_files.is_alive, trial.pids()))
 

@@ -16,6 +16,7 @@ from controller.hactl.verbs import sql
 from controller.unit import control_client, unix_http
 from dbaccessor import errors
 from fakes.raw_socket import TORN, Request, answer, raw_socket
+from message_facts import has_facts
 
 DOUBT = "outcome unknown, check before you retry"
 NOT_READY = answer({"error": "NotReady", "reason": "no leader"}, 503)
@@ -115,25 +116,28 @@ def test_refused_after_a_torn_answer_prints_outcome_unknown(state_dir: Path):
 
 
 @pytest.mark.parametrize(
-    ("kind", "status", "told"),
+    ("kind", "status", "facts"),
     [
-        (errors.NotReady, 503, "not done: why; `hactl status` says what to do"),
-        (errors.Overloaded, 503, "not done, because the database is overloaded: why; try again later"),
-        (errors.Refused, 400, "why"),
-        (errors.ConstraintFailed, 400, "why"),
-        (errors.NoDatabase, 400, "why"),
-        (errors.Indefinite, 409, f"{DOUBT}: why"),
-        (errors.LibraryTooOld, 400, "controllerd answered LibraryTooOld: why"),
+        (errors.NotReady, 503, ["not done", "why", "hactl status"]),
+        (errors.Overloaded, 503, ["not done", "overloaded", "why", "try again"]),
+        (errors.Refused, 400, ["why"]),
+        (errors.ConstraintFailed, 400, ["why"]),
+        (errors.NoDatabase, 400, ["why"]),
+        (errors.Indefinite, 409, [DOUBT, "why"]),
+        (errors.LibraryTooOld, 400, ["LibraryTooOld", "why"]),
     ],
 )
-def test_each_error_maps_to_a_status_and_a_message(kind: type[Exception], status: int, told: str):
+def test_each_error_maps_to_a_status_and_a_message(kind: type[Exception], status: int, facts: list[str]):
     def fail(_: bytes) -> unix_http.Response:
         raise kind("why")
 
     found, _, body = routes.with_errors(fail)(b"")
 
     assert isinstance(body, bytes)
-    assert (found, str(control_client.refusal(found, body))) == (status, told)
+    message = str(control_client.refusal(found, body))
+    assert found == status
+    assert has_facts(message, *facts)
+    assert (DOUBT in message) == (kind is errors.Indefinite)
 
 
 def models(asked: Request) -> bytes | None:

@@ -13,6 +13,7 @@ from dbaccessor.backup import archive, checking, restoring, sqlite_files
 from dbaccessor.backup.archive import BadArchive, Entry, Manifest
 from dbaccessor.backup.recover import force_new_cluster
 from dbaccessor.epoch import Epoch
+from message_facts import with_facts
 from samples import awkward_content
 
 
@@ -67,7 +68,7 @@ def test_changed_value_fails_the_check_and_the_restore(tmp_path: Path):
     backup.write_bytes(backup.read_bytes().replace(b"right value", b"wrong value"))
 
     for step in (checking.check, restore):
-        with pytest.raises(BadArchive, match="the database main has changed since the backup"):
+        with pytest.raises(BadArchive, match=with_facts("database main", "changed")):
             step(backup)
     assert not list((tmp_path / "state").rglob("snapshot-*"))
 

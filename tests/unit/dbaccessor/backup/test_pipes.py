@@ -10,6 +10,7 @@ import pytest
 
 from dbaccessor.backup import archive, pipes
 from dbaccessor.epoch import Epoch
+from message_facts import with_facts
 
 BACKUP = archive.ending(
     archive.Manifest(
@@ -75,7 +76,7 @@ def test_a_non_blocking_socket_gets_everything_and_a_closed_one_is_an_error():
         assert received.result() == content
 
         theirs.close()
-        with pytest.raises(OSError, match="incomplete, so do not use it: its reader has closed it"):
+        with pytest.raises(OSError, match=with_facts("incomplete", "reader", "closed")):
             send(f"/dev/fd/{ours.fileno()}")
 
 

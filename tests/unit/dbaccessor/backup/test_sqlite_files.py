@@ -10,6 +10,7 @@ from dbaccessor.backup import archive, checking, sqlite_files
 from dbaccessor.dqlite.workarounds import size_limits
 from dbaccessor.epoch import Epoch
 from dbaccessor.sql import column_types
+from message_facts import with_facts
 from samples import awkward_content
 
 MANIFEST = archive.Manifest(
@@ -71,7 +72,7 @@ def imported(folder, script):
     ],
 )
 def test_import_refuses_text_with_nul(tmp_path, script):
-    with pytest.raises(errors.Refused, match="the column b of t has a text with NUL"):
+    with pytest.raises(errors.Refused, match=with_facts("column b", "t", "NUL")):
         imported(tmp_path, script)
 
 
@@ -141,7 +142,7 @@ def test_import_names_this_sqlite_if_it_cannot_parse_the_schema(tmp_path):
             "CREATE TABLE t (n); PRAGMA writable_schema = ON; UPDATE sqlite_schema SET sql = sql || ' OF THE FUTURE'"
         )
 
-    with pytest.raises(errors.Refused, match=f"use a Python whose SQLite is newer than {sqlite3.sqlite_version}"):
+    with pytest.raises(errors.Refused, match=with_facts("Python", "newer", sqlite3.sqlite_version)):
         sqlite_files.to_backup(tmp_path / "source", "main", MANIFEST, tmp_path)
 
 

@@ -58,7 +58,7 @@ def test_directory_comes_from_the_words_an_option_or_the_variable(parse, line, e
         ("sql 'SELECT 1'", "", "give the member's state directory first"),
         ("sql .tables", "", "give the member's state directory first"),
         ("restore a.tar --into ''", "env", "the state directory is empty"),
-        ("backup dir", "", "backup needs another argument after the directory dir"),
+        ("backup dir", "", "after the directory dir"),
         ("serve dir --members a b c", "", "separate the members with commas"),
         ("backup dir", "env", "name the file too"),
         ("backup missing/", "env", "or add --keep N"),

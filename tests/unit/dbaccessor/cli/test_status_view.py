@@ -11,6 +11,7 @@ import pytest
 from controller.unit import control_client
 from controller.unit.failure import HEALTHY, Failure
 from dbaccessor.cli import status_view
+from message_facts import has_facts
 from samples.statuses import typed
 
 NOW = datetime.datetime(2026, 11, 22, 10, 5, tzinfo=datetime.UTC)
@@ -146,11 +147,9 @@ def test_one_or_two_controllers_are_healthy_and_called_not_ha(count: int, voters
     few = cluster(ha=False, **{"may-lose": 0}, advice=advice, members=[member(str(i)) for i in range(count)])
 
     assert status_view.exit_code(parsed(cluster=few)) == 0
-    assert text(cluster=few).splitlines()[:3] == [
-        f"cluster healthy, not HA: may lose 0 of {voters} (losing one stops writes)",
-        "  to do: add units until there are three",
-        "",
-    ]
+    first, second, third = text(cluster=few).splitlines()[:3]
+    assert has_facts(first, "healthy", "not HA", f"0 of {voters}")
+    assert (second, third) == ("  to do: add units until there are three", "")
 
 
 def test_advice_without_a_problem_says_what_is_wrong():
@@ -162,7 +161,7 @@ def test_advice_without_a_problem_says_what_is_wrong():
 def test_the_first_line_says_so_if_only_this_controller_does_not_serve():
     first, second = text(state="starting", reason="writes its row into the database").splitlines()[:2]
 
-    assert first == "cluster healthy, HA: may lose 1 of 3 voters, but controller 0 is starting"
+    assert has_facts(first, "healthy, HA", "1 of 3 voters", "controller 0", "starting")
     assert second == "  writes its row into the database"
 
 
@@ -196,11 +195,10 @@ def test_waiting_for_an_address_shows_since_reason_and_remedy():
 
     shown = text(**changes)
 
-    assert shown.splitlines()[:3] == [
-        "controller 0 is in no cluster",
-        "  controller.conf has no address for controller 0 (for 1 h)",
-        "  to do: juju bind controller db-cluster=<space>",
-    ]
+    headline, problem, remedy = shown.splitlines()[:3]
+    assert has_facts(headline, "controller 0", "no cluster")
+    assert has_facts(problem, "controller.conf", "no address", "controller 0", "1 h")
+    assert remedy == "  to do: juju bind controller db-cluster=<space>"
     assert "controller 0 has been waiting for 5 min" in shown
     assert status_view.exit_code(parsed(**changes)) == 3
 
@@ -210,7 +208,7 @@ def test_refused_configuration_dropped_members_and_unproven_library_are_not_hidd
 
     shown = text(conf=conf, cluster=cluster(dropped=["1"]), **{"dqlite-proven": False})
 
-    assert "a newer controller.conf was refused: line 3 is torn" in shown
+    assert has_facts(shown, "controller.conf", "refused", "line 3 is torn")
     assert "dropped 1: keep their machines off" in shown
     assert "never run on libdqlite 1.18.7" in shown
     assert "without an address yet: controller 2" in shown

@@ -16,6 +16,7 @@ from dbaccessor.network.dial import AddressBook, Caller, Conversation, Dialer, D
 from dbaccessor.network.handshake import Answer
 from dbaccessor.state.identity import Epoch
 from fakes import jumping_loop
+from message_facts import with_facts
 
 
 class Questions:
@@ -178,7 +179,7 @@ def test_connector_follows_only_the_first_of_two_rival_epochs(monkeypatch: pytes
         first, second = Epoch(2, "aa"), Epoch(2, "bb")
         assert await found({"127.0.0.1": first}) == "node-1"
         assert await found({"127.0.0.1": first, "127.0.0.2": second}) == "node-1"
-        with pytest.raises(errors.NotReady, match="controller 2 .* two epochs of number 2; .* follows aa, .* in bb"):
+        with pytest.raises(errors.NotReady, match=with_facts("controller 2", "two epochs", 2, "aa", "bb")):
             await found({"127.0.0.2": second})
         with pytest.raises(errors.NotReady, match="controller 2 is of another cluster or epoch"):
             await found({"127.0.0.2": Epoch(1, "aa")})

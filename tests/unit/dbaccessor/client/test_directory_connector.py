@@ -8,6 +8,7 @@ from dbaccessor.epoch import Epoch
 from dbaccessor.network.handshake import Answer
 from dbaccessor.state.identity import Tentative
 from dbaccessor.state.store import Store
+from message_facts import has_facts
 from samples.situations import ME
 
 OWN = Epoch(2, "id-own")
@@ -32,4 +33,4 @@ def test_a_program_is_told_that_its_restored_data_is_not_used(tmp_path):
     connector = DirectoryConnector(tmp_path, dict, 17666, None, None)
     connector._addresses_to_ask()
 
-    assert "the restored data is not used, because 2 still served" in str(connector._no_leader())
+    assert has_facts(str(connector._no_leader()), "restored data", "not used", 2, "served")

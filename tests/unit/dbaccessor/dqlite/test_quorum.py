@@ -11,6 +11,7 @@ from hypothesis import strategies as st
 from dbaccessor.dqlite import quorum
 from dbaccessor.dqlite.protocol.wire import Member, Role
 from dbaccessor.dqlite.quorum import Targets
+from message_facts import has_facts
 
 
 def members_of(roles: list[Role]) -> list[Member]:
@@ -94,9 +95,9 @@ def test_roles_at_their_target_are_not_off_target(count: int):
 def test_off_target_names_the_actual_and_the_target_roles():
     members = members_of([Role.VOTER, Role.SPARE, Role.SPARE, Role.SPARE])
 
-    assert quorum.off_target(members) == (
-        "there are 1 voter, 0 stand-bys and 3 spares, and there should be 3 voters, 1 stand-by and 0 spares"
-    )
+    actual = ("1 voter", "0 stand-bys", "3 spares")
+    target = ("3 voters", "1 stand-by", "0 spares")
+    assert has_facts(quorum.off_target(members), *actual, "should", *target)
 
 
 @pytest.mark.parametrize(

@@ -7,6 +7,7 @@ import msgspec
 from dbaccessor.dqlite.local_node import MemberFact, Probe
 from dbaccessor.member.cluster_view import ClusterView
 from dbaccessor.network.handshake import Answer
+from message_facts import has_facts
 from samples.situations import ME
 
 NAMES = [f"controller-{n}-{100 + n}" for n in range(4)]
@@ -61,7 +62,8 @@ def test_an_unsettled_member_is_not_relied_on_but_needs_no_restart():
 
     cluster_view = ClusterView(ME, Probe(NAMES[2], MEMBERS), answers, unsettled=frozenset("12"))
 
-    assert cluster_view.ailing == {101: "it has not heard from the leader yet"}
+    assert cluster_view.ailing.keys() == {101}
+    assert has_facts(cluster_view.ailing[101], "not heard", "leader")
 
 
 def test_a_member_whose_restore_was_withdrawn_is_said_to_run():
@@ -70,4 +72,4 @@ def test_a_member_whose_restore_was_withdrawn_is_said_to_run():
     cluster_view = ClusterView(ME, Probe(NAMES[2], MEMBERS), {"1": withdrawn, "2": answer(2, leader=2)})
 
     assert 101 not in cluster_view.alive
-    assert cluster_view.ailing[101].startswith("it runs, but does not use its data")
+    assert has_facts(cluster_view.ailing[101], "runs", "not use", "data")

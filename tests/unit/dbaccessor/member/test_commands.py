@@ -22,6 +22,7 @@ from dbaccessor.member.worker import Worker
 from dbaccessor.network.handshake import Outcome
 from dbaccessor.state.identity import Epoch, Identity
 from dbaccessor.state.store import Store
+from message_facts import has_facts
 
 ME = Identity(cluster_uuid="u", controller_id="0", dqlite_id=1, epoch=Epoch(1, "a"), state="member")
 LEFT = msgspec.structs.replace(ME, state="left")
@@ -67,7 +68,8 @@ def test_rebuild_that_fails_halfway_answers_and_records_a_fatal_failure(
         return await made.rebuild(force=False), made.failure
 
     outcome, failure = asyncio.run(play())
-    assert outcome == Outcome(False, f"{STUCK}; this process ends, and the next one goes on")
+    assert not outcome.done
+    assert has_facts(outcome.reason, STUCK, "process ends")
     assert str(failure) == STUCK
 
 
@@ -105,12 +107,10 @@ def test_rebuild_with_an_own_connection_problem_needs_force(tmp_path: Path, monk
     refused = asyncio.run(made.rebuild(force=False))
 
     assert (refused.done, asked) == (False, [])
-    assert f"only this controller cannot reach them: {EXPIRED} ({RENEW})" in refused.reason
+    assert has_facts(refused.reason, "only this controller", EXPIRED, RENEW)
     forced = asyncio.run(made.rebuild(force=True))
     assert (forced.done, asked) == (True, [True])
-    assert forced.reason.endswith(
-        f"left behind: controller-1-2; perhaps they ran, and only this controller could not reach them: {EXPIRED}"
-    )
+    assert has_facts(forced.reason, "left behind", "controller-1-2", "only this controller", EXPIRED)
 
 
 @pytest.mark.parametrize("raised", [False, True])

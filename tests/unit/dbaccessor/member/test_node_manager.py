@@ -9,6 +9,7 @@ import pytest
 
 from dbaccessor import errors
 from dbaccessor.member.node_manager import NodeManager
+from message_facts import has_facts
 
 
 class NodeThatStops:
@@ -39,7 +40,7 @@ def test_node_that_never_stops_is_stuck_at_the_limit(tmp_path, caplog):
 
     asyncio.run(story())
 
-    assert "it waits for a request that does not end" in caplog.text
+    assert has_facts(caplog.text, "waits", "request", "not end")
     assert "it ends with this process" in caplog.text
     let_go.set()
 

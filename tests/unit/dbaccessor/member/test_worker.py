@@ -20,6 +20,7 @@ from dbaccessor.member.proxy.listener import CannotListen
 from dbaccessor.member.worker import Worker
 from dbaccessor.state.identity import Epoch, Identity, Journal
 from dbaccessor.state.store import Store
+from message_facts import has_facts, with_facts
 
 
 def play(state_dir: Path, poll: Callable[[Worker], Any], steps: Callable[[Worker], Awaitable[None]]) -> None:
@@ -100,7 +101,7 @@ def test_interrupted_disk_change_is_finished_before_a_node_starts(tmp_path: Path
 
     play(tmp_path, poll, steps)
 
-    assert "an interrupted change on disk could not be completed" in said[0]
+    assert has_facts(said[0], "interrupted change", "not", "completed")
     assert seen == [(me, None)], "no poll and no decision came before the change was finished"
 
 
@@ -262,13 +263,13 @@ def test_refused_recovery_shows_its_reason_then_ends_the_process(tmp_path: Path,
             (wait,) = worker.parts.status_record.section().waits
             said.append(wait.reason)
         worker._retry_at = worker.parts.executor._ends_at = 0.0
-        with pytest.raises(RuntimeError, match="no space left on device; a new process has to try again"):
+        with pytest.raises(RuntimeError, match=with_facts("no space left on device", "new process")):
             await worker._step_guarded()
 
     monkeypatch.setattr(node, "recover", recover)
     play(tmp_path, lambda _: None, steps)
 
-    assert all("no space left on device; this process ends soon" in reason for reason in said)
+    assert all(has_facts(reason, "no space left on device", "process ends") for reason in said)
     assert (len(said), len(asked)) == (2, 1)
     assert store.journal() is not None
 

@@ -21,6 +21,7 @@ from dbaccessor.network import dial, handshake
 from dbaccessor.network.dial import AddressBook, Caller, Dialer, DialError
 from dbaccessor.network.handshake import Answer
 from dbaccessor.network.tls.tls_contexts import Keyring
+from message_facts import with_facts
 from samples.certificate_authority import TestAuthority
 
 
@@ -63,7 +64,7 @@ def test_bad_frame_in_an_answer_raises_dial_error(body: bytes):
 
         async with await asyncio.start_server(answer, "127.0.0.1", 0) as server:
             conversation = dial.Conversation(dialer(server.sockets[0].getsockname()[1]), "127.0.0.1")
-            with pytest.raises(DialError, match="does not answer: the preamble cannot be read"):
+            with pytest.raises(DialError, match=with_facts("not answer", "preamble")):
                 await conversation.ask()
             await left.wait()
 

@@ -5,6 +5,7 @@ import pickle
 import pytest
 
 from dbaccessor import Row, Rows
+from message_facts import with_facts
 
 TWO = Rows(("id", "Name", "id"), ((1, "a", 8), (2, "b", 9)))
 
@@ -19,7 +20,7 @@ def test_a_row_is_a_tuple_with_names():
 
 
 def test_an_unknown_name_lists_the_columns():
-    with pytest.raises(KeyError, match="there is no column nme; there are id, Name, id"):
+    with pytest.raises(KeyError, match=with_facts("no column nme", "id, Name, id")):
         TWO[0]["nme"]
 
 

@@ -14,6 +14,7 @@ from dbaccessor import errors
 from dbaccessor.sql import statements, tokens
 from dbaccessor.sql.statements import Kind
 from dbaccessor.sql.wide_rows import Width
+from message_facts import with_facts
 
 
 @pytest.mark.parametrize(
@@ -125,7 +126,7 @@ def test_bad_statements_are_refused_with_their_reason(sql: str, reason: str):
         ("SELECT ?", (object(),), "object cannot be stored"),
         ("SELECT ?", "x", "the values are in a str"),
         ("SELECT :a", (1,), "the parameter :a has a name"),
-        ("SELECT :a, @b", {"a": 1}, "no value is given for the parameter @b"),
+        ("SELECT :a, @b", {"a": 1}, with_facts("no value", "@b")),
         ("SELECT :a", {"a": 2**64}, "value :a: "),
         ("SELECT ?, ?", {1, 2}, "the values are in a set"),
         ("SELECT ?", {"a": 1}, "the values are in a dict"),

@@ -10,6 +10,7 @@ from dbaccessor.standalone import settings
 from dbaccessor.standalone.process import member_conf
 from dbaccessor.state.identity import Epoch, Identity, Known, Members, Move, node_name
 from dbaccessor.state.store import Store
+from message_facts import with_facts
 
 A, B, C, D = (f"127.0.0.{n}" for n in range(1, 5))
 
@@ -55,9 +56,9 @@ def test_a_value_of_the_wrong_type_is_refused_by_name(tmp_path, argument, value)
         ({"directory": ""}, "`directory` is '': give the path"),
         ({"secret": ""}, "`secret` takes a path"),
         ({"port": True}, "`port` is True"),
-        ({"port": "http"}, "`port` is 'http': give a whole number from 1 to 65535"),
+        ({"port": "http"}, with_facts("port", "http", 1, 65535)),
         ({"address": "0.0.0.0"}, "0.0.0.0 as `listen`"),
-        ({"listen": "0.0.0.0"}, "0.0.0.0 is not a loopback address, so the members need TLS"),
+        ({"listen": "0.0.0.0"}, with_facts("0.0.0.0", "loopback", "TLS")),
         ({"directory": None, "address": None, "members": A, "listen": A}, "only a member listens"),
         ({"members": f"a={A},a={B}"}, "two addresses for a"),
         ({"members": f"a={A},b={A}:17666"}, "a and b both have"),
@@ -91,7 +92,7 @@ def test_the_stored_id_holds_at_a_new_address(tmp_path):
 def test_another_members_directory_is_refused(tmp_path):
     joined(tmp_path, A, B)
 
-    with pytest.raises(conf.BadConf, match=f"is of controller {A}.*own directory, or with an empty one"):
+    with pytest.raises(conf.BadConf, match=with_facts(f"controller {A}", "own directory", "empty")):
         written(tmp_path, B, [A, B])
 
 
@@ -201,7 +202,7 @@ def test_an_address_that_stood_in_for_an_id_has_not_departed(tmp_path):
 def test_settings_from_before_the_secret_change_nothing(tmp_path, address, members):
     before = written(tmp_path, A, [A, B], secret=__file__)
 
-    with pytest.raises(conf.BadConf, match=f"the member at {A} of a cluster with TLS.*give only `directory`"):
+    with pytest.raises(conf.BadConf, match=with_facts(A, "with TLS", "only `directory`")):
         written(tmp_path, address, members)
 
     assert conf.parse((tmp_path / conf.FILE_NAME).read_text()) == before

@@ -1,6 +1,7 @@
 """Only a wait that lasts is a warning, and it does not flood the log."""
 
 from dbaccessor.standalone.wait_warnings import WaitWarnings
+from message_facts import has_facts
 
 
 def play(reasons):
@@ -18,9 +19,8 @@ def test_short_waits_are_not_logged(caplog):
 def test_each_reason_is_logged_once_in_five_minutes_and_then_the_end(caplog):
     play(["a"] * 20 + [f"b for {n} s" for n in range(310)] + ["", ""])
 
-    assert caplog.messages == [
-        "it has waited for 5 s: a",
-        "it has waited for 20 s: b for 0 s",
-        "it has waited for 320 s: b for 300 s",
-        "it no longer waits",
-    ]
+    first, changed, repeated, last = caplog.messages
+    assert has_facts(first, "5 s: a")
+    assert has_facts(changed, "20 s", "b for 0 s")
+    assert has_facts(repeated, "320 s", "b for 300 s")
+    assert "no longer" in last

@@ -11,6 +11,7 @@ import pytest
 
 from dbaccessor.state import disk_health
 from dbaccessor.state.disk_health import Disk
+from message_facts import has_facts
 
 
 @pytest.fixture(autouse=True)
@@ -42,7 +43,7 @@ def test_failed_write_is_a_fault_until_a_write_succeeds(tmp_path, monkeypatch):
     with monkeypatch.context() as broken:
         failing_with(broken, errno.EROFS)
         poll_until(disk, lambda: disk.fault)
-    assert disk.problem == f"the disk of {tmp_path} takes no writes: Read-only file system"
+    assert has_facts(disk.problem, tmp_path, "no writes", "Read-only file system")
 
     poll_until(disk, lambda: disk.fault is None)
     assert list(tmp_path.iterdir()) == []
@@ -81,7 +82,7 @@ def test_retry_after_a_failed_write_waits_until_the_disk_takes_writes(tmp_path, 
         assert not disk.is_retry_due
 
     poll_until(disk, lambda: disk.is_retry_due)
-    assert disk.problem == f"the disk of {tmp_path} has failed a write: write: i/o error"
+    assert has_facts(disk.problem, tmp_path, "failed", "write: i/o error")
 
     disk.record_start()
     disk.poll()

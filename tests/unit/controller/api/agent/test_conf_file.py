@@ -14,6 +14,7 @@ from controller.api.agent import agent_conf
 from controller.api.agent.agent_conf import BadAgentConf
 from controller.api.agent.conf_file import AgentConfFile
 from controller.api.scopes import HostPort
+from message_facts import with_facts
 from system import preloaded
 
 ROOT = Path(__file__).parents[5]
@@ -123,7 +124,7 @@ def test_a_disk_that_is_full_leaves_the_old_file(path: Path, monkeypatch: pytest
 
     monkeypatch.setattr(os, "fsync", full)
 
-    with pytest.raises(BadAgentConf, match="cannot be written: No space left on device"):
+    with pytest.raises(BadAgentConf, match=with_facts("written", "No space left on device")):
         AgentConfFile(path).update(lambda c: agent_conf.with_servers(c, [(B,)]))
 
     assert path.read_text() == TEXT

@@ -24,6 +24,7 @@ from controller.api.registration import BadRegistration, Registration
 from dbaccessor import errors
 from dbaccessor.epoch import Epoch
 from fakes.fake_domain import UUID, servers
+from message_facts import has_facts, with_facts
 from samples.certificate_authority import TestAuthority
 
 PACE = Pace(interval=2.0, attempt=3.0, total=9.0)
@@ -143,9 +144,7 @@ def test_error_for_lost_controllers_says_how_to_register_again(tmp_path: Path):
         cluster.know("127.0.0.1:1")
         with pytest.raises(Unavailable) as raised:
             await cluster.connect()
-        assert str(raised.value).startswith(
-            'cannot log in to any controller of "prod": 127.0.0.1:1: connection refused'
-        )
+        assert has_facts(str(raised.value), "any controller", "prod", "127.0.0.1:1", "connection refused")
         assert remedy in str(raised.value)
         cluster.know(ca_cert=TestAuthority().current.certificate)  # Others have the old addresses now.
         with pytest.raises(Untrusted) as raised:
@@ -172,7 +171,7 @@ def test_wrong_password_raises_denied_after_one_try_per_controller(tmp_path: Pat
         cluster.know(password="wrong")
         with pytest.raises(Denied) as raised:
             await cluster.connect()
-        assert str(raised.value) == 'cannot log in to "prod" as admin: invalid entity name or password'
+        assert has_facts(str(raised.value), "prod", "admin", "invalid entity name or password")
         assert [served.dialled for served in cluster.all] == [1, 1, 1]
         async with await cluster.connect(password="pw"):
             pass
@@ -180,7 +179,7 @@ def test_wrong_password_raises_denied_after_one_try_per_controller(tmp_path: Pat
         with pytest.raises(match="hactl login"):
             await cluster.connect()
         cluster.store.set_account("prod", None)
-        with pytest.raises(match="not logged in to prod: run `hactl login prod`"):
+        with pytest.raises(match=with_facts("not logged in", "hactl login prod")):
             await cluster.connect()
         with pytest.raises(Unknown):
             await Client.connect(cluster.store, "other")

@@ -228,9 +228,8 @@ def test_setter_survives_a_database_error_and_logs_it_once(caplog: pytest.LogCap
 
     jumping_loop.run(play())
 
-    assert [r.message for r in caplog.records if "no leader" in r.message] == [
-        "the lists of addresses stay as they are: no leader"
-    ]
+    (logged,) = [r.message for r in caplog.records if "no leader" in r.message]
+    assert "addresses" in logged
 
 
 class Fenced(Exception):

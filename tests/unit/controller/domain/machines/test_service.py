@@ -14,6 +14,7 @@ from controller.domain.models import store
 from controller.domain.models.service import Models
 from dbaccessor import errors
 from fakes.sqlite_database import CONTROLLER, MODEL, SqliteDatabase
+from message_facts import has_facts
 
 UUID = "00000000-0000-4000-8000-000000000000"
 
@@ -94,7 +95,7 @@ def test_a_new_secret_is_handed_out_even_if_it_cannot_be_announced(caplog):
         await world.machines.add("web", [UUID], manual=True)
         world.own.run = then_no_leader
         assert await world.machines.enrol("web", 0)
-        assert "may stay open for a while: no leader" in caplog.text
+        assert has_facts(caplog.text, "stay open", "no leader")
 
     asyncio.run(play())
 

@@ -14,6 +14,7 @@ from controller.domain.models import model, service, store
 from controller.domain.models.service import Models
 from dbaccessor import errors
 from fakes.sqlite_database import SqliteDatabase
+from message_facts import with_facts
 
 SCHEMA = Path(__file__).parents[5] / "lib/controller/schema/controller"
 
@@ -25,7 +26,7 @@ def test_check_name_accepts_juju_model_names(name: str):
 
 @pytest.mark.parametrize("name", ["", "A", "-a", "a_b", "a b", "ä", "x" * 64, "a\n", "../a"])
 def test_check_name_refuses_other_names(name: str):
-    with pytest.raises(errors.Refused, match="is not a valid name for a model"):
+    with pytest.raises(errors.Refused, match=with_facts("valid name", "model")):
         model.check_name(name)
 
 
@@ -64,5 +65,5 @@ def test_add_is_indefinite_if_the_new_database_is_not_ready(monkeypatch: pytest.
     models = Models(cast(Any, SimpleNamespace(database=lambda _: None)))
     models.make_database = AsyncMock(side_effect=errors.NotReady("no leader"))
 
-    with pytest.raises(errors.Indefinite, match="model web was added, but its database is not ready yet: no leader"):
+    with pytest.raises(errors.Indefinite, match=with_facts("model web", "added", "not ready", "no leader")):
         asyncio.run(models.add("web"))

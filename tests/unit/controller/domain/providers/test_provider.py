@@ -179,7 +179,7 @@ def test_https_provider_is_verified_against_the_ca(tmp_path: Path, monkeypatch):
     asyncio.run(story())
     with pytest.raises(match="in PEM format"):
         parse_ca("no certificate")
-    with pytest.raises(match="has a private key, which every user could read"):
+    with pytest.raises(match="private key"):
         parse_ca((ca + secret).decode())
 
 

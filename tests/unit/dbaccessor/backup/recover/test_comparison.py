@@ -13,6 +13,7 @@ from dbaccessor.backup.recover import comparison
 from dbaccessor.backup.recover.comparison import Candidate, compare
 from dbaccessor.dqlite.raft.disk_log import Log
 from dbaccessor.state.identity import Epoch, Identity, Known, Members, Tentative
+from message_facts import has_facts
 
 ONE, TWO, RIVAL = Epoch(1, "aa"), Epoch(2, "bb"), Epoch(2, "cc")
 
@@ -76,7 +77,7 @@ def test_rival_epochs_are_refused_until_use_names_one():
     assert "bb, cc" in plan.refusal
     assert "--use" in plan.refusal
     assert picked(*pair, use=1) == 1
-    assert "all that was written to it in epoch 2 (bb)" in compare(pair, Path("/d/1")).losses[0].sentence
+    assert has_facts(compare(pair, Path("/d/1")).losses[0].sentence, "all", "written", "epoch 2", "bb")
 
 
 def test_a_withdrawn_epoch_wins_over_data_that_has_served_only_by_name():
@@ -86,7 +87,7 @@ def test_a_withdrawn_epoch_wins_over_data_that_has_served_only_by_name():
     assert picked(*pair) is None
     assert "--use" in compare(pair).refusal
     assert picked(*pair, use=1) == 1
-    assert "all that was written to it in epoch 1" in compare(pair, withdrawn.path).losses[0].sentence
+    assert has_facts(compare(pair, withdrawn.path).losses[0].sentence, "all", "written", "epoch 1")
     assert picked(withdrawn, candidate(1, ONE, superseded=TWO)) == 0
     assert "controller 1 still served" in compare([withdrawn]).warnings[0]
 
@@ -117,7 +118,7 @@ def test_longer_log_of_an_older_term_is_reported_as_unacknowledged():
     plan = compare([candidate(0, term=5, index=10), candidate(1, term=4, index=12)])
 
     assert plan.chosen is not None and plan.chosen.path.name == "0"
-    assert "they were not acknowledged, if no disk was set back" in plan.losses[0].sentence
+    assert has_facts(plan.losses[0].sentence, "not acknowledged", "set back")
 
 
 def test_absent_members_are_named_with_a_warning():
@@ -176,7 +177,7 @@ def test_log_without_a_readable_entry_is_not_salvaged(use: int | None):
     for salvage in (False, True):
         plan = compare([nothing], None if use is None else Path("/d/0"), salvage=salvage)
         assert plan.chosen is None
-        assert "x is damaged; no log entry can be read" in plan.refusal
+        assert has_facts(plan.refusal, "x is damaged", "no log entry")
         assert "backup" in plan.refusal and "--salvage" not in plan.refusal
     assert picked(nothing, candidate(1)) == 1
 

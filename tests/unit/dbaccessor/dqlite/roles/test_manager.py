@@ -7,6 +7,7 @@ import asyncio
 from dbaccessor import errors
 from dbaccessor.dqlite.protocol.connection import Role
 from fakes.fake_leader import Leader, named, play
+from message_facts import has_facts
 
 
 def run(leader, seconds):
@@ -51,7 +52,7 @@ def test_a_refused_change_is_shown_logged_once_and_tried_again(caplog):
 
     run(leader, 10)
 
-    assert leader.roles.pending == "making controller-2-102 a voter: a configuration change is already in progress"
+    assert has_facts(leader.roles.pending, "controller-2-102", "voter", "already in progress")
     assert caplog.text.count("cannot change the roles") == 1
     leader.refusal = None
     play(leader, lambda _: leader.roles.settle(0))

@@ -16,6 +16,7 @@ from dbaccessor.dqlite import quorum as cluster
 from dbaccessor.dqlite.protocol.connection import Member, Role
 from dbaccessor.member.leader.membership import Membership, removal_problem
 from fakes.fake_leader import CONF, Leader, failing, named, play, request
+from message_facts import has_facts
 
 
 def test_concurrent_joins_are_all_added():
@@ -161,7 +162,7 @@ def test_leave_is_refused_only_if_it_would_lose_the_quorum():
 
     refused = play(leader, lambda made: made.handle(request("leave", 1)))
     assert not refused.done
-    assert refused.reason == "of the 2 voters that would remain, 1 can be reached, but 2 are needed"
+    assert has_facts(refused.reason, "2 voters", 1, "reached", 2, "needed")
     assert play(leader, lambda made: made.handle(request("leave", 2))).done
     assert play(leader, lambda made: made.handle(request("leave", 1))).done
     assert play(leader, lambda made: made.handle(request("leave", 1))).reason == "is no member"
@@ -179,7 +180,7 @@ def test_voter_is_not_removed_if_another_has_just_died(departed: bool):
         play(leader, lambda made: made.remove_departed())
     else:
         outcome = play(leader, lambda made: made.handle(request("leave", 1)))
-        assert outcome.reason == "of the 2 voters that would remain, 1 can be reached, but 2 are needed"
+        assert has_facts(outcome.reason, "2 voters", 1, "reached", 2, "needed")
 
     assert leader.requests == []
 
@@ -209,7 +210,7 @@ def test_leave_checks_the_quorum_after_the_roles_have_settled(seen: bool):
 
     outcome = play(leader, lambda made: made.handle(request("leave", 1)))
 
-    assert outcome.reason == "of the 2 voters that would remain, 1 can be reached, but 2 are needed"
+    assert has_facts(outcome.reason, "2 voters", 1, "reached", 2, "needed")
     assert leader.requests == []
 
 

@@ -47,7 +47,8 @@ def test_start_after_reboot_needs_a_hook_or_all_members_answering(change: dict[s
         assert isinstance(action, Start)
     else:
         assert isinstance(action, Wait)
-        assert action.reason.endswith(f"waits for Juju's start hook, or for an answer of {waits_for}")
+        assert "start hook" in action.reason
+        assert action.reason.endswith(f" {waits_for}")
         assert "hactl recover" in action.remedy
 
 

@@ -16,6 +16,7 @@ from dbaccessor.dqlite.raft.disk_log import LastEntry
 from dbaccessor.member.policy.actions import Action, PutAside, Reconfigure, Start, Wait
 from dbaccessor.member.policy.decide import decide
 from dbaccessor.member.policy.situation import Disk, View
+from message_facts import has_facts
 from samples.situations import GOOD, LAST, ME, NAMES, conf, member, silent
 
 COPY = dataclasses.replace(GOOD, copied=True, last=LAST)
@@ -52,21 +53,21 @@ def test_copy_is_put_aside_if_an_original_has_all_its_entries():
 
 
 @pytest.mark.parametrize(
-    ("peers", "changes", "says"),
+    ("peers", "changes", "facts"),
     [
-        ((COPIES[0], silent("2")), {}, "start controller 2; if that is impossible, use hactl recover"),
-        ((COPIES[0], member("2", copied=True)), {}, "hactl recover"),
-        ((member("1", last=BEHIND), member("2", last=BEHIND)), {}, "controller 1, 2 goes on first"),
-        (COPIES, {"db_epoch": 1, "db_last_term": LAST.term, "db_last_index": LAST.index + 9}, "hactl recover"),
-        (COPIES, {"strangers": "7"}, "does not name controller 7"),
-        (COPIES, {"disk": dataclasses.replace(COPY, damage="open-1 is empty")}, "open-1 is empty"),
+        ((COPIES[0], silent("2")), {}, ["start controller 2", "hactl recover"]),
+        ((COPIES[0], member("2", copied=True)), {}, ["hactl recover"]),
+        ((member("1", last=BEHIND), member("2", last=BEHIND)), {}, ["controller 1, 2", "first"]),
+        (COPIES, {"db_epoch": 1, "db_last_term": LAST.term, "db_last_index": LAST.index + 9}, ["hactl recover"]),
+        (COPIES, {"strangers": "7"}, ["not name", "controller 7"]),
+        (COPIES, {"disk": dataclasses.replace(COPY, damage="open-1 is empty")}, ["open-1 is empty"]),
     ],
 )
-def test_copy_waits_with_a_remedy_if_the_newest_log_is_unknown(peers, changes, says):
+def test_copy_waits_with_a_remedy_if_the_newest_log_is_unknown(peers, changes, facts):
     action = told(*peers, **changes)
 
     assert isinstance(action, Wait)
-    assert says in f"{action.reason}: {action.remedy}"
+    assert has_facts(f"{action.reason}: {action.remedy}", *facts)
 
 
 def test_lone_controller_reconfigures_with_its_copy():

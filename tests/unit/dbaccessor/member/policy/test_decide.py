@@ -24,6 +24,7 @@ from dbaccessor.member.policy.actions import (
 )
 from dbaccessor.member.policy.decide import decide, restart_problem
 from dbaccessor.member.policy.situation import Disk, Peer, Running, View
+from message_facts import has_facts
 from samples.situations import (
     ALONE,
     E1,
@@ -82,7 +83,7 @@ def test_a_new_start_is_advised_only_if_all_members_answer_without_data(third):
 def test_bootstrap_controller_bootstraps_when_no_cluster_exists():
     action = decide(View(conf=conf(bootstrapped=False), peers=(blank("1"), silent("2"))))
     assert isinstance(action, Bootstrap)
-    assert action.reason == f"the configuration names controller 0 to bootstrap cluster {UUID}"
+    assert has_facts(action.reason, "controller 0", "bootstrap", UUID)
 
 
 @pytest.mark.parametrize(
@@ -142,7 +143,7 @@ def test_remedy_suggests_found_only_to_a_new_embedded_service(addresses):
         assert isinstance(action, Wait)
         return action.remedy
 
-    assert "delete the founder's controller.conf and start it again, with found=True" in remedy("")
+    assert has_facts(remedy(""), "delete", "controller.conf", "found=True")
     assert "found" not in remedy("", UUID), "it has held this cluster's data before"
     assert "found" not in remedy("ha"), "the charm's leader decides"
 
@@ -269,7 +270,7 @@ def test_running_node_waits_on_the_configuration_of_another_controller():
     action = decide(dataclasses.replace(SURVIVOR, conf=of_another, peers=(member("1"), silent("2"))))
     assert isinstance(action, Wait)
     assert action.topic == "configuration"
-    assert action.reason == "the configuration is controller 1's, this node is controller 0's"
+    assert has_facts(action.reason, "configuration", "controller 1", "node", "controller 0")
 
 
 def test_damaged_data_is_put_aside_only_where_the_others_have_a_leader():
@@ -372,7 +373,7 @@ def test_voters_of_an_ended_epoch_wait_without_a_leader(state, peers):
 
     assert isinstance(action, Wait)
     assert action.topic == "epoch"
-    assert action.reason == "epoch 2 was begun elsewhere, this node's data is of epoch 1"
+    assert has_facts(action.reason, "epoch 2", "elsewhere", "epoch 1")
     assert "hactl recover" in action.remedy
     assert isinstance(decide(View(conf=conf(db_epoch=1), disk=disk, peers=peers)), Start)
 
@@ -404,7 +405,7 @@ def test_restart_in_an_ended_epoch_needs_a_quorum_of_the_others(others):
 
     problem = restart_problem(view)
 
-    assert ("the others may have no leader without this one's vote" in (problem or "")) is (others == 1)
+    assert has_facts(problem or "", "no leader", "vote") is (others == 1)
     assert restart_problem(dataclasses.replace(view, conf=conf())) is None
 
 

@@ -12,6 +12,7 @@ from dbaccessor.dqlite.raft.disk_log import LastEntry
 from dbaccessor.member.policy.actions import Reconfigure, Serve, Wait
 from dbaccessor.member.policy.decide import decide
 from dbaccessor.member.policy.situation import View
+from message_facts import has_facts
 from samples.situations import ALONE, E1_OTHER, E2, GOOD, LONELY, ME, NAMES, SURVIVOR, blank, conf, member, silent
 
 
@@ -82,7 +83,8 @@ def test_remedy_is_rebuild_cluster_if_all_named_controllers_hold_data():
     action = decide(dataclasses.replace(REPLACED, peers=(*SURVIVOR.peers, member("3"), member("4"))))
     assert isinstance(action, Wait)
     # Controllers 1 and 2 were removed: there is nothing left to revive.
-    assert action.remedy == "choose the unit to continue with and use its action rebuild-cluster"
+    assert "rebuild-cluster" in action.remedy
+    assert "revive" not in action.remedy
 
 
 def test_a_long_election_is_no_lost_quorum():
@@ -91,7 +93,9 @@ def test_a_long_election_is_no_lost_quorum():
     long = dataclasses.replace(LONELY, silent_seconds=6.0)
     view = dataclasses.replace(SURVIVOR, conf=conf(), running=long, peers=all_run)
 
-    assert decide(view) == Wait("leader", "no leader; an election may be under way")
+    action = decide(view)
+    assert action == Wait("leader", action.reason)
+    assert has_facts(action.reason, "no leader", "election")
     for change in ({"peers": (all_run[0], member("2"))}, {"running": LONELY}):
         lost = decide(dataclasses.replace(view, **change))
         assert isinstance(lost, Wait) and "no quorum" in lost.reason, change
@@ -107,7 +111,7 @@ def test_remedy_asks_to_revive_a_silent_unlisted_member():
     late = msgspec.structs.replace(FRESH, departed=("1",))
     action = decide(dataclasses.replace(REPLACED, conf=late, peers=(*SURVIVOR.peers, member("3"), member("4"))))
     assert isinstance(action, Wait)
-    assert action.remedy == "revive controller 2, or remove the units that are gone for good"
+    assert has_facts(action.remedy, "revive controller 2", "remove")
 
 
 def with_report(voters, term, index):

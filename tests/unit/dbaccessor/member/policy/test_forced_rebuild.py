@@ -13,6 +13,7 @@ from dbaccessor.member.policy import forced_rebuild
 from dbaccessor.member.policy.actions import Reconfigure
 from dbaccessor.member.policy.situation import Disk, Peer, View
 from dbaccessor.state.identity import Epoch
+from message_facts import has_facts
 from samples.situations import E1, E1_OTHER, E2, GOOD, LONELY, ME, NAMED, NAMES, silent
 
 VOTERS = frozenset(NAMES)
@@ -92,17 +93,17 @@ def test_rebuild_is_refused_unless_the_own_log_names_a_voter(voters: frozenset[s
 
     answer = forced_rebuild.plan(view, voters, force=force)
 
-    assert answer == "this node's own log names it no voter: choose one that was a voter"
+    assert has_facts(answer, "log", "no voter")
 
 
 def test_rebuild_with_a_silent_majority_needs_force():
     answer = forced_rebuild.plan(LOST, VOTERS, force=False)
 
     assert isinstance(answer, str)
-    assert "controllers 1, 2 do not answer, and together they would be a quorum" in answer
-    assert forced_rebuild.plan(LOST, VOTERS, force=True) == Reconfigure(
-        NAMES[1:], "rebuild-cluster by force, on the operator's word that the silent controllers are off"
-    )
+    assert has_facts(answer, "controllers 1, 2", "not answer", "quorum")
+    forced = forced_rebuild.plan(LOST, VOTERS, force=True)
+    assert forced == Reconfigure(NAMES[1:], forced.reason)
+    assert has_facts(forced.reason, "rebuild-cluster", "force")
 
 
 def test_giving_up_a_later_epoch_needs_force_and_is_reported():
@@ -114,13 +115,11 @@ def test_giving_up_a_later_epoch_needs_force_and_is_reported():
     answer = forced_rebuild.plan(view, voters, force=False)
 
     assert isinstance(answer, str)
-    assert "epoch 2 was begun elsewhere, this node's data is of epoch 1: what was written there would be" in answer
+    assert has_facts(answer, "epoch 2", "elsewhere", "epoch 1")
     assert "hactl recover" in answer and answer.endswith("do it with force=true")
     forced = forced_rebuild.plan(view, voters, force=True)
     assert isinstance(forced, Reconfigure)
-    assert forced.gives_up == (
-        "epoch 2 was begun elsewhere, this node's data is of epoch 1, and what was written there is given up"
-    )
+    assert has_facts(forced.gives_up, "epoch 2", "elsewhere", "epoch 1", "given up")
 
 
 @pytest.mark.parametrize("force", [False, True])
@@ -160,7 +159,7 @@ def test_one_of_two_voters_needs_force_unless_the_other_departed():
     answer = forced_rebuild.plan(view, voters, force=False)
 
     assert isinstance(answer, str)
-    assert "controller 1 does not answer, and may have continued alone" in answer
+    assert has_facts(answer, "controller 1", "not answer", "alone")
     assert isinstance(forced_rebuild.plan(view, voters, force=True), Reconfigure)
     gone = msgspec.structs.replace(NAMED, departed=("1",))
     assert isinstance(forced_rebuild.plan(dataclasses.replace(view, conf=gone), voters, force=False), Reconfigure)

@@ -8,6 +8,7 @@ import pytest
 
 from dbaccessor.member.policy import headline
 from dbaccessor.member.policy.headline import Headline, Line
+from message_facts import has_facts
 from samples.statuses import typed
 
 REVIVE = "revive controller 2, or remove the units that are gone for good"
@@ -77,7 +78,8 @@ def test_a_line_names_controllers_without_their_dqlite_ids():
 
     shown = lines("waiting", cluster=None, waits=(damaged,))
 
-    assert shown.controller == Line("waiting", "start of controller 1: metadata1 is damaged; start the others")
+    assert shown.controller.level == "waiting"
+    assert has_facts(shown.controller.text, "controller 1", "metadata1 is damaged", "start the others")
 
 
 def test_a_full_disk_blocks_a_member_although_it_has_a_leader():

@@ -3,18 +3,24 @@
 import pytest
 
 from dbaccessor.member.policy import moves
+from message_facts import has_facts
 
 
 @pytest.mark.parametrize(
-    ("evidence", "is_long_silent", "obstacle"),
+    ("evidence", "is_long_silent", "facts"),
     [
         ({"ended": "b"}, False, None),
         ({"witnesses": "bc"}, True, None),
         ({"witnesses": "b", "ended": "c"}, True, None),
-        ({"witnesses": "bc"}, False, "its old address has not been silent for long enough"),
-        ({"witnesses": "b"}, True, "controller b, c may still be a quorum at their old addresses"),
-        ({"ended": "b", "reached_by": {"b": "c"}}, True, "controller c still reaches another process of it"),
+        ({"witnesses": "bc"}, False, ["old address", "silent"]),
+        ({"witnesses": "b"}, True, ["controller b, c", "quorum"]),
+        ({"ended": "b", "reached_by": {"b": "c"}}, True, ["controller c", "another process"]),
     ],
 )
-def test_obstacle(evidence, is_long_silent, obstacle):
-    assert moves.obstacle("b", moves.Evidence(voters="bc", **evidence), is_long_silent=is_long_silent) == obstacle
+def test_obstacle(evidence, is_long_silent, facts):
+    obstacle = moves.obstacle("b", moves.Evidence(voters="bc", **evidence), is_long_silent=is_long_silent)
+
+    if facts is None:
+        assert obstacle is None
+    else:
+        assert has_facts(obstacle, *facts)

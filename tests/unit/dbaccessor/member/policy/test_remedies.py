@@ -17,6 +17,7 @@ from dbaccessor.member.policy import remedies
 from dbaccessor.member.policy.decide import decide
 from dbaccessor.standalone import settings
 from dbaccessor.standalone.process import member_conf
+from message_facts import has_facts
 from samples.situations import NAMED, SURVIVOR, member
 
 LIBRARY = Path(dbaccessor.__file__).parent
@@ -87,7 +88,7 @@ def test_several_members_that_have_not_joined_are_named_in_the_plural(tmp_path):
 
     advice = remedies.awaited(conf.parse((tmp_path / conf.FILE_NAME).read_text()), ["db1"])
 
-    assert advice.startswith("members db2, db3 are listed, but have not joined: if they run, see their status")
+    assert has_facts(advice, "members db2, db3", "not joined", "status")
 
 
 def test_a_silent_member_is_not_called_a_controller():

@@ -106,7 +106,7 @@ def test_client_limit_does_not_keep_raft_out(start, monkeypatch, caplog, tls):
         writers = [(await zero.dialer.open_client(one.name))[1] for _ in range(2)]
         writers.append((await zero.dialer.open_stream(one.name, "terms"))[1])
         for purpose in ("client", "terms") * 3:
-            with pytest.raises(RefusedByPeer, match="this node has 3 clients, and takes no more of them"):
+            with pytest.raises(RefusedByPeer, match="3 clients"):
                 await zero.dialer.open_stream(one.name, purpose)
         assert (await zero.dialer.ask("127.0.0.1")).controller_id == "1"
         assert (await zero.dialer.membership(one.name, joining(zero), 5)).done

@@ -9,6 +9,7 @@ import pytest
 from dbaccessor.dqlite.protocol.unanswered import Activity
 from dbaccessor.member.proxy import drain
 from fakes import jumping_loop
+from message_facts import has_facts
 
 
 @dataclass(eq=False)
@@ -64,6 +65,6 @@ def test_endless_transaction_is_shown_until_the_deadline(caplog):
     shown = []
 
     assert seconds_to_drain(Client(math.inf), show=shown.append) == drain.DRAIN_SECONDS
-    assert shown[0] == "waiting for 1 open transaction or query to finish, for at most 5.0 s more"
+    assert has_facts(shown[0], "1 open transaction", "5.0 s")
     assert shown[-1] is None
     assert "did not finish within 5 s" in caplog.text

@@ -7,6 +7,7 @@ import pytest
 from dbaccessor.conf import ControllerConf
 from dbaccessor.member.proxy import transport
 from dbaccessor.member.proxy.listening import Listening
+from message_facts import has_facts
 
 
 @pytest.mark.parametrize(("address", "lost"), [("127.0.0.1", False), ("192.0.2.1", True)])
@@ -25,4 +26,7 @@ def test_a_controller_whose_address_is_gone_knows_that_it_is_unreachable(address
     asyncio.run(listen())
 
     assert listening.unreachable is lost
-    assert str(listening.problem) == (f"the address {address} is not on this machine" if lost else "None")
+    if lost:
+        assert has_facts(str(listening.problem), address, "not on this machine")
+    else:
+        assert listening.problem is None

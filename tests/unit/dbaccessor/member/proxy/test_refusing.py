@@ -18,6 +18,7 @@ from dbaccessor.network import handshake, peer_user
 from dbaccessor.network.dial import DialError, RefusedByPeer
 from dbaccessor.network.handshake import Answer, Hello
 from dbaccessor.network.tls.tls_contexts import Keyring
+from message_facts import has_facts, with_facts
 from samples.certificate_authority import TestAuthority
 
 
@@ -39,7 +40,7 @@ def test_foreign_certificate_is_refused_with_a_reason_on_both_sides(pair, tmp_pa
     zero.use(Keyring(TestAuthority().write(tmp_path / "other", "0"), "0"))
 
     for words in every_way(zero, one):
-        assert "its certificate is not of a trusted authority" in words
+        assert has_facts(words, "its certificate", "not", "trusted authority")
     wait_for_log(caplog, "127.0.0.1: refused: it does not trust the authority of this controller's certificate")
 
 
@@ -50,7 +51,7 @@ def test_untrusted_caller_that_trusts_the_server_gets_the_reason(pair, authority
     zero.use(Keyring(foreign.write(tmp_path / "other", "0"), "0"))
 
     for words in every_way(zero, one):
-        assert "it does not trust the authority of this controller's certificate" in words
+        assert has_facts(words, "not trust", "this controller's certificate")
     wait_for_log(caplog, "127.0.0.1: refused: its certificate is not of a trusted authority")
 
 
@@ -72,8 +73,8 @@ def test_a_caller_finds_out_that_another_controller_has_the_address(pair, author
     raft, client, question, membership = every_way(zero, one)
 
     for words in (raft, client, membership):
-        assert "it shows the certificate of controller 7, but controller 1 was expected" in words
-    assert "it says that it is controller 1, but shows the certificate of controller 7" in question
+        assert has_facts(words, "certificate", "controller 7", "controller 1", "expected")
+    assert has_facts(question, "controller 1", "certificate", "controller 7")
 
 
 def test_caller_without_tls_is_refused_with_a_reason_on_both_sides(start, caplog):
@@ -119,7 +120,7 @@ def test_outsider_may_ask_and_be_a_client_but_not_join(pair, authority, tmp_path
 def test_membership_request_for_another_controller_is_refused(pair):
     zero, one = pair
 
-    with pytest.raises(RefusedByPeer, match="the caller asks for controller 1, but its certificate is that of"):
+    with pytest.raises(RefusedByPeer, match=with_facts("asks for", "controller 1", "certificate")):
         asyncio.run(zero.dialer.membership(one.name, joining(one, "leave"), 5))
 
 
@@ -179,13 +180,13 @@ def test_untrusted_client_is_told_that_its_credential_is_refused(
 
     words = search_as_client(pair[0], Keyring(foreign.write(tmp_path / "client", "7")))
 
-    assert words.startswith("no leader could be reached: this client's credential is refused")
+    assert has_facts(words, "no leader", "credential", "refused")
     assert ("perhaps because the relation was removed" in words) == is_application
-    assert "does not trust the authority of this client's certificate" in words
+    assert has_facts(words, "not trust", "this client's certificate")
 
 
 def test_client_without_a_key_names_its_own_folder(pair, authority, tmp_path):
     folder = authority.write(tmp_path / "client", "7")
     (folder / "key.pem").unlink()
 
-    assert f"this client cannot use its files in {folder}: key.pem" in search_as_client(pair[0], Keyring(folder))
+    assert has_facts(search_as_client(pair[0], Keyring(folder)), "this client", folder, "key.pem")

@@ -20,6 +20,7 @@ from dbaccessor.network.dial import AddressBook
 from dbaccessor.network.handshake import Answer, RolesReport
 from dbaccessor.state.identity import Epoch, Known
 from dbaccessor.status import Cluster
+from message_facts import has_facts
 from samples.situations import GOOD, LONELY, ME, NAMED, NAMES, conf, silent
 from samples.statuses import typed
 
@@ -183,7 +184,8 @@ def test_a_cluster_beside_a_rival_epoch_is_not_healthy():
 
     section = section_of(view_of(ME, MEMBERS[:1], {0, 2}, LEADER, {2: rival}))
 
-    assert (section.health, section.problem) == ("degraded", "the cluster has split: controller 2 is in a rival epoch")
+    assert section.health == "degraded"
+    assert has_facts(section.problem, "split", "controller 2", "rival epoch")
 
 
 def test_advice_names_the_pending_role_change():
@@ -192,7 +194,7 @@ def test_advice_names_the_pending_role_change():
 
     section = section_of(view_of(ME, members, {0, 1, 2}, LEADER, answers))
 
-    assert section.advice == "the roles are still changing: waiting for controller 2 to catch up"
+    assert has_facts(section.advice, "roles", "controller 2", "catch up")
 
 
 @pytest.mark.parametrize(("zones", "advice"), [("abc", ""), ("aba", "losing zone a stops writes: use three zones")])

@@ -18,6 +18,7 @@ from hypothesis import strategies as st
 from dbaccessor.network.tls import cert_files, signing, tls_contexts
 from dbaccessor.network.tls.cert_files import BadCredentials
 from dbaccessor.network.tls.tls_contexts import Keyring, Peer
+from message_facts import with_facts
 from samples.certificate_authority import NOW, TestAuthority, put, run_handshake
 
 YEAR = datetime.timedelta(days=365)
@@ -156,12 +157,12 @@ def having(name: str, content: bytes) -> Callable[[dict[str, bytes]], dict[str, 
         (lambda files: {**files, "ca.pem": files["ca.pem"] + files["ca.pem"][:-40]}, "its certificate 2 is damaged"),
         (having("key.pem", other_key(serialization.BestAvailableEncryption(b"word"))), "key.pem holds no private key"),
         (having("key.pem", other_key(serialization.NoEncryption())), "cert.pem is for another key than key.pem"),
-        (lambda files: {**files, "ca.pem": files["cert.pem"]}, "cert.pem is not signed by an authority in ca.pem"),
+        (lambda files: {**files, "ca.pem": files["cert.pem"]}, with_facts("cert.pem", "not signed", "ca.pem")),
         (having("key.pem", b"garbage"), "key.pem holds no private key"),
         (having("key.pem", signing.new_key().encode()), "cert.pem is for another key than key.pem"),
         (
             having("ca.pem", TestAuthority().current.certificate.encode()),
-            "cert.pem is not signed by an authority in ca.pem",
+            with_facts("cert.pem", "not signed", "ca.pem"),
         ),
     ],
 )
@@ -173,7 +174,7 @@ def test_bad_certificate_files_raise_bad_credentials_with_a_remedy(authority: Te
 
 
 def test_the_certificate_of_another_controller_is_not_used(authority: TestAuthority):
-    with pytest.raises(BadCredentials, match=r"cert.pem is of controller 1, and this is controller 0"):
+    with pytest.raises(BadCredentials, match=with_facts("cert.pem", "controller 1", "controller 0")):
         cert_files.check(authority.files("1"), "0")
     assert cert_files.check(authority.files("1"), None).controller_id == "1"
 
@@ -191,7 +192,7 @@ def test_key_readable_by_others_is_refused_and_never_logged(authority, tmp_path,
     text = (folder / "key.pem").read_text()
     (folder / "key.pem").chmod(0o640)
 
-    with pytest.raises(BadCredentials, match=r"key.pem may be read by others than its owner") as bad:
+    with pytest.raises(BadCredentials, match=with_facts("key.pem", "read by others")) as bad:
         Keyring(folder, "0").current()
     put(folder / "key.pem", text.replace("PRIVATE", "PRIVAT").encode())
     with pytest.raises(BadCredentials, match=r"key.pem holds no private key"):

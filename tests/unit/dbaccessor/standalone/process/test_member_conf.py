@@ -11,6 +11,7 @@ from dbaccessor.standalone import settings
 from dbaccessor.standalone.process import member_conf
 from dbaccessor.state.identity import Epoch, Identity, Known, Members
 from dbaccessor.state.store import Store
+from message_facts import with_facts
 
 A, B, C, D = (f"127.0.0.{n}" for n in range(1, 5))
 OLD = {"a": A, "b": B, "c": C}
@@ -90,5 +91,5 @@ def test_address_that_the_arguments_give_to_another_member_is_never_listed_twice
 
     start({**OLD, "d": D}, Changes("id", {"e": Change(1, "127.0.0.5")}))
     Store(tmp_path).save_members(Members(known=(Known("e", "controller-e-5"),)))
-    with pytest.raises(conf.BadConf, match="has controller e as a member: add its address"):
+    with pytest.raises(conf.BadConf, match=with_facts("controller e", "member", "address")):
         start({**OLD, "d": "127.0.0.5"})

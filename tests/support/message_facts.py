@@ -1,0 +1,24 @@
+"""Checks the facts of a message, such as a name, a number or a command, and leaves its wording free.
+
+The facts must stand in one line, in the given order, and as whole words. So "controller 1" does not match
+"controller 10", and two numbers cannot change places.
+"""
+
+from __future__ import annotations
+
+import re
+
+
+def with_facts(*facts: object) -> str:
+    """Return a regular expression, as for the `match` of `pytest.raises`."""
+    return ".*".join(_as_whole_words(str(fact)) for fact in facts)
+
+
+def has_facts(message: str, *facts: object) -> bool:
+    return re.search(with_facts(*facts), message) is not None
+
+
+def _as_whole_words(fact: str) -> str:
+    start = r"\b" if fact[0].isalnum() else ""
+    end = r"\b" if fact[-1].isalnum() else ""
+    return f"{start}{re.escape(fact)}{end}"
