@@ -236,7 +236,7 @@ def test_a_wheel_with_the_machine_s_libdqlite_has_the_pinned_sqlite_also_for_loc
         pytest.skip("this needs `scripts/setup --system-libdqlite`")
     chosen = outside() | {"HA_CONTROLLER_LIBDQLITE": "libdqlite.so.0"}
     python = installed(tmp_path, subprocess.check_output([checkout / "scripts/wheel"], env=chosen, text=True).strip())
-    # Only the local copy can run a program's own function, and if() came with SQLite 3.48.
+    # Only the replica can run a program's own function, and if() came with SQLite 3.48.
     local = """
 db.create_function("same", 1, str)
 print(db.execute("SELECT same(if(1, 'new')) FROM visit").scalar())

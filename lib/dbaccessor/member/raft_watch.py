@@ -6,7 +6,7 @@
 | a leader's snapshot was not installed. libdqlite then acknowledges it anyway | the node has rejected the snapshot |
 | the node's log does not fit the leader's | the node refuses every message |
 
-Our engine reports a failed write itself. `state.disk_health` then says when to restart, and this module rests.
+The engine reports a failed write itself. `state.disk_health` then says when to restart, and this module rests.
 
 A restart gives up nothing: the node keeps its log, its term and its vote. If the log then proves damaged, or
 contradicts the leader's, the member fetches the data anew, but only after `member.commit_barrier`. Meanwhile it reports

@@ -286,6 +286,6 @@ class Worker:
         return self.parts.status_document.build()
 
     def report(self) -> dict[str, Any]:
-        """Return the worker's part of an engine report. Call this on the worker's loop."""
+        """Return the worker's part of the dependency engine report. Call this on the worker's loop."""
         databases = {name: counts.report() for name, counts in sorted(self.metrics.databases.items())}
         return status_document.engine_report(self.status(), databases)

@@ -3,7 +3,7 @@
 A node whose disk is full, read-only or hung still answers, but does not help to reach a majority. Only a write shows
 the last two faults. So a thread writes one byte to an unnamed file every few seconds, and waits until it is stored.
 
-Our engine stops raft at the first write that fails. The node restarts as soon as a later check finds the disk well.
+The engine stops raft at the first write that fails. The node restarts as soon as a later check finds the disk well.
 """
 
 from __future__ import annotations

@@ -108,7 +108,7 @@ def test_released_members_of_connect_keep_one_id_through_a_move_and_a_restore(tm
     assert said.count(f"found {tag} 3\n") == 2, said
 
 
-# The member `d` has replaced 127.0.0.3, which the other two still have in their list. It was killed with its copy.
+# The member `d` has replaced 127.0.0.3, which the other two still have in their list. It was killed with its replica.
 REPLACED = """
 import asyncio, pathlib, sys
 import dbaccessor

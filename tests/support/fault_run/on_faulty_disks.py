@@ -217,10 +217,8 @@ class Members:
         self._is_starting = False
         for n in self.numbers:
             assert not (self.directory(n) / "aside").exists(), self.log(n)[-5000:]
-        if len(self.numbers) > 1:  # The local copy is built from the member's own log. A single member keeps none.
-            self.wait(
-                lambda: self.status(self.victim).get("local-reads", {}).get("on"), "the victim has its local copy"
-            )
+        if len(self.numbers) > 1:  # The replica is built from the member's own log. A single member keeps none.
+            self.wait(lambda: self.status(self.victim).get("local-reads", {}).get("on"), "the victim has its replica")
         with contextlib.closing(dbaccessor.connect(self.directory(self.victim), autocommit=True)) as local:
             assert self.acknowledged <= {n for (n,) in local.execute("SELECT n FROM t")} == self.rows()
 

@@ -10,7 +10,7 @@
  * - A pre-vote can always succeed. It casts no vote, and neither does the proxy's `connection_probe`. A refused one can
  *   move a node into a later term (patch 0022), as a vote request that it refuses does.
  *
- * Our engine has no exception for the target of a handover (patch 0020). With aliases, that exception never applies, so
+ * The engine has no exception for the target of a handover (patch 0020). With aliases, that exception never applies, so
  * the model with aliases is also one of the engine, and of a mixed cluster: the engine asks under the same alias (0021).
  *
  * It leaves out changes of members, which member_changes.pml has, and disks that lose data.

@@ -45,7 +45,7 @@ class _Handle(ctypes.Structure):
 
 
 def load(path: str) -> ctypes.CDLL | None:
-    """Return the library at `path`, or None if it is missing or is not our engine."""
+    """Return the library at `path`, or None if it is missing or is not the engine."""
     try:
         engine = ctypes.CDLL(path)
         # The defaults of ctypes fit all other results and arguments.

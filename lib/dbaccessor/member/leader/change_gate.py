@@ -1,7 +1,7 @@
 """Sends every change of members or roles to the local node, and only when raft allows it. No other module can.
 
 A leader may change the members only after it has committed an entry of its own term, and only one at a time. Otherwise
-two lists of members can have majorities with no common member. Our engine refuses such a change, and this module waits
+two lists of members can have majorities with no common member. The engine refuses such a change, and this module waits
 until it is allowed:
 
 1. The node runs an empty statement. A new leader first appends a barrier entry, and runs no statement before it has

@@ -36,7 +36,7 @@ def extend(checksum: Checksum, data: bytes | memoryview) -> Checksum:
 
 @functools.cache
 def _load_c_function() -> Callable[[bytes, int, int, int], int] | None:
-    """Return the function of engine/src/wal_checksum.c, or None if the library is not our engine."""
+    """Return the function of engine/src/wal_checksum.c, or None if the library is not the engine."""
     prototype = ctypes.PYFUNCTYPE(c_uint64, c_char_p, c_size_t, c_uint32, c_uint32)
     try:
         return prototype(("dbaccessor_wal_checksum", ctypes.PyDLL(library_file.path())))
