@@ -108,9 +108,6 @@ class Verdict:
         """Whether --check fails because of this promise. A missing measure needs an excuse."""
         return self.outcome == "not met" or (self.outcome == "not measured" and not self.excuse)
 
-    def __str__(self) -> str:
-        return f"{self.outcome}, by the median alone" if self.median_alone else self.outcome
-
     def record(self) -> dict[str, Any]:
         return {
             "of": self.promise.of,

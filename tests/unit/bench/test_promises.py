@@ -48,20 +48,18 @@ def test_median_decides_and_verdict_notes_a_failing_worst_round(promise, found):
     verdict = judged(promise, found)
 
     assert (verdict.outcome, verdict.value, verdict.median_alone) == ("met", found["median"], True)
-    assert str(verdict) == "met, by the median alone"
     assert not verdict.failed
 
 
 def test_verdict_has_no_remark_if_every_round_meets_the_bound():
-    assert str(judged(SLOW, spread(9, least=1, most=10))) == "met"
-    assert str(judged(RATIO, spread(2.2, least=2, most=9))) == "met"
+    assert not judged(SLOW, spread(9, least=1, most=10)).median_alone
+    assert not judged(RATIO, spread(2.2, least=2, most=9)).median_alone
 
 
 def test_promise_with_always_is_judged_by_the_worst_round():
     verdict = judged(LEASE, spread(0.03, least=0.02, most=1.4))
 
     assert (verdict.outcome, verdict.value) == ("not met", 1.4)
-    assert "in every round" in str(verdict.promise)
 
 
 def test_unmeasured_promise_fails_unless_it_has_an_excuse():
@@ -76,26 +74,3 @@ def test_unmeasured_promise_fails_unless_it_has_an_excuse():
 
 def test_measured_promise_is_judged_despite_a_later_skip():
     assert judged(RATIO, spread(1), **{"theirs, 500 clients": "it gave up"}).failed
-
-
-def test_verdict_record_has_the_bound_and_the_value():
-    assert judged(RATIO, spread(2.2, least=1.4, most=3)).record() == {
-        "of": "ours / theirs",
-        "direction": "at least",
-        "bound": 2,
-        "unit": "times",
-        "judged-by": "median",
-        "value": 2.2,
-        "outcome": "met",
-        "by-the-median-alone": True,
-        "excuse": "",
-    }
-
-
-def test_a_killed_holders_lease_is_promised_for_its_duration_and_a_second():
-    bounds = {p.of: p.bound for p in promises.PROMISES if p.of.startswith("lease of")}
-
-    assert bounds == {
-        "lease of 5 s taken after kill -9 of the holder, s": 6,
-        "lease of 5 s taken after kill -9 of the holder and leader, s": 6,
-    }

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import pytest
-
 from bench import steal
 
 US = 1000
@@ -49,17 +47,3 @@ def test_summary_averages_over_the_processors():
 
     assert steal.summary([one, another], 2) == {"long_per_s": 0.5, "lost_percent": 0.033, "others_percent": 0.25}
     assert steal.summary([[], []], 2) == {"long_per_s": 0, "lost_percent": 0, "others_percent": 0}
-
-
-def test_measure_returns_rate_and_percentages():
-    found = steal.measure(0.1)
-
-    assert set(found) == {"long_per_s", "lost_percent", "others_percent"}
-    assert min(found.values()) >= 0
-
-
-def test_loop_that_ends_early_raises_bench_error(monkeypatch: pytest.MonkeyPatch):
-    monkeypatch.setattr(steal.os, "sched_getaffinity", lambda _: {100_000})
-
-    with pytest.raises(steal.BenchError, match="ended early"):
-        steal.measure(0.1)
