@@ -9,7 +9,7 @@ import signal
 import sys
 import tempfile
 import time
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 from typing import Annotated, Any
 
@@ -18,7 +18,7 @@ from rich.console import Console
 
 from bench import busy_program, cutoff, etcd, growth, promises, scale, steal, table, wakeups
 from bench.cluster import BenchError, Cluster
-from bench.drivers import application, comparison
+from bench.drivers import application, comparison, workloads
 from bench.numbers import ratio, spread
 from dbaccessor.dqlite import native
 from demo import pace, result_file
@@ -34,6 +34,7 @@ class Bench:
         self._say = say
         self._rounds = rounds
         self._seconds = seconds
+        self._round_trips_ms: Sequence[float] = ()
         self.values: dict[str, list[float]] = {}
         self.skipped: dict[str, str] = {}
 
@@ -105,9 +106,16 @@ class Bench:
         with tempfile.TemporaryDirectory(prefix="ha-controller-bench-") as name:
             self.skipped |= comparison.measure(self.note, Path(name), self._rounds + 2, self._seconds / 10)
 
-    def application(self) -> None:
+    def application(self, works: Sequence[str], round_trips_ms: Sequence[float]) -> None:
+        self._round_trips_ms = round_trips_ms
+        plan = application.Plan(works, round_trips_ms, rounds=2 * self._rounds, seconds=self._seconds / 5)
         with tempfile.TemporaryDirectory(prefix="ha-controller-bench-") as name:
-            self.skipped |= application.measure(self.note, Path(name), 2 * self._rounds, self._seconds / 5)
+            self.skipped |= application.measure(self.note, Path(name), plan)
+
+    def markdown(self) -> str:
+        """Return the tables of `application` and `drivers`, as docs/contribute/benchmark.md has them."""
+        lines = [line for ms in self._round_trips_ms for line in application.markdown(self.values, ms)]
+        return "\n".join([*lines, *comparison.markdown(self.values), f"engine: {native.library_path()}"])
 
     def busy_program(self) -> None:
         with tempfile.TemporaryDirectory(prefix="ha-controller-bench-") as name:
@@ -224,7 +232,7 @@ class Bench:
             )
             if before and during:
                 compared[f"one {whom} peer, p50 while / before"] = ratio(during, before)
-        compared |= busy_program.ratios(self.values) | application.ratios(self.values)
+        compared |= busy_program.ratios(self.values) | application.ratios(self.values, self._round_trips_ms)
         return {
             "schema": 1,
             "machine": {"cpus": os.cpu_count(), "python": platform.python_version(), "kernel": platform.release()},
@@ -252,6 +260,13 @@ def main(
     only_drivers: Annotated[
         bool, typer.Option("--drivers", help="Only an application's reads and commits under TLS, beside PostgreSQL.")
     ] = False,
+    work_texts: Annotated[
+        list[str] | None, typer.Option("--work", help="With --drivers: only the rows whose names contain this text.")
+    ] = None,
+    round_trips_ms: Annotated[
+        list[float] | None,
+        typer.Option("--round-trip", help="With --drivers: only this round trip, in ms.", min=0, max=50),
+    ] = None,
     only_busy: Annotated[bool, typer.Option("--busy", help="Only commits while the leader's program is busy.")] = False,
     only_scale: Annotated[bool, typer.Option("--scale", help="Only three controllers with many idle models.")] = False,
     models: Annotated[int, typer.Option(help="How many models --scale adds.", min=1)] = 50,
@@ -260,6 +275,12 @@ def main(
     check: Annotated[bool, typer.Option("--check", help="Exit 1 unless every promise was met.")] = False,
 ) -> None:
     """Measure three real nodes on loopback, and etcd beside them where the machine has it."""
+    if (work_texts or round_trips_ms) and not only_drivers:
+        raise typer.BadParameter("--work and --round-trip choose among the rows of --drivers: add --drivers")
+    try:
+        works = workloads.choose(work_texts or ())
+    except ValueError as error:
+        raise typer.BadParameter(str(error), param_hint="--work") from None
     # Without this, SIGTERM would leave the measured processes behind.
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(128 + signal.SIGTERM))
     console = Console(highlight=False)
@@ -269,8 +290,9 @@ def main(
         if only_growth:
             _measure_growth(bench)
         elif only_drivers:
-            bench.application()
-            bench.drivers()
+            bench.application(works, sorted(set(round_trips_ms or application.ROUND_TRIPS_MS)))
+            if not work_texts and not round_trips_ms:
+                bench.drivers()
         elif only_busy:
             bench.busy_program()
         elif only_scale:
@@ -289,9 +311,10 @@ def main(
     content = (json.dumps(document, indent=2) + "\n").encode()
     written = json_file is None or result_file.save(console, json_file, content)
     console.print()
-    console.print(table.table(document, verdicts))
     if only_drivers:
-        _print_markdown(console, bench)
+        console.print(bench.markdown(), markup=False, soft_wrap=True)
+    else:
+        console.print(table.table(document, verdicts))
     if quick:
         console.print("one short round proves little: only a full run shows whether a promise is kept")
     for line in table.ending(document, verdicts):
@@ -328,11 +351,6 @@ def _measure(bench: Bench, *, quick: bool) -> None:
 def _measure_growth(bench: Bench) -> None:
     with tempfile.TemporaryDirectory(prefix="ha-controller-bench-") as name:
         growth.measure(bench.note, Path(name))
-
-
-def _print_markdown(console: Console, bench: Bench) -> None:
-    lines = ["", *application.markdown(bench.values), "", *comparison.markdown(bench.values), ""]
-    console.print("\n".join([*lines, f"engine: {native.library_path()}"]), markup=False, soft_wrap=True)
 
 
 def _measure_scale(bench: Bench, models: int, agents: int, agents_per_model: int) -> None:

@@ -11,8 +11,7 @@ from typing import Any, Final
 from rich.table import Table
 
 from bench import busy_program
-from bench.drivers import application, comparison
-from bench.drivers.workloads import WORKLOADS
+from bench.drivers import comparison
 from bench.promises import LARGE_MB, SMALL_MB, Promise, Verdict
 
 HEADINGS: Final[Mapping[str, Mapping[str, str]]] = {
@@ -63,11 +62,6 @@ HEADINGS: Final[Mapping[str, Mapping[str, str]]] = {
         }
         for work in comparison.WORK
     },
-    **{
-        f"An application on {driver}, per s": {application.name(work, driver): work for work in WORKLOADS}
-        for driver in application.DRIVERS
-    },
-    "An application, in multiples of psycopg": {application.ratio_name(work): work for work in WORKLOADS},
     "Group commit, and etcd": {
         "group commit, 64 callers on three controllers, per s": "64 callers, per s",
         "group commit, 64 callers on three controllers, worst p99 ms": "64 callers, worst p99 ms",

@@ -3,7 +3,8 @@
 import pytest
 
 from bench import busy_program
-from bench.drivers import application, comparison, workloads
+from bench.drivers import application, comparison, network, postgres, workloads
+from plugins import capabilities
 
 
 @pytest.mark.long
@@ -17,16 +18,39 @@ def test_each_driver_reads_and_commits(tmp_path):
     assert all(ratio["median"] > 0 for ratio in comparison.ratios(found).values())
 
 
+def measure(folder, plan):
+    """Return each measure's result, and the drivers that this machine has."""
+    results = {}
+    application.measure(results.__setitem__, folder, plan)
+    return results, application.DRIVERS if postgres.available() is None else ["dbaccessor"]
+
+
 @pytest.mark.long
 @pytest.mark.timeout(300)
 def test_each_workload_is_timed_on_both_sides(tmp_path):
-    found = {}
+    plan = application.Plan(works=list(workloads.WORKLOADS), round_trips_ms=[0], rounds=1, seconds=0.1)
 
-    skipped = application.measure(lambda name, rate: found.setdefault(name, [rate]), tmp_path, 1, 0.1)
+    results, drivers = measure(tmp_path, plan)
 
-    drivers = ["dbaccessor"] if skipped else application.DRIVERS
-    wanted = [application.name(work, driver) for work in workloads.WORKLOADS for driver in drivers]
-    assert all(found[name][0] > 0 for name in wanted)
+    assert all(results[application.name(work, 0, driver)] > 0 for work in plan.works for driver in drivers)
+
+
+@pytest.mark.long
+@pytest.mark.timeout(300)
+def test_callers_and_replication_of_both_sides_have_the_delay(tmp_path):
+    if problem := network.available():
+        capabilities.report_missing("a network with a delay", problem)
+    round_trip_ms = 20
+    fewest_round_trips = {"point read": 1, "remote point read": 1, "autocommit, 1 table": 2, "remote autocommit": 2}
+    plan = application.Plan(works=list(fewest_round_trips), round_trips_ms=[round_trip_ms], rounds=1, seconds=0.3)
+
+    results, drivers = measure(tmp_path, plan)
+
+    assert round_trip_ms <= results[application.round_trip_name(round_trip_ms)] < 2 * round_trip_ms
+    for work, round_trips in fewest_round_trips.items():
+        for driver in drivers:
+            taken_ms = 1000 / results[application.name(work, round_trip_ms, driver)]
+            assert taken_ms >= round_trips * round_trip_ms, (work, driver)
 
 
 @pytest.mark.long

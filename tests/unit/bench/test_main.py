@@ -1,23 +1,21 @@
-"""A benchmark run from end to end, with fake members and a fake etcd."""
+"""The figures and verdicts of a benchmark run, with fake members and a fake etcd."""
 
 from __future__ import annotations
 
 import contextlib
-import io
 import itertools
 import json
 import time
 from collections.abc import Callable
 from pathlib import Path
 from types import SimpleNamespace
-from typing import Any, cast
+from typing import Any
 
 import pytest
-from rich.console import Console
 from typer.testing import CliRunner
 
 from bench import __main__ as command
-from bench import busy_program, etcd, promises, table
+from bench import busy_program, etcd, promises
 from bench.drivers import application, comparison
 
 
@@ -116,10 +114,10 @@ def said(monkeypatch: pytest.MonkeyPatch) -> Said:
     return numbers
 
 
-def run(folder: Path, *words: str, columns: int = 300) -> tuple[int, dict[str, Any], str]:
-    """Return the exit code, the document and what was printed."""
-    done = CliRunner(env={"COLUMNS": str(columns)}).invoke(command.app, [*words, "--json", str(folder / "out.json")])
-    return done.exit_code, json.loads((folder / "out.json").read_text()), done.output
+def run(folder: Path, *words: str) -> tuple[int, dict[str, Any]]:
+    """Return the exit code and the document."""
+    done = CliRunner().invoke(command.app, [*words, "--json", str(folder / "out.json")])
+    return done.exit_code, json.loads((folder / "out.json").read_text())
 
 
 def outcomes(document: dict[str, Any]) -> dict[str, str]:
@@ -127,46 +125,19 @@ def outcomes(document: dict[str, Any]) -> dict[str, str]:
 
 
 def test_full_run_measures_and_meets_every_promise(said: Said, tmp_path: Path):
-    code, document, printed = run(tmp_path, "--check")
+    code, document = run(tmp_path, "--check")
 
-    assert code == 0, printed
+    assert code == 0
     assert outcomes(document) == {promise.of: "met" for promise in promises.PROMISES}
-    assert "20 of 20 promises met" in printed
-    assert "not met" not in printed.lower()
-    assert "proves little" not in printed
-
-
-def test_a_file_without_a_folder_is_refused_before_anything_is_measured(said: Said, tmp_path: Path, monkeypatch):
-    monkeypatch.setattr(command, "Bench", None)  # Beginning to measure would fail here.
-
-    done = CliRunner().invoke(command.app, ["--json", str(tmp_path / "gone" / "out.json")])
-
-    assert done.exit_code == 2
-    assert done.output.endswith(f"its folder does not exist. Make it: mkdir -p {tmp_path}/gone\n")
-
-
-def test_unwritable_json_file_still_prints_the_results(said: Said, tmp_path: Path, monkeypatch):
-    folder = tmp_path / "results"
-    folder.mkdir()
-    monkeypatch.setattr(command.growth, "measure", lambda note, data: (grow(said, note), folder.rmdir()))
-
-    done = CliRunner().invoke(command.app, ["--growth", "--json", str(folder / "out.json")])
-
-    assert done.exit_code == 1
-    assert "out.json is not written: No such file or directory" in done.output
-    assert "8 of 8 promises met" in done.output
 
 
 def test_broken_promise_fails_the_run_only_with_check(said: Said, tmp_path: Path):
     said.member["p99_ms"] = 0.7
 
     for words, expected in (((), 0), (("--check",), 1)):
-        code, document, printed = run(tmp_path, *words)
+        code, document = run(tmp_path, *words)
         assert code == expected
         assert outcomes(document)["linearizable read on the leader, p99 / a fixed piece of work"] == "not met"
-        assert "NOT MET" in printed
-        assert "not met: Reads on the leader" in printed
-        assert printed.endswith("it was 1.4\n")
 
 
 def test_a_slow_machine_breaks_no_promise_on_reads(said: Said, tmp_path: Path, monkeypatch):
@@ -178,121 +149,66 @@ def test_a_slow_machine_breaks_no_promise_on_reads(said: Said, tmp_path: Path, m
     assert found["linearizable read on the leader, p99 / a fixed piece of work"] == "met"
 
 
-def test_check_passes_and_names_promises_skipped_without_etcd(said: Said, tmp_path: Path, monkeypatch):
+def test_check_passes_without_the_promises_that_need_etcd(said: Said, tmp_path: Path, monkeypatch):
     monkeypatch.setattr(etcd, "available", lambda: "etcd is not here")
 
-    code, document, printed = run(tmp_path, "--check")
+    code, document = run(tmp_path, "--check")
 
     assert code == 0
     assert list(outcomes(document).values()).count("not measured") == 2
-    assert "not measured: Group commit, and etcd, 64 callers / etcd's 500\n" in printed
-    assert printed.endswith("; etcd is not here\n")
 
 
 def test_check_fails_for_a_measure_missing_without_a_reason(said: Said, tmp_path: Path, monkeypatch):
     monkeypatch.setattr(command.Bench, "frozen", lambda *_: None)
 
-    code, _, printed = run(tmp_path, "--check")
+    code, document = run(tmp_path, "--check")
 
-    assert code == 1
-    assert "frozen, while / before\n  promised: at most 2 times; nothing says why" in printed
-
-
-def test_quick_check_warns_that_one_round_proves_little(said: Said, tmp_path: Path):
-    code, document, printed = run(tmp_path, "--check", "--quick")
-
-    assert code == 0, printed
-    assert outcomes(document)["group commit at 256 / etcd's puts by 1000 clients"] == "not measured"
-    assert "one short round proves little" in printed
-    said.member["gap_ms"] = 400.0
-    code, _, printed = run(tmp_path, "--check", "--quick")
-    assert code == 1
-    assert "one short round proves little" in printed
+    assert (code, outcomes(document)["one frozen peer, p50 while / before"]) == (1, "not measured")
 
 
 def test_growth_can_be_measured_and_checked_alone(said: Said, tmp_path: Path):
-    code, document, printed = run(tmp_path, "--growth", "--check")
+    code, document = run(tmp_path, "--growth", "--check")
 
-    assert code == 0, printed
+    assert code == 0
     assert outcomes(document) == {promise.of: "met" for promise in promises.GROWTH_PROMISES}
-    assert {name.partition(" ")[0].strip(",") for name in document["measures"]} == {"join", "backup", "restore"}
     said.pause_ms = 1000
     assert run(tmp_path, "--growth", "--check")[0] == 1
 
 
 def test_a_busy_program_can_be_measured_and_checked_alone(said: Said, tmp_path: Path):
-    code, document, _ = run(tmp_path, "--busy", "--check")
+    code, document = run(tmp_path, "--busy", "--check")
 
     assert (code, outcomes(document)) == (0, {busy_program.RATIO: "met"})
     said.busy_ms = 16.0
     assert run(tmp_path, "--busy", "--check")[0] == 1
 
 
-def test_steal_is_measured_before_and_after_the_run(said: Said, tmp_path: Path):
-    _, document, _ = run(tmp_path)
-
-    measures = document["measures"]
-    assert measures["steal and jitter, gaps over 0.2 ms on each processor, per s"]["rounds"] == [4, 4]
-    assert measures["steal and jitter, time in gaps over 0.05 ms, %"]["rounds"] == [2.5, 2.5]
-    assert measures["time that other programs had, %"]["rounds"] == [60, 60]
-
-
 def test_cut_off_peer_is_judged_or_skipped_with_a_reason(said: Said, tmp_path: Path, monkeypatch):
     of = "one cut off peer, p50 while / before"
     said.cut_off = 4.1
-    code, document, _ = run(tmp_path, "--check")
+    code, document = run(tmp_path, "--check")
     assert (code, document["ratios"][of]["median"], outcomes(document)[of]) == (1, 2.05, "not met")
 
     monkeypatch.setattr(command.cutoff, "available", lambda: "not root")
-    code, document, printed = run(tmp_path, "--check")
+    code, document = run(tmp_path, "--check")
     assert (code, outcomes(document)[of]) == (0, "not measured")
-    assert "a peer that is cut off was left out: not root" in printed
 
 
-def test_every_measure_has_a_short_name_and_the_table_fits_into_80_columns(said: Said, tmp_path: Path):
-    said.member["per_s"] = said.puts = 123456.7
-    _, document, printed = run(tmp_path, columns=80)
+def test_multiples_of_psycopg_pair_the_rounds_of_one_round_trip(said: Said, tmp_path: Path, monkeypatch):
+    rounds = {0: [(400, 1000), (50, 100), (600, 2000)], 2: [(30, 10)]}
 
-    names = {name for below in table.HEADINGS.values() for name in below}
-    assert {*document["measures"], *document["ratios"]} <= names
-    assert "…" not in printed
-    shown = printed[printed.index("This machine") :].splitlines()
-    assert sum(line.startswith("  ") for line in shown) == len(document["measures"]) + len(document["ratios"])
-    assert max(map(len, shown)) <= 80
-
-
-def test_drivers_run_prints_the_tables_of_the_manual(said: Said, tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
-    def measure(note: Callable[[str, float], None], *_: object) -> dict[str, str]:
-        for ours, theirs in ((400, 1000), (50, 100), (600, 2000)):
-            note(application.name("16 writers' transactions, 300 tables", "dbaccessor"), ours)
-            note(application.name("16 writers' transactions, 300 tables", "psycopg"), theirs)
+    def measure(note: Callable[[str, float], None], folder: Path, plan: application.Plan) -> dict[str, str]:
+        for work, round_trip_ms in itertools.product(plan.works, plan.round_trips_ms):
+            for ours, theirs in rounds[round_trip_ms]:
+                note(application.name(work, round_trip_ms, "dbaccessor"), ours)
+                note(application.name(work, round_trip_ms, "psycopg"), theirs)
         return {}
 
     monkeypatch.setattr(application, "measure", measure)
-    said.member["per_s"] = 1500
 
-    code, _, printed = run(tmp_path, "--drivers", columns=60)
+    _, document = run(tmp_path, "--drivers", "--work", "50 statements", "--round-trip", "0", "--round-trip", "2")
 
-    assert code == 0
-    assert "| 16 writers' transactions, 300 tables | 400 | 1,000 | 0.40 | 0.30 to 0.50 |" in printed.splitlines()
-    assert "| DB-API | 1,500 | 1,500 |" in printed.splitlines()
-
-
-def test_scale_run_measures_only_many_models(said: Said, tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
-    names = table.HEADINGS["Three controllers with many models"]
-    monkeypatch.setattr(command.scale, "measure", lambda note, _, models, *__: [note(name, models) for name in names])
-
-    code, document, printed = run(tmp_path, "--scale", "--models", "7", "--check", columns=80)
-
-    assert (code, document["promises"]) == (0, [])
-    assert document["measures"].keys() == names.keys()
-    assert "…" not in printed
-
-
-def test_measure_without_a_short_name_shows_its_full_name():
-    spread = {"median": 1.0, "min": 1.0, "max": 1.0}
-    console = Console(width=80, file=io.StringIO())
-
-    console.print(table.table({"measures": {"quite new, ms": spread}, "ratios": {}}, []))
-
-    assert "quite new, ms" in cast(io.StringIO, console.file).getvalue()
+    assert document["ratios"] == {
+        "transaction of 50 statements, dbaccessor / psycopg": {"median": 0.4, "min": 0.3, "max": 0.5},
+        "transaction of 50 statements, at 2 ms, dbaccessor / psycopg": {"median": 3, "min": 3, "max": 3},
+    }

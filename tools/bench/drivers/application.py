@@ -1,117 +1,139 @@
-"""Times each of the `workloads` on three members, and directly before or afterwards on PostgreSQL."""
+"""Times `workloads` on three members, and directly before or afterwards on PostgreSQL, with each round trip."""
 
 from __future__ import annotations
 
 import contextlib
-import json
 import statistics
-import subprocess
-import sys
-import time
 from collections import Counter
 from collections.abc import Callable, Iterator, Mapping, Sequence
+from dataclasses import dataclass
 from pathlib import Path
+from typing import Final
 
-from bench.cluster import ROOT, BenchError
-from bench.drivers import servers, worker, workloads
+from bench.cluster import BenchError
+from bench.drivers import network, servers, workloads
+from bench.drivers.network import Network
+from bench.drivers.side import Side
 from bench.drivers.worker import OURS, THEIRS, Target
-from bench.drivers.workloads import WORKLOADS, Workload
+from bench.drivers.workloads import WORKLOADS
 from bench.numbers import paired_ratio
 
-DRIVERS = (OURS, THEIRS)
+DRIVERS: Final = (OURS, THEIRS)
+ROUND_TRIPS_MS: Final = (0, 0.5, 2)
+
+Note = Callable[[str, float], None]
+Values = Mapping[str, Sequence[float]]
 
 
-def name(work: str, driver: str) -> str:
-    return f"{work}, {driver}, per s"
+@dataclass(frozen=True)
+class Plan:
+    """What a run measures. `works` are keys of `WORKLOADS`, and each runs for `seconds` in each round on each side."""
+
+    works: Sequence[str]
+    round_trips_ms: Sequence[float]
+    rounds: int
+    seconds: float
 
 
-def ratio_name(work: str) -> str:
-    return f"{work}, {OURS} / {THEIRS}"
+def name(work: str, round_trip_ms: float, driver: str) -> str:
+    return f"{_at(work, round_trip_ms)}, {driver}, per s"
 
 
-def ratios(values: Mapping[str, Sequence[float]]) -> dict[str, dict[str, float]]:
-    return {
-        ratio_name(work): paired_ratio(ours, theirs)
-        for work in WORKLOADS
-        if (ours := values.get(name(work, OURS))) and (theirs := values.get(name(work, THEIRS)))
-    }
+def round_trip_name(round_trip_ms: float) -> str:
+    return f"{_at('measured round trip', round_trip_ms)}, ms"
 
 
-def markdown(values: Mapping[str, Sequence[float]]) -> Iterator[str]:
-    """Yield the lines of the table in docs/contribute/benchmark.md."""
-    yield f"| work | {OURS}, per s | {THEIRS}, per s | multiple of {THEIRS} | lowest and highest round |"
-    yield "|---|---|---|---|---|"
-    compared = ratios(values)
-    for work in WORKLOADS:
-        if found := compared.get(ratio_name(work)):
-            rates = " | ".join(f"{statistics.median(values[name(work, driver)]):,.0f}" for driver in DRIVERS)
-            yield f"| {work} | {rates} | {found['median']:.2f} | {found['min']:.2f} to {found['max']:.2f} |"
+def _at(subject: str, round_trip_ms: float) -> str:
+    return f"{subject}, at {round_trip_ms:g} ms" if round_trip_ms else subject
 
 
-def measure(note: Callable[[str, float], None], folder: Path, rounds: int, seconds: float) -> dict[str, str]:
+def measure(note: Note, folder: Path, plan: Plan) -> dict[str, str]:
     """Pass each result to `note`. Return what was left out, with the reason. Raises BenchError."""
-    with servers.running(folder, workloads.DATABASES) as running, contextlib.ExitStack() as stack:
-        sides = [_Side(stack, Target(OURS, str(running.follower)))]
-        if running.url is not None:
-            sides.append(_Side(stack, Target(THEIRS, running.url)))
-        for _ in range(rounds):
-            for label, work in WORKLOADS.items():
-                for side in sides:
-                    side.rate(work, seconds / 4)  # This connects, and warms up.
-                    note(name(label, side.target.driver), round(side.rate(work, seconds), 1))
-            sides.reverse()
-        for side in sides:
-            side.check_commits()
+    skipped = {}
+    for round_trip_ms in plan.round_trips_ms:
+        if round_trip_ms and (problem := network.available()):
+            skipped["a network with a delay"] = problem
+            continue
+        own_folder = folder / f"{round_trip_ms:g}-ms"
+        own_folder.mkdir()
+        with network.delayed(round_trip_ms) if round_trip_ms else network.loopback() as machines:
+            skipped |= _measure_on(machines, round_trip_ms, note=note, folder=own_folder, plan=plan)
+    return skipped
+
+
+def _measure_on(machines: Network, round_trip_ms: float, *, note: Note, folder: Path, plan: Plan) -> dict[str, str]:
+    databases = sorted({WORKLOADS[work].database for work in plan.works})
+    with servers.running(folder, machines, databases) as running, contextlib.ExitStack() as stack:
+        local = Side(stack, Target(OURS, str(running.follower)), running.follower_machine)
+        remote = Side(stack, Target(OURS, str(running.credentials), is_remote=True), machines.client)
+        theirs = [Side(stack, Target(THEIRS, running.url), machines.client)] if running.url else []
+        for side in local, *theirs:
+            _fill(side.target, databases)
+        for number in range(plan.rounds):
+            note(round_trip_name(round_trip_ms), round(machines.measure_round_trip_ms(), 3))
+            for label in plan.works:
+                work = WORKLOADS[label]
+                sides = [remote if work.is_remote else local, *theirs]
+                for side in reversed(sides) if number % 2 else sides:
+                    side.rate(work, plan.seconds / 4)  # This connects, and warms up.
+                    rate = side.rate(work, plan.seconds)
+                    running.check_follower()
+                    note(name(label, round_trip_ms, side.target.driver), round(rate, 2))
+        _check_visits(local.target, local.visits + remote.visits)
+        for side in theirs:
+            _check_visits(side.target, side.visits)
     return running.skipped
 
 
-class _Side:
-    """One driver's filled databases and worker processes."""
-
-    def __init__(self, stack: contextlib.ExitStack, target: Target) -> None:
-        self.target = target
-        self._counts: Counter[str] = Counter()
-        for database in workloads.DATABASES:
-            with target.connect(database) as db:
-                workloads.fill(db, database)
-        self._workers = [self._start_worker(stack, number) for number in range(workloads.PROCESSES)]
-
-    def rate(self, work: Workload, seconds: float) -> float:
-        """Return the operations a second."""
-        callers = self._workers if work.is_parallel else self._workers[:1]
-        if work.beside_writer:
-            _order(self._workers[-1], workloads.BACKGROUND_WRITER, seconds)
-        began = time.perf_counter()
-        for caller in callers:
-            _order(caller, work, seconds)
-        count = sum(map(self._read_count, callers))
-        taken_seconds = time.perf_counter() - began
-        if work.beside_writer:
-            self._read_count(self._workers[-1])
-        self._counts[work.database] += count
-        return count / taken_seconds
-
-    def check_commits(self) -> None:
-        for database in workloads.TABLES:
-            with self.target.connect(database) as db:
-                found = workloads.count_commits(db)
-            if found != self._counts[database]:
-                raise BenchError(f"{self.target.driver} has {found} of {self._counts[database]} commits in {database}")
-
-    def _start_worker(self, stack: contextlib.ExitStack, number: int) -> subprocess.Popen[bytes]:
-        line = [sys.executable, "-m", worker.__name__, *self.target, str(number)]
-        process = subprocess.Popen(line, stdin=subprocess.PIPE, stdout=subprocess.PIPE, bufsize=0, cwd=ROOT)
-        stack.callback(stack.enter_context(process).kill)
-        return process
-
-    def _read_count(self, process: subprocess.Popen[bytes]) -> int:
-        assert process.stdout is not None
-        if not (line := process.stdout.readline()):
-            raise BenchError(f"a worker of {self.target.driver} has failed; its error is printed above")
-        return int(line)
+def _fill(target: Target, databases: Sequence[str]) -> None:
+    for database in databases:
+        with target.connect(database) as db:
+            workloads.fill(db, database)
 
 
-def _order(process: subprocess.Popen[bytes], work: Workload, seconds: float) -> None:
-    assert process.stdin is not None
-    with contextlib.suppress(BrokenPipeError):  # The missing answer reports this.
-        process.stdin.write(json.dumps([work, seconds]).encode() + b"\n")
+def _check_visits(target: Target, counted: Counter[str]) -> None:
+    """Raise BenchError unless the databases contain exactly the writes that the rates have counted."""
+    for database in counted.keys() & workloads.TABLES.keys():
+        with target.connect(database) as db:
+            stored = workloads.count_visits(db)
+        if stored != counted[database]:
+            raise BenchError(f"{target.driver} has stored {stored} of {counted[database]} visits in {database}")
+
+
+def ratios(values: Values, round_trips_ms: Sequence[float]) -> dict[str, dict[str, float]]:
+    return {
+        f"{_at(work, round_trip_ms)}, {OURS} / {THEIRS}": multiple
+        for round_trip_ms in round_trips_ms
+        for work in WORKLOADS
+        if (multiple := _multiple(values, work, round_trip_ms))
+    }
+
+
+def _multiple(values: Values, work: str, round_trip_ms: float) -> dict[str, float] | None:
+    ours, theirs = (values.get(name(work, round_trip_ms, driver)) for driver in DRIVERS)
+    return paired_ratio(ours, theirs) if ours and theirs else None
+
+
+def markdown(values: Values, round_trip_ms: float) -> Iterator[str]:
+    """Yield the lines of one round trip's table in docs/contribute/benchmark.md, if it was measured."""
+    if not (achieved := values.get(round_trip_name(round_trip_ms))):
+        return
+    yield f"With {round_trip_ms:g} ms added, a round trip took {statistics.median(achieved):.2f} ms:"
+    yield ""
+    yield f"| work | {OURS}, per s | {THEIRS}, per s | multiple of {THEIRS} | lowest and highest round |"
+    yield "|---|---|---|---|---|"
+    for work in WORKLOADS:
+        ours, theirs = (_median_rate(values.get(name(work, round_trip_ms, driver))) for driver in DRIVERS)
+        if multiple := _multiple(values, work, round_trip_ms):
+            spread = f"{multiple['min']:.2f} to {multiple['max']:.2f}"
+            yield f"| {work} | {ours} | {theirs} | {multiple['median']:.2f} | {spread} |"
+        elif ours:
+            yield f"| {work} | {ours} | | | |"
+    yield ""
+
+
+def _median_rate(rates: Sequence[float] | None) -> str:
+    if not rates:
+        return ""
+    median = statistics.median(rates)
+    return f"{median:,.0f}" if median >= 100 else f"{median:.1f}"

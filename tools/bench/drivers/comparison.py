@@ -12,7 +12,7 @@ import statistics
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from pathlib import Path
 
-from bench.drivers import bare_nodes, callers, servers
+from bench.drivers import bare_nodes, callers, network, servers
 from bench.numbers import paired_ratio
 
 WORK = ("reads", "commits")
@@ -26,8 +26,9 @@ def name(work: str, driver: str) -> str:
 
 def measure(note: Callable[[str, float], None], folder: Path, rounds: int, seconds: float) -> dict[str, str]:
     """Pass each result to `note`. Return what was left out, with the reason. Raises BenchError."""
-    with servers.running(folder, ["bench"]) as running, contextlib.ExitStack() as stack:
+    with contextlib.ExitStack() as stack:
         use = stack.enter_context
+        running = use(servers.running(folder, use(network.loopback()), ["bench"]))
         arguments = {"directory": str(running.follower), "local_reads": False}
         found = {
             "DB-API": use(callers.db_api(arguments)),
@@ -47,13 +48,15 @@ def measure(note: Callable[[str, float], None], folder: Path, rounds: int, secon
 
 
 def markdown(values: Mapping[str, Sequence[float]]) -> Iterator[str]:
-    """Yield the lines of the table in docs/contribute/benchmark.md."""
+    """Yield the lines of the table in docs/contribute/benchmark.md, if it was measured."""
+    if not (drivers := [driver for driver in DRIVERS if all(name(work, driver) in values for work in WORK)]):
+        return
     yield "| driver | reads a second | commits a second |"
     yield "|---|---|---|"
-    for driver in DRIVERS:
-        if all(name(work, driver) in values for work in WORK):
-            rates = " | ".join(f"{statistics.median(values[name(work, driver)]):,.0f}" for work in WORK)
-            yield f"| {driver} | {rates} |"
+    for driver in drivers:
+        rates = " | ".join(f"{statistics.median(values[name(work, driver)]):,.0f}" for work in WORK)
+        yield f"| {driver} | {rates} |"
+    yield ""
 
 
 def ratios(values: Mapping[str, Sequence[float]]) -> dict[str, dict[str, float]]:

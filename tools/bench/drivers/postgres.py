@@ -1,4 +1,4 @@
-"""Runs PostgreSQL on loopback: a primary whose commits wait for one of two standbys, as a majority of three does."""
+"""Runs PostgreSQL: a primary whose commits wait for one of two standbys, as a majority of three does."""
 
 from __future__ import annotations
 
@@ -13,12 +13,14 @@ from pathlib import Path
 import psycopg
 
 from bench.cluster import ROOT, BenchError
+from bench.drivers.network import Machine
 from dbaccessor.network.tls import cert_files
 
 _START_SECONDS = 30
 _QUORUM = "SELECT count(*) FROM pg_stat_replication WHERE sync_state = 'quorum'"
 # PostgreSQL refuses to run as root. In a user namespace, root has another id, and can still read the checkout.
 _NOT_ROOT = ["unshare", "--user", "--map-user=1000"] if os.geteuid() == 0 else []
+_TRUST = "hostssl all bench samenet trust\nhostssl replication bench samenet trust\n"
 _UNPACKED = ROOT / "build" / "postgresql"
 
 
@@ -41,31 +43,43 @@ def available() -> str | None:
 
 
 @contextlib.contextmanager
-def running(folder: Path, tls: Path, databases: Sequence[str]) -> Iterator[str]:
-    """Yield the primary's URL once both standbys are synchronous. `tls` is the folder of a member's certificate."""
-    programs, hosts = _programs(), [f"127.88.{os.getpid() % 250}.{10 + n}" for n in range(3)]
+def running(folder: Path, machines: Sequence[Machine], *, tls: Path, databases: Sequence[str]) -> Iterator[str]:
+    """Yield the primary's URL once both standbys are synchronous. Call it on a machine that reaches `machines`.
+
+    `tls` is the folder of a member's certificate.
+    """
+    programs = _programs()
     assert programs is not None
-    url = f"postgresql://bench@{hosts[0]}/postgres?sslmode=require"  # The standbys connect with it too.
-    directories = [folder / f"postgres-{n}" for n in range(3)]
-    _run(programs / "initdb", "--username=bench", "--auth=trust", "--no-locale", "--encoding=UTF8", directories[0])
-    # A connection to any loopback address comes from 127.0.0.1, which initdb trusts.
+    url = f"postgresql://bench@{machines[0].address}/postgres?sslmode=require"  # The standbys connect with it too.
     with contextlib.ExitStack() as started:
-        for host, directory in zip(hosts, directories, strict=True):
-            if directory != directories[0]:
+        for number, machine in enumerate(machines):
+            directory = folder / f"postgres-{number}"
+            if number == 0:
+                _run(programs / "initdb", "--username=bench", "--no-locale", "--encoding=UTF8", directory)
+                (directory / "pg_hba.conf").write_text(_TRUST)
+            else:
                 _run(programs / "pg_basebackup", "-d", url, "-D", directory, "--write-recovery-conf", "-c", "fast")
-            settings = [f"--listen_addresses={host}", "--unix_socket_directories=", "--jit=off"]
-            settings.append("--synchronous_standby_names=ANY 1 (*)")
-            settings += ["--ssl=on", f"--ssl_cert_file={tls / cert_files.CERTIFICATE}"]
-            settings.append(f"--ssl_key_file={tls / cert_files.KEY}")
-            with directory.with_suffix(".log").open("wb") as log:
-                words = [*_NOT_ROOT, str(programs / "postgres"), "-D", str(directory), *settings]
+            words = [*_NOT_ROOT, str(programs / "postgres"), "-D", str(directory), *_settings(machine, tls)]
+            with directory.with_suffix(".log").open("wb") as log, machine.entered():
                 server = started.enter_context(subprocess.Popen(words, stdout=log, stderr=log, env=_environment()))
             started.callback(server.send_signal, signal.SIGQUIT)
-            _wait_for_standbys(url, hosts.index(host))
+            _wait_for_standbys(url, count=number)
         with psycopg.connect(url, autocommit=True) as connection:
             for database in databases:
                 connection.execute(f"CREATE DATABASE {database}".encode())
         yield url
+
+
+def _settings(machine: Machine, tls: Path) -> list[str]:
+    return [
+        f"--listen_addresses={machine.address}",
+        "--unix_socket_directories=",
+        "--jit=off",
+        "--synchronous_standby_names=ANY 1 (*)",
+        "--ssl=on",
+        f"--ssl_cert_file={tls / cert_files.CERTIFICATE}",
+        f"--ssl_key_file={tls / cert_files.KEY}",
+    ]
 
 
 def _wait_for_standbys(url: str, count: int) -> None:

@@ -4,11 +4,10 @@ from __future__ import annotations
 
 import contextlib
 import json
-import os
 import subprocess
 import sys
 import time
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import NamedTuple
 
@@ -16,7 +15,8 @@ import psycopg
 
 import dbaccessor
 from bench.cluster import BenchError
-from bench.drivers import postgres
+from bench.drivers import credentials, postgres
+from bench.drivers.network import Machine, Network
 from dbaccessor import authority, dbapi, errors
 from dbaccessor.network.tls import cert_files
 from dbaccessor.state import status_socket
@@ -25,47 +25,88 @@ _START_SECONDS = 120
 
 
 class Servers(NamedTuple):
-    """`follower` is a follower's directory. `url` leads to PostgreSQL's primary, unless `skipped` says why not."""
+    """`follower` is a follower's directory. `credentials` has a related application's folder for each database.
+
+    `url` leads to PostgreSQL's primary, unless `skipped` says why not.
+    """
 
     follower: Path
+    follower_machine: Machine
+    credentials: Path
     url: str | None
     skipped: dict[str, str]
 
+    def check_follower(self) -> None:
+        """Raise BenchError if the follower has become the leader, whose callers would save a round trip."""
+        status = json.loads(status_socket.ask(self.follower))
+        if any(member["here"] and member["leader"] for member in status["cluster"]["members"]):
+            raise BenchError("the callers' member has become the leader: run the benchmark again on an idle machine")
+
 
 @contextlib.contextmanager
-def running(folder: Path, databases: Sequence[str]) -> Iterator[Servers]:
-    """Yield servers that have these databases. A driver's error in the block becomes a BenchError."""
+def running(folder: Path, machines: Network, databases: Sequence[str]) -> Iterator[Servers]:
+    """Yield servers that have these databases. The block runs on the follower's machine.
+
+    A driver's error in the block becomes a BenchError.
+    """
+    directories = {machine: folder / machine.address for machine in machines.servers}
     try:
-        with _members(folder, databases) as follower:
-            if (problem := postgres.available()) is not None:
-                yield Servers(follower, None, {"PostgreSQL": problem})
+        with contextlib.ExitStack() as stack:
+            _start_members(stack, directories, secret=folder / "secret", databases=databases)
+            machine = _wait_for_followers(directories)[0]
+            follower = directories[machine]
+            stack.enter_context(machine.entered())
+            stack.callback(dbaccessor.close_all)
+            _wait_for_databases(follower, databases)
+            members = {machine.address: directory for machine, directory in directories.items()}
+            credentials.issue(folder / "credentials", members, databases)
+            url, skipped = None, {}
+            if problem := postgres.available():
+                skipped["PostgreSQL"] = problem
             else:
-                with postgres.running(folder, follower / cert_files.DIRECTORY, databases) as url:
-                    yield Servers(follower, url, {})
+                tls = follower / cert_files.DIRECTORY
+                url = stack.enter_context(postgres.running(folder, machines.servers, tls=tls, databases=databases))
+            yield Servers(
+                follower=follower,
+                follower_machine=machine,
+                credentials=folder / "credentials",
+                url=url,
+                skipped=skipped,
+            )
     except (dbapi.Error, errors.DbAccessorError, psycopg.Error) as error:
         raise BenchError(f"a driver failed: {error}") from error
 
 
-@contextlib.contextmanager
-def _members(folder: Path, databases: Sequence[str]) -> Iterator[Path]:
-    """Yield the directory of a follower whose reads are local."""
-    addresses = [f"127.91.{os.getpid() % 250}.{n}" for n in (1, 2, 3)]
-    authority.found(folder / "secret")
-    options = ["--members", ",".join(addresses), "--database", ",".join(databases), "--log-level", "error"]
-    options += ["--secret", str(folder / "secret" / authority.FILE_NAME)]
-    with contextlib.ExitStack() as stack:
-        for address in addresses:
-            line = [sys.executable, "-m", "dbaccessor", "serve", str(folder / address), "--address", address, *options]
-            stack.callback(stack.enter_context(subprocess.Popen(line)).kill)
-        stack.callback(dbaccessor.close_all)
-        deadline = time.monotonic() + _START_SECONDS
-        while time.monotonic() < deadline:
-            followers = [folder / address for address in addresses if _is_a_ready_follower(folder / address)]
-            if len(followers) == 2 and all(_has_database(followers[0], name) for name in databases):
-                yield followers[0]
-                return
-            time.sleep(0.2)
-        raise BenchError(f"there are no three voters with databases and local reads after {_START_SECONDS} s")
+def _start_members(
+    stack: contextlib.ExitStack, directories: Mapping[Machine, Path], *, secret: Path, databases: Sequence[str]
+) -> None:
+    authority.found(secret)
+    options = ["--members", ",".join(machine.address for machine in directories), "--database", ",".join(databases)]
+    options += ["--secret", str(secret / authority.FILE_NAME), "--log-level", "error"]
+    for machine, directory in directories.items():
+        words = [sys.executable, "-m", "dbaccessor", "serve", str(directory), "--address", machine.address, *options]
+        with machine.entered():
+            member = stack.enter_context(subprocess.Popen(words))
+        stack.callback(member.kill)
+
+
+def _wait_for_followers(directories: Mapping[Machine, Path]) -> list[Machine]:
+    """Return the machines of both followers, once these are voters whose reads are local."""
+    deadline = time.monotonic() + _START_SECONDS
+    while time.monotonic() < deadline:
+        followers = [machine for machine, directory in directories.items() if _is_a_ready_follower(directory)]
+        if len(followers) == 2:
+            return followers
+        time.sleep(0.2)
+    raise BenchError(f"there are no three voters with local reads after {_START_SECONDS} s")
+
+
+def _wait_for_databases(directory: Path, databases: Sequence[str]) -> None:
+    deadline = time.monotonic() + _START_SECONDS
+    while not all(_has_database(directory, name) for name in databases):
+        if time.monotonic() > deadline:
+            raise BenchError(f"the members have not created {', '.join(databases)} after {_START_SECONDS} s")
+        time.sleep(0.2)
 
 
 def _has_database(directory: Path, name: str) -> bool:

@@ -1,4 +1,4 @@
-"""One process of the application: `python -m bench.drivers.worker DRIVER PLACE NUMBER`.
+"""One process of the application: `python -m bench.drivers.worker TARGET NUMBER`, with a `Target` in JSON.
 
 Each line of stdin has a workload and its seconds, in JSON. The answer is a line with the number of operations.
 """
@@ -7,14 +7,18 @@ from __future__ import annotations
 
 import contextlib
 import functools
-import importlib
 import json
 import sys
 import time
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
 from typing import Any, Final, NamedTuple
 
+import psycopg
+import psycopg.rows
+
+import dbaccessor
 from bench.drivers.workloads import THREADS, Operations, Workload
 
 OURS: Final = "dbaccessor"
@@ -22,25 +26,37 @@ THEIRS: Final = "psycopg"
 
 
 class Target(NamedTuple):
-    """`place` is a member's directory for our driver, and the primary's URL for psycopg."""
+    """`place` is the primary's URL for psycopg. For ours, it is a member's directory, or the folder of credentials."""
 
     driver: str
     place: str
+    is_remote: bool = False
 
-    def arguments(self, database: str, *, on_leader: bool = False) -> dict[str, Any]:
+    def arguments(self, database: str) -> dict[str, Any]:
+        """Return the arguments of the driver's `connect`."""
         if self.driver == THEIRS:
             return {"conninfo": self.place, "dbname": database}
-        return {"directory": self.place, "database": database, **({"local_reads": False} if on_leader else {})}
+        if self.is_remote:
+            return {"tls": Path(self.place, database), "database": database}
+        return {"directory": self.place, "database": database}
 
-    def connect(self, database: str, *, on_leader: bool = False) -> contextlib.closing[Any]:
-        module = importlib.import_module(self.driver)
-        return contextlib.closing(module.connect(**self.arguments(database, on_leader=on_leader), autocommit=True))
+    def connect(self, database: str, *, on_leader: bool = False, named_rows: bool = False) -> contextlib.closing[Any]:
+        """Return a connection with autocommit. Both drivers return tuples, or both return tuples with names."""
+        arguments = self.arguments(database)
+        if self.driver == THEIRS:
+            row_factory: Any = psycopg.rows.namedtuple_row if named_rows else psycopg.rows.tuple_row
+            return contextlib.closing(psycopg.connect(**arguments, autocommit=True, row_factory=row_factory))
+        if on_leader:
+            arguments["local_reads"] = False
+        db = dbaccessor.connect(**arguments, autocommit=True)
+        db.named_rows = named_rows
+        return contextlib.closing(db)
 
 
 def _serve(target: Target, number: int, stack: contextlib.ExitStack) -> None:
     @functools.cache
-    def operations(database: str, on_leader: bool, thread: int) -> Operations:
-        db = stack.enter_context(target.connect(database, on_leader=on_leader))
+    def operations(thread: int, database: str, *, on_leader: bool, named_rows: bool) -> Operations:
+        db = stack.enter_context(target.connect(database, on_leader=on_leader, named_rows=named_rows))
         return Operations(db, number * THREADS + thread)
 
     @functools.cache
@@ -49,8 +65,11 @@ def _serve(target: Target, number: int, stack: contextlib.ExitStack) -> None:
             from bench.drivers import pages  # This sets Django up.
 
             return [stack.enter_context(pages.showing(target.arguments(work.database)))]
-        numbers = range(THREADS if work.is_parallel else 1)
-        return [getattr(operations(work.database, work.on_leader, thread), work.operation) for thread in numbers]
+        callers = (
+            operations(thread, work.database, on_leader=work.on_leader, named_rows=work.named_rows)
+            for thread in range(work.threads)
+        )
+        return [getattr(caller, work.operation) for caller in callers]
 
     with ThreadPoolExecutor(THREADS) as threads:
         for line in sys.stdin:
@@ -74,4 +93,4 @@ def _repeat(until: float, pause_seconds: float, call: Callable[[], object]) -> i
 
 if __name__ == "__main__":
     with contextlib.ExitStack() as opened:
-        _serve(Target(sys.argv[1], sys.argv[2]), int(sys.argv[3]), opened)
+        _serve(Target(*json.loads(sys.argv[1])), int(sys.argv[2]), opened)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import random
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from typing import Any, Final, NamedTuple
 
 import psycopg
@@ -11,9 +11,12 @@ import psycopg
 BLOG: Final = "main"
 # The number of tables in the other databases. All work goes to the table `item`.
 TABLES: Final = {"narrow": 1, "wide": 300}
-DATABASES: Final = (BLOG, *TABLES)
 PROCESSES: Final = 4
 THREADS: Final = 4
+
+_STEPS_OF_LONG_TRANSACTION: Final = 10
+# How much one call of an operation adds to the column `visits` of `item`.
+VISITS: Final = {"visit": 1, "transact": 1, "transact_long": _STEPS_OF_LONG_TRANSACTION}
 
 _ROWS_PER_WRITER: Final = 500
 _UP_TO: Final = "WITH RECURSIVE n (i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n WHERE i < {}) INSERT INTO"
@@ -32,13 +35,20 @@ _READINGS: Final = [(n, f"unit number {n}", n / 7) for n in range(500)]
 
 
 class Workload(NamedTuple):
-    """`operation` is a method of `Operations`, or "show_page". If `is_parallel`, all threads of all workers call it."""
+    """`operation` is a method of `Operations`, or "show_page". Each of `threads` in each of `processes` repeats it.
+
+    Our callers run beside a follower. With `on_leader`, they do not read its replica. With `is_remote`, they run on
+    another machine, as a related application does.
+    """
 
     operation: str
     database: str = BLOG
-    is_parallel: bool = False
+    processes: int = 1
+    threads: int = 1
+    named_rows: bool = False
     beside_writer: bool = False
     on_leader: bool = False
+    is_remote: bool = False
     pause_seconds: float = 0
 
 
@@ -47,19 +57,36 @@ WORKLOADS: Final = {
     "autocommit, 300 tables": Workload("visit", "wide"),
     "transaction, 1 table": Workload("transact", "narrow"),
     "transaction, 300 tables": Workload("transact", "wide"),
-    "16 writers' autocommit, 1 table": Workload("visit", "narrow", is_parallel=True),
-    "16 writers' autocommit, 300 tables": Workload("visit", "wide", is_parallel=True),
-    "16 writers' transactions, 1 table": Workload("transact", "narrow", is_parallel=True),
-    "16 writers' transactions, 300 tables": Workload("transact", "wide", is_parallel=True),
+    "transaction of 50 statements": Workload("transact_long", "narrow"),
+    "4 processes' autocommit": Workload("visit", "narrow", processes=PROCESSES),
+    "4 processes' transactions": Workload("transact", "narrow", processes=PROCESSES),
+    "16 writers' autocommit, 1 table": Workload("visit", "narrow", processes=PROCESSES, threads=THREADS),
+    "16 writers' autocommit, 300 tables": Workload("visit", "wide", processes=PROCESSES, threads=THREADS),
+    "16 writers' transactions, 1 table": Workload("transact", "narrow", processes=PROCESSES, threads=THREADS),
+    "16 writers' transactions, 300 tables": Workload("transact", "wide", processes=PROCESSES, threads=THREADS),
     "executemany of 500 rows": Workload("insert_many"),
     "point read": Workload("read_row"),
     "point read beside a writer": Workload("read_row", beside_writer=True),
-    "10,000 rows": Workload("read_rows"),
+    "10,000 tuples": Workload("read_rows"),
+    "10,000 named rows": Workload("read_rows", named_rows=True),
     "Django page, one proof": Workload("show_page"),
     "point read without local reads": Workload("read_row", on_leader=True),
-    "10,000 rows without local reads": Workload("read_rows", on_leader=True),
+    "10,000 named rows without local reads": Workload("read_rows", named_rows=True, on_leader=True),
+    "remote autocommit": Workload("visit", "narrow", is_remote=True),
+    "remote transaction": Workload("transact", "narrow", is_remote=True),
+    "remote point read": Workload("read_row", is_remote=True),
+    "remote 10,000 tuples": Workload("read_rows", is_remote=True),
+    "remote 10,000 named rows": Workload("read_rows", named_rows=True, is_remote=True),
 }
 BACKGROUND_WRITER: Final = Workload("update_author", pause_seconds=0.01)
+
+
+def choose(texts: Sequence[str]) -> list[str]:
+    """Return the workloads whose names contain one of `texts`, or all if there is no text. Raises ValueError."""
+    for text in texts:
+        if not any(text in name for name in WORKLOADS):
+            raise ValueError(f'no work has "{text}" in its name. Choose from: {"; ".join(WORKLOADS)}')
+    return [name for name in WORKLOADS if not texts or any(text in name for text in texts)]
 
 
 def fill(db: Any, database: str) -> None:
@@ -83,8 +110,7 @@ def _item_schema(tables: int, key: str) -> Iterator[str]:
     yield "ANALYZE item"
 
 
-def count_commits(db: Any) -> int:
-    """Return how many calls of `visit` and `transact` the database contains."""
+def count_visits(db: Any) -> int:
     return int(db.execute("SELECT sum(visits) FROM item").fetchone()[0])
 
 
@@ -100,15 +126,13 @@ class Operations:
         self._run("UPDATE item SET visits = visits + 1 WHERE id = ?", random.choice(self._items))
 
     def transact(self) -> None:
-        one, other = random.choices(self._items, k=2)
-        name = f"item {random.getrandbits(32)}"
-        run = self._run
         with self._db.transaction():
-            run("SELECT id, owner, name, note, visits, state, score, created FROM item WHERE id = ?", one).fetchone()
-            run("SELECT id, name FROM item WHERE owner = ? LIMIT 3", other).fetchall()
-            run("INSERT INTO item (owner, name, note) VALUES (?, ?, ?) RETURNING id", one, name, "a note").fetchone()
-            run("UPDATE item SET visits = visits + 1 WHERE id = ?", one)
-            run("UPDATE item SET score = ? WHERE id = ?", random.random(), other)
+            self._run_five_statements()
+
+    def transact_long(self) -> None:
+        with self._db.transaction():
+            for _ in range(_STEPS_OF_LONG_TRANSACTION):
+                self._run_five_statements()
 
     def insert_many(self) -> None:
         with self._db.transaction():
@@ -122,6 +146,16 @@ class Operations:
 
     def read_rows(self) -> None:
         self._run("SELECT id, text FROM remark").fetchall()
+
+    def _run_five_statements(self) -> None:
+        one, other = random.choices(self._items, k=2)
+        name = f"item {random.getrandbits(32)}"
+        run = self._run
+        run("SELECT id, owner, name, note, visits, state, score, created FROM item WHERE id = ?", one).fetchone()
+        run("SELECT id, name FROM item WHERE owner = ? LIMIT 3", other).fetchall()
+        run("INSERT INTO item (owner, name, note) VALUES (?, ?, ?) RETURNING id", one, name, "a note").fetchone()
+        run("UPDATE item SET visits = visits + 1 WHERE id = ?", one)
+        run("UPDATE item SET score = ? WHERE id = ?", random.random(), other)
 
     def _run(self, sql: str, *values: object) -> Any:
         return self._db.execute(sql.replace("?", self._mark), values)
