@@ -12,11 +12,13 @@ from typing import Final
 import msgspec
 
 from controller.domain.providers.interface import TryAgain
-from controller.domain.providers.lxd.rest import NotFound, Operation, Rest
+from controller.domain.providers.lxd.rest import BadRequest, NotFound, Rest
 from dbaccessor.support.sanitize import MAX_REASON_CHARACTERS, plain
 
 _POLL_SECONDS: Final = 0.5
 _INSTANCES: Final = "/1.0/instances"
+# A running container is "Ready" once a program in it has told LXD so.
+_RUNNING: Final = ("Running", "Ready")
 
 
 class Container(msgspec.Struct, frozen=True):
@@ -69,9 +71,10 @@ class Project:
         return await self._rest.get(f"{_INSTANCES}?recursion=1", list[Container])
 
     async def find(self, name: str) -> Container | None:
-        """Return the container, or None. First wait while LXD still changes it, perhaps for a dead controller."""
-        while await self._is_changing(name):  # noqa: ASYNC110 - This polls a server.
-            await asyncio.sleep(_POLL_SECONDS)
+        """Return the container, or None.
+
+        LXD may still be changing it, perhaps for a dead controller. It then refuses another change as "busy".
+        """
         try:
             return await self._rest.get(f"{_INSTANCES}/{name}", Container)
         except NotFound:
@@ -84,7 +87,7 @@ class Project:
             target = (await self._rest.get(f"/1.0/images/aliases/{target}", _Alias)).target
         try:
             found = await self._rest.get(f"/1.0/images/{target}", _Image)
-        except NotFound:
+        except (NotFound, BadRequest):  # Since 5.21.4, LXD rejects a text that cannot be a fingerprint.
             remedy = "copy it there with `lxc image copy`, or change lxd-image"
             raise TryAgain(f"LXD's project {self._rest.project} has no image {image}: {remedy}") from None
         actual = plain(f"{found.type} on {found.architecture}", MAX_REASON_CHARACTERS)
@@ -99,7 +102,7 @@ class Project:
         await self._rest.operate("POST", _INSTANCES, document)
 
     async def boot(self, container: Container) -> None:
-        if container.status != "Running":
+        if container.status not in _RUNNING:
             action = "unfreeze" if container.status == "Frozen" else "start"
             await self._rest.operate("PUT", f"{_INSTANCES}/{container.name}/state", {"action": action})
 
@@ -126,7 +129,7 @@ class Project:
     async def address(self, name: str) -> str | None:
         """Return the container's address, "" if it has none yet, and None if it does not run. IPv4 is preferred."""
         state = await self._rest.get(f"{_INSTANCES}/{name}/state", _State)
-        if state.status != "Running":
+        if state.status not in _RUNNING:
             return None
         addresses = (address for card in (state.network or {}).values() for address in card.addresses or ())
         if usable := [address for address in addresses if address.scope == "global"]:
@@ -139,13 +142,3 @@ class Project:
         if address is None:
             raise TryAgain(f"the container {name} has stopped: see `lxc info --show-log {name}`")
         return address
-
-    async def _is_changing(self, name: str) -> bool:
-        by_status = await self._rest.get("/1.0/operations?recursion=1", dict[str, list[Operation]])
-        return any(
-            urllib.parse.urlsplit(resource).path == f"{_INSTANCES}/{name}"
-            for operation in (*by_status.get("pending", ()), *by_status.get("running", ()))
-            # Other operations, such as an operator's shell, may never end.
-            if operation.description.startswith(("Creating", "Starting", "Stopping", "Deleting"))
-            for resource in (operation.resources or {}).get("instances") or ()
-        )

@@ -32,14 +32,16 @@ class NotFound(TryAgain):
     """LXD has no such object."""
 
 
+class BadRequest(TryAgain):
+    """LXD rejects the request as it is."""
+
+
 class Operation(msgspec.Struct, frozen=True):
     """Work that LXD does in the background. It goes on when the client disconnects."""
 
     id: str
     status: str
-    description: str = ""
     err: str = ""
-    resources: dict[str, list[str] | None] | None = None
     metadata: dict[str, Any] | None = None
 
 
@@ -105,7 +107,11 @@ class Rest:
         reason = self._quoting(answer.error)
         if answer.error_code == HTTPStatus.FORBIDDEN:
             raise TryAgain(f"{reason}: check that `lxc config trust` opens the project {self.project} to client-cert")
-        raise NotFound(reason) if answer.error_code == HTTPStatus.NOT_FOUND else TryAgain(reason)
+        if answer.error_code == HTTPStatus.NOT_FOUND:
+            raise NotFound(reason)
+        if answer.error_code == HTTPStatus.BAD_REQUEST:
+            raise BadRequest(reason)
+        raise TryAgain(reason)
 
     def _quoting(self, text: str) -> str:
         return f"LXD at {self.url}: {plain(text, MAX_REASON_CHARACTERS)}"

@@ -101,7 +101,7 @@ def test_containers_without_a_machine_or_a_model_are_kept_and_named(tmp_path: Pa
             without_machine = await staging.start(fresh(), SPEC)
             without_model = await (await tracker.find(fresh(), "")).start(fresh(), SPEC)
             await lxd.provider(cluster="another").start(fresh(), SPEC)
-            checks = lxd.requests.count(last := "GET /1.0/images/c0ffee?project=machines")
+            checks = lxd.requests.count(last := f"GET /1.0/images/{fake_lxd.FINGERPRINT}?project=machines")
             await until(lambda: lxd.requests.count(last) > checks + 1)
 
             assert [found.id for found in await tracker.unknown_instances("staging")] == [without_machine.id]

@@ -30,7 +30,8 @@ def test_a_start_that_is_cut_at_any_request_is_completed():
     async def story(lxd):
         provider = lxd.provider()
         await provider.start(fresh(), SPEC)
-        for step in range(1, len(lxd.requests) + 1):
+        # After a lost answer to a wait, the provider asks for the operation itself, and goes on.
+        for step in [step for step, request in enumerate(lxd.requests, start=1) if "/wait" not in request]:
             lxd.containers.clear()
             lxd.unanswered = len(lxd.requests) + step
             uuid = fresh()
@@ -79,6 +80,39 @@ def test_a_container_whose_host_is_down_is_listed_as_unreachable_and_its_request
     play(story)
 
 
+def test_a_container_that_lxd_still_creates_is_started_or_deleted_by_a_later_attempt():
+    async def story(lxd):
+        provider = lxd.provider()
+        kept, removed = Tags("cluster", "model", fresh()), Tags("cluster", "model", fresh())
+        for tags in (kept, removed):
+            lxd.add(tags.name, tags.config)
+        lxd.busy = set(lxd.containers)
+        for request in (provider.start(kept.machine, SPEC), provider.stop(removed.machine)):
+            with pytest.raises(TryAgain, match="busy") as refused:
+                await request
+            assert refused.type is not NotDone
+
+        lxd.busy = set()
+        await provider.start(kept.machine, SPEC)
+        await provider.stop(removed.machine)
+
+        assert set(lxd.containers) == lxd.installed == {kept.name}
+
+    play(story)
+
+
+def test_a_container_that_has_reported_itself_ready_counts_as_running():
+    async def story(lxd):
+        started = await lxd.provider().start(fresh(), SPEC)
+
+        lxd.containers[started.id]["status"] = "Ready"
+
+        assert await lxd.provider().start(started.uuid, SPEC) == started
+        assert await lxd.provider().address(started.uuid) == started.address
+
+    play(story)
+
+
 def test_a_later_ipv4_address_is_preferred():
     async def story(lxd):
         lxd.addresses = {"inet6": "fd00::7"}
@@ -123,6 +157,24 @@ def test_a_server_with_another_certificate_gets_no_request():
             await lxd.provider().start(fresh(), SPEC)
 
         assert lxd.requests == []
+
+    play(story)
+
+
+@pytest.mark.parametrize("image", ["jammy", "2404", "ubuntu/jammy/cloud", "0123456789ab"])
+def test_a_missing_image_is_named(image):
+    async def story(lxd):
+        lxd.settings = replace(lxd.settings, image=image)
+
+        with pytest.raises(NotDone, match=f"has no image {image}: .*lxc image copy"):
+            await lxd.provider().start(fresh(), SPEC)
+
+    play(story)
+
+
+def test_an_image_is_found_by_the_beginning_of_its_fingerprint():
+    async def story(lxd):
+        assert await lxd.provider().project.fingerprint(fake_lxd.FINGERPRINT[:12]) == fake_lxd.FINGERPRINT
 
     play(story)
 
