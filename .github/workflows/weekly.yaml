@@ -88,11 +88,13 @@ jobs:
         working-directory: ${{ runner.temp }}
         run: |
           lxc config set core.https_address 127.0.0.1:8443
-          lxc project create machines -c features.images=false -c features.profiles=false
+          lxc project create machines -c restricted=true
+          lxc profile device add default root disk path=/ pool=default --project machines
+          lxc profile device add default eth0 nic network=lxdbr0 --project machines
+          lxc image copy ubuntu:24.04 local: --alias noble --target-project machines
           openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:secp384r1 -nodes -days 1 \
             -subj /CN=ha-controller -keyout client.key -out client.crt
           lxc config trust add client.crt --restricted --projects machines
-          lxc image copy ubuntu:24.04 local: --alias noble
           sudo cp /var/snap/lxd/common/lxd/server.crt .
       - run: scripts/setup
       - run: >-
