@@ -30,6 +30,7 @@ struct client {
 	sqlite3 *db;
 	int64_t max_pages;
 	bool is_confined;
+	bool may_vacuum;
 	bool runs_own_sql;
 	bool is_declared_writer;
 	bool forgets_rowid;

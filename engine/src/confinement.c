@@ -7,6 +7,9 @@
 #include "client.h"
 
 #define FUNCTION "ha_controller_confine"
+#define VACUUM_FUNCTION "ha_controller_permit_vacuum"
+/* A VACUUM replicates all pages that are in use as one transaction. */
+#define MAX_VACUUM_PAGES 1024
 
 /* The pragmas that dbaccessor.sql.statements accepts, and those that the client or SQLite's modules send. */
 static const char *const PRAGMAS_WITH_ANY_VALUE[] = {
@@ -54,6 +57,11 @@ static int authorize(void *data, int action, const char *first, const char *seco
 	if (client->runs_own_sql) {
 		return SQLITE_OK;
 	}
+	/* VACUUM attaches a temporary file, whose name is empty. */
+	if (action == SQLITE_ATTACH && client->may_vacuum && first != NULL && *first == '\0') {
+		client->may_vacuum = false;
+		return SQLITE_OK;
+	}
 	if (action == SQLITE_TRANSACTION || action == SQLITE_SAVEPOINT) {
 		client->has_lost_transaction = false;
 	}
@@ -82,6 +90,7 @@ static void confine(sqlite3_context *context, int count, sqlite3_value **argumen
 	}
 	if (code == SQLITE_OK) {
 		client->is_confined = true;
+		client->may_vacuum = false;
 		client->max_pages = max_pages;
 		sqlite3_result_int(context, 1);
 	} else {
@@ -89,9 +98,33 @@ static void confine(sqlite3_context *context, int count, sqlite3_value **argumen
 	}
 }
 
+/* Permits one VACUUM, if the database is nearly empty. See lib/dbaccessor/backup/shrinking.py. */
+static void permit_vacuum(sqlite3_context *context, int count, sqlite3_value **arguments)
+{
+	(void)count, (void)arguments;
+	struct client *client = sqlite3_user_data(context);
+	const char *sql = "SELECT page_count - freelist_count FROM pragma_page_count, pragma_freelist_count";
+	sqlite3_stmt *statement = NULL;
+
+	client->may_vacuum = !client->is_confined &&
+			     sqlite3_prepare_v2(client->db, sql, -1, &statement, NULL) == SQLITE_OK &&
+			     sqlite3_step(statement) == SQLITE_ROW && sqlite3_column_int(statement, 0) <= MAX_VACUUM_PAGES;
+	sqlite3_finalize(statement);
+	if (!client->may_vacuum) {
+		sqlite3_result_error(context, "only a controller may shrink a database, and only an empty one", -1);
+	}
+}
+
 int confinement_set_up(struct client *client, sqlite3 *db)
 {
+	int flags = SQLITE_UTF8 | SQLITE_DIRECTONLY;
+
 	client->is_confined = false;
+	client->may_vacuum = false;
 	sqlite3_set_authorizer(db, authorize, client);
-	return sqlite3_create_function(db, FUNCTION, 1, SQLITE_UTF8 | SQLITE_DIRECTONLY, client, confine, NULL, NULL);
+	int code = sqlite3_create_function(db, FUNCTION, 1, flags, client, confine, NULL, NULL);
+	if (code == SQLITE_OK) {
+		code = sqlite3_create_function(db, VACUUM_FUNCTION, 0, flags, client, permit_vacuum, NULL, NULL);
+	}
+	return code;
 }
