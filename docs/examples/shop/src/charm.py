@@ -46,10 +46,12 @@ class Shop(ops.CharmBase):
             return
         url = database.write(CREDENTIAL)  # The running shop follows these files.
         listen = f"--host 0.0.0.0 --port {PORT}"
-        UNIT_FILE.write_text(SERVICE.format(folder=self.charm_dir, url=url, python=sys.executable, listen=listen))
+        service = SERVICE.format(folder=self.charm_dir, url=url, python=sys.executable, listen=listen)
+        is_other_database = UNIT_FILE.exists() and UNIT_FILE.read_text() != service
+        UNIT_FILE.write_text(service)
         systemctl("daemon-reload")
         systemctl("enable", "shop")
-        systemctl("restart" if isinstance(event, ops.UpgradeCharmEvent) else "start", "shop")
+        systemctl("restart" if is_other_database or isinstance(event, ops.UpgradeCharmEvent) else "start", "shop")
         self.unit.set_ports(PORT)
         self.unit.status = ops.ActiveStatus(f"database {database.name}")
 

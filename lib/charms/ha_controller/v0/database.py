@@ -28,7 +28,10 @@ class Shop(ops.CharmBase):
 ```
 
 The service needs the Python package `dbaccessor`. It reads the files again for each new connection, so it follows new
-addresses and certificates without a restart.
+addresses and certificates without a restart. Restart it when the URL changes: the operator has then handed over another
+database, such as a restored one.
+
+For a second database, declare a second endpoint, and give it its own `database_name`.
 """
 
 from __future__ import annotations
@@ -36,6 +39,7 @@ from __future__ import annotations
 import dataclasses
 import os
 import pathlib
+import secrets
 import shutil
 import tempfile
 import urllib.parse
@@ -45,7 +49,10 @@ import ops
 # Charmhub assigns the id: replace it with the one from `charmcraft create-lib` before the first publication.
 LIBID = "00000000000000000000000000000000"
 LIBAPI = 0
-LIBPATCH = 1
+LIBPATCH = 2
+
+_FIELDS = ("database", "endpoints", "tls-ca", "secret-tls")
+_ID_LABEL = "ha-controller-application-id"
 
 
 @dataclasses.dataclass(frozen=True)
@@ -87,7 +94,7 @@ class Database:
 
 
 class DatabaseChangedEvent(ops.EventBase):
-    """The database is ready, or its addresses or certificates may have changed."""
+    """The database is ready, or its name, addresses or certificates may have changed."""
 
 
 class DatabaseGoneEvent(ops.EventBase):
@@ -102,13 +109,20 @@ class DatabaseRequiresEvents(ops.ObjectEvents):
 
 
 class DatabaseRequires(ops.Object):
-    """Asks for a database on the charm's endpoint `relation_name`. The controllers choose the database's name."""
+    """Asks for a database on the charm's endpoint `relation_name`.
+
+    Each `database_name` is a database of its own, and the default is the application's name. Keep it unchanged, because
+    a new relation finds the data by it. The controllers choose the name that `Database` has.
+    """
 
     on = DatabaseRequiresEvents()  # pyright: ignore[reportAssignmentType]
 
-    def __init__(self, charm: ops.CharmBase, relation_name: str = "controller") -> None:
+    def __init__(
+        self, charm: ops.CharmBase, relation_name: str = "controller", database_name: str | None = None
+    ) -> None:
         super().__init__(charm, relation_name)
         self._relation_name = relation_name
+        self._database_name = database_name or charm.app.name
         events = charm.on[relation_name]
         for event in (events.relation_created, charm.on.leader_elected, charm.on.upgrade_charm):
             self.framework.observe(event, self._request)
@@ -117,32 +131,67 @@ class DatabaseRequires(ops.Object):
 
     def get_database(self) -> Database | None:
         """Return the database; None without a relation, and until the controllers have answered."""
-        relation = self.model.get_relation(self._relation_name)
-        if relation is None:
-            return None
-        told = relation.data[relation.app]
-        if not all(told.get(key) for key in ("database", "endpoints", "tls-ca", "secret-tls")):
+        told = self._read_answer()
+        if told is None:
             return None
         try:
             # A new credential comes in a new secret, so there is no revision to follow.
             secret = self.model.get_secret(id=told["secret-tls"]).get_content()
         except ops.ModelError as error:
-            # Juju may revoke the secret before this unit learns that the relation is being removed.
-            is_revoked = any(words in str(error) for words in ("permission denied", "is not allowed to read"))
-            if is_revoked or isinstance(error, ops.SecretNotFoundError):
+            # Juju may grant the secret after it shows the databag, and revoke it before it removes the relation.
+            if _is_refusal(error):
                 return None
             raise
         endpoints = tuple(told["endpoints"].split(","))
         return Database(told["database"], endpoints, told["tls-ca"], secret["tls-cert"], secret["tls-key"])
 
+    def _read_answer(self) -> dict[str, str] | None:
+        relation = self.model.get_relation(self._relation_name)
+        if relation is None or relation.app is None:
+            return None
+        try:
+            told = dict(relation.data[relation.app])
+        except ops.ModelError as error:
+            if _is_refusal(error):  # The other side was removed by force.
+                return None
+            raise
+        return told if all(told.get(key) for key in _FIELDS) else None
+
     def _request(self, _: ops.EventBase) -> None:
         relation = self.model.get_relation(self._relation_name)
-        if relation is not None and self.model.unit.is_leader():
-            relation.data[self.model.app]["database"] = self.model.app.name
+        if relation is None or not self.model.unit.is_leader():
+            return
+        request = {
+            "database": self._database_name,
+            "application": self.model.app.name,
+            "charm": self.framework.meta.name,
+            "application-id": self._application_id(),
+        }
+        try:
+            relation.data[self.model.app].update(request)
+        except ops.ModelError as error:
+            if not _is_refusal(error):
+                raise
 
-    def _on_changed(self, _: ops.RelationChangedEvent) -> None:
+    def _application_id(self) -> str:
+        """Return a random id that lasts as long as the application. It proves who asks through an offer."""
+        try:
+            return self.model.get_secret(label=_ID_LABEL).get_content()["application-id"]
+        except ops.SecretNotFoundError:
+            content = {"application-id": secrets.token_hex(16)}
+            self.model.app.add_secret(content, label=_ID_LABEL, description="Identifies the owner of a database")
+            return content["application-id"]
+
+    def _on_changed(self, event: ops.RelationChangedEvent) -> None:
         if self.get_database() is not None:
             self.on.database_changed.emit()
+        elif self._read_answer() is not None:
+            event.defer()  # Juju runs no hook when it grants the secret, so each later hook looks again.
 
     def _on_broken(self, _: ops.RelationBrokenEvent) -> None:
         self.on.database_gone.emit()
+
+
+def _is_refusal(error: ops.ModelError) -> bool:
+    is_missing = isinstance(error, (ops.SecretNotFoundError, ops.RelationNotFoundError))
+    return is_missing or any(words in str(error) for words in ("permission denied", "is not allowed to read"))

@@ -46,7 +46,40 @@ def test_the_leader_asks_also_on_a_relation_that_is_older_than_the_library(conte
     for event in (context.on.relation_created(RELATION), context.on.upgrade_charm()):
         out = context.run(event, testing.State(relations={RELATION}, leader=is_leader))
 
-        assert out.get_relation(RELATION.id).local_app_data == ({"database": "shop"} if is_leader else {})
+        assert out.get_relation(RELATION.id).local_app_data.get("database") == ("shop" if is_leader else None)
+
+
+def test_all_relations_of_one_deployment_show_the_same_id():
+    class Two(ops.CharmBase):
+        def __init__(self, framework):
+            super().__init__(framework)
+            self.both = DatabaseRequires(self, "db"), DatabaseRequires(self, "second", database_name="reports")
+
+    endpoints = {name: {"interface": "controller"} for name in ("db", "second")}
+    context = testing.Context(Two, meta={"name": "webshop", "requires": endpoints}, app_name="shop")
+
+    def requests(secrets):
+        relations = [testing.Relation(name) for name in endpoints]
+        out = context.run(context.on.leader_elected(), testing.State(relations=relations, secrets=secrets, leader=True))
+        return [out.get_relation(relation.id).local_app_data for relation in relations], out.secrets
+
+    (first, second), secrets = requests(())
+
+    assert (first["database"], first["application"], first["charm"]) == ("shop", "shop", "webshop")
+    assert second == first | {"database": "reports"}
+    assert requests(secrets)[0][0] == first
+    assert requests(())[0][0]["application-id"] != first["application-id"]
+
+
+def test_a_secret_that_is_granted_late_is_announced_once(context):
+    state = context.run(context.on.relation_changed(RELATION, remote_unit=0), testing.State(relations={RELATION}))
+    state = context.run(context.on.update_status(), state)
+    state = dataclasses.replace(state, secrets={SECRET})
+
+    for _ in range(2):
+        state = context.run(context.on.update_status(), state)
+
+    assert [event.handle.kind for event in context.emitted_events].count("database_changed") == 1
 
 
 def test_the_events_follow_the_relation(context):
