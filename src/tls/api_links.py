@@ -21,6 +21,8 @@ logger = logging.getLogger(__name__)
 def add(charm: ops.CharmBase, pki: PublishedCertificates) -> PublishedCertificates:
     """Return `pki` with a `Link` for each certificate in the relation, signed by the cluster's current authority."""
     answers = tls_relation.read(charm)
+    if answers is not None and answers.problem:
+        return pki  # The units still serve the certificates that they have.
     wanted = {digest(s.certificate): s for s in (answers.signed if answers is not None else ()) if not s.revoked}
     links = {key: link for key, link in pki.links.items() if key in wanted}
     due = wanted.keys() - {

@@ -6,6 +6,7 @@ takes as long to load as the rest of a hook, so this module implements the inter
 
 from __future__ import annotations
 
+import contextlib
 import json
 from collections.abc import Mapping
 from dataclasses import dataclass
@@ -68,7 +69,10 @@ def read(charm: ops.CharmBase) -> Answers | None:
     relation = _relation(charm)
     if relation is None or relation.app is None:
         return None
-    return parse(relation.app.name, relation.data[relation.app])
+    try:
+        return parse(relation.app.name, relation.data[relation.app])
+    except ops.ModelError as error:  # Juju 3.6 still lists a relation whose other side was removed by force.
+        return Answers(relation.app.name, problem=f"what {relation.app.name} has published cannot be read ({error})")
 
 
 def root(charm: ops.CharmBase) -> str:
@@ -93,8 +97,9 @@ def ask(charm: ops.CharmBase, request: str) -> None:
     if (relation := _relation(charm)) is None:
         return
     wanted = json.dumps([{"certificate_signing_request": request.strip(), "ca": False}])
-    if relation.data[charm.unit].get(_REQUESTS) != wanted:
-        relation.data[charm.unit][_REQUESTS] = wanted
+    with contextlib.suppress(ops.ModelError):  # `read` reports a relation that Juju refuses.
+        if relation.data[charm.unit].get(_REQUESTS) != wanted:
+            relation.data[charm.unit][_REQUESTS] = wanted
 
 
 def _relation(charm: ops.CharmBase) -> ops.Relation | None:
