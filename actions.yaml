@@ -148,6 +148,60 @@ restore-backup:
       description: Restore the backup even if it was made by another cluster, for example by one that no longer exists.
   required: [file]
   additionalProperties: false
+list-databases:
+  description: |
+    List the databases of applications, each with its owner, its size and limit, and whether a relation uses it. For
+    programs, the result `json` has the same list.
+  additionalProperties: false
+hand-over-database:
+  description: |
+    Give a database to a related application, for example after it was renamed, or after `restore-database`. The
+    database that the application had stays, without an owner, and the result `previous` names it. The action is refused
+    while another relation uses the database. Run it on the leader: controller/leader.
+  params:
+    database:
+      type: string
+      description: The database, as `list-databases` names it, or `new` for an empty one.
+    application:
+      type: string
+      description: |
+        The application, as Juju names it in this model. For the consumer of an offer, that name begins with `remote-`.
+    request:
+      type: string
+      default: ""
+      description: If the application asks for several databases, the name that it uses for this one.
+  required: [database, application]
+  additionalProperties: false
+restore-database:
+  description: |
+    Copy one application's database from a backup into a new database, while all applications keep working. No existing
+    database changes. Then give the new one to an application with `hand-over-database`. For a large database, give
+    `juju run` the option `--wait 1h`.
+  params:
+    file:
+      type: string
+      description: |
+        The backup: its name in `list-backups`, or the path of a file on this unit. To copy a file there:
+        juju scp FILE controller/0:/tmp/
+    database:
+      type: string
+      description: The database's name in the backup.
+  required: [file, database]
+  additionalProperties: false
+drop-database:
+  description: |
+    Delete an application's database for good, and free its memory on all units. The action is refused while a relation
+    uses the database. If it is interrupted, run it again. Run it on the leader: controller/leader.
+  params:
+    database:
+      type: string
+      description: The database, as `list-databases` names it.
+    confirm:
+      type: string
+      default: ""
+      description: The database's name again.
+  required: [database]
+  additionalProperties: false
 recover-cluster:
   description: |
     Continue the cluster with the data of this unit, even if its node cannot start. Use this when the quorum is lost for

@@ -22,7 +22,7 @@ import lxd_options
 import paths
 import unit_status
 import workload
-from actions import backups, jobs, users, workers
+from actions import application_databases, backups, jobs, users, workers
 from actions.cluster import UnitActions
 from applications import client_relation
 from backup import s3_relation
@@ -133,6 +133,11 @@ class ControllerCharm(ops.CharmBase):
         self._backup_actions = backups.BackupActions(self)
         framework.observe(self.on.create_backup_action, self._backup_actions.create_backup)
         framework.observe(self.on.list_backups_action, self._backup_actions.list_backups)
+        self._database_actions = application_databases.DatabaseActions(self, self._reconciler.reconcile)
+        framework.observe(self.on.list_databases_action, self._database_actions.list_databases)
+        framework.observe(self.on.hand_over_database_action, self._database_actions.hand_over_database)
+        framework.observe(self.on.restore_database_action, self._database_actions.restore_database)
+        framework.observe(self.on.drop_database_action, self._database_actions.drop_database)
         self._worker_actions = workers.WorkerActions(self)
         framework.observe(self.on.install_workers_action, self._worker_actions.install_workers)
         framework.observe(self.on.list_workers_action, self._worker_actions.list_workers)

@@ -166,11 +166,20 @@ class Reconciler:
         with self.status.going_on_after_a_failed_write():
             problems += tuple(settings_file.sync(self._charm.model))
             problems += tuple(lxd_options.sync(self._charm.model))
-        # `juju expose` shows these ports to the world. Dqlite's is not among them: units reach each other without it.
-        self._unit.set_ports(facts.ports.api, *endpoint.open_ports(facts.metrics))
+        self._open_ports(facts)
         relations.publish(self._charm, facts.metrics)
         if problems:
             self.status.add(ops.BlockedStatus("; ".join(problems)))
+
+    def _open_ports(self, facts: Facts) -> None:
+        """Open Dqlite's port only for the consumers of an offer, because `juju expose` shows all ports to the world.
+
+        Within a model, units reach each other on any port. A cloud's firewall admits another model only to opened ones.
+        """
+        ports = [facts.ports.api, *endpoint.open_ports(facts.metrics)]
+        if databases.serves_another_model(self._charm):
+            ports.append(facts.ports.dqlite)
+        self._unit.set_ports(*ports)
 
     def _choose_bind_address(self, facts: Facts) -> str:
         """Return the unique local-cloud address. Report problems of the binding and the space in the status."""

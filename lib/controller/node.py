@@ -116,6 +116,8 @@ class Databases:
         self._worker = worker
         self.database = worker.databases.database
         self.permanent = worker.databases.permanent
+        self.unlisted = worker.databases.unlisted
+        self.connector = worker.databases.connector
         self.names = worker.databases.names
         self.create = worker.databases.create
         self.finish_creation = worker.databases.finish_creation

@@ -40,6 +40,25 @@ class RestoreBackup:
 
 
 @dataclass(frozen=True)
+class HandOverDatabase:
+    database: str
+    application: str
+    request: str = ""
+
+
+@dataclass(frozen=True)
+class RestoreDatabase:
+    file: str
+    database: str
+
+
+@dataclass(frozen=True)
+class DropDatabase:
+    database: str
+    confirm: str = ""
+
+
+@dataclass(frozen=True)
 class RecoverCluster:
     apply: str = ""
     directories: str = dataclasses.field(default="", metadata={"alias": "from"})

@@ -59,7 +59,7 @@ def sync(charm: ops.CharmBase, node: control_socket.Status | None, status: HookS
     told: str | None = ""
     try:
         users = {user["name"] for user in _read("/users")["users"] if user["name"].endswith(_DOMAIN)}
-        told = _settle(charm, relations, users) if relations or users else None
+        told = _settle(charm, relations, users, status) if relations or users else None
     except (Failure, ops.ModelError) as error:
         problem = " ".join(str(error).split())
         logger.info("the users of related applications stay as they are: %s", problem)
@@ -74,37 +74,56 @@ def existing(charm: ops.CharmBase) -> list[ops.Relation]:
 
 
 def _exists(charm: ops.CharmBase, relation: ops.Relation) -> bool:
-    """Return False for a relation that Juju 4.0.12 still lists after the other model was destroyed by force.
+    """Return False for a relation that Juju still lists after its consumer or model was removed by force.
 
-    Its databag reads as empty, and only a write shows that it is gone. If a secret were granted to it, Juju would fail
-    the hook afterwards, and every retry too.
+    Juju 3.6 refuses to read its databags. On 4.0.12 they read as empty, and only a write shows that it is gone. If a
+    secret were granted to it, Juju would fail the hook afterwards, and every retry too.
     """
-    bag = relation.data[charm.app]
     try:
+        if relation.app is None:
+            raise ops.RelationNotFoundError
+        dict(relation.data[relation.app])
+        bag = relation.data[charm.app]
         if not bag:
             bag["schema"] = str(SCHEMA)
             del bag["schema"]
-    except ops.RelationNotFoundError:
-        return False
+    except ops.ModelError as error:
+        # Any other error proves nothing. The callers meet it again, and leave this relation as it is.
+        return not (isinstance(error, ops.RelationNotFoundError) or "permission denied" in str(error))
     return True
 
 
-def _settle(charm: ops.CharmBase, relations: Sequence[ops.Relation], users: set[str]) -> str | None:
+def _settle(charm: ops.CharmBase, relations: Sequence[ops.Relation], users: set[str], status: HookStatus) -> str | None:
     """Do the updates for `sync`, and return the digest. `users` are the applications' users now in the database."""
     details = _read("/client-details") if relations else {}
-    wanted = {_offer(charm, relation, details, users) for relation in relations}
+    digest: str | None = details.get("digest")
+    wanted = set()
+    for relation in relations:
+        try:
+            wanted.add(_offer(charm, relation, details, users))
+        except ops.ModelError as error:
+            problem = f"{relation.app.name} waits for access to the API: {' '.join(str(error).split())}"
+            logger.info("leader: %s", problem)
+            status.add(ops.WaitingStatus(problem))
+            wanted |= {user for user in users if _relation_of(user) == str(relation.id)}
+            digest = ""
     _remove(charm.model, users - wanted, {str(relation.id) for relation in relations})
-    return details.get("digest")
+    return digest
+
+
+def _relation_of(user: str) -> str | None:
+    found = _NAME.fullmatch(user)
+    return None if found is None else found[1]
 
 
 def _remove(model: ops.Model, users: set[str], ids: set[str]) -> None:
     """Remove these users. Remove a user's secret too if its relation is gone. `ids` are the relations that exist."""
     for user in sorted(users):
         logger.info("leader: no relation has the user %s: removing it", user)
-        found = _NAME.fullmatch(user)
-        if found is not None and found[1] not in ids:
-            with contextlib.suppress(ops.SecretNotFoundError):
-                model.get_secret(label=_label(found[1])).remove_all_revisions()
+        relation_id = _relation_of(user)
+        if relation_id is not None and relation_id not in ids:
+            with contextlib.suppress(ops.ModelError):  # Without its user, the secret opens nothing.
+                model.get_secret(label=_label(relation_id)).remove_all_revisions()
         _post("/users/remove", user=user)
 
 

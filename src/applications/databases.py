@@ -10,10 +10,9 @@ from __future__ import annotations
 
 import contextlib
 import datetime
-import hashlib
 import logging
-import re
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
 
 import msgspec
 import ops
@@ -21,8 +20,9 @@ import ops
 import db_cluster
 import options
 import paths
-from applications import client_relation
-from controller.unit import control_client
+from applications import client_relation, ownership, records
+from applications.ownership import Decision, Duplicate, Requester, Uncertain
+from controller.unit.database_records import Change, Record
 from controller.unit.failure import NO_QUORUM, UNREACHABLE, Failure
 from dbaccessor.network.tls import grants
 from dbaccessor.support import files
@@ -37,7 +37,8 @@ PEER_KEY = "applications"
 MAX_CONNECTIONS = 128
 # The names are those of Canonical's data interfaces.
 _FIELDS = ("database", "endpoints", "tls", "tls-ca", "secret-tls")
-_PLAIN_NAME = re.compile(r"app-[a-z0-9-]{1,59}(?<!-wal)(?<!-shm)(?<!-journal)")
+# The value of the parameter `database` with which the operator hands over an empty database.
+NEW = "new"
 
 
 class Access(msgspec.Struct, frozen=True):
@@ -50,6 +51,18 @@ class Access(msgspec.Struct, frozen=True):
     renew: datetime.date
 
 
+@dataclass(frozen=True)
+class Requests:
+    """What the relations ask for. `unreadable` has the error for each relation about which Juju does not answer."""
+
+    requesters: list[Requester]
+    unreadable: dict[ops.Relation, ops.ModelError]
+
+    def decide(self, found: Sequence[Record], accesses: Mapping[int, Access]) -> dict[int, Decision]:
+        busy = {accesses[relation.id].database for relation in self.unreadable if relation.id in accesses}
+        return ownership.decide(self.requesters, found, busy)
+
+
 def sync(charm: ops.CharmBase, facts: Facts, status: HookStatus, *, serves: bool) -> bool:
     """Bring databases, secrets, databags and grants in line with the relations. Return False if work is left.
 
@@ -58,31 +71,28 @@ def sync(charm: ops.CharmBase, facts: Facts, status: HookStatus, *, serves: bool
     if facts.relation is None or facts.problem:
         return True
     peers = facts.relation.data[charm.app]
-    accesses = _parse(peers.get(PEER_KEY, "{}"))
     is_complete = True
     if charm.unit.is_leader():
+        accesses = read_accesses(charm)
         relations = client_relation.existing(charm)
         if serves:
             is_complete = _settle(charm, relations, accesses, status)
             db_cluster.write(peers, {PEER_KEY: msgspec.json.encode(accesses).decode() if accesses else ""})
         for relation in relations:
-            db_cluster.write(relation.data[charm.app], _describe(accesses.get(relation.id), peers))
-    related = {relation.id for relation in charm.model.relations[client_relation.ENDPOINT]}
+            try:
+                db_cluster.write(relation.data[charm.app], _describe(accesses.get(relation.id), peers))
+            except ops.ModelError as error:
+                is_complete = False
+                _report(relation, error, status)
     with status.going_on_after_a_failed_write():
-        _write_grants([accesses[i] for i in sorted(related & accesses.keys())], facts.options.application_mib)
+        _write_grants(list(accesses_in_force(charm).values()), facts.options.application_mib)
     return is_complete
 
 
-def database_name(owner: str) -> str:
-    """Return `app-APPLICATION` if that is a valid name. Otherwise a dot and a digest keep the names apart."""
-    name = f"app-{owner}"
-    if _PLAIN_NAME.fullmatch(name):
-        return name
-    readable = re.sub(r"[^a-z0-9]+", "-", name.partition("@")[0])[:46]
-    return f"{readable}.{hashlib.sha256(owner.encode()).hexdigest()[:16]}"
-
-
-def _parse(text: str) -> dict[int, Access]:
+def read_accesses(charm: ops.CharmBase) -> dict[int, Access]:
+    """Return what the leader unit has published, by the relations' ids."""
+    peers = charm.model.get_relation(db_cluster.ENDPOINT)
+    text = "{}" if peers is None else peers.data[charm.app].get(PEER_KEY, "{}")
     try:
         return msgspec.json.decode(text, type=dict[int, Access])
     except msgspec.DecodeError as error:
@@ -90,49 +100,120 @@ def _parse(text: str) -> dict[int, Access]:
         return {}
 
 
+def accesses_in_force(charm: ops.CharmBase) -> dict[int, Access]:
+    """Return the accesses of the relations that this unit sees."""
+    related = {relation.id for relation in charm.model.relations[client_relation.ENDPOINT]}
+    accesses = read_accesses(charm) if related else {}
+    return {relation: accesses[relation] for relation in sorted(related & accesses.keys())}
+
+
+def serves_another_model(charm: ops.CharmBase) -> bool:
+    """Return whether the consumer of an offer has a database."""
+    return any("@" in access.owner for access in accesses_in_force(charm).values())
+
+
+def read_requests(model: ops.Model, relations: Sequence[ops.Relation], accesses: Mapping[int, Access]) -> Requests:
+    requests = Requests([], {})
+    for relation in relations:
+        access = accesses.get(relation.id)
+        try:
+            bag = relation.data[relation.app]
+            if access is None and not bag.get("database"):
+                continue
+            requester = ownership.parse(
+                bag,
+                relation=relation.id,
+                name=relation.app.name,
+                model=_other_model(model, relation, access),
+                current="" if access is None else access.database,
+            )
+            requests.requesters.append(requester)
+        except ops.ModelError as error:
+            requests.unreadable[relation] = error
+    return requests
+
+
+def _other_model(model: ops.Model, relation: ops.Relation, access: Access | None) -> str:
+    """Return the uuid of the application's model, "" if that is the controllers' own."""
+    if access is not None:
+        return access.owner.partition("@")[2]
+    uuid = relation.remote_model.uuid
+    return "" if uuid == model.uuid else uuid
+
+
 def _settle(
     charm: ops.CharmBase, relations: list[ops.Relation], accesses: dict[int, Access], status: HookStatus
 ) -> bool:
     """Update `accesses`, which has the relations' ids as keys. Return False if work is left."""
-    for gone in accesses.keys() - {relation.id for relation in relations}:
+    by_id = {relation.id: relation for relation in relations}
+    for gone in accesses.keys() - by_id.keys():
         _withdraw(charm.model, accesses, gone)
-    is_complete = True
-    for relation in relations:
-        try:
-            if relation.id in accesses or relation.data[relation.app].get("database"):
-                _provide(charm, relation, accesses, status)
-        except (Failure, ops.ModelError) as error:
-            is_complete = False
-            problem = f"{relation.app.name} waits for its database: {' '.join(str(error).split())}"
-            logger.info("leader: %s", problem)
-            if not (isinstance(error, Failure) and error.code in (NO_QUORUM, UNREACHABLE)):
-                status.add(ops.WaitingStatus(problem))
-    return is_complete
+    requests = read_requests(charm.model, relations, accesses)
+    problems: dict[ops.Relation, Exception] = dict(requests.unreadable)
+    try:
+        found = records.read() if requests.requesters else []
+    except Failure as error:
+        # During a refresh, controllerd may not know this request yet. An application that has its database needs none.
+        waiting = (each for each in requests.requesters if not each.current or _is_passing(error))
+        problems |= {by_id[each.relation]: error for each in waiting}
+    else:
+        decisions = requests.decide(found, accesses)
+        for requester in requests.requesters:
+            relation = by_id[requester.relation]
+            decision = decisions[relation.id]
+            try:
+                if isinstance(decision, Record):
+                    _provide(charm, relation, decision, found, accesses)
+                else:
+                    _withdraw(charm.model, accesses, relation.id)
+                    status.add(ops.BlockedStatus(_explain(decision, requester, charm.app.name)))
+            except (Failure, ops.ModelError) as error:
+                problems[relation] = error
+    for relation, problem in problems.items():
+        _report(relation, problem, status)
+    return not problems
 
 
-def _provide(charm: ops.CharmBase, relation: ops.Relation, accesses: dict[int, Access], status: HookStatus) -> None:
-    """Create what the relation lacks. Ask for the database each time, because a restore may have replaced it."""
+def _explain(decision: Duplicate | Uncertain, requester: Requester, controllers: str) -> str:
+    if isinstance(decision, Duplicate):
+        return (
+            f"{requester.title} asks twice for the database {requester.request}, so relation {requester.relation} gets"
+            " none: give each endpoint its own database_name, or remove one relation"
+        )
+    return (
+        f"{requester.title} may be the owner of {' or '.join(decision.databases[:3])}: juju run {controllers}/leader"
+        f" hand-over-database application={requester.name} database={decision.databases[0]}, or database={NEW}"
+    )
+
+
+def _report(relation: ops.Relation, error: Exception, status: HookStatus) -> None:
+    problem = f"{relation.app.name} waits for its database: {' '.join(str(error).split())}"
+    logger.info("leader: %s", problem)
+    if not _is_passing(error):
+        status.add(ops.WaitingStatus(problem))
+
+
+def _is_passing(error: Exception) -> bool:
+    """Return whether the cluster or controllerd is away. The node's status says that already."""
+    return isinstance(error, Failure) and error.code in (NO_QUORUM, UNREACHABLE)
+
+
+def _provide(
+    charm: ops.CharmBase, relation: ops.Relation, wanted: Record, found: Sequence[Record], accesses: dict[int, Access]
+) -> None:
+    """Create what the relation lacks. The record comes first, so that no credential opens another owner's database."""
     access = accesses.get(relation.id)
-    owner = _owner(charm.model, relation) if access is None else access.owner
-    name = database_name(owner)
-    request = {"name": name, "owner": owner}
-    if control_client.post(paths.STATE_DIR, "/databases/add-application", request, dict[str, str])["owner"] != owner:
+    if access is not None and access.database != wanted.name:
         _withdraw(charm.model, accesses, relation.id)
-        application = relation.app.name
-        status.add(ops.BlockedStatus(f"database {name} has another owner: deploy {application} under another name"))
-    elif access is None or not _is_usable(charm.model, access):
-        fresh = _issue(charm, relation, name, owner)
+        access = None
+    before = next((record for record in found if record.name == wanted.name), None) or records.create(wanted)
+    if before != wanted:
+        records.update([Change(before, wanted)])
+    records.create(wanted)  # This completes a creation that a kill or a restore has interrupted.
+    if access is None or not _is_usable(charm.model, access):
+        fresh = _issue(charm, relation, wanted.name, wanted.owner)
         _withdraw(charm.model, accesses, relation.id)
         accesses[relation.id] = fresh
-
-
-def _owner(model: ops.Model, relation: ops.Relation) -> str:
-    """Return the application's name, with its model's uuid if that is another model.
-
-    Without the uuid of this model, an application finds its data in a backup that was restored in a new model.
-    """
-    uuid = relation.remote_model.uuid
-    return relation.app.name if uuid == model.uuid else f"{relation.app.name}@{uuid}"
 
 
 def _is_usable(model: ops.Model, access: Access) -> bool:
@@ -179,13 +260,19 @@ def _describe(access: Access | None, peers: Mapping[str, str]) -> dict[str, str]
     }
 
 
+def limit_mib(option: int | None) -> int:
+    """Return the size limit of each database. While the option is invalid, which is None, the last valid one holds."""
+    in_force = (grant.max_mib for grant in grants.read(paths.STATE_DIR / certificate_files.DIRECTORY))
+    return option or next(in_force, options.APPLICATION_MIB_DEFAULT)
+
+
 def _write_grants(accesses: list[Access], max_mib: int | None) -> None:
     """Replace this unit's grants. `max_mib` is None while the option is invalid."""
     folder = paths.STATE_DIR / certificate_files.DIRECTORY
     if not accesses:
         (folder / grants.FILE_NAME).unlink(missing_ok=True)
         return
-    max_mib = max_mib or next((grant.max_mib for grant in grants.read(folder)), options.APPLICATION_MIB_DEFAULT)
+    max_mib = limit_mib(max_mib)
     wanted = (grants.Grant(access.database, access.authority, max_mib, MAX_CONNECTIONS) for access in accesses)
     folder.mkdir(mode=0o700, exist_ok=True)
     files.replace(folder / grants.FILE_NAME, grants.render(wanted))

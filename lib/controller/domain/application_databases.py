@@ -1,21 +1,30 @@
 """Creates the databases of related applications for the charm, and records who owns each.
 
 The record outlives the relation, and is in every backup. So an application that is related again gets its data back,
-and never a database that a worker, a job or an import has created under the same name.
+and never a database that a worker, a job or an import has created under the same name. The charm decides who owns what.
 """
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from typing import Final
 
+import msgspec
+
 from controller.node import Databases
+from controller.unit.database_records import PREFIX, Change, Record
 from dbaccessor import errors
 from dbaccessor.client.aio.database import Transaction
 from dbaccessor.client.aio.namespaces import CONTROLLER
+from dbaccessor.support import decoding
 
-# The first application creates the table. A schema patch might wait behind one that needs all controllers refreshed.
+# The first application creates the tables. A schema patch might wait behind one that needs all controllers refreshed.
+# The owner has a table of its own, because 0.5.0 reads and writes it. The other has the rest of each record as JSON.
+_OWNERS: Final = "controller_database_owner"
+_DETAILS: Final = "controller_database_detail"
 _CREATE: Final = (
-    "CREATE TABLE IF NOT EXISTS controller_database_owner (namespace TEXT NOT NULL PRIMARY KEY, owner TEXT NOT NULL)"
+    f"CREATE TABLE IF NOT EXISTS {_OWNERS} (namespace TEXT NOT NULL PRIMARY KEY, owner TEXT NOT NULL)",
+    f"CREATE TABLE IF NOT EXISTS {_DETAILS} (namespace TEXT NOT NULL PRIMARY KEY, record TEXT NOT NULL)",
 )
 # A hook waits for these requests, and the next hook repeats them.
 _DEADLINE_SECONDS: Final = 5.0
@@ -25,10 +34,11 @@ async def add(databases: Databases, name: str, owner: str) -> str:
     """Create the database for `owner` unless it exists. Return its owner, "" if that is no application. Idempotent."""
 
     async def record(tx: Transaction) -> None:
-        if await _find_owner(tx, name) not in (None, owner):
+        found = await _find_owner(tx, name)
+        if found is None:
+            await write(tx, Record(name=name, owner=owner))
+        elif found != owner:
             raise errors.NotReady(f"another caller has created {name} meanwhile")
-        await tx.execute(_CREATE)
-        await tx.execute("INSERT OR REPLACE INTO controller_database_owner VALUES (?, ?)", (name, owner))
 
     controller = databases.database(CONTROLLER)
     found = await controller.run(lambda tx: _find_owner(tx, name), read_only=True, deadline_seconds=_DEADLINE_SECONDS)
@@ -40,11 +50,65 @@ async def add(databases: Databases, name: str, owner: str) -> str:
     return found
 
 
+async def records(databases: Databases) -> list[Record]:
+    """Return the records of all databases whose names are those of applications."""
+    found = await databases.database(CONTROLLER).run(read, read_only=True, deadline_seconds=_DEADLINE_SECONDS)
+    return [record for name, record in sorted(found.items()) if name.startswith(PREFIX)]
+
+
+async def update(databases: Databases, changes: Sequence[Change]) -> None:
+    """Give whole databases other owners or details, all or none. Idempotent."""
+    for change in changes:
+        if not change.before.is_whole or (change.after.name, change.after.state) != (change.before.name, "ready"):
+            raise errors.Refused(f"the database {change.before.name} is not ready for an owner")
+
+    async def apply(tx: Transaction) -> None:
+        for change in changes:
+            await replace(tx, change)
+
+    await databases.database(CONTROLLER).run(apply, deadline_seconds=_DEADLINE_SECONDS)
+
+
+async def replace(tx: Transaction, change: Change) -> None:
+    """Make the change unless it is made. Raises Refused if the record is not the one on which the caller decided."""
+    name = change.before.name
+    if (await read(tx)).get(name) not in (change.before, change.after):
+        raise errors.Refused(f"the owner or the state of {name} has changed meanwhile: see list-databases")
+    await write(tx, change.after)
+
+
+async def read(tx: Transaction) -> dict[str, Record]:
+    """Return a record for each database of the cluster, and for each name that a restore or a drop has taken."""
+    listed = {str(row[0]) for row in (await tx.query("SELECT namespace FROM namespace_list")).rows}
+    owners = await _read_table(tx, _OWNERS)
+    details = {name: decoding.from_json(text, Record) for name, text in (await _read_table(tx, _DETAILS)).items()}
+    found = {name: record for name, record in details.items() if not record.is_whole}
+    for name in listed:
+        record = details.get(name)
+        owner = owners.get(name, "")
+        if record is None or record.state == "dropped" or record.owner != owner:
+            record = Record(name=name, state="ready" if owner else "unrecorded", owner=owner)
+        found[name] = record
+    return found
+
+
+async def write(tx: Transaction, record: Record) -> None:
+    for create in _CREATE:
+        await tx.execute(create)
+    await tx.execute(f"DELETE FROM {_OWNERS} WHERE namespace = ?", (record.name,))
+    if record.owner:
+        await tx.execute(f"INSERT INTO {_OWNERS} VALUES (?, ?)", (record.name, record.owner))
+    text = msgspec.json.encode(record).decode()
+    await tx.execute(f"INSERT OR REPLACE INTO {_DETAILS} VALUES (?, ?)", (record.name, text))
+
+
+async def _read_table(tx: Transaction, table: str) -> dict[str, str]:
+    if not (await tx.query(f"PRAGMA table_info({table})")).rows:
+        return {}
+    return {str(key): str(value) for key, value in (await tx.query(f"SELECT * FROM {table}")).rows}
+
+
 async def _find_owner(tx: Transaction, name: str) -> str | None:
-    """Return the owner, "" if the database is no application's, and None if there is no such database."""
-    if not (await tx.query("SELECT 1 FROM namespace_list WHERE namespace = ?", (name,))).rows:
-        return None
-    if not (await tx.query("PRAGMA table_info(controller_database_owner)")).rows:
-        return ""
-    rows = (await tx.query("SELECT owner FROM controller_database_owner WHERE namespace = ?", (name,))).rows
-    return str(rows[0][0]) if rows else ""
+    """Return the owner, "" if the database is no application's, and None if the name is free."""
+    record = (await read(tx)).get(name)
+    return None if record is None else record.owner

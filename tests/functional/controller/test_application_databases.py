@@ -37,7 +37,6 @@ def test_a_database_belongs_to_its_first_owner_and_keeps_its_data(tmp_path):
 
 
 def rows_in(backup):
-    """Reads the application's table as the manual does."""
     file = backup.with_suffix(".db")
     with tarfile.open(backup) as archive:
         file.write_bytes(archive.extractfile("databases/app-shop.sqlite").read())

@@ -31,6 +31,7 @@ from db_cluster import AppBag, UnitBag
 from dbaccessor import conf
 from dbaccessor.member.policy import headline
 from dbaccessor.network.tls import signing
+from fakes.application_databases import FakeDatabases
 from refresh import restarts
 from removal import handover
 from samples.statuses import typed
@@ -96,7 +97,7 @@ class FakeControllerd:
             {"name": "admin", "access": "superuser", "state": "registered", "created": "2026-01-01T00:00:00Z"}
         ]
         self.users_trouble: tuple[int, dict[str, object]] | None = None  # The answer to the question for them.
-        self.database_owners: dict[str, str] | None = {}  # None: a version without the request.
+        self.databases = FakeDatabases()
         self.changed_users: list[tuple[str, dict[str, str]]] = []
         self.client_details: tuple[int, dict[str, object]] = (
             200,
@@ -165,7 +166,7 @@ class FakeControllerd:
             ("POST", "/registration"): self._handler("POST /registration", lambda: self.registration),
             ("GET", "/users"): self._handler("GET /users", lambda: self.users_trouble or (200, {"users": self.users})),
             ("GET", "/workers"): self._handler("GET /workers", lambda: (200, self.rollout)),
-            ("POST", "/databases/add-application"): self._add_database,
+            **self.databases.routes(),
             ("GET", "/client-details"): self._handler("GET /client-details", lambda: self.client_details),
         }
         control |= {("POST", f"/users/{verb}"): self._user_changer(verb) for verb in _USER_VERBS}
@@ -184,13 +185,6 @@ class FakeControllerd:
     def _rebuild(self, body: bytes) -> unix_http.Response:
         self.asked_to_rebuild.append(json.loads(body))
         return 200, "application/json", json.dumps(self.rebuilt).encode()
-
-    def _add_database(self, body: bytes) -> unix_http.Response:
-        if self.database_owners is None:
-            return 404, "text/plain", b"not found"
-        wanted = json.loads(body)
-        owner = self.database_owners.setdefault(wanted["name"], wanted["owner"])
-        return 200, "application/json", json.dumps({"owner": owner}).encode()
 
     def _user_changer(self, verb: str) -> unix_http.Handler:
         def handle(body: bytes) -> unix_http.Response:

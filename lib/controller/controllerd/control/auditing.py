@@ -18,6 +18,12 @@ from dbaccessor.support import decoding
 
 _Body = dict[str, Any]
 
+
+def _changes_of_owners(body: _Body) -> str | None:
+    changed = [c["after"] for c in body["changes"] if c["after"].get("owner") != c["before"].get("owner")]
+    return "; ".join(f"give database {r['name']} to {r.get('owner') or 'no application'}" for r in changed) or None
+
+
 # For each request: the kind of its event, and the text for its body, or None if it changes nothing.
 _AUDITED: Final[dict[str, tuple[Kind, Callable[[_Body], str | None]]]] = {
     "/sql/write": (
@@ -30,6 +36,12 @@ _AUDITED: Final[dict[str, tuple[Kind, Callable[[_Body], str | None]]]] = {
     "/users/enable": (Kind.USER, lambda b: f"enable user {b['user']}"),
     "/users/remove": (Kind.USER, lambda b: f"remove user {b['user']}"),
     "/registration": (Kind.USER, lambda b: f"make a registration string for {b.get('user', 'admin')}"),
+    "/databases/records": (Kind.DATABASE, _changes_of_owners),
+    "/databases/restore": (
+        Kind.DATABASE,
+        lambda b: f"restore {b['database']} of {Path(b['file']).name} as {b['name']}",
+    ),
+    "/databases/drop": (Kind.DATABASE, lambda b: f"drop database {b['record']['name']}"),
     "/switchover": (Kind.LEADER, lambda _: "switchover"),
     "/rebuild": (Kind.EPOCH, lambda b: "rebuild-cluster, with force" if b.get("force") else "rebuild-cluster"),
     "/workers/install": (Kind.WORKERS, lambda b: f"install {Path(b['file']).name}"),

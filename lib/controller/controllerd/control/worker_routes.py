@@ -11,7 +11,7 @@ from controller.apiserver import apiserver
 from controller.apiserver.apiserver import ApiServer
 from controller.apiserver.users import UserStore
 from controller.controllerd.control.routes import Route
-from controller.domain import application_databases, domain_schema
+from controller.domain import application_databases, database_upkeep, domain_schema
 from controller.domain.addresses.controller_config import ControllerConfig
 from controller.domain.addresses.spaces import SpaceService
 from controller.domain.history import recorder
@@ -28,12 +28,14 @@ from controller.scheduler import service as jobs
 from controller.scheduler.installation import Installation
 from controller.scheduler.listing import MAX_LISTED_RUNS
 from controller.scheduler.service import Jobs
+from controller.unit.database_records import DROP_SECONDS, RESTORE_SECONDS, Change, Record
 
 # The fields of request bodies. Each has a name, a type, and a default value if the field is optional.
 _NAME: Final = ("name", str)
 _FILE: Final = ("file", str)
 _USER: Final = ("user", str)
 _OWNER: Final = ("owner", Annotated[str, msgspec.Meta(min_length=1)])
+_CHANGES: Final = ("changes", tuple[Change, ...])
 _ACCESS: Final = ("access", Literal["login", "superuser"], "login")
 _SETTING: Final = (("key", str), ("value", str))
 _MODEL: Final = ("model", str)  # A model's name or uuid.
@@ -109,6 +111,26 @@ ROUTES: Final = (
         application_databases.add,
         (_NAME, _OWNER),
         key="owner",
+    ),
+    Route("GET", "/databases/records", domain_schema.NAME, application_databases.records, key="records"),
+    Route("POST", "/databases/records", domain_schema.NAME, application_databases.update, (_CHANGES,), key="result"),
+    Route("GET", "/databases/sizes", domain_schema.NAME, database_upkeep.sizes),
+    Route(
+        "POST",
+        "/databases/restore",
+        domain_schema.NAME,
+        database_upkeep.restore,
+        (_FILE, ("database", str), _NAME),
+        limit_seconds=RESTORE_SECONDS,
+    ),
+    Route(
+        "POST",
+        "/databases/drop",
+        domain_schema.NAME,
+        database_upkeep.drop,
+        (("record", Record),),
+        key="result",
+        limit_seconds=DROP_SECONDS,
     ),
     Route("GET", "/client-details", apiserver.NAME, ApiServer.client_details),
     Route("POST", "/registration", apiserver.NAME, ApiServer.open_registration, ((*_USER, "admin"),)),

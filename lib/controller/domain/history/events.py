@@ -34,6 +34,7 @@ class Kind(enum.StrEnum):
     CERTIFICATE = "certificate"
     USER = "user"
     SQL = "sql"
+    DATABASE = "database"
     WORKERS = "workers"
     JOB = "job"
     MODEL = "model"

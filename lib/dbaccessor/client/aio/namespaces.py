@@ -67,7 +67,7 @@ class Databases:
     ) -> None:
         self._version = version
         self._epoch = epoch
-        self._connector = connector
+        self.connector = connector
         self._leader_check = leader_check
         self._counts = counts
         self._budget = ConnectionBudget(lambda: connector.known_controllers)
@@ -105,7 +105,7 @@ class Databases:
 
     def _open(self, name: str, gate: Gate | None = None) -> Database:
         budget = None if gate is None else self._budget
-        return Database(self._connector, name, self._leader_check, gate, budget).measure(self._counts[name])
+        return Database(self.connector, name, self._leader_check, gate, budget).measure(self._counts[name])
 
     async def names(self, *, deadline_seconds: float = 10) -> tuple[str, ...]:
         """Return the names of all databases, the controller's own first."""

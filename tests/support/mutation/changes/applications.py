@@ -1,9 +1,12 @@
-"""Deliberate bugs in the limits of an application's credential."""
+"""Deliberate bugs in the limits of an application's credential, and in who gets, replaces and drops its database."""
 
 from mutation.change import Change
 
 _MEMBERS = "tests/functional/dbaccessor/member/test_applications.py::"
 _CHARM = "tests/unit/charm/applications/test_databases.py::"
+_OWNERS = "tests/unit/charm/applications/test_ownership.py::"
+_ACTIONS = "tests/unit/charm/actions/test_application_databases.py::"
+_UPKEEP = "tests/functional/controller/test_database_upkeep.py::"
 _PROXY = "dbaccessor.member.proxy."
 
 CHANGES = (
@@ -45,8 +48,8 @@ CHANGES = (
     ),
     Change(
         "an application of another model gets the database of its namesake",
-        "applications.databases:_owner",
-        "lambda model, relation: relation.app.name",
+        "applications.databases:_other_model",
+        "lambda model, relation, access: ''",
         _CHARM + "test_the_same_name_in_another_model_gets_another_database",
     ),
     Change(
@@ -55,5 +58,53 @@ CHANGES = (
         "lambda tx, name: original(tx, '')",
         "tests/functional/controller/test_application_databases.py"
         "::test_a_database_belongs_to_its_first_owner_and_keeps_its_data",
+    ),
+    Change(
+        "a claimed name proves that an application is the owner",
+        "applications.ownership:is_same_application",
+        "lambda record, requester: original(record, requester) or record.application == requester.application",
+        _OWNERS + "test_no_claim_gets_the_data_of_another_application",
+    ),
+    Change(
+        "a renamed application comes up with an empty database",
+        "applications.ownership:_Table._may_be_owner",
+        "lambda self, record, requester: False",
+        _OWNERS + "test_an_uncertain_owner_gets_neither_the_data_nor_an_empty_database",
+    ),
+    Change(
+        "a database in use is dropped",
+        "actions.application_databases:DatabaseActions._require_unused",
+        "lambda self, name, found: None",
+        _ACTIONS + "test_a_database_in_use_is_not_dropped",
+    ),
+    Change(
+        "a database is dropped although it has got a relation since the check",
+        "controller.domain.application_databases:replace",
+        "lambda tx, change: write(tx, change.after)",
+        _UPKEEP + "test_a_request_that_rests_on_an_outdated_record_changes_nothing",
+    ),
+    Change(
+        "a restore writes to a database that exists",
+        "controller.domain.database_upkeep:_reserve",
+        "application_databases.write",
+        _UPKEEP + "test_a_restore_changes_no_existing_database",
+    ),
+    Change(
+        "a restore repeats a step that is committed",
+        "dbaccessor.backup.loading:_Target.apply",
+        "lambda self, step, count: original(self, step, None)",
+        _UPKEEP + "test_a_step_whose_answer_is_lost_takes_effect_once",
+    ),
+    Change(
+        "an application can get a database whose restore was interrupted",
+        "controller.unit.database_records:Record.is_whole",
+        "property(lambda self: self.state not in ('dropping', 'dropped'))",
+        _UPKEEP + "test_an_interrupted_restore_is_never_ready_with_a_part_and_can_be_dropped",
+    ),
+    Change(
+        "a dropped database keeps its pages",
+        "dbaccessor.backup.shrinking:shrink",
+        "lambda connector, name, deadline_seconds: asyncio.sleep(0)",
+        _UPKEEP + "test_an_interrupted_drop_gives_no_application_a_part_and_is_completed",
     ),
 )

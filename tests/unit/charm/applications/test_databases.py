@@ -5,13 +5,14 @@ import json
 import re
 from pathlib import Path
 
+import ops
 import pytest
 import yaml
 from ops import testing
+from scenario.mocking import _MockModelBackend
 
 import paths
-from applications import databases
-from dbaccessor.client.aio.namespaces import check_name
+from controller.unit.database_records import Record
 from dbaccessor.network.tls import cert_files, grants
 from fakes.charm_machine import FOUNDED, OWN, SECRET, relation, state
 
@@ -52,7 +53,7 @@ def test_an_application_gets_a_database_whose_name_the_charm_assigns(machine, se
     assert bag(served)["database"] == "app-shop"
     assert bag(served)["endpoints"] == "10.0.0.4:17666"
     assert bag(served)["user"].endswith("@relation")
-    assert machine.controllerd.database_owners == {"app-shop": "shop"}
+    assert machine.controllerd.databases.owners == {"app-shop": "shop"}
     assert [(grant.database, grant.max_mib) for grant in granted()] == [("app-shop", 1024)]
 
 
@@ -90,7 +91,7 @@ def test_an_application_that_does_not_ask_gets_no_database(machine):
     out = relate(machine, dataclasses.replace(SHOP, remote_app_data={}))
 
     assert "database" not in bag(out)
-    assert machine.controllerd.database_owners == {}
+    assert machine.controllerd.databases.owners == {}
 
 
 def test_the_same_name_in_another_model_gets_another_database(machine):
@@ -98,7 +99,7 @@ def test_the_same_name_in_another_model_gets_another_database(machine):
 
     out = relate(machine, SHOP, other)
 
-    assert machine.controllerd.database_owners == {"app-shop": "shop", bag(out, other)["database"]: "shop@another"}
+    assert machine.controllerd.databases.owners == {"app-shop": "shop", bag(out, other)["database"]: "shop@another"}
     assert len({grant.database for grant in granted()}) == 2
 
 
@@ -140,24 +141,110 @@ def test_a_credential_is_replaced_before_it_expires(machine, served):
 
 
 def test_a_database_that_a_restored_backup_lacks_is_created_again(machine, served):
-    machine.controllerd.database_owners.clear()
+    machine.controllerd.databases.records.clear()
 
     assert bag(again(machine, served)) == bag(served)
-    assert machine.controllerd.database_owners == {"app-shop": "shop"}
+    assert machine.controllerd.databases.owners == {"app-shop": "shop"}
 
 
 def test_a_database_of_another_owner_is_not_granted(machine, served):
-    machine.controllerd.database_owners["app-shop"] = ""
+    machine.controllerd.databases.records["app-shop"] = Record(name="app-shop", state="unrecorded")
 
     out = again(machine, served)
 
     assert granted() == ()
     assert "secret-tls" not in bag(out)
-    assert out.unit_status.message == "database app-shop has another owner: deploy shop under another name"
+    assert out.unit_status.name == "blocked"
+    assert "hand-over-database application=shop database=app-shop" in out.unit_status.message
+
+
+def test_a_second_relation_gets_a_database_only_under_another_name(machine):
+    twin = dataclasses.replace(SHOP, id=SHOP.id + 1000)
+    other = dataclasses.replace(SHOP, id=SHOP.id + 2000, remote_app_data={"database": "reports"})
+
+    out = relate(machine, SHOP, twin, other)
+
+    assert "database" not in bag(out, twin)
+    assert out.unit_status.name == "blocked"
+    assert f"relation {twin.id}" in out.unit_status.message
+    assert len({bag(out)["database"], bag(out, other)["database"]}) == len(granted()) == 2
+
+
+def test_an_application_of_the_last_release_keeps_database_and_credential(machine, served):
+    machine.controllerd.databases.records["app-shop"] = Record(name="app-shop", owner="shop")
+    machine.controllerd.databases.is_earlier_version = True
+    before = granted()
+
+    during = again(machine, served)
+    machine.controllerd.databases.is_earlier_version = False
+    after = again(machine, during)
+
+    assert bag(during) == bag(after) == bag(served)
+    assert granted() == before
+    assert machine.controllerd.databases.records["app-shop"].request == "controller"
+
+
+@pytest.mark.parametrize("is_leader", [True, False])
+def test_dqlites_port_is_open_only_while_another_model_has_a_database(machine, served, is_leader):
+    assert testing.TCPPort(17666) not in served.opened_ports
+    peers = served.get_relations("db-cluster")
+    remote = dataclasses.replace(SHOP, id=SHOP.id + 1000, remote_model_uuid="another")
+
+    out = again(machine, again(machine, served, relations={*peers, remote}), leader=is_leader)
+    assert testing.TCPPort(17666) in out.opened_ports
+
+    out = again(machine, out, relations=out.get_relations("db-cluster"))
+    assert testing.TCPPort(17666) not in out.opened_ports
+
+
+@pytest.mark.parametrize(
+    ("tool", "error", "is_gone"),
+    [
+        ("relation_get", "permission denied", True),
+        ("relation_get", "connection is shut down", False),
+        ("relation_set", "connection is shut down", False),
+    ],
+)
+def test_the_trouble_of_one_relation_leaves_the_others_alone(machine, served, monkeypatch, tool, error, is_gone):
+    real = getattr(_MockModelBackend, tool)
+
+    def fail_for_shop(backend, relation_id, *words, **named):
+        if relation_id == SHOP.id:
+            raise ops.ModelError(f"ERROR {error}")
+        return real(backend, relation_id, *words, **named)
+
+    monkeypatch.setattr(_MockModelBackend, tool, fail_for_shop)
+    bag(served)["endpoints"] = bag(served)["api-endpoints"] = "outdated"
+    blog = testing.Relation("controller", remote_app_name="blog", remote_app_data={"database": "blog", "charm": "blog"})
+
+    out = again(machine, served, relations={*served.relations, blog})
+
+    assert bag(out, blog)["database"] == "app-blog"
+    assert bag(out, blog)["user"].startswith("blog-")
+    assert ("app-shop" not in {grant.database for grant in granted()}) == is_gone
+    assert (bag(served)["user"] not in {user["name"] for user in machine.controllerd.users}) == is_gone
+    assert (error in out.unit_status.message) != is_gone
+
+
+def test_a_certificate_authority_that_was_removed_by_force_fails_no_hook(machine, served, monkeypatch):
+    authority = testing.Relation("certificates")
+    real = _MockModelBackend.relation_get
+
+    def relation_get(backend, relation_id, *words, **named):
+        if relation_id == authority.id:
+            raise ops.ModelError("ERROR permission denied")
+        return real(backend, relation_id, *words, **named)
+
+    monkeypatch.setattr(_MockModelBackend, "relation_get", relation_get)
+    machine.controllerd.status["api-addresses"] = ["10.0.0.4"]
+
+    out = again(machine, served, relations={*served.relations, authority})
+
+    assert bag(out) == bag(served)
 
 
 def test_an_application_waits_while_controllerd_is_of_an_earlier_version(machine):
-    machine.controllerd.database_owners = None
+    machine.controllerd.databases.is_earlier_version = True
 
     out = relate(machine, SHOP)
 
@@ -171,12 +258,3 @@ def test_the_size_limit_is_the_last_valid_option(machine, served):
         out = again(machine, served, config={"application-database-mib": value})
         assert granted()[0].max_mib == 50
     assert "set it to 1...5120" in out.unit_status.message
-
-
-def test_database_names_are_valid_and_differ():
-    owners = ["shop", "shop@a", "shop@b", "wal", "my-journal", "x" * 59, "x" * 60, "x" * 61, "controller"]
-    names = set(map(databases.database_name, owners))
-
-    assert len(names) == len(owners)
-    for name in names:
-        check_name(name)

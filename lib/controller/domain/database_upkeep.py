@@ -1,0 +1,71 @@
+"""Measures, restores and drops the databases of applications for the operator.
+
+A restore and a drop first record their state, in which no application can get the database. So after a kill at any
+step, an incomplete database is listed as such, and a drop removes it. A restore never writes to an existing database.
+"""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Final
+
+import msgspec
+
+from controller.domain import application_databases
+from controller.node import Databases
+from controller.unit.database_records import PREFIX, Change, Record
+from dbaccessor import errors
+from dbaccessor.backup import loading, shrinking
+from dbaccessor.client.aio import namespaces
+from dbaccessor.client.aio.database import Transaction
+from dbaccessor.client.aio.namespaces import CONTROLLER
+
+_DROP_STEP_SECONDS: Final = 120.0
+_SIZE: Final = (
+    "SELECT (page_count - freelist_count) * page_size FROM pragma_page_count, pragma_freelist_count, pragma_page_size"
+)
+
+
+async def sizes(databases: Databases) -> dict[str, int]:
+    """Return the bytes of each application's database, without the free pages, which new rows reuse."""
+    found = {}
+    for record in await application_databases.records(databases):
+        if record.state != "dropped":
+            found[record.name] = int(await databases.unlisted(record.name).scalar(_SIZE))
+    return found
+
+
+async def restore(databases: Databases, file: str, database: str, name: str) -> Record:
+    """Copy the backup's `database` into the new database `name`, which has no owner. Return its record."""
+    namespaces.check_name(name)
+    if not (database.startswith(PREFIX) and name.startswith(PREFIX)):
+        raise errors.Refused(f"{database} is no database of an application, whose names begin with {PREFIX}")
+    controller = databases.database(CONTROLLER)
+    async with loading.open_source(Path(file), database) as source:
+        begun = Record(name=name, state="restoring", note=f"{database} as it was at {source.manifest.made}")
+        await controller.run(lambda tx: _reserve(tx, begun))
+        await databases.create(name, provided=lambda tx: application_databases.replace(tx, Change(begun, begun)))
+        await source.load(databases.connector, name)
+    done = msgspec.structs.replace(begun, state="ready")
+    await controller.run(lambda tx: application_databases.replace(tx, Change(begun, done)), deadline_seconds=60)
+    return done
+
+
+async def _reserve(tx: Transaction, record: Record) -> None:
+    if record.name in await application_databases.read(tx):
+        raise errors.Refused(f"the name {record.name} is taken: try again")
+    await application_databases.write(tx, record)
+
+
+async def drop(databases: Databases, record: Record) -> None:
+    """Delete the database if its record still is the one that the caller has checked, and free its memory."""
+    name = record.name
+    if record.state == "unrecorded" or not name.startswith(PREFIX):
+        raise errors.Refused(f"{name} was never an application's, and a worker may use it")
+    dropping = Record(name=name, state="dropping")
+    dropped = Record(name=name, state="dropped")
+    controller = databases.database(CONTROLLER)
+    await controller.run(lambda tx: application_databases.replace(tx, Change(record, dropping)))
+    await databases.delete(name, deadline_seconds=_DROP_STEP_SECONDS)
+    await shrinking.shrink(databases.connector, name, deadline_seconds=_DROP_STEP_SECONDS)
+    await controller.run(lambda tx: application_databases.replace(tx, Change(dropping, dropped)), deadline_seconds=60)

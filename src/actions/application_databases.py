@@ -1,0 +1,202 @@
+"""The actions that list, hand over, restore and drop the databases of related applications."""
+
+from __future__ import annotations
+
+import datetime
+from collections.abc import Callable, Sequence
+from pathlib import Path
+
+import msgspec
+import ops
+
+import db_cluster
+import hook_facts
+import workload
+from actions import parameters, results
+from applications import client_relation, databases, ownership, records
+from applications.ownership import Requester
+from backup import archives
+from controller.unit.database_records import Change, Record, State
+from controller.unit.failure import Failure
+
+
+class Listed(msgspec.Struct, frozen=True, rename="kebab", kw_only=True):
+    """A row of list-databases. `size` and `limit` are bytes, and `used_by` has Juju's names of applications."""
+
+    name: str
+    state: State
+    owner: str
+    application: str
+    request: str
+    size: int
+    limit: int
+    in_use: bool
+    used_by: list[str]
+    note: str
+
+
+class DatabaseActions(ops.Object):
+    """Handles the actions. `reconcile` is the charm's method, which gives the relations what the records say."""
+
+    def __init__(self, charm: ops.CharmBase, reconcile: Callable[[ops.EventBase], None]) -> None:
+        super().__init__(charm, "database-actions")
+        self._charm = charm
+        self._reconcile = reconcile
+
+    def list_databases(self, event: ops.ActionEvent) -> None:
+        with results.failing(event):
+            users = self._users()
+            sizes = records.sizes()
+            limit = databases.limit_mib(hook_facts.checked_options(self._charm).application_mib) << 20
+            rows = [
+                Listed(
+                    name=record.name,
+                    state=record.state,
+                    owner=record.owner,
+                    application=record.application,
+                    request=record.request,
+                    size=sizes.get(record.name, 0),
+                    limit=limit,
+                    in_use=record.name in users,
+                    used_by=users.get(record.name, []),
+                    note=record.note,
+                )
+                for record in records.read()
+                if record.state != "dropped"
+            ]
+            event.set_results(results.listing("databases", rows, _line))
+
+    def hand_over_database(self, event: ops.ActionEvent) -> None:
+        asked = event.load_params(parameters.HandOverDatabase)
+        with results.failing(event):
+            self._require_leadership("hand-over-database")
+            found = records.read()
+            requests = self._requests()
+            requester = _choose(requests.requesters, asked)
+            if asked.database == databases.NEW:
+                name = ownership.new_name(requester, {record.name for record in found})
+                target = records.create(requester.record(name))
+            else:
+                target = _find(found, asked.database)
+                if not target.is_whole:
+                    raise Failure(f"{target.name} is incomplete, because it is {target.state}: see list-databases")
+                if target.name != requester.current:
+                    self._require_unused(target.name, found)
+            previous = [record for record in ownership.displaced(found, requester) if record.name != target.name]
+            changes = [Change(record, _without_owner(record, target.name)) for record in previous]
+            records.update([*changes, Change(target, requester.record(target.name))])
+            self._reconcile(event)
+            event.set_results({"database": target.name, "done": f"{requester.title} is the owner of {target.name}"})
+            if previous:
+                event.set_results({"previous": ", ".join(record.name for record in previous)})
+
+    def restore_database(self, event: ops.ActionEvent) -> None:
+        asked = event.load_params(parameters.RestoreDatabase)
+        with results.failing(event):
+            file = Path(archives.fetched(asked.file)).absolute()
+            if not file.is_file():
+                raise Failure(f"{self._charm.unit.name} has no file {file}: copy it there with `juju scp`")
+            name = f"{ownership.stem(asked.database)}.{datetime.datetime.now(datetime.UTC):%Y%m%dt%H%M%S}"
+            event.log(f"restoring {asked.database} into the new database {name}")
+            try:
+                restored = records.restore(file, asked.database, name)
+            except Failure as error:
+                raise Failure(
+                    f"{error}. No other database has changed. If list-databases shows {name}, drop it"
+                ) from error
+            application = next(iter(self._users().get(asked.database, [])), "APPLICATION")
+            hand_over = f"hand-over-database database={name} application={application}"
+            event.set_results(
+                {
+                    "database": name,
+                    "done": f"{name} is a copy of {restored.note}",
+                    "next": f"juju run {self._charm.app.name}/leader {hand_over}",
+                }
+            )
+
+    def drop_database(self, event: ops.ActionEvent) -> None:
+        asked = event.load_params(parameters.DropDatabase)
+        with results.failing(event):
+            self._require_leadership("drop-database")
+            found = records.read()
+            record = _find(found, asked.database)
+            self._require_unused(record.name, found)
+            if asked.confirm != record.name:
+                raise Failure(f"this deletes all data in {record.name}: to do that, add confirm={record.name}")
+            self._require_one_version()
+            records.drop(record)
+            self._reconcile(event)  # An application may have waited because of this database.
+            event.set_results({"done": f"{record.name} is deleted. Earlier backups still have it"})
+
+    def _require_leadership(self, action: str) -> None:
+        """Only the leader unit gives databases to relations, and it runs no hook during an action."""
+        if not self._charm.unit.is_leader():
+            raise Failure(f"only the leader unit can do this: juju run {self._charm.app.name}/leader {action}")
+
+    def _require_one_version(self) -> None:
+        """A leader of 0.5.0 may crash on a database that has shrunk, and no member of 0.5.0 frees it at once."""
+        peers = self.model.get_relation(db_cluster.ENDPOINT)
+        if peers is None:
+            return
+        for unit in (self._charm.unit, *peers.units):
+            bag = db_cluster.UnitBag.parse(peers.data[unit])
+            if bag.code and bag.serves_with != workload.installed_code():
+                raise Failure(f"{unit.name} does not run this unit's code yet: let its refresh or restart finish first")
+
+    def _requests(self) -> databases.Requests:
+        return databases.read_requests(
+            self.model, client_relation.existing(self._charm), databases.read_accesses(self._charm)
+        )
+
+    def _users(self) -> dict[str, list[str]]:
+        """Return the applications that have a credential, by database."""
+        users: dict[str, list[str]] = {}
+        for access in databases.accesses_in_force(self._charm).values():
+            users.setdefault(access.database, []).append(access.owner.partition("@")[0])
+        return users
+
+    def _require_unused(self, name: str, found: Sequence[Record]) -> None:
+        """Raise Failure if a relation has the database, or would get it in the next hook."""
+        requests = self._requests()
+        decisions = requests.decide(found, databases.read_accesses(self._charm))
+        users = set(self._users().get(name, []))
+        for requester in requests.requesters:
+            decision = decisions[requester.relation]
+            if isinstance(decision, Record) and decision.name == name:
+                users.add(requester.name)
+        if users:
+            raise Failure(f"{name} is in use by {', '.join(sorted(users))}: remove that relation first")
+
+
+def _find(found: Sequence[Record], name: str) -> Record:
+    present = {record.name: record for record in found if record.state != "dropped"}
+    if name not in present:
+        raise Failure(f"no application's database is called {name}: list-databases shows them")
+    return present[name]
+
+
+def _choose(requesters: Sequence[Requester], asked: parameters.HandOverDatabase) -> Requester:
+    """Return the relation that the operator means. Only Juju's name counts, because any consumer can claim another."""
+    named = [each for each in requesters if each.name == asked.application]
+    if not named:
+        titles = ", ".join(sorted({each.title for each in requesters})) or "none"
+        raise Failure(f"no related application {asked.application} asks for a database; those that do: {titles}")
+    chosen = [each for each in named if asked.request in ("", each.request)]
+    if len({each.request for each in chosen}) != 1:
+        choices = " or ".join(sorted({f"request={each.request}" for each in named}))
+        raise Failure(f"say which of the databases of {asked.application} you mean: {choices}")
+    return min(chosen, key=lambda each: each.relation)
+
+
+def _without_owner(record: Record, successor: str) -> Record:
+    return Record(name=record.name, note=f"{record.owner} had it before {successor}")
+
+
+def _line(row: Listed) -> str:
+    owner = f"owner {row.owner}" if row.owner else "no owner"
+    if row.owner and "@" in row.owner and row.application:
+        owner += f" ({row.application})"
+    use = "in use" if row.in_use else "not in use"
+    state = "" if row.state == "ready" else row.state
+    size = f"{row.size / (1 << 20):.1f} of {row.limit >> 20} MiB"
+    return "  ".join(filter(None, (row.name, owner, size, use, state, row.note)))

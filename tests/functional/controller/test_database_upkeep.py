@@ -1,0 +1,368 @@
+"""One database is restored or dropped on real nodes, through interruptions, while the others are in use."""
+
+import asyncio
+import contextlib
+import itertools
+import sqlite3
+import threading
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+
+import msgspec
+import pytest
+
+from clusters.embedded import on_one
+from clusters.loopback import Cluster
+from controller.domain import application_databases, database_upkeep
+from controller.node import Databases
+from controller.unit.database_records import Change, Record
+from dbaccessor import errors
+from dbaccessor.backup import archive, shrinking, sql_dump, sqlite_files
+from dbaccessor.dqlite.protocol import wire
+from dbaccessor.dqlite.protocol.calls import encode_query
+from dbaccessor.dqlite.protocol.connection import Connection
+from dbaccessor.epoch import Epoch
+
+EVERYTHING = """
+PRAGMA user_version = 7;
+PRAGMA application_id = 9;
+CREATE TABLE child (id INTEGER PRIMARY KEY AUTOINCREMENT, parent REFERENCES parent ON DELETE CASCADE, at DATETIME);
+CREATE TABLE parent (id INTEGER PRIMARY KEY, name TEXT UNIQUE, twice AS (id * 2), kept AS (id + 1) STORED);
+CREATE TABLE "odd ""name" (rowid, "select");
+CREATE TABLE keyed (k TEXT PRIMARY KEY, v ANY) STRICT, WITHOUT ROWID;
+CREATE TABLE log (what);
+CREATE INDEX by_parent ON child (parent + 1) WHERE parent > 0;
+CREATE VIEW names AS SELECT name FROM parent;
+CREATE TRIGGER logged AFTER INSERT ON child BEGIN INSERT INTO log VALUES (new.id); END;
+CREATE VIRTUAL TABLE words USING fts5(name, content=parent, content_rowid=id);
+CREATE VIRTUAL TABLE boxes USING rtree(id, low, high);
+INSERT INTO parent VALUES (5, 'quick fox'), (9, 'é');
+INSERT INTO child VALUES (1, 5, NULL), (2, 404, 1.5), (70, 9, '2026-01-01');
+DELETE FROM child WHERE id = 70;
+INSERT INTO "odd ""name" (_rowid_, rowid, "select") VALUES (-3, x'', 9e999), (8, CAST(x'ff' AS TEXT), 1 << 62);
+INSERT INTO keyed VALUES ('a', '1'), ('b', 1.0);
+INSERT INTO words (words) VALUES ('rebuild');
+INSERT INTO boxes VALUES (1, 2, 3);
+ANALYZE;
+"""
+COUNTED = """
+CREATE TABLE item (n, content, PRIMARY KEY (n) ON CONFLICT ABORT);
+CREATE INDEX by_content ON item (substr(content, 1, 8));
+WITH RECURSIVE c(n) AS (VALUES (1) UNION ALL SELECT n + 1 FROM c LIMIT {rows})
+INSERT INTO item SELECT n, randomblob(1000) FROM c;
+"""
+NEW = "app-shop.new"
+
+
+def backup_of(folder, script):
+    """Return a backup with the database app-shop."""
+    with contextlib.closing(sqlite3.connect(folder / "source.db")) as source:
+        source.executescript(script)
+    manifest = archive.Manifest(
+        made="2026-01-01", version="", dqlite_version="", controller_id="0", cluster_uuid="u", epoch=Epoch(1, "9f")
+    )
+    return str(sqlite_files.to_backup(folder / "source.db", "app-shop", manifest, folder))
+
+
+def content(backup, name):
+    """Return the schema, the header's numbers and all rows with their types."""
+    with archive.scratch_folder() as folder:
+        file = archive.unpack(Path(backup), Path(folder))[1][name]
+        with contextlib.closing(archive.open_database(file)) as database:
+            database.text_factory = lambda data: ("text", data)
+            own = "('schema_incarnation', 'schema_commit_mark')"
+            schema = database.execute(f"SELECT name, sql, rootpage FROM sqlite_schema WHERE tbl_name NOT IN {own}")
+            found = {"header": database.execute("SELECT * FROM pragma_user_version, pragma_application_id").fetchall()}
+            for (_, table), sql, _ in schema.fetchall():
+                rows = None
+                if sql and sql[1].startswith(b"CREATE TABLE"):
+                    rowid = "" if b"WITHOUT ROWID" in sql[1] else "_rowid_, "
+                    quoted = table.decode().replace('"', '""')
+                    rows = repr(database.execute(f'SELECT {rowid}* FROM "{quoted}"').fetchall())
+                found[table] = sql, rows
+            return found
+
+
+@pytest.fixture
+def cluster(tmp_path):
+    with Cluster(tmp_path, block=121) as made:
+        yield made
+
+
+def on_one_node(cluster, play):
+    async def with_databases(accessor):
+        await play(accessor, Databases(accessor._running))
+
+    on_one(cluster, with_databases)
+
+
+async def record_of(databases, name):
+    return next((record for record in await application_databases.records(databases) if record.name == name), None)
+
+
+def after_commit(monkeypatch, number, then):
+    """Call `then` with the connection once this many commits have been sent."""
+    real = Connection.send
+    commits = itertools.count(1)
+
+    def send(connection, data):
+        real(connection, data)
+        if (b"COMMIT" in data or b"VACUUM\0" in data) and next(commits) == number:
+            then(connection)
+
+    monkeypatch.setattr(Connection, "send", send)
+
+
+async def is_interrupted(work, number):
+    """Run `work`, and cancel it after its commit of this number, which ends it as a kill does."""
+    with pytest.MonkeyPatch.context() as patch:
+        task = asyncio.ensure_future(work)
+        after_commit(patch, number, lambda _: task.cancel())
+        await asyncio.wait([task])
+    if not task.cancelled():
+        task.result()
+    await asyncio.sleep(0)
+    return task.cancelled()
+
+
+@pytest.mark.parametrize("late_index_bytes", [0, 1 << 30], ids=["indexes first", "indexes last"])
+def test_a_restored_database_equals_the_backups(cluster, tmp_path, monkeypatch, late_index_bytes):
+    monkeypatch.setattr(sql_dump, "_MAX_LATE_INDEX_BYTES", late_index_bytes)
+    backup = backup_of(tmp_path, EVERYTHING)
+
+    async def play(accessor, databases):
+        record = await database_upkeep.restore(databases, backup, "app-shop", NEW)
+        assert (record.state, record.owner) == ("ready", "")
+        await application_databases.update(databases, [Change(record, Record(name=NEW, owner="shop"))])
+        assert await application_databases.add(databases, NEW, "shop") == "shop"
+        assert await databases.database(NEW).scalar("SELECT rowid FROM words('fox')") == 5
+        await accessor.backup(tmp_path / "after.tar")
+
+    on_one_node(cluster, play)
+
+    assert content(tmp_path / "after.tar", NEW) == content(backup, "app-shop")
+
+
+def test_a_restore_changes_no_existing_database(cluster, tmp_path):
+    backup = backup_of(tmp_path, "CREATE TABLE item AS SELECT 'old' AS age")
+    (tmp_path / "empty.tar").touch()
+
+    async def play(_, databases):
+        await application_databases.add(databases, "app-shop", "shop")
+        await databases.database("app-shop").execute("CREATE TABLE item AS SELECT 'new' AS age")
+        before = await application_databases.records(databases)
+        for file, database, name, reason in [
+            (backup, "app-shop", "app-shop", "taken"),
+            (backup, "app-blog", NEW, "it has app-shop"),
+            (backup, "controller", NEW, "no database of an application"),
+            (str(tmp_path / "empty.tar"), "app-shop", NEW, "empty.tar"),
+            (str(tmp_path / "missing.tar"), "app-shop", NEW, "missing.tar"),
+        ]:
+            with pytest.raises(errors.Refused, match=reason):
+                await database_upkeep.restore(databases, file, database, name)
+        assert await application_databases.records(databases) == before
+        assert await databases.database("app-shop").scalar("SELECT age FROM item") == "new"
+
+    on_one_node(cluster, play)
+
+
+def test_a_step_whose_answer_is_lost_takes_effect_once(cluster, tmp_path, monkeypatch):
+    backup = backup_of(tmp_path, COUNTED.format(rows=3000))
+    real = Connection.execute
+    commits = itertools.count()
+
+    async def execute(connection, sql, *words, **named):
+        is_lost = sql == "COMMIT" and not connection.foreign_keys and next(commits) % 3
+        if is_lost != 1:
+            result = await real(connection, sql, *words, **named)
+        if is_lost:
+            raise errors.Indefinite("leadership lost")
+        return result
+
+    async def play(_, databases):
+        monkeypatch.setattr(Connection, "execute", execute)
+        await database_upkeep.restore(databases, backup, "app-shop", NEW)
+        assert await databases.database(NEW).scalar("SELECT count(*) FROM item") == 3000
+
+    on_one_node(cluster, play)
+
+
+def test_an_interrupted_restore_is_never_ready_with_a_part_and_can_be_dropped(cluster, tmp_path):
+    backup = backup_of(tmp_path, COUNTED.format(rows=1500))
+
+    async def play(_, databases):
+        states = set()
+        for number in itertools.count(1):
+            name = f"app-shop.{number}"
+            if not await is_interrupted(database_upkeep.restore(databases, backup, "app-shop", name), number):
+                break
+            # A write waits for the commit that was on its way.
+            await databases.database("controller").execute("CREATE TABLE IF NOT EXISTS barrier (n)")
+            record = await record_of(databases, name)
+            if record is None:
+                continue
+            states.add(record.state)
+            if record.state == "ready":
+                assert await databases.database(name).scalar("SELECT count(*) FROM item") == 1500
+            else:
+                with pytest.raises(errors.Refused):
+                    await application_databases.update(databases, [Change(record, Record(name=name, owner="shop"))])
+                assert await application_databases.add(databases, name, "shop") == ""
+            await database_upkeep.drop(databases, record)
+        assert "restoring" in states
+        assert await databases.names() == ("controller", name)
+
+    on_one_node(cluster, play)
+
+
+def test_an_interrupted_drop_gives_no_application_a_part_and_is_completed(cluster):
+    async def play(_, databases):
+        for number in itertools.count(1):
+            name = f"app-shop.{number}"
+            await application_databases.add(databases, name, "shop")
+            await databases.database(name).executescript(COUNTED.format(rows=200))
+            was_interrupted = await is_interrupted(
+                database_upkeep.drop(databases, Record(name=name, owner="shop")), number
+            )
+            await databases.database("controller").execute("CREATE TABLE IF NOT EXISTS barrier (n)")
+            if await application_databases.add(databases, name, "shop") == "shop":
+                assert await databases.database(name).scalar("SELECT count(*) FROM item") == 200
+
+            await database_upkeep.drop(databases, await record_of(databases, name))
+
+            assert await databases.unlisted(name).scalar("PRAGMA page_count") < 5
+            assert await application_databases.add(databases, name, "blog") == ""
+            if not was_interrupted:
+                break
+        assert number > 4
+        assert await databases.names() == ("controller",)
+
+    on_one_node(cluster, play)
+
+
+def test_a_request_that_rests_on_an_outdated_record_changes_nothing(cluster):
+    async def play(_, databases):
+        await databases.create("app-worker")
+        await application_databases.add(databases, "app-shop", "shop")
+        await databases.database("app-shop").executescript(COUNTED.format(rows=5000))
+        seen = await record_of(databases, "app-shop")
+        related = msgspec.structs.replace(seen, relation=7)
+        await application_databases.update(databases, [Change(seen, related)])
+
+        for request in (
+            lambda: database_upkeep.drop(databases, seen),
+            lambda: application_databases.update(databases, [Change(seen, Record(name="app-shop", owner="blog"))]),
+            lambda: database_upkeep.drop(databases, Record(name="app-worker", state="unrecorded")),
+            lambda: shrinking.shrink(databases.connector, "app-shop", deadline_seconds=10),
+        ):
+            with pytest.raises(errors.Refused):
+                await request()
+
+        assert await record_of(databases, "app-shop") == related
+        assert await databases.names() == ("controller", "app-shop", "app-worker")
+        assert await databases.database("app-shop").scalar("SELECT count(*) FROM item") == 5000
+
+    on_one_node(cluster, play)
+
+
+@pytest.mark.parametrize(
+    "requests",
+    [
+        ["VACUUM"],
+        ["SELECT ha_controller_confine(100)", "SELECT ha_controller_permit_vacuum()"],
+        ["SELECT ha_controller_permit_vacuum()", "SELECT ha_controller_confine(100)", "VACUUM"],
+        ["SELECT ha_controller_permit_vacuum()", "ATTACH 'other' AS other"],
+        ["SELECT ha_controller_permit_vacuum()", "VACUUM", "VACUUM"],
+    ],
+)
+def test_the_engine_permits_one_vacuum_and_none_to_an_application(cluster, requests):
+    async def send(connection, sql):
+        if sql.startswith("SELECT"):
+            await connection.ask_rows(encode_query(sql, ()), 10)
+        else:
+            await connection.ask(wire.Request(wire.RequestType.EXEC_SQL, (0, sql)), wire.Result, 10)
+
+    async def play(_, databases):
+        await databases.create("app-shop")
+        async with await databases.connector.to_leader(deadline=asyncio.get_running_loop().time() + 10) as connection:
+            await connection.open_database("app-shop")
+            for sql in requests[:-1]:
+                await send(connection, sql)
+            with pytest.raises(errors.Refused):
+                await send(connection, requests[-1])
+
+    on_one_node(cluster, play)
+
+
+def resident_mib(pid):
+    (line,) = (line for line in Path(f"/proc/{pid}/status").read_text().splitlines() if line.startswith("RssAnon"))
+    return int(line.split()[1]) >> 10
+
+
+@contextlib.contextmanager
+def writing(post):
+    """Write to app-blog all the while. At the end, it has every acknowledged row."""
+    acknowledged = []
+    has_ended = threading.Event()
+
+    def write():
+        for number in itertools.takewhile(lambda _: not has_ended.wait(0.02), itertools.count()):
+            sql = f"INSERT INTO post VALUES ({number})"
+            if post("/sql/write", namespace="app-blog", sql=sql, apply=True).get("applied"):
+                acknowledged.append(number)
+
+    post("/databases/add-application", name="app-blog", owner="blog")
+    post("/sql/write", namespace="app-blog", sql="CREATE TABLE post (n)", apply=True)
+    with ThreadPoolExecutor(1) as thread:
+        writer = thread.submit(write)
+        try:
+            yield
+        finally:
+            has_ended.set()
+        writer.result()
+    stored = post("/sql", namespace="app-blog", sql="SELECT n FROM post", limit=100_000)["rows"]
+    assert acknowledged
+    assert set(acknowledged) <= {number for (number,) in stored}
+
+
+@pytest.mark.parametrize("mib", [20, pytest.param(300, marks=(pytest.mark.long, pytest.mark.timeout(900)))])
+def test_a_restore_outlasts_the_leader_and_a_drop_frees_the_memory_of_every_member(cluster, tmp_path, mib):
+    rows = mib << 10
+    backup = backup_of(tmp_path, COUNTED.format(rows=rows))
+    cluster.form(3)
+    leader = cluster.leader(0)
+    here = (leader + 1) % 3
+
+    def post(target, **document):
+        return cluster.request(here, "POST", target, 600, document)[1]
+
+    def size():
+        return cluster.request(here, "GET", "/databases/sizes", 30)[1].get(NEW, 0)
+
+    cluster.wait(lambda: "records" in cluster.request(here, "GET", "/databases/records", 30)[1], "the workers run")
+    empty_mib = min(resident_mib(cluster.pid(n)) for n in range(3))
+    with writing(post), ThreadPoolExecutor(1) as thread:
+        restoring = thread.submit(post, "/databases/restore", file=backup, database="app-shop", name=NEW)
+        cluster.wait(lambda: size() > 1 << 20, "the restore has begun")
+        cluster.kill(leader)
+        assert not restoring.done()
+        cluster.start(leader)
+        record = restoring.result()
+        assert record.get("state") == "ready", record
+        assert post("/sql", namespace=NEW, sql="SELECT count(*) FROM item")["rows"] == [[rows]]
+        cluster.wait(lambda: cluster.serving(0, 1, 2), "all serve")
+        cluster.wait(
+            lambda: min(resident_mib(cluster.pid(n)) for n in range(3)) > empty_mib + mib, "all have the database"
+        )
+        before = [resident_mib(cluster.pid(n)) for n in range(3)]
+
+        assert post("/databases/drop", record=record) == {"result": None}
+
+        def freed():
+            return [before[n] - resident_mib(cluster.pid(n)) for n in range(3)]
+
+        cluster.wait(lambda: min(freed()) > 0.8 * mib, "every member has freed the memory")
+        print(f"resident before the drop: {before} MiB; freed: {freed()} MiB")
+    cluster.kill(leader)
+    cluster.start(leader)
+    cluster.wait(lambda: cluster.serving(leader), "a member starts with the drop in its log")

@@ -1,0 +1,53 @@
+"""The requests of a fake controllerd about the databases of applications."""
+
+import json
+
+import msgspec
+
+from controller.unit.database_records import Change, Record
+
+
+class FakeDatabases:
+    def __init__(self) -> None:
+        self.records: dict[str, Record] = {}
+        self.is_earlier_version = False
+
+    @property
+    def owners(self) -> dict[str, str]:
+        return {name: record.owner for name, record in self.records.items() if record.state != "dropped"}
+
+    def routes(self) -> dict:
+        answers = {
+            ("GET", "/databases/records"): lambda _: {"records": list(self.records.values())},
+            ("GET", "/databases/sizes"): lambda _: dict.fromkeys(self.records, 3 << 20),
+            ("POST", "/databases/add-application"): self._add,
+            ("POST", "/databases/records"): self._update,
+            ("POST", "/databases/restore"): self._restore,
+            ("POST", "/databases/drop"): self._drop,
+        }
+        return {route: self._handler(answer) for route, answer in answers.items()}
+
+    def _handler(self, answer):
+        def handle(body):
+            if self.is_earlier_version:
+                return 404, "text/plain", b"not found"
+            return 200, "application/json", msgspec.json.encode(answer(json.loads(body or b"{}")))
+
+        return handle
+
+    def _add(self, asked):
+        return {"owner": self.records.setdefault(asked["name"], Record(**asked)).owner}
+
+    def _update(self, asked):
+        for change in msgspec.convert(asked["changes"], list[Change]):
+            assert self.records[change.before.name] == change.before
+            self.records[change.before.name] = change.after
+        return {"result": None}
+
+    def _restore(self, asked):
+        return self.records.setdefault(asked["name"], Record(name=asked["name"], note=asked["database"]))
+
+    def _drop(self, asked):
+        name = asked["record"]["name"]
+        self.records[name] = Record(name=name, state="dropped")
+        return {"result": None}

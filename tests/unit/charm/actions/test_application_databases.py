@@ -1,0 +1,179 @@
+"""The actions that list, hand over, restore and drop the databases of applications."""
+
+import dataclasses
+import json
+
+import pytest
+from ops import testing
+
+import paths
+from controller.unit.database_records import Record
+from dbaccessor.network.tls import grants
+from fakes.charm_machine import FOUNDED, OWN, SECRET, relation, state
+
+
+def asking(name, **fields):
+    data = {"database": fields.pop("database", name), "charm": "webshop"}
+    return testing.Relation("controller", remote_app_name=name, remote_app_data=data, **fields)
+
+
+SHOP = asking("shop")
+STORE = asking("store")
+
+
+class Model:
+    """The leader unit through several hooks and actions."""
+
+    def __init__(self, machine):
+        self._machine = machine
+        self.records = machine.controllerd.databases.records
+        self.state = dataclasses.replace(state(relation(FOUNDED, OWN), "10.0.0.4/24", leader=True), secrets={SECRET})
+
+    def relate(self, *added, without=(), runs_hook=True):
+        kept = {each for each in self.state.relations if each.id not in {gone.id for gone in without}}
+        self.state = dataclasses.replace(self.state, relations={*kept, *added})
+        if runs_hook:
+            self.state = self._machine.run(self._machine.context.on.update_status(), self.state)
+
+    def run(self, action, **params):
+        self.state = self._machine.run(self._machine.context.on.action(action, params=params), self.state)
+        return dict(self._machine.context.action_results)
+
+    def refusal(self, action, **params):
+        before = dict(self.records)
+        with pytest.raises(testing.ActionFailed) as failed:
+            self.run(action, **params)
+        assert self.records == before
+        return failed.value.message
+
+    def told(self, of, key="database"):
+        return self.state.get_relation(of.id).local_app_data.get(key)
+
+
+@pytest.fixture
+def model(machine):
+    machine.controllerd.serve()
+    with machine.controllerd:
+        model = Model(machine)
+        model.relate(SHOP)
+        yield model
+
+
+def test_the_list_shows_owner_size_limit_and_use(model):
+    model.relate(STORE)
+    model.relate(without=[STORE])
+    model.records["app-old"] = Record(name="app-old", state="dropped")
+
+    results = model.run("list-databases")
+
+    keys = ("name", "owner", "size", "limit", "in-use", "used-by")
+    assert [[row[key] for key in keys] for row in json.loads(results["json"])] == [
+        ["app-shop", "shop", 3 << 20, 1 << 30, True, ["shop"]],
+        ["app-store", "store", 3 << 20, 1 << 30, False, []],
+    ]
+    assert "3.0 of 1024 MiB" in results["databases"]
+
+
+def test_the_command_in_the_status_gives_a_renamed_application_its_data(model):
+    model.relate(STORE, without=[SHOP])
+    assert model.told(STORE) is None
+    action, *words = model.state.unit_status.message.partition("/leader ")[2].partition(",")[0].split()
+
+    model.run(action, **dict(word.split("=") for word in words))
+
+    assert model.told(STORE) == "app-shop"
+    assert model.state.unit_status.name != "blocked"
+    model.relate(SHOP)
+    assert model.told(SHOP) not in (None, "app-shop")
+
+
+def test_the_operator_can_give_an_empty_database_instead(model):
+    model.relate(STORE, without=[SHOP])
+
+    model.run("hand-over-database", database="new", application="store")
+
+    assert model.told(STORE) == "app-store"
+    assert model.records["app-shop"].owner == "shop"
+
+
+def test_a_restored_database_replaces_the_present_one_which_stays(model, tmp_path):
+    (tmp_path / "backup.tar").touch()
+    credential = model.told(SHOP, "secret-tls")
+    restored = model.run("restore-database", file=str(tmp_path / "backup.tar"), database="app-shop")
+    assert model.told(SHOP) == "app-shop"
+    action, *words = restored["next"].split()[3:]
+
+    results = model.run(action, **dict(word.split("=") for word in words))
+
+    assert results["previous"] == "app-shop"
+    assert model.records["app-shop"].state == "ready"
+    assert [grant.database for grant in grants.read(paths.STATE_DIR / "tls")] == [restored["database"]]
+    assert model.told(SHOP, "secret-tls") != credential
+    again = asking("shop")
+    model.relate(again, without=[SHOP])
+    assert model.told(again) == restored["database"]
+
+
+def test_a_database_in_use_is_not_handed_over(model):
+    model.relate(STORE)
+
+    assert "in use by shop" in model.refusal("hand-over-database", database="app-shop", application="store")
+
+
+@pytest.mark.parametrize("incomplete", ["restoring", "dropping"])
+def test_an_incomplete_database_is_not_handed_over(model, incomplete):
+    model.records["app-shop.1"] = Record(name="app-shop.1", state=incomplete)
+
+    assert incomplete in model.refusal("hand-over-database", database="app-shop.1", application="shop")
+
+
+def test_a_claimed_name_does_not_select_the_receiver(model):
+    model.relate(asking("remote-0a", database="shop", remote_model_uuid="another"), without=[SHOP])
+
+    assert "remote-0a" in model.refusal("hand-over-database", database="app-shop", application="shop")
+
+
+def test_an_application_with_two_databases_needs_the_request(model):
+    reports = asking("shop", database="reports")
+    model.relate(reports)
+    assert "request=reports" in model.refusal("hand-over-database", database="new", application="shop")
+
+    results = model.run("hand-over-database", database="new", application="shop", request="reports")
+
+    assert (model.told(SHOP), model.told(reports)) == ("app-shop", results["database"])
+
+
+def test_a_database_in_use_is_not_dropped(model):
+    assert "in use by shop" in model.refusal("drop-database", database="app-shop", confirm="app-shop")
+
+    model.relate(without=[SHOP])
+    model.relate(asking("shop"), runs_hook=False)
+    assert "in use by shop" in model.refusal("drop-database", database="app-shop", confirm="app-shop")
+
+
+def test_a_drop_needs_the_name_again_and_the_leader(model):
+    model.relate(without=[SHOP])
+
+    for params in ({}, {"confirm": "true"}):
+        assert "confirm=app-shop" in model.refusal("drop-database", database="app-shop", **params)
+    assert "list-databases" in model.refusal("drop-database", database="controller", confirm="controller")
+    model.state = dataclasses.replace(model.state, leader=False)
+    assert "/leader" in model.refusal("drop-database", database="app-shop", confirm="app-shop")
+
+
+def test_a_drop_waits_for_the_end_of_a_refresh(model):
+    model.relate(without=[SHOP])
+    (peers,) = model.state.get_relations("db-cluster")
+    behind = dataclasses.replace(peers, peers_data={2: {"code": "old", "serves-with": "old"}})
+    model.relate(behind, without=[peers], runs_hook=False)
+
+    assert "/2" in model.refusal("drop-database", database="app-shop", confirm="app-shop")
+
+
+def test_a_drop_ends_the_doubt_about_a_waiting_application(model):
+    model.relate(STORE, without=[SHOP])
+
+    model.run("drop-database", database="app-shop", confirm="app-shop")
+
+    assert model.records["app-shop"].state == "dropped"
+    assert model.told(STORE) == "app-store"

@@ -1,0 +1,155 @@
+"""Which relation gets which database."""
+
+import itertools
+import random
+
+import pytest
+
+from applications import ownership
+from applications.ownership import Duplicate, Uncertain
+from controller.unit.database_records import Record
+from dbaccessor.client.aio.namespaces import check_name
+
+_RELATIONS = itertools.count()
+
+
+def asks(name="shop", *, model="", current="", **bag):
+    """A relation with today's library. `name` is Juju's."""
+    application = bag.get("application", "shop" if model else name)
+    given = {"database": application, "application": application, "charm": "webshop"}
+    given |= {"application-id": bag.pop("id", f"id-{next(_RELATIONS)}"), **bag}
+    return ownership.parse(given, relation=next(_RELATIONS), name=name, model=model, current=current)
+
+
+def asks_as_released(name="shop", *, model="", current="", database="shop"):
+    return ownership.parse({"database": database}, relation=next(_RELATIONS), name=name, model=model, current=current)
+
+
+def outcomes(records, *requesters, busy=()):
+    decisions = ownership.decide(requesters, records, busy)
+    found = (decisions[requester.relation] for requester in requesters)
+    return [decision.name if isinstance(decision, Record) else decision for decision in found]
+
+
+LOCAL = asks(id="first").record("app-shop")
+REMOTE = asks("remote-a", model="m", id="first").record("app-shop.1")
+RELEASED = Record(name="app-shop", owner="shop")
+RELEASED_REMOTE = Record(name="app-remote-a.1", owner="remote-a@m")
+
+
+@pytest.mark.parametrize(
+    ("record", "requester"),
+    [
+        pytest.param(LOCAL, asks(id="first"), id="new relation"),
+        pytest.param(LOCAL, asks(), id="new deployment"),
+        pytest.param(LOCAL, asks(id="first", charm="renamed"), id="switched charm"),
+        pytest.param(REMOTE, asks("remote-a", model="m", id="first"), id="offer on 3.6"),
+        pytest.param(REMOTE, asks("remote-b", model="m", id="first"), id="offer on 4.0"),
+        pytest.param(RELEASED, asks(database="any"), id="database of 0.5.0"),
+        pytest.param(RELEASED, asks_as_released(), id="library of 0.5.0"),
+        pytest.param(RELEASED_REMOTE, asks_as_released("remote-a", model="m"), id="0.5.0 and an offer on 3.6"),
+    ],
+)
+def test_a_certain_owner_gets_its_database_again(record, requester):
+    assert outcomes([record], requester) == [record.name]
+
+
+@pytest.mark.parametrize(
+    ("record", "requester"),
+    [
+        pytest.param(LOCAL, asks("store"), id="renamed"),
+        pytest.param(RELEASED, asks_as_released("store", database="store"), id="renamed under 0.5.0"),
+        pytest.param(LOCAL, asks(charm="wiki"), id="another charm"),
+        pytest.param(LOCAL, asks_as_released(), id="unknown charm"),
+        pytest.param(LOCAL, asks("thief", charm="other", application="shop"), id="claimed name"),
+        pytest.param(LOCAL, asks("remote-b", model="m", id="first"), id="moved behind an offer"),
+        pytest.param(REMOTE, asks("remote-b", model="m"), id="new deployment behind an offer"),
+        pytest.param(REMOTE, asks("remote-a", model="other", id="first"), id="another model"),
+        pytest.param(REMOTE, asks_as_released("remote-b", model="m"), id="no id"),
+        pytest.param(RELEASED_REMOTE, asks("remote-b", model="m"), id="0.5.0 and an offer on 4.0"),
+        pytest.param(Record(name="app-shop.20260101t000000"), asks(), id="restored"),
+        pytest.param(Record(name="app-shop", state="unrecorded"), asks(), id="imported"),
+    ],
+)
+def test_an_uncertain_owner_gets_neither_the_data_nor_an_empty_database(record, requester):
+    assert outcomes([record], requester) == [Uncertain((record.name,))]
+
+
+@pytest.mark.parametrize(
+    ("record", "requester"),
+    [
+        pytest.param(LOCAL, asks("blog", charm="blog"), id="another application"),
+        pytest.param(LOCAL, asks(database="reports"), id="another name"),
+        pytest.param(REMOTE, asks("store"), id="the same charm in another model"),
+        pytest.param(Record(name="app-shop", state="dropped"), asks(), id="dropped"),
+        pytest.param(Record(name="app-shop", state="dropping"), asks(), id="dropping"),
+        pytest.param(Record(name="app-shop.2", state="restoring"), asks(), id="restoring"),
+    ],
+)
+def test_a_stranger_gets_a_new_database(record, requester):
+    (name,) = outcomes([record], requester)
+
+    assert isinstance(name, str)
+    assert name != record.name
+
+
+def test_a_database_in_use_raises_no_doubt_about_a_second_deployment():
+    assert outcomes([LOCAL], asks("staging"), asks()) == ["app-staging", "app-shop"]
+
+
+def test_a_consumer_waits_while_juju_still_lists_its_former_relation():
+    former = asks("remote-a", model="m", id="first", current=REMOTE.name)
+
+    assert outcomes([REMOTE], former, asks("remote-b", model="m", id="first"))[1] == Duplicate(REMOTE.name)
+    assert outcomes([REMOTE], former, asks("remote-b", model="m"))[1] == Uncertain((REMOTE.name,))
+    assert outcomes([REMOTE], asks("remote-b", model="m", id="first"), busy={REMOTE.name}) == [Duplicate(REMOTE.name)]
+
+
+def test_two_relations_of_the_last_release_keep_their_shared_database():
+    both = [asks_as_released(current="app-shop") for _ in range(2)]
+
+    assert outcomes([RELEASED], *both) == ["app-shop", "app-shop"]
+
+
+def test_the_applications_own_name_gets_the_database_of_the_last_release():
+    reports, own = outcomes([RELEASED], asks(database="reports"), asks())
+
+    assert own == "app-shop"
+    assert reports.startswith("app-shop.")
+
+
+def test_a_relation_that_changes_its_request_keeps_its_database_under_the_new_name():
+    (record,) = ownership.decide([asks(database="orders", current="app-shop")], [LOCAL], ()).values()
+
+    assert outcomes([record], asks(database="orders")) == ["app-shop"]
+
+
+def test_a_databag_that_reads_as_empty_erases_no_record():
+    leaving = ownership.parse({}, relation=1, name="remote-a", model="m", current=REMOTE.name)
+
+    assert ownership.decide([leaving], [REMOTE], ()) == {1: REMOTE}
+
+
+def test_no_claim_gets_the_data_of_another_application():
+    chance = random.Random(1)
+    words = ["shop", "remote-a", "app-shop", "shop@m", "webshop", "", REMOTE.identity]
+    records = [LOCAL, REMOTE, RELEASED_REMOTE, Record(name="app-shop.2")]
+    for _ in range(2000):
+        bag = {key: chance.choice(words) for key in ("database", "application", "charm", "application-id")}
+        name, model = chance.choice([("thief", ""), ("remote-b", "m"), ("remote-a", "other"), ("shop", "m")])
+
+        (outcome,) = outcomes(records, ownership.parse(bag, relation=1, name=name, model=model, current=""))
+
+        assert outcome not in [record.name for record in records]
+
+
+def test_new_names_are_valid_and_differ():
+    names = ["shop", "wal", "my-journal", "x" * 59, "x" * 60, "x" * 61, "controller"]
+    requesters = [asks(name) for name in names]
+    requesters += [asks("remote-a", model=claim, application=claim) for claim in ("shop", "É/..\n", "x" * 999, ".")]
+
+    found = outcomes([], *requesters)
+
+    assert len(set(found)) == len(requesters)
+    for name in found:
+        check_name(name)
