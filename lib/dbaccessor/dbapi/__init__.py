@@ -1,4 +1,4 @@
-"""DB-API 2.0 (PEP 249) for the replicated database: `dbaccessor.dbapi.connect(…)`. See docs/reference/database.md."""
+"""DB-API 2.0 (PEP 249) for the replicated database: `dbaccessor.dbapi.connect(…)`. See docs/reference/dbapi.md."""
 
 from __future__ import annotations
 

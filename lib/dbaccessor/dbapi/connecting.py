@@ -55,7 +55,7 @@ def connect(
 
     With `directory`, `address` and `members`, this machine is a member: the first call starts it, waits until the
     cluster serves, and creates the database. With only `directory`, `members` or `tls`, this process is a client.
-    docs/reference/database.md describes the other arguments. From `timeout` on, they are those of sqlite3.
+    docs/reference/dbapi.md describes the other arguments. From `timeout` on, they are those of sqlite3.
     With `like_sqlite3`, the connection behaves like one of `dbaccessor.sqlite3`.
     """
     if uri:

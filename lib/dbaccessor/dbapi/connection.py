@@ -1,4 +1,4 @@
-"""The connection of PEP 249, with the interface of sqlite3. docs/reference/database.md says where the two differ."""
+"""The connection of PEP 249, with the interface of sqlite3. docs/reference/dbapi.md describes it."""
 
 from __future__ import annotations
 

@@ -2,7 +2,7 @@
 
 A patch runs once, perhaps while controllers of two versions run side by side. If the previous version would fail on the
 patched tables, the first line of the patch must be `-- needs version N`. This patch and all later ones then wait until
-every controller has reported version N (docs/reference/database.md).
+every controller has reported version N (docs/reference/schema-patches.md).
 """
 
 from __future__ import annotations
@@ -91,7 +91,7 @@ def parse(name: str, text: str) -> Patch:
 def parts(patches: Sequence[Patch], done: Collection[int]) -> Iterator[tuple[Sequence[Patch], bool]]:
     """Yield the patches for each transaction, and whether foreign keys are on in that transaction.
 
-    Foreign keys are off for patches that drop a table (docs/reference/database.md), and on for all others.
+    Foreign keys are off for patches that drop a table (docs/reference/schema-patches.md), and on for all others.
     """
     missing = [patch for patch in patches if patch.number not in done]
     for drops, group in itertools.groupby(missing, key=lambda patch: patch.drops_tables):

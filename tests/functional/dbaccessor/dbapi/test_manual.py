@@ -119,9 +119,9 @@ def test_the_examples_of_the_reference_run_one_after_the_other(cluster, capsys):
     async def play(accessor):
         await accessor.create_database("main", [])
         names = {"dbaccessor": dbaccessor, "accessor": accessor, "database": accessor.database("main")}
-        for example in blocks("reference/database.md", "python"):
+        for example in blocks("reference/asyncio.md", "python") + blocks("reference/schema-patches.md", "python"):
             async with asyncio.timeout(60):
-                await eval(compile(example, "database.md", "exec", flags=ast.PyCF_ALLOW_TOP_LEVEL_AWAIT), names)
+                await eval(compile(example, "example", "exec", flags=ast.PyCF_ALLOW_TOP_LEVEL_AWAIT), names)
 
     embedded.on_one(cluster, play)
 
