@@ -25,7 +25,7 @@ def test_a_known_bad_change_names_what_exists(change: Change):
     name = re.escape(change.where.rpartition(":")[2].rpartition(".")[2])
 
     assert re.search(
-        rf"(def|class) {name}\b|^{name}\b.* = ", mutation.module_file(ROOT, change.where).read_text(), re.M
+        rf"(def|class) {name}\b|^(    )?{name}\b.* = ", mutation.module_file(ROOT, change.where).read_text(), re.M
     )
     assert f"def {test}(" in (ROOT / file).read_text()
 
