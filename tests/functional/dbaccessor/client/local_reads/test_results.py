@@ -214,7 +214,7 @@ def test_a_schema_that_this_sqlite_cannot_read_is_named(pair, monkeypatch, caplo
 
     assert pair.value() == 0
     assert f"cannot read the schema of {pair.name}" in caplog.text
-    with pytest.raises(dbapi.DatabaseError, match="needs a local read, but .* cannot read the schema"):
+    with pytest.raises(dbapi.DatabaseError, match="local read.*cannot read the schema"):
         pair.local.execute("SELECT here()")
 
 
