@@ -10,47 +10,77 @@ Remove when: the library reports its commit index
 from __future__ import annotations
 
 from collections.abc import Callable
+from typing import NamedTuple
 
 from dbaccessor.dqlite.raft.protocol import APPEND_ENTRIES, APPEND_ENTRIES_RESULT, Message
-from dbaccessor.dqlite.raft.read_index import Indexes, ReadIndex
+from dbaccessor.dqlite.raft.read_index import AppendEntries, Indexes, ReadIndex
+
+
+class _Acknowledgement(NamedTuple):
+    """A follower's highest acknowledged index. `counts` returns whether the node has read it, and it is a proof."""
+
+    last_index: int
+    counts: Callable[[], bool]
 
 
 class CommitBounds(Indexes):
-    """`is_changing` returns whether the node changes the members. `is_proven`: our tests have passed on its library."""
+    """The `Indexes` of a node that does not report its commit index.
+
+    `is_changing` returns whether the node changes the members. `is_proven` says that our tests have passed on its
+    library.
+    """
 
     def __init__(self, is_changing: Callable[[], bool], *, is_proven: bool) -> None:
         super().__init__()
         self._is_changing = is_changing
         # Another version might read an acknowledgement, and serve a query before it applies the entry.
         self._names_followers = is_proven
-        self._needed = self._commit = 0
-        # Each follower's highest acknowledged index, and the function that says whether the node has read it.
-        self._acknowledged: dict[int, tuple[int, Callable[[], bool]]] = {}
+        self._needed = 0
+        self._commit = 0
+        self._acknowledged: dict[int, _Acknowledgement] = {}  # By the follower's Dqlite id.
 
     def record_sent(self, message: Message) -> None:
         term_before = self._term
         super().record_sent(message)
         if self._term > term_before:
             self._acknowledged = {}
-            self._needed = self._commit = 0
-        if message.kind == APPEND_ENTRIES and message.words[0] == self._term:
-            self._commit = max(self._commit, message.words[3])
+            self._needed = 0
+            self._commit = 0
+        if message.kind == APPEND_ENTRIES and (append := AppendEntries.of(message)).term == self._term:
+            self._commit = max(self._commit, append.commit_index)
             self._needed = max(self._needed, self._changed, self._commit)
 
     def record_received(self, sender: int, message: Message, is_taken: Callable[[], bool]) -> None:
         super().record_received(sender, message, is_taken)
-        if message.kind == APPEND_ENTRIES_RESULT and message.words[:2] == (self._term, 0):
-            index = message.words[2]
-            if index > self._acknowledged.get(sender, (0,))[0]:
-                # An index beyond what was sent names a leftover of another leader, and proves nothing.
-                self._acknowledged[sender] = index, is_taken if index <= self._sent else bool
-                self._needed = max(self._needed, index)
+        if message.kind != APPEND_ENTRIES_RESULT:
+            return
+        term, rejected_index, last_index = message.words[:3]
+        known_index = self._acknowledged[sender].last_index if sender in self._acknowledged else 0
+        if term != self._term or rejected_index != 0 or last_index <= known_index:
+            return
+        if last_index <= self._sent:
+            self._acknowledged[sender] = _Acknowledgement(last_index, counts=is_taken)
+        else:
+            # An index beyond what was sent names a leftover of another leader, and proves nothing.
+            self._acknowledged[sender] = _Acknowledgement(last_index, counts=lambda: False)
+        self._needed = max(self._needed, last_index)
 
     def _report_in_term(self) -> ReadIndex:
-        followers: tuple[int, ...] = ()
-        if self._names_followers and self._commit < self._needed:
-            known = self._acknowledged.items()
-            followers = tuple(each for each, (index, is_taken) in known if index == self._needed and is_taken())
-            # During a change, the node may have counted these messages by members that the proxy has not seen yet.
-            followers = () if self._is_changing() else followers
-        return ReadIndex(self._term, self._needed, self._commit, self._changed, followers)
+        return ReadIndex(
+            term=self._term,
+            needed=self._needed,
+            commit=self._commit,
+            changed=self._changed,
+            followers=self._followers_with_needed(),
+        )
+
+    def _followers_with_needed(self) -> tuple[int, ...]:
+        if not self._names_followers or self._commit >= self._needed:
+            return ()
+        followers = tuple(
+            follower
+            for follower, acknowledgement in self._acknowledged.items()
+            if acknowledgement.last_index == self._needed and acknowledgement.counts()
+        )
+        # During a change, the node may have counted these messages by members that the proxy has not seen yet.
+        return () if self._is_changing() else followers

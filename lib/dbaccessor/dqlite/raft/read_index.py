@@ -1,4 +1,6 @@
-"""What a leader has committed, taken from the engine and from the raft messages that pass its proxy. No I/O.
+"""The read index: how far a replica must have applied the log before a local read may use it. No I/O.
+
+A leader's proxy takes it from the engine, and from the raft messages that it forwards.
 
 docs/explanation/consistency.md has the proof that local reads build on these indexes.
 """
@@ -18,13 +20,14 @@ ANSWER: Final = struct.Struct(f"<{4 + _MAX_FOLLOWERS}Q")
 
 
 class ReadIndex(NamedTuple):
-    """What a proxy knows about `term`, in which its node has led. `term` is 0 if it has seen a later one, or none.
+    """What a proxy knows about its node's log, in the term in which the node has led.
 
+    - `term`: that term. It is 0 if the node has not led, or if the proxy has seen a later term.
     - `needed`: the node has committed nothing beyond this index.
     - `commit`: the node's commit index, or else the last one that it has sent.
     - `changed`: no entry behind this index changes the members. It is at most `needed`.
-    - `followers`: the Dqlite ids of those that have acknowledged exactly `needed`, in messages that the node has read.
-      Only a leader on a distribution's libdqlite names any.
+    - `followers`: the Dqlite ids of the followers that have acknowledged exactly `needed`, in messages that the node
+      has read. Only a leader on a distribution's libdqlite names any.
     """
 
     term: int = 0
@@ -34,54 +37,93 @@ class ReadIndex(NamedTuple):
     followers: tuple[int, ...] = ()
 
     def encode(self) -> bytes:
-        return ANSWER.pack(*self[:4], *(self.followers + (0,) * _MAX_FOLLOWERS)[:_MAX_FOLLOWERS])
+        followers = self.followers[:_MAX_FOLLOWERS]
+        padding = (0,) * (_MAX_FOLLOWERS - len(followers))
+        return ANSWER.pack(self.term, self.needed, self.commit, self.changed, *followers, *padding)
 
     @classmethod
     def decode(cls, data: bytes) -> ReadIndex:
         term, needed, commit, changed, *followers = ANSWER.unpack(data)
-        return cls(term, needed, commit, changed, tuple(filter(None, followers)))
+        return cls(term, needed, commit, changed, tuple(follower for follower in followers if follower != 0))
+
+
+class AppendEntries(NamedTuple):
+    """The header of an AppendEntries. `previous_index` and `previous_term` are those of the entry before its first."""
+
+    term: int
+    previous_index: int
+    previous_term: int
+    commit_index: int
+    entry_terms: tuple[int, ...]
+    entry_types: tuple[int, ...]  # Only the lowest byte of each is the type.
+
+    @classmethod
+    def of(cls, message: Message) -> AppendEntries:
+        term, previous_index, previous_term, commit_index, count = message.words[:5]
+        entries = message.words[5 : 5 + 2 * count]
+        return cls(term, previous_index, previous_term, commit_index, entries[0::2], entries[1::2])
+
+    @property
+    def last_index(self) -> int:
+        return self.previous_index + len(self.entry_terms)
+
+    @property
+    def last_term(self) -> int:
+        return self.entry_terms[-1] if self.entry_terms else self.previous_term
 
 
 class Indexes:
-    """Covers one run of a node. Only the proxy's thread uses it, except that any thread may read `committed`.
+    """Follows the log of one run of a node, by the messages that pass its proxy.
 
     `read_commit` returns the node's commit index, or None if it does not run. `committed` is the newest term and commit
-    index in a leader's message, sent or received.
+    index in a leader's message, sent or received. Any thread may read `committed`. Only the proxy's thread uses the
+    rest.
     """
 
     def __init__(self, read_commit: Callable[[], int | None] = lambda: None) -> None:
         self.committed = (0, 0)
-        self._term = self._sent = self._changed = 0
         self._read_commit = read_commit
+        self._term = 0  # The last term in which the node has sent an entry of that same term.
+        self._sent = 0  # The highest index that it has sent in `_term`.
+        self._changed = 0  # No entry between this index and `_sent` changes the members.
 
     def record_sent(self, message: Message) -> None:
-        if message.kind != APPEND_ENTRIES or message.words[0] < self._term:
+        if message.kind != APPEND_ENTRIES:
             return
-        term, before, _, commit, count = message.words[:5]
-        self.committed = max(self.committed, (term, commit))
-        if term > self._term:
-            if message.words[3 + 2 * count if count else 2] != term:
-                return  # Entries of earlier terms may follow.
-            self._term = term
-            self._sent = self._changed = before + count
-        if before > self._sent:
-            self._changed = before  # Entries that were not seen may have changed the members.
-        for position in range(max(self._sent - before, 0), count):
-            if message.words[6 + 2 * position] & 0xFF == CHANGE:
-                self._changed = before + 1 + position
-        self._sent = max(self._sent, before + count)
+        append = AppendEntries.of(message)
+        if append.term < self._term:
+            return
+        self.committed = max(self.committed, (append.term, append.commit_index))
+        if append.term == self._term:
+            self._record_entries(append)
+        elif append.last_term == append.term:  # Otherwise, more entries of earlier terms may follow.
+            self._term = append.term
+            self._sent = append.last_index
+            self._changed = append.last_index
+
+    def _record_entries(self, append: AppendEntries) -> None:
+        if append.previous_index > self._sent:
+            self._changed = append.previous_index  # Entries that were not seen may have changed the members.
+        for index, entry_type in enumerate(append.entry_types, start=append.previous_index + 1):
+            if index > self._sent and entry_type & 0xFF == CHANGE:
+                self._changed = index
+        self._sent = max(self._sent, append.last_index)
 
     def record_received(self, sender: int, message: Message, is_taken: Callable[[], bool]) -> None:
         """Call this before the node gets the message. `is_taken` returns whether it has read the message since."""
         if message.kind == APPEND_ENTRIES:
-            self.committed = max(self.committed, (message.words[0], message.words[3]))
+            append = AppendEntries.of(message)
+            self.committed = max(self.committed, (append.term, append.commit_index))
 
     def report(self, newest_term: int) -> ReadIndex:
-        """`newest_term` is that of `raft_terms`."""
-        return ReadIndex() if newest_term > self._term else self._report_in_term()
+        """Return the read index, or an empty one if the node has not led in the newest term that the proxy has seen."""
+        if newest_term > self._term:
+            return ReadIndex()
+        return self._report_in_term()
 
     def _report_in_term(self) -> ReadIndex:
-        """The commit index also counts what the leader itself has stored, which no message shows."""
-        if (commit := self._read_commit()) is None:
+        # Ask the node, because its commit index also counts what the leader itself has stored. No message shows that.
+        commit = self._read_commit()
+        if commit is None:
             return ReadIndex()
-        return ReadIndex(self._term, max(commit, self._changed), commit, self._changed)
+        return ReadIndex(term=self._term, needed=max(commit, self._changed), commit=commit, changed=self._changed)
