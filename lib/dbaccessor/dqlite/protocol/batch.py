@@ -1,4 +1,11 @@
-"""Sends many small writes in one round trip, for `client.aio.batch_writer` and `client.core.group_commit`."""
+"""Sends several requests of one transaction at once, so that they take one round trip.
+
+- `run_all` sends the writes of many callers, who share one commit (`client.core.group_commit`).
+- `commit` sends a whole transaction of one write and one query (`client.aio.batch_writer`).
+
+The node runs every request that was sent, also after an earlier one has failed. So each function has to find out from
+the responses which statements ran inside the transaction.
+"""
 
 from __future__ import annotations
 
@@ -13,60 +20,84 @@ from dbaccessor.dqlite.protocol.calls import Call
 from dbaccessor.dqlite.protocol.results import Result, Rows
 from dbaccessor.dqlite.protocol.wire import RequestType
 
-_BEGIN, _COMMIT, _ROLLBACK = (
-    wire.encode(wire.Request(RequestType.EXEC_SQL, (0, sql))) for sql in (pipeline.LOCK_SQL, "COMMIT", "ROLLBACK")
-)
-# The node's function that fails while a deferred foreign key is violated. Otherwise a later statement could hide that.
+Outcome = Result | errors.DbAccessorError
+
+# The node's function that fails with the message VIOLATED while a deferred foreign key is violated.
 CHECK_FUNCTION: Final = "ha_controller_check_deferred"
-# If a statement has ended the transaction, the savepoint begins another, so the next statement cannot commit by itself.
-_GUARD = wire.encode(wire.Request(RequestType.EXEC_SQL, (0, f"SAVEPOINT shared; SELECT 1 WHERE {CHECK_FUNCTION}()")))
 VIOLATED: Final = "FOREIGN KEY constraint failed"
 
 
-async def run_all(
-    connection: BaseConnection, calls: Sequence[Call], seconds: float
-) -> list[Result | errors.DbAccessorError]:
-    """Run writes in the open transaction, and return each one's outcome. Roll back unless all are a Result.
+def _encode(sql: str) -> bytes:
+    return wire.encode(wire.Request(RequestType.EXEC_SQL, (0, sql)))
+
+
+_BEGIN: Final = _encode(pipeline.LOCK_SQL)
+_COMMIT: Final = _encode("COMMIT")
+_ROLLBACK: Final = _encode("ROLLBACK")
+# This request follows each write of `run_all`. If the write has ended the transaction, the savepoint begins another, so
+# that the next write cannot commit by itself. The check keeps a later write from hiding a violated foreign key.
+_GUARD = _encode(f"SAVEPOINT shared; SELECT 1 WHERE {CHECK_FUNCTION}()")
+
+
+async def run_all(connection: BaseConnection, calls: Sequence[Call], seconds: float) -> list[Outcome]:
+    """Run writes in the open transaction, and return their outcomes. The caller must roll back if one is an error.
 
     Raises Refused if the node is too old. Nothing is committed, except perhaps a statement whose outcome is Indefinite.
     """
-    outcomes: list[Result | errors.DbAccessorError] = []
-    guards: list[wire.Response] = []
-    async with connection.conversation(False, seconds):
+    responses: list[tuple[Outcome, wire.Response]] = []
+    async with connection.conversation(changes=False, deadline_seconds=seconds):
         connection.queries_behind = True
         connection.send(b"".join(call.request + _GUARD for call in calls))
         for call in calls:
-            try:
-                outcomes.append(await connection.read_result(call.statement))
-            except errors.DbAccessorError as error:
-                if not connection.usable:
-                    raise
-                outcomes.append(error)
-            guards.append(await connection.receive())
+            outcome = await _read_outcome(connection, call)
+            guard = await connection.receive()
+            responses.append((outcome, guard))
         connection.queries_behind = False
-    is_violated = False
-    is_unguarded = False
-    for at, guard in enumerate(guards):
-        if is_unguarded and isinstance(outcomes[at], Result):
-            outcomes[at] = errors.Indefinite("the statement may have run outside its transaction")
-        if not isinstance(guard, wire.Failure):
-            is_unguarded = False
-        elif CHECK_FUNCTION in guard.message:
-            raise errors.Refused(guard.message, code=guard.code)
-        elif guard.message != VIOLATED:
-            is_unguarded = True  # The guard's own failure may have ended the transaction.
-            if isinstance(outcomes[at], Result):
-                outcomes[at] = errors.NotReady(guard.message, code=guard.code)
-        elif not is_violated and isinstance(outcomes[at], Result):  # The later guards report the same violation.
-            outcomes[at] = errors.ConstraintFailed(VIOLATED)
-            is_violated = True
+    return _apply_guards(responses)
+
+
+async def _read_outcome(connection: BaseConnection, call: Call) -> Outcome:
+    """Return the statement's result or its error. Raise an error that has closed the connection."""
+    try:
+        return await connection.read_result(call.statement)
+    except errors.DbAccessorError as error:
+        if not connection.usable:
+            raise
+        return error
+
+
+def _apply_guards(responses: Sequence[tuple[Outcome, wire.Response]]) -> list[Outcome]:
+    """Return each write's outcome. A success becomes an error if the guard before or behind the write has failed."""
+    outcomes = []
+    is_violation_reported = False
+    is_in_transaction = True
+    for reported, guard in responses:
+        failure = guard if isinstance(guard, wire.Failure) else None
+        if failure is not None and CHECK_FUNCTION in failure.message:
+            raise errors.Refused(failure.message, code=failure.code)  # The node lacks the function.
+
+        outcome = reported
+        if isinstance(reported, Result):
+            if not is_in_transaction:
+                outcome = errors.Indefinite("the statement may have run outside its transaction")
+            elif failure is not None and failure.message != VIOLATED:
+                outcome = errors.NotReady(failure.message, code=failure.code)
+            elif failure is not None and not is_violation_reported:  # The later guards report the same violation.
+                outcome = errors.ConstraintFailed(VIOLATED)
+                is_violation_reported = True
+        outcomes.append(outcome)
+
+        if failure is None:
+            is_in_transaction = True
+        elif failure.message != VIOLATED:
+            is_in_transaction = False  # The guard's own failure may have ended the transaction.
     return outcomes
 
 
 async def commit(
-    connection: BaseConnection, write: str, ask: str, argument: str, deadline_seconds: float | None
+    connection: BaseConnection, write: str, query: str, argument: str, deadline_seconds: float | None
 ) -> tuple[Result, Rows]:
-    """Run BEGIN IMMEDIATE, `write`, `ask` and COMMIT in one round trip. Return the results of `write` and `ask`.
+    """Run BEGIN IMMEDIATE, `write`, `query` and COMMIT in one round trip. Return the results of `write` and `query`.
 
     Both statements get `argument` as their parameter. Raises NotReady, NotLeader or Refused if nothing was
     committed, Indefinite if the batch may have been committed.
@@ -74,73 +105,86 @@ async def commit(
     BEGIN and `write` are one request. The node stops a request at its first error, so `write` never runs without a
     transaction. libdqlite 1.18.1 refuses parameters in such a request, so with that version BEGIN is sent separately.
     """
-    ask = await connection.vet_batch(write, ask, argument, deadline_seconds)
-    following = wire.encode(wire.Request(RequestType.QUERY_SQL, (0, ask), (argument,))) + _COMMIT
-    async with connection.conversation(True, deadline_seconds):
+    query = await connection.vet_batch(write, query, argument, deadline_seconds)
+    query_request = wire.Request(RequestType.QUERY_SQL, (0, query), (argument,))
+    async with connection.conversation(changes=True, deadline_seconds=deadline_seconds):
         if not connection.begins_apart:
-            begun = wire.Request(RequestType.EXEC_SQL, (0, f"{pipeline.LOCK_SQL}; {write}"), (argument,))
+            begin_and_write = wire.Request(RequestType.EXEC_SQL, (0, f"{pipeline.LOCK_SQL}; {write}"), (argument,))
             try:
-                return await _execute(connection, wire.encode(begun) + following)
+                return await _write_query_and_commit(connection, begin_and_write, query_request)
             except errors.Refused as error:
                 if error.code != errors.RANGE or not connection.usable:
                     raise
         connection.send(_BEGIN)
         connection.expect(await connection.receive(), wire.Result, changes=False)
-        after = wire.Request(RequestType.EXEC_SQL, (0, write), (argument,))
-        committed = await _execute(connection, wire.encode(after) + following)
+        write_request = wire.Request(RequestType.EXEC_SQL, (0, write), (argument,))
+        results = await _write_query_and_commit(connection, write_request, query_request)
         connection.begins_apart = True
-        return committed
+        return results
 
 
-async def _execute(connection: BaseConnection, requests: bytes) -> tuple[Result, Rows]:
-    connection.send(requests)
-    # The query `ask` is sent, and may run even after the deadline. `querying` makes the connection drain the answer
-    # when it closes. Otherwise the node would keep the write lock for ever.
+async def _write_query_and_commit(
+    connection: BaseConnection, write: wire.Request, query: wire.Request
+) -> tuple[Result, Rows]:
+    connection.send(wire.encode(write) + wire.encode(query) + _COMMIT)
+    # The query may run even after the deadline. `querying` makes the connection drain its rows when it closes.
+    # Otherwise the node would keep the write lock for ever.
     connection.querying = True
-    written = await connection.receive()
-    if isinstance(written, wire.Failure):
-        # `write` failed, so there is nothing to commit. Its error is the outcome. Skip the answers to `ask` and COMMIT.
-        await _pass_over_the_rest(connection)
-        connection.expect(written, wire.Result, changes=True)
-    rows: Rows | errors.DbAccessorError
-    try:
-        rows = await connection.read_rows()
-    except errors.DbAccessorError as error:
-        rows = error
-        if not connection.usable:
-            raise errors.Indefinite(f"the batch may have been committed: {error}", code=error.code) from error
-    ended = await connection.receive()
-    if isinstance(ended, wire.Failure):
-        if ended.code == errors.ERROR:
-            # COMMIT found no transaction. If BEGIN was sent separately, `write` may have run in autocommit mode.
-            connection.close()
-            raise errors.Indefinite(f"the batch may have been committed: {ended.message}", code=ended.code)
-        await _end_open(connection, ended)
-    connection.expect(ended, wire.Result, changes=True)
+
+    response = await connection.receive()
+    if isinstance(response, wire.Failure):
+        # There is nothing to commit, so the write's error is the outcome. `expect` raises it.
+        await _skip_query_and_commit(connection)
+        connection.expect(response, wire.Result, changes=True)
+
+    rows = await _read_rows(connection)
+    await _read_commit(connection)
     if isinstance(rows, errors.DbAccessorError):
         raise errors.Indefinite(f"the batch was committed, but its result did not arrive: {rows}") from rows
-    result = connection.expect(written, wire.Result, changes=True)
-    return Result(result.last_insert_id, result.rows_affected), rows
+    counts = connection.expect(response, wire.Result, changes=True)
+    return Result(counts.last_insert_id, counts.rows_affected), rows
 
 
-async def _pass_over_the_rest(connection: BaseConnection) -> None:
-    """Read the responses to `ask` and COMMIT after `write` failed. Close the connection if they do not arrive."""
+async def _read_rows(connection: BaseConnection) -> Rows | errors.DbAccessorError:
+    """Return the query's rows or its error. Raises Indefinite if the response to COMMIT can no longer be read."""
+    try:
+        return await connection.read_rows()
+    except errors.DbAccessorError as error:
+        if not connection.usable:
+            raise errors.Indefinite(f"the batch may have been committed: {error}", code=error.code) from error
+        return error
+
+
+async def _read_commit(connection: BaseConnection) -> None:
+    """Read the response to COMMIT. If it has failed, leave no transaction open, and raise its error."""
+    response = await connection.receive()
+    if isinstance(response, wire.Failure):
+        if response.code == errors.ERROR:
+            # COMMIT found no transaction. If BEGIN was sent separately, the write may have run in autocommit mode.
+            connection.close()
+            raise errors.Indefinite(f"the batch may have been committed: {response.message}", code=response.code)
+        await _roll_back(connection, response)
+    connection.expect(response, wire.Result, changes=True)
+
+
+async def _skip_query_and_commit(connection: BaseConnection) -> None:
+    """Read the two responses behind a failed write. Close the connection if a transaction may still be open."""
     try:
         with contextlib.suppress(errors.DbAccessorError):
             await connection.read_rows()
         if not connection.usable:
             return
-        ended = await connection.receive()
+        response = await connection.receive()
     except (EOFError, OSError, wire.ProtocolError):
         connection.close()
         return
-    # Two responses to COMMIT are expected: success, or "no transaction" if BEGIN failed. After any other response, a
-    # transaction may still be open, so close the connection.
-    if not isinstance(ended, wire.Result) and not (isinstance(ended, wire.Failure) and ended.code == errors.ERROR):
+    has_committed = isinstance(response, wire.Result)
+    had_no_transaction = isinstance(response, wire.Failure) and response.code == errors.ERROR  # BEGIN has failed.
+    if not (has_committed or had_no_transaction):
         connection.close()
 
 
-async def _end_open(connection: BaseConnection, refusal: wire.Failure) -> None:
+async def _roll_back(connection: BaseConnection, refusal: wire.Failure) -> None:
     """Roll back the transaction after a failed COMMIT. Close the connection unless the rollback certainly succeeded."""
     if refusal.code == errors.TOO_LARGE:
         return  # The node has rolled back already.
