@@ -29,7 +29,7 @@ CHANGES = (
     Change(
         "a writer that is being interrupted commits, and the node aborts in its checkpoint",
         "dbaccessor.unpatched.sqlite_hooks:Hooks._before_commit",
-        "lambda self, db: self._abandoned.clear() or original(self, db)",
+        "lambda self, db: self._tokens.abandoned.clear() or original(self, db)",
         "tests/functional/dbaccessor/dqlite/test_sqlite_hooks.py::test_a_writer_that_is_being_interrupted_cannot_commit",
         is_unpatched=True,
     ),
