@@ -6,10 +6,8 @@ import contextlib
 import functools
 import json
 import os
-import re
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, replace
-from ipaddress import IPv4Address, IPv6Address
 from pathlib import Path
 from typing import Any, TypedDict, Unpack
 
@@ -23,11 +21,11 @@ from dbaccessor.modes import Rule
 from dbaccessor.network import lookup
 from dbaccessor.network.tls import cert_files
 from dbaccessor.network.tls.tls_contexts import Keyring
-from dbaccessor.standalone import member_client, member_names, paths
+from dbaccessor.standalone import argument_values, member_client, member_names, paths
 from dbaccessor.state import member_list
 from dbaccessor.state.reading import NewerFile, StateReader
 from dbaccessor.support import decoding
-from dbaccessor.support.text import host_port, pem, spelling
+from dbaccessor.support.text import host_port, spelling
 from dbaccessor.support.text import reader as text_reader
 
 Location = str | os.PathLike[str]
@@ -37,7 +35,6 @@ Members = str | Iterable[str] | Mapping[str, str] | None
 DEFAULT_CLUSTER = "embedded"
 # In the folder `tls` of a client that was given no `members`. It is read again for each search for the leader.
 MEMBERS_FILE = "members"
-_SWITCH = ("false", "true", "0", "1", "off", "on", "no", "yes")
 _MAKE_SECRET = "make one with `python -m dbaccessor.authority found DIR`, and copy DIR/authority.json to every member"
 _MAKE_CLIENT = "make a client's files with `python -m dbaccessor.authority client`"
 
@@ -121,40 +118,32 @@ class Settings:
 
     def connector(self) -> OutsideConnector:
         """Return a new connector to the cluster. Raises Refused, and NotReady if the member is in none yet."""
-        cluster = spelling.clean(self.cluster or "") or None
-        if self.directory is None and self.tls is not None and not self.members:
-            return FollowingConnector(
-                _follow_file(self.tls / MEMBERS_FILE, self.port), self.port, cluster, self.keyring
-            )
         if self.directory is None:
-            return FollowingConnector(lambda: dict(self.members), self.port, cluster, self.keyring)
+            return self._connector_of_remote_client()
         lookup.add_fallback(self.directory, functools.partial(member_client.known_ips, self.directory))
         if self.members:
-            if cluster and (written := conf.written_conf(self.directory)) and not spelling.clean(written.cluster_uuid):
-                cluster = None  # A version up to 0.4.0 has taken an empty variable's quotes or line end as the name.
-            listed = dict(self.members) | ({self.listed_id: from_here(self.listen_address)} if self.listen else {})
-            return DirectoryConnector(self.directory, lambda: listed, self.port, cluster, self.keyring)
-        reader = conf.ConfReader(self.directory / conf.FILE_NAME)
-        reader.read()
-        if (first := reader.conf) is None:
-            if not reader.problem and (state := member_client.ask(self.directory)) is not None:
-                raise errors.NotReady(f"the member in {self.directory} is in no cluster yet: {state.waits_for}")
-            raise errors.Refused(reader.problem or _no_member(self.directory))
+            return self._connector_of_member(self.directory)
+        return _connector_of_local_client(self.directory)
 
-        store = StateReader(self.directory)
+    @property
+    def _wanted_cluster(self) -> str | None:
+        """The name of the cluster to accept. None accepts any."""
+        return spelling.clean(self.cluster or "") or None
 
-        def addresses() -> Mapping[str, str]:
-            reader.read()
-            now = reader.conf or first
-            with contextlib.suppress(OSError, NewerFile):
-                now = member_list.corrected(now, store.members())
-            own = {now.controller_id: from_here(now.listen_address)} if now.listen and now.listen_address else {}
-            return now.db_bind_addresses | own
+    def _connector_of_remote_client(self) -> FollowingConnector:
+        if self.tls is not None and not self.members:
+            addresses = _follow_file(self.tls / MEMBERS_FILE, self.port)
+            return FollowingConnector(addresses, self.port, self._wanted_cluster, self.keyring)
+        return FollowingConnector(lambda: dict(self.members), self.port, self._wanted_cluster, self.keyring)
 
-        keyring = None if first.tls == "off" else Keyring(self.directory / cert_files.DIRECTORY)
-        if first.has_rule(Rule.NAME_IDENTIFIES_CLUSTER) and first.cluster_uuid:
-            return OutsideConnector(addresses, first.dqlite_port, first.cluster_uuid, keyring)
-        return DirectoryConnector(self.directory, addresses, first.dqlite_port, first.cluster_uuid or None, keyring)
+    def _connector_of_member(self, directory: Path) -> DirectoryConnector:
+        cluster = self._wanted_cluster
+        if cluster and (written := conf.written_conf(directory)) and not spelling.clean(written.cluster_uuid):
+            cluster = None  # A version up to 0.4.0 has taken an empty variable's quotes or line end as the name.
+        listed = dict(self.members)
+        if self.listen:
+            listed[self.listed_id] = from_here(self.listen_address)
+        return DirectoryConnector(directory, lambda: listed, self.port, cluster, self.keyring)
 
     def with_local_id(self, local_id: str) -> Settings | None:
         """Return these settings with an id for this member. None if `members` gives it one, or has that id already."""
@@ -164,33 +153,36 @@ class Settings:
 
 
 def parse(directory: Location | None, address: str | None, members: Members, **options: Unpack[Options]) -> Settings:
-    """Raises Refused with the remedy, and TypeError for an unknown option. None stands for an option's default."""
+    """Return the checked arguments. None stands for an option's default.
+
+    Raises Refused with the remedy, and TypeError for an unknown option.
+    """
     if unknown := options.keys() - Options.__optional_keys__:
         raise TypeError(f"unknown option {min(unknown)!r}")
-    port = _number("port", options.get("port"), Settings.port, 65535)
-    state_dir = _directory(directory)
-    own = None if address is None else member_names.address("address", _text("address", address))
-    addresses = _addresses(members, port, state_dir) or ({own: own} if own else {})
-    if own is not None and own not in addresses.values():  # The list may spell it in another way.
-        own = member_names.find(own, {listed: listed for listed in addresses.values()}, port) or own
-    cluster = _text("cluster", options.get("cluster"))
-    listen = spelling.clean(_text("listen", options.get("listen")))
-    value_mib = _number("max_value_mib", options.get("max_value_mib"), 0, conf.MAX_VALUE_MIB, conf.MIN_VALUE_MIB)
+    port = argument_values.number("port", options.get("port"), default=Settings.port, highest=65535)
+    state_dir = argument_values.directory(directory)
+    own, addresses = _own_and_all_addresses(address, members, port, state_dir)
+    cluster = argument_values.text_of("cluster", options.get("cluster"))
+    listen = spelling.clean(argument_values.text_of("listen", options.get("listen")))
+    value_mib = argument_values.number(
+        "max_value_mib", options.get("max_value_mib"), default=0, lowest=conf.MIN_VALUE_MIB, highest=conf.MAX_VALUE_MIB
+    )
+    secret_remedy = f"correct it; only for a new cluster, {_MAKE_SECRET}"
     settings = Settings(
-        state_dir,
-        own,
-        tuple(sorted(addresses.items())),
-        secret=_private_path("secret", options.get("secret"), f"correct it; only for a new cluster, {_MAKE_SECRET}"),
-        tls=_private_path("tls", options.get("tls"), _MAKE_CLIENT, must_exist=False),
+        directory=state_dir,
+        address=own,
+        members=tuple(sorted(addresses.items())),
+        secret=argument_values.private_path("secret", options.get("secret"), secret_remedy),
+        tls=argument_values.private_path("tls", options.get("tls"), _MAKE_CLIENT, must_exist=False),
         port=port,
         cluster=cluster or (DEFAULT_CLUSTER if own else None),
         departed=_departed(options.get("departed"), state_dir),
         failure_domain=_failure_domain(options.get("failure_domain"), state_dir),
-        network_latency_ms=_number(
-            "network_latency_ms", options.get("network_latency_ms"), Settings.network_latency_ms, 10_000
+        network_latency_ms=argument_values.number(
+            "network_latency_ms", options.get("network_latency_ms"), default=Settings.network_latency_ms, highest=10_000
         ),
         listen=str(member_names.host_and_port("listen", listen)) if listen else None,
-        local_reads=_switch("local_reads", options.get("local_reads"), Settings.local_reads),
+        local_reads=argument_values.switch("local_reads", options.get("local_reads"), default=Settings.local_reads),
         max_value_mib=value_mib or None,
     )
     if problem := _problem(settings):
@@ -205,7 +197,7 @@ def check_complete(settings: Settings, members: Members) -> None:
     if len(settings.members) > 1 or not _is_new(settings.directory):
         return
     if isinstance(members, str) or (isinstance(members, list | tuple) and members):
-        text = spelling.trim(_joined("members", members))
+        text = spelling.trim(argument_values.joined("members", members))
         if not text and settings.secret is None:
             return  # This is the usual way to run alone during development.
         if not spelling.words(text) or text != text.strip(",;") or spelling.has_comment(text):
@@ -229,6 +221,32 @@ def check_database(given: object) -> None:
         raise errors.Refused(
             f'`database` takes a name such as "main", not {type(given).__name__}: the data\'s path goes in `directory`'
         )
+
+
+def _connector_of_local_client(directory: Path) -> OutsideConnector:
+    """Return a connector that takes the addresses and the certificates from the directory of a member."""
+    reader = conf.ConfReader(directory / conf.FILE_NAME)
+    reader.read()
+    if (first := reader.conf) is None:
+        if not reader.problem and (state := member_client.ask(directory)) is not None:
+            raise errors.NotReady(f"the member in {directory} is in no cluster yet: {state.waits_for}")
+        raise errors.Refused(reader.problem or _no_member(directory))
+
+    store = StateReader(directory)
+
+    def addresses() -> Mapping[str, str]:
+        reader.read()
+        present = reader.conf or first
+        with contextlib.suppress(OSError, NewerFile):
+            present = member_list.corrected(present, store.members())
+        if present.listen and present.listen_address:
+            return {**present.db_bind_addresses, present.controller_id: from_here(present.listen_address)}
+        return present.db_bind_addresses
+
+    keyring = None if first.tls == "off" else Keyring(directory / cert_files.DIRECTORY)
+    if first.has_rule(Rule.NAME_IDENTIFIES_CLUSTER) and first.cluster_uuid:
+        return OutsideConnector(addresses, first.dqlite_port, first.cluster_uuid, keyring)
+    return DirectoryConnector(directory, addresses, first.dqlite_port, first.cluster_uuid or None, keyring)
 
 
 def _follow_file(path: Path, port: int) -> Callable[[], Mapping[str, str]]:
@@ -269,39 +287,66 @@ def from_here(listen_address: str) -> str:
 
 
 def _problem(settings: Settings) -> str | None:
-    addresses = [address for _, address in settings.members]
-    places = [*addresses, *filter(None, [settings.listen])]
-    remote = next((place for place in places if host_port.parse(place).is_remote), None)
+    """Return why the arguments do not fit together, or None."""
     if settings.directory is not None and os.path.isfile(settings.directory):  # noqa: PTH113  # It never raises.
         return f"`directory` takes a folder, but {settings.directory} is a file: `dbaccessor import` loads SQLite files"
-    if settings.address is None:
-        has_members = bool(addresses) or (settings.directory is None and settings.tls is not None)
-        if (settings.directory is not None) == has_members:
-            return "give directory, address and members for a member; for a client, only directory or only members"
-        if settings.listen is not None:
-            return "only a member listens: give directory and address too, or no `listen`"
-        if settings.secret is not None:
-            return f"only a member takes the secret: {_MAKE_CLIENT}"
-        return (
-            f"{remote} is on another machine, so give tls, the folder of a client"
-            if remote and not settings.tls
-            else None
-        )
+    return _client_problem(settings) if settings.address is None else _member_problem(settings)
+
+
+def _client_problem(settings: Settings) -> str | None:
+    has_directory = settings.directory is not None
+    has_members = bool(settings.members) or (not has_directory and settings.tls is not None)  # `tls` may list them.
+    if has_directory == has_members:
+        return "give directory, address and members for a member; for a client, only directory or only members"
+    if settings.listen is not None:
+        return "only a member listens: give directory and address too, or no `listen`"
+    if settings.secret is not None:
+        return f"only a member takes the secret: {_MAKE_CLIENT}"
+    if (remote := _remote_address(settings)) and not settings.tls:
+        return f"{remote} is on another machine, so give tls, the folder of a client"
+    return None
+
+
+def _member_problem(settings: Settings) -> str | None:
+    addresses = [address for _, address in settings.members]
     if settings.directory is None:
         return "a member needs a directory for its data"
     if settings.address not in addresses:
         return f"this member's address {settings.address} is not among the members ({', '.join(addresses)})"
     if settings.tls is not None:
         return "a member takes secret, not tls: it makes its own certificate"
-    if remote and settings.secret is None:
+    if (remote := _remote_address(settings)) and settings.secret is None:
         return f"{remote} is not a loopback address, so the members need TLS and a secret: {_MAKE_SECRET}"
     return None
 
 
+def _remote_address(settings: Settings) -> str | None:
+    """Return the first address in `members` or `listen` that is not on loopback, or None."""
+    addresses = [address for _, address in settings.members]
+    if settings.listen:
+        addresses.append(settings.listen)
+    return next((address for address in addresses if host_port.parse(address).is_remote), None)
+
+
+def _own_and_all_addresses(
+    address: str | None, members: Members, port: int, directory: Path | None
+) -> tuple[str | None, dict[str, str]]:
+    """Return this member's address as `members` spells it, None for a client, and the address of each member's id."""
+    if address is None:
+        return None, _addresses(members, port, directory)
+    own = member_names.address("address", argument_values.text_of("address", address))
+    addresses = _addresses(members, port, directory) or {own: own}
+    if own not in addresses.values():
+        own = member_names.find(own, {listed: listed for listed in addresses.values()}, port) or own
+    return own, addresses
+
+
 def _addresses(members: Members, port: int, directory: Path | None) -> dict[str, str]:
     if isinstance(members, Mapping):
-        return member_names.by_id(((str(i), _text("members", address)) for i, address in members.items()), port)
-    text = _joined("members", members)
+        return member_names.by_id(
+            ((str(i), argument_values.text_of("members", address)) for i, address in members.items()), port
+        )
+    text = argument_values.joined("members", members)
     # Versions up to 0.4.0 split only at commas, and took any text as an id. Their clusters keep those ids.
     entries = (entry.rpartition("=") for entry in text.split(",") if entry.strip())
     literal = [(member.strip(), address) for member, _, address in entries]
@@ -317,11 +362,13 @@ def _addresses(members: Members, port: int, directory: Path | None) -> dict[str,
 
 
 def _departed(given: object, directory: Path | None) -> tuple[str, ...]:
-    text = _joined("departed", given)
+    text = argument_values.joined("departed", given)
     literal = [entry.strip() for entry in text.split(",") if entry.strip()]
     cleaned = spelling.words(text) if literal else []
     odd_ids = set(literal) - set(cleaned)
-    return tuple(literal if odd_ids and odd_ids & _stored_ids(directory) else cleaned)
+    if odd_ids and odd_ids & _stored_ids(directory):  # As in `_addresses`, a cluster of 0.4.0 keeps its ids.
+        return tuple(literal)
+    return tuple(cleaned)
 
 
 def _stored_ids(directory: Path | None) -> set[str]:
@@ -340,78 +387,7 @@ def _is_new(directory: Path | None) -> bool:
 
 
 def _failure_domain(given: object, directory: Path | None) -> str:
-    text = spelling.clean(_text("failure_domain", given))
+    text = spelling.clean(argument_values.text_of("failure_domain", given))
     if (variable := spelling.unexpanded(text)) and _is_new(directory):
         raise errors.Refused(f"`failure_domain` has the unexpanded variable {variable}: write its value instead")
     return text
-
-
-def _joined(argument: str, given: object) -> str:
-    """Return a list as one text with commas. A program may have split it in the middle of quotes or brackets."""
-    if given is None or isinstance(given, str):
-        return given or ""
-    if not isinstance(given, Iterable) or isinstance(given, bytes | bytearray):
-        raise errors.Refused(f"`{argument}` takes a list, or text with commas, not {type(given).__name__}")
-    entries = (_text(argument, entry) for entry in given)
-    # The line break keeps an entry's comment from hiding the following entries.
-    return ",".join(f"{entry}\n" if "#" in entry else entry for entry in entries)
-
-
-def _text(argument: str, given: object) -> str:
-    if given is not None and not isinstance(given, str | int | IPv4Address | IPv6Address):
-        raise errors.Refused(f"`{argument}` takes text, not {type(given).__name__}")
-    return "" if given is None else str(given)
-
-
-def _number(argument: str, given: object, default: int, highest: int, lowest: int = 1) -> int:
-    if given is None or not (text := spelling.clean(str(given))):
-        return default
-    if not (text.isascii() and text.isdigit() and len(text) < 10 and lowest <= int(text) <= highest):
-        raise errors.Refused(f"`{argument}` is {repr(given)[:60]}: give a whole number from {lowest} to {highest}")
-    return int(text)
-
-
-def _switch(argument: str, given: object, default: bool) -> bool:
-    if given is None or not (text := spelling.clean(str(given))):
-        return default
-    if text.lower() not in _SWITCH:
-        raise errors.Refused(f"`{argument}` is {repr(given)[:60]}: give true or false")
-    return bool(_SWITCH.index(text.lower()) % 2)
-
-
-def _directory(given: Location | None) -> Path | None:
-    if isinstance(given, str) and re.match(r"dbaccessor(\+\w+)?://", given):
-        raise errors.Refused(
-            "`directory` takes a folder, not SQLAlchemy's URL: for dbaccessor:///NAME?tls=FOLDER, call"
-            ' dbaccessor.connect(tls="FOLDER", database="NAME")'
-        )
-    try:
-        return None if given is None else paths.directory(os.fspath(given)).resolve()
-    except (OSError, ValueError, TypeError, RuntimeError):
-        raise errors.Refused(f"`directory` is {repr(given)[:60]}: give the path of a folder for the data") from None
-
-
-def _private_path(argument: str, given: Location | None, remedy: str, *, must_exist: bool = True) -> Path | None:
-    """Return the absolute path. An error never quotes the value: it may be the key itself, in any encoding."""
-    if given is None:
-        return None
-    try:
-        if (literal := _path(given)).exists():
-            return literal
-        text = spelling.clean(os.fspath(given))
-        path = _path(text)
-        if not path.exists() and spelling.unexpanded(text):
-            raise errors.Refused(f"the path in `{argument}` has an unexpanded variable: write its value instead")
-        if path.exists() or not (must_exist or pem.may_be_key(text)):
-            return path
-    except PermissionError:
-        raise errors.Refused(f"this user may not read the path in `{argument}`") from None
-    except (OSError, ValueError, TypeError, RuntimeError):
-        pass
-    raise errors.Refused(f"`{argument}` takes a path, not a file's content, and this path does not exist: {remedy}")
-
-
-def _path(given: Location) -> Path:
-    if given == "":
-        raise ValueError("an empty path would mean the current folder")
-    return Path(given).expanduser().resolve()
