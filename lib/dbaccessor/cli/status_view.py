@@ -77,7 +77,9 @@ def _answer(status: Status, local_name: str) -> Line:
         return Line(f"{local_name} was removed from its cluster", "bold yellow")
     if cluster is None:
         return Line(f"{local_name} is in no cluster", "bold yellow")
-    if cluster.health == "degraded" and cluster.leader is None:  # A member without a leader says "no-quorum".
+    if cluster.health == "degraded" and cluster.leader is None:  # In any other case, it would be "no-quorum".
+        if any(wait.for_ == "disk" for wait in status.waits):
+            return Line(f"cluster degraded: {local_name} cannot use its disk", "bold yellow")
         return Line(f"{local_name} has not joined its cluster yet", "bold yellow")
     text = f"cluster {cluster.health}"
     style = f"bold {_STYLES[cluster.health]}"

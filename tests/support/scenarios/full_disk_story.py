@@ -76,6 +76,8 @@ def main(folder: Path) -> None:
         assert asyncio.run(keep_writing(cluster, 90)) == 90
         cluster.wait(lambda: cluster.leader(1) in (1, 2), "another leader, whose disk can take what is written")
         assert cluster.alive(0)
+        cluster.wait(lambda: health(cluster, 0)[0] == "degraded", "0 knows that the others have a quorum")
+        assert "is full" in " ".join(cluster.status(0)["cluster"][key] for key in ("problem", "advice"))
 
         (small / "filler").unlink()
         cluster.wait(lambda: health(cluster, 1) == ("healthy", 1, ""), "healthy again by itself", 40)

@@ -6,7 +6,7 @@ dependency engine report uses Juju's names where Juju has one (docs/reference/co
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any
 
@@ -88,7 +88,7 @@ def _verdict(
     view: ClusterView,
     identity: Identity,
     conf: ControllerConf | None,
-    waits: Iterable[Wait],
+    waits: Sequence[Wait],
     *,
     running: bool,
 ) -> tuple[Health, str, str]:
@@ -101,6 +101,10 @@ def _verdict(
     if identity.state == "joining":
         return "degraded", "", ""
     if not view.leader:
+        disk = next((w for w in waits if w.for_ == "disk"), None)
+        if disk is not None and view.leader_answer is not None:
+            # A failed write has stopped raft in this node. So it follows no leader, although the others have one.
+            return "degraded", disk.reason, disk.remedy
         if wait := next((w for w in waits if w.remedy or w.for_ == "leader"), None):
             return "no-quorum", wait.reason, wait.remedy
         if absent and not quorum.has_quorum(members, view.alive):

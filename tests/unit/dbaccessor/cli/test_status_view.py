@@ -306,6 +306,15 @@ def test_nearly_full_databases_are_named():
     assert "blog" in shown
 
 
+def test_member_that_its_disk_has_stopped_is_not_called_a_newcomer():
+    disk = {"for": "disk", "since": "2026-11-22T10:00:00Z", "reason": "/var is full", "remedy": "free space"}
+
+    shown = text(state="waiting", waits=[disk], cluster=cluster(health="degraded", leader=None))
+
+    assert "disk" in shown.splitlines()[0]
+    assert "/var is full" in shown
+
+
 def test_an_unused_restore_has_dropped_no_member():
     wait = {"for": "restore", "since": "2026-11-22T10:00:00Z", "reason": "the restored data is not used", "remedy": ""}
 

@@ -223,3 +223,12 @@ def test_controllers_are_in_the_order_of_their_numbers():
 
     assert list(section.dropped) == [m.controller_id for m in section.members] == ["0", "1", "2", "10"]
     assert section.problem == "no quorum: controller 1, 2, 10 do not answer"
+
+
+@pytest.mark.parametrize(("others_have_a_leader", "health"), [(True, "degraded"), (False, "no-quorum")])
+def test_member_whose_disk_is_full_reports_a_lost_quorum_only_if_no_other_leads(others_have_a_leader, health):
+    disk = {"for": "disk", "reason": "the disk of /var is full", "remedy": "free space there"}
+    facts = tuple(MemberFact(m.dqlite_id, m.name, "voter") for m in MEMBERS)
+    answers = {1: {"leading": others_have_a_leader, "name": NAMES[1], "members": facts}}
+
+    assert told({0, 1, 2}, answers=answers, waits=(disk,)) == (health, disk["reason"], disk["remedy"])
