@@ -14,8 +14,8 @@ def with_facts(*facts: object) -> str:
     return ".*".join(_as_whole_words(str(fact)) for fact in facts)
 
 
-def has_facts(message: str, *facts: object) -> bool:
-    return re.search(with_facts(*facts), message) is not None
+def has_facts(message: str | None, *facts: object) -> bool:
+    return message is not None and re.search(with_facts(*facts), message) is not None
 
 
 def _as_whole_words(fact: str) -> str:

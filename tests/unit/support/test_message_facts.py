@@ -14,6 +14,7 @@ def test_the_words_between_the_facts_are_free():
 @pytest.mark.parametrize(
     "message",
     [
+        None,
         "controller 10 at 10.0.0.4: --force",
         "controller 1 at 110.0.0.4: --force",
         "controller 1 at 10.0.0-4: --force",
@@ -22,5 +23,5 @@ def test_the_words_between_the_facts_are_free():
         "controller 1 at 10.0.0.4\n--force",
     ],
 )
-def test_a_wrong_missing_or_misplaced_fact_fails(message: str):
+def test_a_wrong_missing_or_misplaced_fact_fails(message: str | None):
     assert not has_facts(message, *FACTS)

@@ -405,7 +405,7 @@ def test_restart_in_an_ended_epoch_needs_a_quorum_of_the_others(others):
 
     problem = restart_problem(view)
 
-    assert has_facts(problem or "", "no leader", "vote") is (others == 1)
+    assert has_facts(problem, "no leader", "vote") is (others == 1)
     assert restart_problem(dataclasses.replace(view, conf=conf())) is None
 
 
