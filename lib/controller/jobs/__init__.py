@@ -1,7 +1,13 @@
-"""Jobs: functions that run on one controller at a time, each in a process of its own. docs/how-to/run-a-job.md.
+"""Jobs: Python functions that run on one controller at a time, on a schedule or continuously.
 
-This folder runs in the job's process, where only the standard library is ours to use: every other package there is the
-job's, in the job's version. `controller.scheduler` is controllerd's side.
+An operator marks a function with `job`, and installs it as a wheel. docs/how-to/run-a-job.md shows how.
+
+Each run has two processes of its own, and this package is their code. The `supervisor` enforces the run's limits, and
+starts the `runner`, which calls the function. `controller.scheduler` is the part in controllerd that decides when a job
+runs. `messages` has the protocol between the three.
+
+These two processes may import only the standard library and our own code. Any other package on their path belongs to
+the job, in the version that the job has chosen. Only `schedule`, `cron` and `testing` run elsewhere, and are exempt.
 """
 
 from controller.jobs.decorator import Job, job

@@ -1,4 +1,7 @@
-"""A job's database for coroutines, with the method names of `dbaccessor.Database`."""
+"""`run.async_db`: a job's database for coroutines. Its methods have the same names as those of `dbaccessor.Database`.
+
+It is a thin layer over the job's blocking DB-API connections. Each connection runs in a thread of its own.
+"""
 
 from __future__ import annotations
 
@@ -13,47 +16,61 @@ from dbaccessor.dqlite.protocol.results import Result
 from dbaccessor.sql.parameters import Parameters
 from dbaccessor.sql.rows import Row, Rows
 
+# At most this many statements run at once outside a transaction. Further ones wait.
 _MAX_CONNECTIONS: Final = 16
 
 _T = TypeVar("_T")
 
 
 class _Statements:
-    """The statements that both a database and a transaction offer. They raise the errors of `dbaccessor.dbapi`."""
+    """The methods that both a database and a transaction have. They raise the errors of `dbaccessor.dbapi`.
+
+    `controller.jobs.run` recognizes a forgotten `await` by the name of this class in Python's warning.
+    """
 
     async def execute(self, sql: str, params: Parameters = ()) -> Result:
         return await self._call(lambda connection: connection._run(sql, params)[0])
 
     async def executemany(self, sql: str, many: Iterable[Parameters]) -> Result:
-        return Result(None, await self._call(lambda connection: connection.executemany(sql, many).rowcount))
+        row_count = await self._call(lambda connection: connection.executemany(sql, many).rowcount)
+        return Result(last_insert_id=None, rows_affected=row_count)
 
     async def read(self, sql: str, params: Parameters = ()) -> Rows:
-        return (await self.execute(sql, params)).returned
+        result = await self.execute(sql, params)
+        return result.returned
 
     query = read
 
     async def one(self, sql: str, params: Parameters = ()) -> Row:
         """Return the query's only row. Raises LookupError unless there is exactly one row."""
-        return (await self.read(sql, params)).one()
+        rows = await self.read(sql, params)
+        return rows.one()
 
     async def scalar(self, sql: str, params: Parameters = ()) -> Any:
-        return (await self.read(sql, params)).scalar()
+        """Return the first value of the query's first row, or None if there is no row."""
+        rows = await self.read(sql, params)
+        return rows.scalar()
 
     async def _call(self, work: Callable[[Connection], _T]) -> _T:
+        """Call `work` with a connection, in that connection's thread."""
         raise NotImplementedError
 
 
 class AsyncTransaction(_Statements):
-    """One connection with one thread. So its calls run in order, even after a caller was cancelled."""
+    """One connection with its thread. The database also borrows such objects for statements outside a transaction.
+
+    Because there is only one thread, the calls run in order, even if the task that made one of them was cancelled.
+    """
 
     def __init__(self, connection: Connection) -> None:
         self._connection = connection
-        self._thread = ThreadPoolExecutor(1, "database")
+        self._thread = ThreadPoolExecutor(max_workers=1, thread_name_prefix="database")
 
     async def _call(self, work: Callable[[Connection], _T]) -> _T:
         return await asyncio.wrap_future(self._thread.submit(work, self._connection))
 
     async def _close(self) -> None:
+        # All steps are queued before the first `await`, so that another cancellation cannot skip one.
         self._thread.submit(self._connection.rollback)
         closed = self._thread.submit(self._connection.close)
         self._thread.shutdown(wait=False)
@@ -66,23 +83,24 @@ class AsyncDatabase(_Statements):
     def __init__(self, connect: Callable[[], Connection]) -> None:
         self._connect = connect
         self._idle: list[AsyncTransaction] = []
-        self._free = asyncio.Semaphore(_MAX_CONNECTIONS)
-        self._writer = asyncio.Lock()
+        self._free_connections = asyncio.Semaphore(_MAX_CONNECTIONS)
+        self._transaction_lock = asyncio.Lock()
 
     @contextlib.asynccontextmanager
     async def transaction(self) -> AsyncIterator[AsyncTransaction]:
         """Commit when the block ends, and roll back when it raises. Transactions run one after another."""
-        async with self._writer, self._borrowed() as transaction:
+        async with self._transaction_lock, self._borrow() as transaction:
             await transaction.execute("BEGIN")
             yield transaction
             await transaction._call(Connection.commit)
 
     async def _call(self, work: Callable[[Connection], _T]) -> _T:
-        async with self._free, self._borrowed() as borrowed:
+        async with self._free_connections, self._borrow() as borrowed:
             return await borrowed._call(work)
 
     @contextlib.asynccontextmanager
-    async def _borrowed(self) -> AsyncIterator[AsyncTransaction]:
+    async def _borrow(self) -> AsyncIterator[AsyncTransaction]:
+        """Lend a connection to the block. If the block raises, the connection is rolled back and closed."""
         borrowed = self._idle.pop() if self._idle else AsyncTransaction(self._connect())
         try:
             yield borrowed

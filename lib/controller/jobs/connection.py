@@ -1,4 +1,8 @@
-"""The DB-API connection of a job. It is that of `dbaccessor.dbapi`, on a session that reaches only one database."""
+"""The DB-API connection through which a job uses its database.
+
+It is the ordinary connection of `dbaccessor.dbapi`, with another session below it. A job has no key to the cluster, so
+that session cannot dial the leader. Instead, it passes each step of a transaction to a `Channel`.
+"""
 
 from __future__ import annotations
 
@@ -15,38 +19,45 @@ from dbaccessor.sql.statements import Kind, Statement
 from dbaccessor.sql.values import Value
 from dbaccessor.support import interruptions
 
-# "begin" runs the first statement of a transaction, and "continue" a later one. "alone" runs one outside of any.
+# "alone" runs a statement outside any transaction. "begin" opens a transaction and runs its first statement, and
+# "continue" runs a later one. "commit" and "rollback" have no statement.
 Step = Literal["alone", "begin", "continue", "commit", "rollback"]
 
 
 class Channel(Protocol):
-    """Carries a session's steps to the database: to controllerd, or on a laptop to a file."""
+    """Carries a session's steps to the database: `SocketChannel` to controllerd, and `SqliteChannel` to a file."""
 
     def ask(self, step: Step, sql: str = "", values: tuple[Value, ...] = ()) -> Result:
-        """Raises the errors of `dbaccessor.errors`. Once a transaction is lost, "continue" and "commit" fail."""
+        """Run one step, and return its result. Raises the errors of `dbaccessor.errors`.
+
+        If the transaction was lost, for example with the leader, "continue" and "commit" fail.
+        """
         ...
 
     def close(self) -> None:
-        """Roll back. The next `ask` opens the channel again."""
+        """Roll back the open transaction, and disconnect. The next `ask` opens the channel again."""
         ...
 
 
 class _Transaction(TransactionState):
-    """A transaction of a job."""
+    """The state of a job's transaction. `is_sent` is True from its first statement on the channel until its end."""
 
-    is_sent = False  # Whether the channel has got its first statement, and not yet its end.
+    is_sent = False
 
 
 class JobSession:
-    """Keeps one connection's transaction, which begins with its first statement. Not thread-safe."""
+    """Turns the calls of one DB-API connection into steps on a channel. Not thread-safe.
+
+    `begin` sends nothing. The database opens the transaction only when its first statement arrives.
+    """
 
     def __init__(self, channel: Channel) -> None:
         self.transaction = _Transaction(is_open=False)
         """The open transaction, or else the last one."""
         self.lock_seconds: float | None = None
-        """Has no effect, because controllerd queues the transactions of a job."""
+        """This has no effect, because controllerd queues the transactions of a job."""
         self.uncommitted: set[object] = set()
-        """Has an entry for this session from its first write until `commit` or `roll_back`."""
+        """All sessions of a run share this set. It has a mark for each one with writes that are not committed yet."""
         self._channel = channel
         self._mark = object()
 
@@ -62,7 +73,7 @@ class JobSession:
     def begin(self) -> None:
         if self.transaction.is_open:
             raise errors.Refused("cannot start a transaction within a transaction", code=errors.ERROR)
-        if self.transaction.is_sent:  # An exception has cut its end short.
+        if self.transaction.is_sent:  # An exception has interrupted the end of the last transaction.
             self.abandon()
         self.transaction = _Transaction(is_open=True)
 
@@ -104,11 +115,15 @@ class JobSession:
 
 
 class JobConnection(Connection):
-    """With `autocommit`, `with connection:` is a `transaction` block, and a script does not end it."""
+    """The connection of `run.db` and `run.connect`.
+
+    With `autocommit`, it differs from an ordinary connection in two ways. `with connection:` opens a transaction, as
+    `with connection.transaction():` does. And `executescript` runs within that transaction, instead of committing it.
+    """
 
     def __init__(self, session: JobSession, *, autocommit: bool) -> None:
         super().__init__(session, autocommit=autocommit or LEGACY_TRANSACTION_CONTROL)
-        self._blocks: list[Block[Connection]] = []  # An open block keeps other threads out.
+        self._blocks: list[Block[Connection]] = []  # Only one thread uses this: an open block locks others out.
 
     def __enter__(self) -> Connection:
         if self.autocommit is not True:

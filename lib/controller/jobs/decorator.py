@@ -1,4 +1,4 @@
-"""The decorator that makes a function a job."""
+"""The decorator `job`, which checks its arguments, and attaches them to a function as the job's `Definition`."""
 
 from __future__ import annotations
 
@@ -21,17 +21,15 @@ _PATCH_FILE: Final = re.compile(r"[^.].*\.sql(\.txt)?", re.IGNORECASE)
 
 
 class Job:
-    """A function with its definition. Calling the job calls the function."""
+    """A function that was decorated with `job`, and its definition. Calling the job calls the function."""
 
     def __init__(self, function: Callable[..., Any], definition: Definition) -> None:
         if inspect.isgeneratorfunction(function) or inspect.isasyncgenfunction(function):
             raise TypeError("a job must not yield: calling it would not run it")
         signature = inspect.signature(function)
         self._takes_run = bool(signature.parameters)
-        try:
-            signature.bind(*[None] * self._takes_run)
-        except TypeError:
-            raise TypeError(f"a job takes one argument, the run, or none; this one takes {signature}") from None
+        if self._takes_run and not _accepts_one_argument(signature):
+            raise TypeError(f"a job takes one argument, the run, or none; this one takes {signature}")
         functools.update_wrapper(self, function)
         self.function = function
         self.definition = definition
@@ -40,8 +38,10 @@ class Job:
         return self.function(*arguments, **options)
 
     def call(self, run: Run) -> object:
-        """Return what the function returns, which the caller must await if it is awaitable."""
-        return self.function(run) if self._takes_run else self.function()
+        """Call the function, with `run` if it takes an argument. The caller must await an awaitable result."""
+        if self._takes_run:
+            return self.function(run)
+        return self.function()
 
 
 @overload
@@ -87,8 +87,8 @@ def job(
     """
     if function is not None and not callable(function):
         raise TypeError("name the arguments of `job`, as in @job(every=60)")
-    every_seconds = _seconds("every", every)
-    timeout_seconds = _seconds("timeout", timeout)
+    every_seconds = _to_seconds("every", every)
+    timeout_seconds = _to_seconds("timeout", timeout)
     if every_seconds is not None and not every_seconds.is_integer():
         raise ValueError("`every` must be a whole number of seconds")
     if timeout is None and (every is not None or cron is not None):
@@ -96,30 +96,43 @@ def job(
     if settings is not None and not isinstance(settings, Mapping):
         raise TypeError('`settings` maps each name to its default, as in {"url": None, "limit": 10}')
     definition = Definition(
-        None if every_seconds is None else int(every_seconds),
-        cron,
-        str(timezone),
-        per_model,
-        _patches(schema),
-        dict(settings or {}),
-        (secrets,) if isinstance(secrets, str) else tuple(secrets),
-        timeout_seconds,
-        memory_mib,
-        retries,
-        _seconds("retry_delay", retry_delay) or 0.0,
+        every_seconds=None if every_seconds is None else int(every_seconds),
+        cron=cron,
+        timezone=str(timezone),
+        per_model=per_model,
+        patches=_read_patches(schema),
+        settings=dict(settings or {}),
+        secrets=(secrets,) if isinstance(secrets, str) else tuple(secrets),
+        timeout_seconds=timeout_seconds,
+        memory_mib=memory_mib,
+        retries=retries,
+        retry_delay_seconds=_to_seconds("retry_delay", retry_delay) or 0.0,
     )
-    return functools.partial(Job, definition=definition) if function is None else Job(function, definition)
+    if function is not None:  # The decorator was written without parentheses.
+        return Job(function, definition)
+    return functools.partial(Job, definition=definition)
 
 
-def _seconds(name: str, duration: object) -> float | None:
+def _accepts_one_argument(signature: inspect.Signature) -> bool:
+    try:
+        signature.bind(None)
+    except TypeError:
+        return False
+    return True
+
+
+def _to_seconds(argument_name: str, duration: object) -> float | None:
+    if duration is None:
+        return None
     if isinstance(duration, datetime.timedelta):
         return duration.total_seconds()
-    if not isinstance(duration, int | float | None):
-        raise TypeError(f"`{name}` must be a number of seconds, or a timedelta")
-    return None if duration is None else float(duration)
+    if not isinstance(duration, int | float):
+        raise TypeError(f"`{argument_name}` must be a number of seconds, or a timedelta")
+    return float(duration)
 
 
-def _patches(schema: str | Sequence[str] | Path) -> tuple[tuple[str, str], ...]:
+def _read_patches(schema: str | Sequence[str] | Path) -> tuple[tuple[str, str], ...]:
+    """Return the file name and the SQL of each patch. A patch that is given as a text gets a numbered name."""
     if isinstance(schema, Path):
         from dbaccessor.support.text import reader
 
@@ -130,4 +143,4 @@ def _patches(schema: str | Sequence[str] | Path) -> tuple[tuple[str, str], ...]:
     texts = [schema] if isinstance(schema, str) else list(schema)
     if not all(isinstance(text, str) for text in texts):
         raise TypeError("`schema` is a list of SQL texts, or the Path of a folder with files NNNN-what.sql")
-    return tuple((f"{number:04}-patch.sql", text) for number, text in enumerate(texts, 1))
+    return tuple((f"{number:04}-patch.sql", text) for number, text in enumerate(texts, start=1))

@@ -1,7 +1,11 @@
-"""What a job declares about itself, and how the operator's texts become its settings. Pure."""
+"""The definition of a job: its schedule, schema, settings and limits, as its author has declared them. Pure.
+
+controllerd stores definitions as JSON, and other versions read them. So the names of the fields must not change.
+"""
 
 from __future__ import annotations
 
+import contextlib
 import math
 import re
 from collections.abc import Mapping
@@ -10,23 +14,28 @@ from typing import Final
 
 from controller.jobs import setting_text
 
-GROUP: Final = "ha_controller.jobs"
+GROUP: Final = "ha_controller.jobs"  # A wheel lists its jobs as entry points of this group.
 DEFAULT_MEMORY_MIB: Final = 1024
 DEFAULT_RETRY_DELAY_SECONDS: Final = 10.0
 
 Setting = str | int | float | bool
 
 _KEY: Final = re.compile(r"[a-z][a-z0-9]*([-_][a-z0-9]+)*")
-_BOOLEANS: Final = {"true": True, "yes": True, "on": True, "1": True} | dict.fromkeys(
-    ("false", "no", "off", "0"), False
-)
+_TRUE_WORDS: Final = ("true", "yes", "on", "1")
+_FALSE_WORDS: Final = ("false", "no", "off", "0")
+_MIN_MEMORY_MIB: Final = 32
 _MAX_RETRIES: Final = 100
-_MAX_SECONDS: Final = 10 * 366 * 86400
+_DAY_SECONDS: Final = 86400
+_MAX_SECONDS: Final = 10 * 366 * _DAY_SECONDS
 
 
 @dataclass(frozen=True)
 class Definition:
-    """The arguments of `job`. `patches` are file names with their SQL. A setting without a default is required."""
+    """The arguments of the decorator `job`. The constructor raises ValueError if they do not fit together.
+
+    `patches` has the file name and the SQL of each schema patch. `settings` maps each key to its default, or to None if
+    the operator must set it. `secrets` are further keys, which have no default and are never shown.
+    """
 
     every_seconds: int | None = None
     cron: str | None = None
@@ -51,8 +60,8 @@ class Definition:
             raise ValueError("`timeout` needs `every` or `cron`: any other job runs until it is stopped")
         if self.timeout_seconds is not None and not 0 < self.timeout_seconds <= _MAX_SECONDS:
             raise ValueError("`timeout` must be above 0, and at most ten years")
-        if type(self.memory_mib) is not int or self.memory_mib < 32:
-            raise ValueError("`memory_mib` must be a whole number, and at least 32")
+        if type(self.memory_mib) is not int or self.memory_mib < _MIN_MEMORY_MIB:
+            raise ValueError(f"`memory_mib` must be a whole number, and at least {_MIN_MEMORY_MIB}")
         self._check_retries()
         self._check_settings()
 
@@ -61,66 +70,95 @@ class Definition:
             raise ValueError(f"`retries` must be a whole number from 0 to {_MAX_RETRIES}")
         if self.retries and not self.is_scheduled:
             raise ValueError("`retries` needs `every` or `cron`: any other job is always restarted")
-        if not 1 <= self.retry_delay_seconds <= 86400:
+        if not 1 <= self.retry_delay_seconds <= _DAY_SECONDS:
             raise ValueError("`retry_delay` must be between a second and a day")
 
     def _check_settings(self) -> None:
+        spellings = [hyphenated(key) for key in self.keys]
         for key in self.keys:
             if not _KEY.fullmatch(key):
                 raise ValueError(
                     f"{key!r} is not a valid name for a setting: use a-z and 0-9, with - or _ between words"
                 )
-            if [hyphenated(other) for other in self.keys].count(hyphenated(key)) > 1:
+            if spellings.count(hyphenated(key)) > 1:
                 raise ValueError(f"the setting {key} is declared twice")
         for key, default in self.settings.items():
-            is_odd = isinstance(default, float) and not math.isfinite(default)
-            if is_odd or type(default) not in (str, int, float, bool, type(None)):
+            is_beyond_json = isinstance(default, float) and not math.isfinite(default)
+            if is_beyond_json or type(default) not in (str, int, float, bool, type(None)):
                 raise ValueError(f"the default of {key} must be a text, a number, a bool, or None if it is required")
 
     @property
     def is_scheduled(self) -> bool:
+        """Whether the job runs at certain times. Any other job runs all the time, and is restarted when it ends."""
         return self.every_seconds is not None or self.cron is not None
 
     @property
     def keys(self) -> tuple[str, ...]:
+        """The keys of all settings and secrets."""
         return (*self.settings, *self.secrets)
 
     @property
     def schedule(self) -> str:
-        """The schedule in words."""
+        """The schedule as `hactl jobs` shows it."""
         if self.cron is not None:
             return f"{self.cron} {self.timezone}"
         return "always" if self.every_seconds is None else f"every {self.every_seconds} s"
 
     def key_for(self, spelling: str) -> str:
-        """Return the declared key that the operator means. Raises ValueError."""
+        """Return the declared key for the operator's spelling, in which - and _ are the same. Raises ValueError."""
         for key in self.keys:
             if hyphenated(key) == hyphenated(spelling):
                 return key
         raise ValueError(f"there is no setting {spelling}; the job declares {', '.join(self.keys) or 'none'}")
 
     def convert(self, key: str, text: str) -> Setting:
-        """Return the value in the type of the key's default. Raises ValueError, which never quotes the text."""
+        """Convert the operator's text to the type of the key's default.
+
+        Raises ValueError. Its message never quotes the text, which may be a secret.
+        """
         default = self.settings.get(key)
         text = setting_text.normalized(text)
-        try:
-            if isinstance(default, bool):
-                return _BOOLEANS[text.strip().lower()]
-            if isinstance(default, float) and math.isnan(float(text)):
-                raise ValueError  # It differs from itself, so the job would restart for ever.
-            return type(default)(text) if isinstance(default, int | float) else text
-        except (KeyError, ValueError):
-            kind = {bool: "true or false", int: "a whole number"}.get(type(default), "a number")
-            raise ValueError(f"the setting {key} must be {kind}") from None
+        if isinstance(default, bool):
+            return _parse_bool(key, text)
+        if isinstance(default, int):
+            return _parse_int(key, text)
+        if isinstance(default, float):
+            return _parse_float(key, text)
+        return text
 
     def resolve(self, texts: Mapping[str, str]) -> dict[str, Setting]:
-        """Return a value for each declared key. Raises ValueError if one is missing or wrong."""
-        if missing := [key for key in self.keys if key not in texts and self.settings.get(key) is None]:
-            raise ValueError(f"{', '.join(missing)} {'is' if len(missing) == 1 else 'are'} not set")
+        """Return the value of each key, from the operator's `texts` or else from the defaults. Raises ValueError."""
+        missing = [key for key in self.keys if key not in texts and self.settings.get(key) is None]
+        if missing:
+            verb = "is" if len(missing) == 1 else "are"
+            raise ValueError(f"{', '.join(missing)} {verb} not set")
         defaults = {key: default for key, default in self.settings.items() if default is not None}
         return defaults | {key: self.convert(key, texts[key]) for key in self.keys if key in texts}
 
 
 def hyphenated(name: str) -> str:
-    """Return a name as operators type it. The key of a Juju secret cannot have an underscore."""
+    """Return a name with hyphens for underscores. Operators type that form, because Juju's secrets allow no other."""
     return name.replace("_", "-")
+
+
+def _parse_bool(key: str, text: str) -> bool:
+    word = text.strip().lower()
+    if word not in _TRUE_WORDS + _FALSE_WORDS:
+        raise ValueError(f"the setting {key} must be true or false")
+    return word in _TRUE_WORDS
+
+
+def _parse_int(key: str, text: str) -> int:
+    try:
+        return int(text)
+    except ValueError:
+        raise ValueError(f"the setting {key} must be a whole number") from None
+
+
+def _parse_float(key: str, text: str) -> float:
+    with contextlib.suppress(ValueError):
+        number = float(text)
+        # NaN differs from itself. The setting would seem to change all the time, and each change restarts the job.
+        if not math.isnan(number):
+            return number
+    raise ValueError(f"the setting {key} must be a number")

@@ -1,14 +1,18 @@
-"""What controllerd, a run's supervisor and the job's process send each other.
+"""The messages that controllerd, a run's supervisor and the job's process send each other.
 
-- The supervisor's standard input is a unix socket. controllerd sends one byte with two descriptors: a file with the
-  `Order`, and the dial socket. Then it sends lines, each with a new deadline or `STOP`. The supervisor answers with one
-  `Ending`, when all processes of the job are gone.
-- For each connection to its database, the job makes a pair of sockets, and sends one of them over the dial socket. So
-  controllerd listens on nothing that another process could reach.
-- On a connection, the job sends one line for each step. controllerd answers with lines of rows, and then with one line
-  that has the result or the error.
+**controllerd and the supervisor** share a Unix socket, which is the supervisor's standard input. controllerd first
+sends one byte with two file descriptors: a file that contains the `Order`, and the dial socket. It then sends lines,
+each with a new deadline or with `STOP`. The supervisor answers with one `Ending` when all of the job's processes are
+gone.
 
-Everything is JSON, because controllerd must not trust what it reads from a job.
+**The dial socket** lets the job open connections to its database. For each, the job creates a pair of sockets, and
+sends one of them to controllerd over the dial socket. So controllerd has no address that another process could dial.
+
+**On such a connection**, the job sends one line for each step of a transaction (`controller.jobs.connection`).
+controllerd answers with lines that contain rows, and then with one line that has the result or the error.
+
+The messages are JSON rather than pickles, because controllerd must not trust what it reads from a job. During a
+refresh, the processes may have different versions, so the names of fields must not change.
 """
 
 from __future__ import annotations
@@ -16,6 +20,7 @@ from __future__ import annotations
 import base64
 import dataclasses
 import json
+import os
 from collections.abc import Iterable
 from dataclasses import dataclass, field
 from typing import Any, Final, Literal
@@ -35,9 +40,17 @@ MAX_ENDING_BYTES: Final = 4 << 20
 
 @dataclass(frozen=True, repr=False)
 class Order:
-    """One run of the job `name`. `entry_points` are by the job's name. `hidden` are the texts to keep out of logs.
+    """controllerd's instructions for one run. It has no `repr`, because it contains secrets.
 
-    Without a `name`, the process only imports the entry points, and its result has their definitions.
+    - `folder`: where the job's wheels are unpacked
+    - `entry_points`: the `MODULE:FUNCTION` of each job, by the job's name
+    - `name`: the job to run. Without a name, the order is the trial of a new package: the process only imports the
+      entry points, and returns their definitions as its result.
+    - `hidden`: the texts that must not appear in any log
+    - `environment`: additional environment variables
+    - `timeout_seconds` and `memory_mib`: the limits that the supervisor enforces
+
+    The other fields become the attributes of the job's `Run`.
     """
 
     folder: str
@@ -58,16 +71,19 @@ class Order:
     def ends_at_return(self) -> bool:
         """Whether the work is done when the function returns.
 
-        A job without a schedule, and so without a timeout, may go on in its threads until it is stopped.
+        That is true of every order with a timeout. A job without a schedule has none, and may go on in its threads.
         """
         return self.timeout_seconds is not None
 
 
 @dataclass(frozen=True)
 class Ending:
-    """How a run has ended. Without an `error`, its function has returned. `was_stopped`: it is not the job's fault.
+    """How a run has ended.
 
-    `output` is the end of what the run has printed or logged, without secrets. A timeout adds the stacks.
+    - `error`: why the run has not succeeded, or None if its function has returned
+    - `was_stopped`: True if the run was ended from outside, so that the error is not the job's fault
+    - `result`: the definitions of the jobs, only for a trial
+    - `output`: the end of what the run has printed or logged, without secrets. After a timeout, it has the stacks too.
     """
 
     error: str | None = None
@@ -76,19 +92,27 @@ class Ending:
     output: str = field(default="", compare=False)
 
 
-def line(message: object) -> bytes:
+def encode_line(message: object) -> bytes:
+    """Return a message as one line of JSON. It may be a dataclass."""
     return json.dumps(message, default=dataclasses.asdict).encode() + b"\n"
 
 
+def read_order(descriptor: int) -> Order:
+    """Return the Order in an open file. This leaves the file's position alone, because two processes share it."""
+    content = os.pread(descriptor, os.fstat(descriptor).st_size, 0)
+    return Order(**json.loads(content))
+
+
 def deadline_line(boottime: float) -> bytes:
-    """Return the line that lets the job run until this time of CLOCK_BOOTTIME."""
+    """Return the line that lets the job run until this time on the clock CLOCK_BOOTTIME."""
     return f"{boottime!r}\n".encode()
 
 
 def encode_values(values: Iterable[object]) -> list[object]:
-    """JSON has all of SQLite's types but the blob. A blob becomes a list with its base64."""
+    """Prepare SQLite's values for JSON, which has no type for a blob. A blob becomes a list with one text in base64."""
     return [[base64.b64encode(value).decode()] if isinstance(value, bytes) else value for value in values]
 
 
 def decode_values(values: Iterable[Any]) -> tuple[Any, ...]:
+    """Reverse `encode_values`."""
     return tuple([base64.b64decode(value[0]) if isinstance(value, list) else value for value in values])

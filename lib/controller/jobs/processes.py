@@ -1,4 +1,7 @@
-"""What a supervisor needs of Linux to end a job's processes for certain: `controller.jobs.supervisor` says how."""
+"""The Linux calls with which a supervisor confines a job's processes, measures their memory, and kills all of them.
+
+`controller.jobs.supervisor` explains which of these mechanisms covers which failure.
+"""
 
 from __future__ import annotations
 
@@ -11,101 +14,152 @@ import signal
 import struct
 import time
 from pathlib import Path
-from typing import Final
+from typing import Final, NamedTuple
 
-_NOBODY: Final = 65534
+_NOBODY: Final = 65534  # This is the id of the user and of the group without any rights.
 _PR_SET_CHILD_SUBREAPER: Final = 36
 _PR_SET_NO_NEW_PRIVS: Final = 38
 _SIGEV_SIGNAL: Final = 0
 _TIMER_ABSTIME: Final = 1
+# `struct sigevent` has a value for the handler, the signal, and the kind of notification. Padding follows.
+_SIGEVENT: Final = struct.Struct("Pii")
 _SIGEVENT_BYTES: Final = 64
+# `struct itimerspec` has the seconds and nanoseconds of the interval, and then those of the first expiry.
+_ITIMERSPEC: Final = struct.Struct("llll")
+# These are positions in /proc/PID/stat, counted from the first field after the program's name.
+_PARENT_FIELD: Final = 1
+_RESIDENT_PAGES_FIELD: Final = 21
 
 _libc = ctypes.CDLL(None, use_errno=True)
 
 
+class _Process(NamedTuple):
+    pid: int
+    resident_pages: int
+
+
 def boottime() -> float:
+    """Return the time on the clock of all deadlines. Every process has the same, and it runs during a suspend too."""
     return time.clock_gettime(time.CLOCK_BOOTTIME)
 
 
 def confine() -> None:
-    """Give up root for good, and become the parent of every descendant whose own parent ends. Raises OSError."""
+    """Give up root permanently, and adopt every descendant whose own parent ends. Raises OSError."""
     if os.geteuid() == 0:
         os.setgroups([])
         os.setgid(_NOBODY)
         os.setuid(_NOBODY)
-    for option in (_PR_SET_NO_NEW_PRIVS, _PR_SET_CHILD_SUBREAPER):
-        _check(_libc.prctl(option, *map(ctypes.c_ulong, (1, 0, 0, 0))))
+    _switch_on(_PR_SET_NO_NEW_PRIVS)
+    _switch_on(_PR_SET_CHILD_SUBREAPER)
 
 
 class KillTimer:
-    """A timer of the kernel that sends this process SIGKILL. It also ends a process that is stopped or frozen."""
+    """A timer in the kernel that sends SIGKILL to this process. It works even if the process is stopped or frozen."""
 
     def __init__(self) -> None:
+        # Before version 2.34, glibc had the functions for timers in a separate library.
         self._library = _libc if hasattr(_libc, "timer_create") else ctypes.CDLL("librt.so.1", use_errno=True)
         self._id = ctypes.c_void_p()
-        event = struct.pack("Pii", 0, signal.SIGKILL, _SIGEV_SIGNAL).ljust(_SIGEVENT_BYTES, b"\0")
+        event = _SIGEVENT.pack(0, signal.SIGKILL, _SIGEV_SIGNAL).ljust(_SIGEVENT_BYTES, b"\0")
         _check(self._library.timer_create(time.CLOCK_BOOTTIME, event, ctypes.byref(self._id)))
 
     def set(self, boottime: float) -> None:
-        """Replace the time. 0 switches the timer off."""
-        times = struct.pack("llll", 0, 0, int(boottime), int(boottime % 1 * 1e9))
-        _check(self._library.timer_settime(self._id, _TIMER_ABSTIME, times, None))
+        """Let the timer expire at this time, instead of at the time that was set before."""
+        seconds = int(boottime)
+        nanoseconds = int(boottime % 1 * 1e9)
+        expiry = _ITIMERSPEC.pack(0, 0, seconds, nanoseconds)
+        _check(self._library.timer_settime(self._id, _TIMER_ABSTIME, expiry, None))
+
+    def cancel(self) -> None:
+        self.set(0)
 
 
 def kill_group_at_hangup(pipe: int) -> None:
-    """Let the kernel send SIGKILL to this process's group as soon as the other end of the pipe is closed."""
+    """Make the kernel send SIGKILL to this process's group as soon as the other end of the pipe is closed."""
     fcntl.fcntl(pipe, fcntl.F_SETOWN, -os.getpgrp())
     fcntl.fcntl(pipe, fcntl.F_SETSIG, signal.SIGKILL)
     fcntl.fcntl(pipe, fcntl.F_SETFL, os.O_ASYNC | os.O_NONBLOCK)
+    # Nothing is ever written to the pipe. So this read returns only if the other end was closed before the calls above.
     with contextlib.suppress(BlockingIOError):
         os.read(pipe, 1)
-        os.killpg(0, signal.SIGKILL)  # It was closed already.
+        os.killpg(0, signal.SIGKILL)
 
 
-def reap_orphans(but: int) -> None:
-    while (ended := os.waitid(os.P_ALL, 0, os.WEXITED | os.WNOHANG | os.WNOWAIT)) and ended.si_pid != but:
+def reap_orphans(except_pid: int) -> None:
+    """Reap the adopted processes that have ended, so that they do not pile up as zombies during a long run."""
+    while True:
+        ended = os.waitid(os.P_ALL, 0, os.WEXITED | os.WNOHANG | os.WNOWAIT)
+        if ended is None or ended.si_pid == except_pid:
+            return
         os.waitpid(ended.si_pid, 0)
 
 
 def kill_descendants() -> None:
-    """Return when this process has no child any more. The children of a killed child become its own."""
-    with contextlib.suppress(ChildProcessError):
+    """Kill and reap this process's children until it has none. After `confine`, it adopts the children of each."""
+    with contextlib.suppress(ChildProcessError):  # `waitpid` raises this when no child is left.
         while True:
-            if os.waitpid(-1, os.WNOHANG)[0] == 0:
-                for child, _ in _children()[os.getpid()]:
-                    os.kill(child, signal.SIGKILL)
+            reaped_pid, _ = os.waitpid(-1, os.WNOHANG)
+            if reaped_pid == 0:
+                for child in _children_by_parent()[os.getpid()]:
+                    os.kill(child.pid, signal.SIGKILL)
                 time.sleep(0.002)
 
 
 def use_more_memory_than(limit_bytes: int) -> bool:
     """Return whether this process's descendants together use more than `limit_bytes`."""
-    children = _children()
-    found = [(os.getpid(), 0)]
-    for parent, _ in found:  # It grows.
-        found += children.pop(parent, ())
-    if sum(pages for _, pages in found[1:]) * os.sysconf("SC_PAGE_SIZE") <= limit_bytes:
+    descendants = _descendants()
+    # This sum is cheap, but too high if forked processes share pages. The exact sum is needed only above the limit.
+    resident_bytes = sum(process.resident_pages for process in descendants) * os.sysconf("SC_PAGE_SIZE")
+    if resident_bytes <= limit_bytes:
         return False
-    # Forks share pages, and the exact count is slow. Count twice: before its exec, a child has its parent's memory.
-    return all(sum(_share_bytes(pid) for pid, _ in found[1:]) > limit_bytes for _ in range(2))
+    if _exact_bytes(descendants) <= limit_bytes:
+        return False
+    # A second measurement must confirm it, because a new child appears to have its parent's memory until its `exec`.
+    return _exact_bytes(descendants) > limit_bytes
 
 
-def _share_bytes(pid: int) -> int:
-    """Return the resident memory of a process, with its share of each page that others have too."""
-    with contextlib.suppress(OSError, IndexError):
-        return int(Path(f"/proc/{pid}/smaps_rollup").read_text().partition("Pss:")[2].split()[0]) << 10
+def _exact_bytes(processes: list[_Process]) -> int:
+    return sum(_proportional_bytes(process.pid) for process in processes)
+
+
+def _proportional_bytes(pid: int) -> int:
+    """Return the resident memory of a process. A page that several processes share counts only in proportion."""
+    with contextlib.suppress(OSError, IndexError):  # The process has ended.
+        _, _, after_label = Path(f"/proc/{pid}/smaps_rollup").read_text().partition("Pss:")
+        return int(after_label.split()[0]) * 1024
     return 0
 
 
-def _children() -> dict[int, list[tuple[int, int]]]:
-    """Return each process with its resident pages, by its parent."""
-    found = collections.defaultdict(list)
+def _descendants() -> list[_Process]:
+    children_by_parent = _children_by_parent()
+    descendants = []
+    parents = [os.getpid()]
+    while parents:
+        for child in children_by_parent.pop(parents.pop(), []):
+            descendants.append(child)
+            parents.append(child.pid)
+    return descendants
+
+
+def _children_by_parent() -> dict[int, list[_Process]]:
+    """Return all processes of the machine, grouped by the id of their parent."""
+    children = collections.defaultdict(list)
     for name in filter(str.isdigit, os.listdir("/proc")):  # noqa: PTH208 - Paths would triple the time.
         with contextlib.suppress(OSError, IndexError):  # The process has ended.
-            fields = Path(f"/proc/{name}/stat").read_bytes().rpartition(b")")[2].split()
-            found[int(fields[1])].append((int(name), int(fields[21])))
-    return found
+            # The program's name is in parentheses, and may itself contain spaces and parentheses.
+            _, _, after_name = Path(f"/proc/{name}/stat").read_bytes().rpartition(b")")
+            fields = after_name.split()
+            process = _Process(pid=int(name), resident_pages=int(fields[_RESIDENT_PAGES_FIELD]))
+            children[int(fields[_PARENT_FIELD])].append(process)
+    return children
+
+
+def _switch_on(option: int) -> None:
+    unused = ctypes.c_ulong(0)
+    _check(_libc.prctl(option, ctypes.c_ulong(1), unused, unused, unused))
 
 
 def _check(result: int) -> None:
     if result != 0:
-        raise OSError(number := ctypes.get_errno(), os.strerror(number))
+        code = ctypes.get_errno()
+        raise OSError(code, os.strerror(code))

@@ -1,4 +1,4 @@
-"""What a job's function gets: one `Run` for each call."""
+"""The argument of a job's function. Each call gets a new `Run`, with the job's settings, database and logger."""
 
 from __future__ import annotations
 
@@ -17,6 +17,7 @@ if TYPE_CHECKING:
 
 Outcome = Literal["succeeded", "failed", "interrupted"]
 
+# Python warns with these words if a job calls a method of `run.async_db` without `await`.
 _NEVER_AWAITED: Final = r"coroutine '_Statements\.(\w+)' was never awaited"
 
 
@@ -80,18 +81,21 @@ class Run:
 
         The block gets a function that returns whether all writes so far are committed.
         """
-        show = warnings.showwarning
-        forgotten = []
+        show_warning = warnings.showwarning
+        unawaited_methods: list[str] = []
 
-        def note(message: Warning | str, *where: Any, **more: Any) -> None:
-            forgotten.extend(re.findall(_NEVER_AWAITED, str(message)))
-            show(message, *where, **more)
+        def record_and_show(message: Warning | str, *arguments: Any, **options: Any) -> None:
+            unawaited_methods.extend(re.findall(_NEVER_AWAITED, str(message)))
+            show_warning(message, *arguments, **options)
+
+        def has_committed_all() -> bool:
+            return not unawaited_methods and not self._uncommitted
 
         with warnings.catch_warnings():
-            warnings.filterwarnings("always", _NEVER_AWAITED, RuntimeWarning)
-            warnings.showwarning = note
-            yield lambda: not forgotten and not self._uncommitted
-        if forgotten:
-            raise RuntimeError(f"the job has called async_db.{forgotten[0]} without `await`, so it did not run")
+            warnings.filterwarnings("always", message=_NEVER_AWAITED, category=RuntimeWarning)
+            warnings.showwarning = record_and_show
+            yield has_committed_all
+        if unawaited_methods:
+            raise RuntimeError(f"the job has called async_db.{unawaited_methods[0]} without `await`, so it did not run")
         if self._uncommitted:
             raise RuntimeError("the job has returned without commit(), so its last writes are rolled back")

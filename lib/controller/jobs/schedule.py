@@ -1,4 +1,7 @@
-"""The slots of a schedule, in seconds since 1970. Pure. It needs cronsim, so the job's process never imports it."""
+"""Computes the slots of a job: the times at which its schedule asks for a run, in seconds since 1970. Pure.
+
+This module needs the package cronsim. So it runs in controllerd, in hactl and in tests, but never in a job's process.
+"""
 
 from __future__ import annotations
 
@@ -9,7 +12,7 @@ from dataclasses import replace
 
 from cronsim import CronSim, CronSimError
 
-from controller.jobs import cron
+from controller.jobs import cron, cron_advice
 from controller.jobs.definition import Definition
 
 
@@ -22,69 +25,85 @@ def normalized(definition: Definition) -> Definition:
     if definition.cron is None:
         return definition
     if not isinstance(definition.cron, str):
-        raise ValueError(f"`cron` must be one text: {cron.FORM}")
-    inline_zone, text = cron.split_zone(definition.cron)
+        raise ValueError(f"`cron` must be one text: {cron_advice.FORM}")
+    inline_zone, expression = cron.split_zone(definition.cron)
     zone = cron.zone_name(inline_zone or definition.timezone)
     if cron.zone_name(definition.timezone) not in ("UTC", zone):
         raise ValueError(f"`cron` names the time zone {zone}, but `timezone` is {definition.timezone}: remove one")
-    if (seconds := cron.interval_seconds(text)) is not None:
+    interval_seconds = cron.interval_seconds(expression)
+    if interval_seconds is not None:
         if zone != "UTC":
             raise ValueError(
-                f"{text!r} is an interval, which ignores the time zone: remove the zone, or name the hours"
+                f"{expression!r} is an interval, which ignores the time zone: remove the zone, or name the hours"
             )
-        return replace(definition, every_seconds=seconds, cron=None, timezone=zone)
-    text = cron.translate(text)
-    is_unchanged = (text, zone) == (definition.cron, definition.timezone)
-    return definition if is_unchanged else replace(definition, cron=text, timezone=zone)
+        return replace(definition, every_seconds=interval_seconds, cron=None, timezone=zone)
+    expression = cron.translate(expression)
+    if expression == definition.cron and zone == definition.timezone:
+        return definition  # This is the usual case, and `replace` would check the whole definition again.
+    return replace(definition, cron=expression, timezone=zone)
 
 
 def check(definition: Definition, now: float) -> None:
-    """Raise ValueError if a new schedule is wrong or never due, and Ambiguous if it has several readings.
+    """Raise ValueError if a new schedule is wrong or never due, and Ambiguous if it can be read in several ways.
 
     The other functions accept an ambiguous schedule, because an earlier release may have installed it.
     """
     definition = normalized(definition)
     if definition.cron is None:
         return
-    problem = cron.problem(definition.cron, definition.timezone)
+    advice = cron_advice.problem(definition.cron, definition.timezone)
     try:
-        if next_slot(definition, now) == math.inf:
-            raise ValueError(problem or f"the cron expression {definition.cron!r} is never due")
+        first_slot = next_slot(definition, now)
     except CronSimError as error:
-        wrong = f"{definition.cron!r} is not a cron expression ({str(error).lower()}): {cron.FORM}"
-        raise ValueError(problem or wrong) from error
-    if problem is not None:
-        raise Ambiguous(problem)
+        message = f"{definition.cron!r} is not a cron expression ({str(error).lower()}): {cron_advice.FORM}"
+        raise ValueError(advice or message) from error
+    if first_slot == math.inf:
+        raise ValueError(advice or f"the cron expression {definition.cron!r} is never due")
+    if advice is not None:
+        raise Ambiguous(advice)
 
 
 def next_slot(definition: Definition, after: float) -> float:
-    """Return the first slot later than `after`; infinity if there is none."""
+    """Return the first slot that is later than `after`, or infinity if there is none.
+
+    The slots of `every` are the multiples of its interval, so all controllers compute the same ones.
+    """
     definition = normalized(definition)
-    if (every := definition.every_seconds) is not None:
-        return (after // every + 1) * every
-    # When the clocks go back, cronsim may return a time of the first pass through the repeated hour.
-    slots = (slot.timestamp() for slot in _cron(definition, after))
-    return next((slot for slot in slots if slot > after), math.inf)
+    interval = definition.every_seconds
+    if interval is not None:
+        return (after // interval + 1) * interval
+    for local_time in _iterate_cron(definition, start=after):
+        slot = local_time.timestamp()
+        if slot > after:  # When the clocks go back, cronsim may return a time from before the change.
+            return slot
+    return math.inf
 
 
 def due_slot(definition: Definition, after: float, now: float) -> float | None:
-    """Return the latest slot that is later than `after` and not later than `now`. Earlier ones are skipped."""
+    """Return the latest slot that is later than `after` and not later than `now`, or None if there is none."""
     definition = normalized(definition)
-    if (first := next_slot(definition, after)) > now:
+    first_slot = next_slot(definition, after)
+    if first_slot > now:
         return None
-    if (every := definition.every_seconds) is not None:
-        return now // every * every
-    # Search forwards from ever earlier times: backwards, cronsim can loop for ever where the clocks change.
-    span = 1.0
-    while (slot := next_slot(definition, max(after, now - span))) > now and now - span > after:
-        span *= 2
-    slot = slot if slot <= now else first
-    while (later := next_slot(definition, slot)) <= now:
-        slot = later
+    interval = definition.every_seconds
+    if interval is not None:
+        return now // interval * interval
+    # cronsim can search backwards, but may then loop forever where the clocks change. And a search forwards from
+    # `after` may have to pass millions of slots. So this loop first finds a recent slot, in a window that doubles.
+    slot = first_slot
+    window_seconds = 1.0
+    while now - window_seconds > after:
+        candidate = next_slot(definition, now - window_seconds)
+        if candidate <= now:
+            slot = candidate
+            break
+        window_seconds *= 2
+    while (later_slot := next_slot(definition, slot)) <= now:
+        slot = later_slot
     return slot
 
 
-def _cron(definition: Definition, start: float) -> CronSim:
-    zone = zoneinfo.ZoneInfo(definition.timezone)
+def _iterate_cron(definition: Definition, start: float) -> CronSim:
     text = (definition.cron or "").strip()
-    return CronSim(cron.NICKNAMES.get(text, text), datetime.datetime.fromtimestamp(start, zone))
+    expression = cron.NICKNAMES.get(text, text)
+    return CronSim(expression, datetime.datetime.fromtimestamp(start, zoneinfo.ZoneInfo(definition.timezone)))

@@ -1,4 +1,4 @@
-"""The text of a setting without what an editor has added to it, so that every source gives the same value. Pure."""
+"""Cleans the text of a setting, so that a file, a Juju secret and the command line all give the same value. Pure."""
 
 from __future__ import annotations
 
@@ -8,11 +8,14 @@ import re
 def normalized(text: str) -> str:
     """Return the text without a byte order mark, and with \\n as its line ending.
 
-    A single line loses the line breaks around it. Several lines stay whole, because ssh refuses a key without its last
-    newline. A text of only white space, such as a separator, is unchanged.
+    If the text has only one line with content, the line breaks around that line are removed. A text of several lines
+    keeps them all, because ssh refuses a key without its last newline. A text that consists of white space, such as a
+    separator, is returned unchanged.
     """
     if not text.strip():
         return text
     lines = [line.removeprefix("\ufeff") for line in re.split(r"\r\n?|\n", text)]
-    filled = [line for line in lines if line.strip()]
-    return filled[0] if len(filled) == 1 else "\n".join(lines)
+    lines_with_content = [line for line in lines if line.strip()]
+    if len(lines_with_content) == 1:
+        return lines_with_content[0]
+    return "\n".join(lines)

@@ -1,4 +1,4 @@
-"""Carries a job's statements to controllerd, which runs them behind the fence (`controller.scheduler.broker`)."""
+"""Sends a job's statements to controllerd, where `controller.scheduler.broker` runs them on the job's database."""
 
 from __future__ import annotations
 
@@ -16,18 +16,19 @@ from dbaccessor.support import interruptions
 
 
 class SocketChannel:
-    """A job's connection to controllerd.
+    """One connection from a job to controllerd. `connection.Channel` describes the methods.
 
-    It waits without a deadline of its own: if controllerd hangs, the lease ends, and this process with it.
+    It connects through the dial socket when it is first used (`controller.jobs.messages`). Its waits need no deadline:
+    if controllerd hangs, the lease ends, and the supervisor kills this process.
     """
 
     def __init__(self, dial: socket.socket) -> None:
         self._dial = dial
-        self._open: tuple[socket.socket, BinaryIO] | None = None
-        self._is_asking = False
+        self._connection: tuple[socket.socket, BinaryIO] | None = None
+        self._is_exchanging = False
 
     def ask(self, step: Step, sql: str = "", values: tuple[Value, ...] = ()) -> Result:
-        request = messages.line([step, sql, messages.encode_values(values)])
+        request = messages.encode_line([step, sql, messages.encode_values(values)])
         if len(request) > messages.MAX_LINE_BYTES:
             raise errors.Refused(f"the statement and its values need more than {messages.MAX_LINE_BYTES >> 20} MiB")
         try:
@@ -35,38 +36,45 @@ class SocketChannel:
         except (OSError, ValueError) as error:
             self.close()
             interruptions.pass_on(error)
-            kind = errors.Indefinite if step in ("alone", "commit") else errors.NotReady
-            raise kind(f"the connection to controllerd has ended: {error}") from error
-        except BaseException:  # The transaction must not keep the write lock.
+            message = f"the connection to controllerd has ended: {error}"
+            if step in ("alone", "commit"):  # These steps commit, and controllerd may have done so.
+                raise errors.Indefinite(message) from error
+            raise errors.NotReady(message) from error
+        except BaseException:  # Closing rolls the transaction back, which would otherwise keep the write lock.
             self.close()
             raise
         if "error" in answer:
-            raise errors.class_named(answer["error"])(answer["reason"], code=answer["code"])
-        return Result(answer["id"], answer["count"], Rows(tuple(answer["columns"]), tuple(rows)))
+            error_class = errors.class_named(answer["error"])
+            raise error_class(answer["reason"], code=answer["code"])
+        returned = Rows(columns=tuple(answer["columns"]), rows=tuple(rows))
+        return Result(last_insert_id=answer["id"], rows_affected=answer["count"], returned=returned)
 
     def _exchange(self, request: bytes) -> tuple[dict[str, Any], list[tuple[Value, ...]]]:
-        if self._is_asking:  # An exception has cut the last exchange short, so the next answer would be that one's.
+        """Send a request. Return the last line of the answer, and the rows from the lines before it."""
+        if self._is_exchanging:  # An exception has interrupted the last exchange, whose answer may still arrive.
             self.close()
-        self._is_asking = True
-        stream, lines = self._open or self._connect()
+        self._is_exchanging = True
+        stream, reader = self._connection or self._connect()
         stream.sendall(request)
         rows: list[tuple[Value, ...]] = []
-        while isinstance(answer := json.loads(lines.readline()), list):
+        while isinstance(answer := json.loads(reader.readline()), list):
             rows += map(messages.decode_values, answer)
-        self._is_asking = False
+        self._is_exchanging = False
         return answer, rows
 
     def _connect(self) -> tuple[socket.socket, BinaryIO]:
         local_end, remote_end = socket.socketpair()
-        self._open = local_end, local_end.makefile("rb")
+        self._connection = local_end, local_end.makefile("rb")
         with remote_end:
             for end in (local_end, remote_end):
                 end.setblocking(True)  # The job may have called socket.setdefaulttimeout.
             socket.send_fds(self._dial, [b"."], [remote_end.fileno()])
-        return self._open
+        return self._connection
 
     def close(self) -> None:
-        opened = self._open
-        self._open = None
-        for part in opened or ():
-            part.close()
+        connection = self._connection
+        self._connection = None
+        if connection is not None:
+            stream, reader = connection
+            stream.close()
+            reader.close()

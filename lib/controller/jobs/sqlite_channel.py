@@ -1,4 +1,7 @@
-"""Runs a job's statements on a file with sqlite3, for tests and laptops. The checks before them are the cluster's."""
+"""Runs a job's statements on a local SQLite file instead of the cluster: for tests, and for the trial of a package.
+
+Only the channel differs from a real run. So a statement passes the same checks as on the cluster.
+"""
 
 from __future__ import annotations
 
@@ -14,10 +17,11 @@ from dbaccessor.sql.rows import Rows
 from dbaccessor.sql.values import Value
 
 _LOCK_SECONDS = 10
+_EMPTY_RESULT = Result(last_insert_id=None, rows_affected=0)
 
 
 class SqliteChannel:
-    """A job's connection to a SQLite file."""
+    """One connection from a job to a SQLite file. `connection.Channel` describes the methods."""
 
     def __init__(self, file: Path, *, foreign_keys: bool = True) -> None:
         self._file = file
@@ -26,26 +30,12 @@ class SqliteChannel:
 
     def ask(self, step: Step, sql: str = "", values: tuple[Value, ...] = ()) -> Result:
         try:
-            return self._ask(self._connection or self._connect(), step, sql, values)
+            return _run_step(self._connection or self._connect(), step, sql, values)
         except sqlite3.Error as error:
-            if step == "commit":
+            if step == "commit":  # SQLite keeps the transaction open after a failed commit, and the cluster does not.
                 self.close()
             code = getattr(error, "sqlite_errorcode", errors.ERROR)
             raise errors.from_failure(code, str(error), changes=False) from error
-
-    def _ask(self, connection: sqlite3.Connection, step: Step, sql: str, values: tuple[Value, ...]) -> Result:
-        if step in ("continue", "commit") and not connection.in_transaction:
-            raise errors.NotReady("the transaction was rolled back, so call rollback() and repeat it")
-        if step in ("commit", "rollback"):
-            (connection.commit if step == "commit" else connection.rollback)()
-            return Result(None, 0)
-        if step == "begin":
-            connection.execute("BEGIN IMMEDIATE")
-        statement = statements.read(sql)
-        cursor = connection.execute(sql, statement.as_given(values))
-        rows = Rows(tuple(column[0] for column in cursor.description or ()), tuple(cursor))
-        count = connection.execute("SELECT changes()").fetchone()[0] if statement.counts_rows else 0
-        return Result(cursor.lastrowid if statement.verb in ("INSERT", "REPLACE") and count else None, count, rows)
 
     def _connect(self) -> sqlite3.Connection:
         self._connection = sqlite3.connect(
@@ -60,20 +50,48 @@ class SqliteChannel:
             self._connection = None
 
 
+def _run_step(connection: sqlite3.Connection, step: Step, sql: str, values: tuple[Value, ...]) -> Result:
+    if step in ("continue", "commit") and not connection.in_transaction:
+        raise errors.NotReady("the transaction was rolled back, so call rollback() and repeat it")
+    if step == "commit":
+        connection.commit()
+        return _EMPTY_RESULT
+    if step == "rollback":
+        connection.rollback()
+        return _EMPTY_RESULT
+    if step == "begin":
+        connection.execute("BEGIN IMMEDIATE")
+    return _run_statement(connection, sql, values)
+
+
+def _run_statement(connection: sqlite3.Connection, sql: str, values: tuple[Value, ...]) -> Result:
+    statement = statements.read(sql)
+    cursor = connection.execute(sql, statement.as_given(values))
+    columns = tuple(column[0] for column in cursor.description or ())
+    returned = Rows(columns=columns, rows=tuple(cursor))
+    rows_affected = 0
+    if statement.counts_rows:
+        rows_affected = connection.execute("SELECT changes()").fetchone()[0]
+    has_inserted = statement.verb in ("INSERT", "REPLACE") and rows_affected > 0
+    last_insert_id = cursor.lastrowid if has_inserted else None
+    return Result(last_insert_id=last_insert_id, rows_affected=rows_affected, returned=returned)
+
+
 def apply_patches(file: Path, patches: tuple[tuple[str, str], ...]) -> None:
     """Run the patches that this file lacks, all or none. Raises ValueError with the name of the patch."""
     connection = JobConnection(JobSession(SqliteChannel(file, foreign_keys=False)), autocommit=True)
-    name = str(file)
+    name = str(file)  # An error's message names the file at first, and later the patch that is running.
     try:
         with connection:
-            connection.execute("CREATE TABLE IF NOT EXISTS fence (name TEXT)")  # The cluster needs these two names.
+            # The cluster has tables with these two names, so a patch that creates one must fail here too.
+            connection.execute("CREATE TABLE IF NOT EXISTS fence (name TEXT)")
             connection.execute("CREATE TABLE IF NOT EXISTS job_patch (name TEXT PRIMARY KEY, text TEXT)")
-            done = dict(connection.execute("SELECT name, text FROM job_patch").fetchall())
+            applied = dict(connection.execute("SELECT name, text FROM job_patch").fetchall())
             for name, text in patches:
-                if name not in done:
+                if name not in applied:
                     _run_patch(connection, text)
                     connection.execute("INSERT INTO job_patch VALUES (?, ?)", (name, text))
-                elif done[name] != text:
+                elif applied[name] != text:
                     raise ValueError(f"{name} has changed since it ran: add a new patch instead, or delete {file}")
     except (exceptions.Error, errors.Refused) as error:
         raise ValueError(f"{name}: {error}") from error
@@ -83,6 +101,7 @@ def apply_patches(file: Path, patches: tuple[tuple[str, str], ...]) -> None:
 
 def _run_patch(connection: JobConnection, text: str) -> None:
     for sql in tokens.split_script(text):
-        if (statement := statements.read(sql)).kind not in (statements.Kind.WRITE, statements.Kind.SAVEPOINT):
+        statement = statements.read(sql)
+        if statement.kind not in (statements.Kind.WRITE, statements.Kind.SAVEPOINT):
             raise errors.Refused(f"{statement.verb} is not possible in a patch")
         connection._session.run(statement, statement.bind(()))

@@ -1,18 +1,19 @@
 """The supervisor of one run: starts the job's process without privileges, and ends it with all its descendants.
 
-The job must be gone by the deadline of its lease, whatever hangs:
+A job may run only while its controller holds the job's lease, because another controller starts it afterwards. So
+controllerd keeps sending the lease's deadline, and the job must be gone by then, whichever process hangs or dies:
 
-| what hangs or dies | what ends the job |
+| what happens | what ends the job |
 |---|---|
-| the job | this process kills it at the deadline, at its timeout, or after a stop |
-| controllerd hangs | no later deadline arrives |
+| the job hangs | this process kills it at the deadline, at its timeout, or after a stop |
+| controllerd hangs | no later deadline arrives, so this process kills the job at the last one |
 | controllerd dies | its socket closes, and this process kills the job at once |
-| this process hangs | the kernel kills it at the deadline (`processes.KillTimer`) |
-| this process dies | the kernel kills the job's process group, and systemd whatever has left that group |
+| this process hangs | the kernel kills this process at the deadline (`processes.KillTimer`) |
+| this process dies | the kernel kills the job's process group, and systemd kills the processes that have left it |
 
 A scheduled run has succeeded once its function has returned, however its process ends afterwards.
 
-`controller.jobs.messages` has the protocol.
+`controller.jobs.messages` describes the protocol. All times in this module are those of `processes.boottime`.
 """
 
 from __future__ import annotations
@@ -31,20 +32,25 @@ import tempfile
 from typing import Final
 
 from controller.jobs import journal, messages, processes, stacks
-from controller.jobs.job_log import JobLog, Redactor
+from controller.jobs.job_log import JobLog
 from controller.jobs.messages import Ending, Order
+from controller.jobs.redactor import Redactor
 from dbaccessor.support.sanitize import MAX_REASON_CHARACTERS, plain
 
+# The supervisor checks the job's memory and its progress at this interval.
 _TICK_SECONDS: Final = 0.25
 # After its timeout, a job has this long to write its stacks, before SIGTERM unwinds them.
 _STACKS_SECONDS: Final = 0.5
-# After its function has returned, the threads and exit handlers of a scheduled run have this long to end.
+# After the function of a scheduled run has returned, its threads and exit handlers have this long to end.
 _LINGER_SECONDS: Final = 10.0
+# The supervisor waits this long for its order, and for the first deadline.
 _ORDER_SECONDS: Final = 30.0
-# This process kills the job so long before the kernel would kill this process.
+# The supervisor kills the job this long before the deadline, at which the kernel would kill the supervisor.
 _EARLY_SECONDS: Final = 0.05
 _PATH: Final = "/usr/local/bin:/usr/bin:/bin"
-_LEASE_ENDED: Final = Ending("the lease has ended", was_stopped=True)
+_LEASE_ENDED: Final = Ending(error="the lease has ended", was_stopped=True)
+_CONTROLLERD_ENDED: Final = Ending(error="controllerd ended", was_stopped=True)
+_TOLD_TO_STOP: Final = Ending(error="it was told to stop", was_stopped=True)
 _LINGERED: Final = (
     "the function has returned, but its process did not end, and was stopped: if its threads have work to finish, join"
     " them before the function returns"
@@ -52,60 +58,61 @@ _LINGERED: Final = (
 
 
 class Supervisor:
-    """Starts the process of one run, watches its limits, and ends it."""
+    """Starts the process of one run, enforces its limits, and ends it. `control` is the socket to controllerd."""
 
     def __init__(self, control: socket.socket, order: Order) -> None:
         self._control = control
+        self._unfinished_control_line = b""
         self._order = order
         self._redactor = Redactor(order.hidden)
-        self._journal = journal.Journal(order.name or ", ".join(order.entry_points), order.model)
+        self._journal = journal.Journal(job=order.name or ", ".join(order.entry_points), model=order.model)
         self._log = JobLog(self._journal, self._redactor)
-        self._timer = processes.KillTimer()
-        self._unread = b""
-        self._deadline = 0.0
-        self._kill_at = math.inf
-        self._verdict: Ending | None = None  # Why this process has told the job to stop.
+        self._kill_timer = processes.KillTimer()
+        # The job's process writes into these two files.
         self._ending_file = os.memfd_create("ending")
-        self._was_signalled = False  # Whether the function got SIGTERM before it had ended.
+        self._stacks_file = os.memfd_create("stacks")
+        self._lease_deadline = 0.0  # It is 0 until controllerd has sent the first one.
+        self._timeout_at = math.inf
+        self._linger_until = math.inf
+        # Once the supervisor has decided to end the job, these three say why, and when it sends each signal.
+        self._stop_reason: Ending | None = None
+        self._sigterm_at = math.inf
+        self._sigkill_at = math.inf
+        self._got_sigterm_before_return = False
 
     def run(self, order_file: int, dial: int) -> Ending:
-        """Return when no process of the job is left."""
-        while not self._deadline:
+        """Run the job, and return when none of its processes is left. The two descriptors are passed on to the job."""
+        while not self._lease_deadline:
             if not self._read_control():
                 return _LEASE_ENDED
-        if self._verdict is not None or self._deadline - _EARLY_SECONDS <= processes.boottime():
-            return self._verdict or _LEASE_ENDED
+        if self._stop_reason is not None:
+            return self._stop_reason
+        if self._has_lease_ended(processes.boottime()):
+            return _LEASE_ENDED
         home = tempfile.mkdtemp(prefix="job-")
-        stacks_file = os.memfd_create("stacks")
         try:
-            status = self._run_process(home, (order_file, dial, self._ending_file, stacks_file))
+            exit_status = self._run_process(home, order_file, dial)
         finally:
             shutil.rmtree(home, ignore_errors=True)
-        ending = self._judge(status)
+        ending = self._decide_ending(exit_status)
         if ending.error is None:
             return Ending(result=ending.result, output=self._log.tail)
-        dump = os.pread(stacks_file, stacks.MAX_DUMP_BYTES, 0).decode(errors="replace")
-        self._log.append(stacks.summary(dump, self._order.folder), journal.ERROR)
-        error = plain(self._redactor.redact(ending.error), MAX_REASON_CHARACTERS)
-        if ending.was_stopped:
-            self._journal.write(f"interrupted: {error}", journal.WARNING)
-        else:
-            self._journal.write(f"failed: {error}", journal.ERROR)
-        return Ending(error, ending.was_stopped, output=self._log.tail)
+        return self._log_failure(ending.error, was_stopped=ending.was_stopped)
 
-    def _run_process(self, home: str, files: tuple[int, ...]) -> int:
-        (output, printed) = os.pipe()
-        (lifeline, _held_until_exit) = os.pipe()
-        fixed_variables = {"PATH": _PATH, "LANG": "C.UTF-8", "HOME": home, "TMPDIR": home, "USER": "job"}
-        fixed_variables["PYTHONUNBUFFERED"] = "1"  # A subprocess that is killed would lose its last lines.
+    def _run_process(self, home: str, order_file: int, dial: int) -> int:
+        """Start the job's process, watch it, and kill what is left of it. Return its exit status."""
+        output, output_write_end = os.pipe()
+        # The write end stays open until this process ends. That is how the job learns of this process's death.
+        lifeline, _lifeline_write_end = os.pipe()
+        descriptors = (order_file, dial, self._ending_file, self._stacks_file, lifeline)
         process = subprocess.Popen(
-            [sys.executable, "-s", "-S", "-P", "-u", "-m", "controller.jobs.runner", *map(str, (*files, lifeline))],
+            [sys.executable, "-s", "-S", "-P", "-u", "-m", "controller.jobs.runner", *map(str, descriptors)],
             stdin=subprocess.DEVNULL,
-            stdout=printed,
-            stderr=printed,
+            stdout=output_write_end,
+            stderr=output_write_end,
             cwd=home,
-            env={**self._order.environment, **fixed_variables, "PYTHONPATH": os.environ["PYTHONPATH"]},
-            pass_fds=(*files, lifeline),
+            env=self._environment(home),
+            pass_fds=descriptors,
             start_new_session=True,
         )
         try:
@@ -113,119 +120,163 @@ class Supervisor:
             os.set_blocking(output, False)
             self._watch(process.pid, output)
         finally:
-            os.killpg(process.pid, signal.SIGKILL)  # The process is not reaped yet, so the group is still the job's.
-            self._timer.set(0)
+            os.killpg(process.pid, signal.SIGKILL)  # The process is not reaped yet, so this id is still its group's.
+            self._kill_timer.cancel()
             process.wait()
             processes.kill_descendants()
         with contextlib.suppress(BlockingIOError):
             while data := os.read(output, 1 << 16):
                 self._log.feed(data)
         self._log.finish()
-        if self._verdict is not None and self._has_succeeded():
+        if self._stop_reason is not None and self._has_succeeded():
             self._log.append([_LINGERED], journal.WARNING)
         return process.returncode
 
+    def _environment(self, home: str) -> dict[str, str]:
+        return {
+            **self._order.environment,
+            "PATH": _PATH,
+            "LANG": "C.UTF-8",
+            "HOME": home,
+            "TMPDIR": home,
+            "USER": "job",
+            "PYTHONUNBUFFERED": "1",  # Otherwise, a subprocess that is killed would lose its last lines.
+            "PYTHONPATH": os.environ["PYTHONPATH"],
+        }
+
     def _watch(self, pid: int, output: int) -> None:
-        """Return when the job's process has ended, or must be killed."""
+        """Log the job's output, and enforce its limits. Return when its process has ended, or must be killed now."""
         control = self._control.fileno()
-        ended = os.pidfd_open(pid)
-        now = processes.boottime()
-        too_long_at = now + (self._order.timeout_seconds or math.inf)
-        look_at = now + _TICK_SECONDS
-        tell_at = 0.0  # The earliest time for SIGTERM.
-        lingers_at = math.inf
+        process_ended = os.pidfd_open(pid)
+        started_at = processes.boottime()
+        self._timeout_at = started_at + (self._order.timeout_seconds or math.inf)
+        next_tick_at = started_at + _TICK_SECONDS
         while True:
-            until = min(self._deadline - _EARLY_SECONDS, self._kill_at, look_at)
-            ready = select.select([control, output, ended], [], [], max(0.0, until - processes.boottime()))[0]
-            if ended in ready:
+            wake_at = min(self._lease_deadline - _EARLY_SECONDS, self._sigkill_at, next_tick_at)
+            wait_seconds = max(0.0, wake_at - processes.boottime())
+            readable, _, _ = select.select([control, output, process_ended], [], [], wait_seconds)
+            if process_ended in readable:
                 return
-            is_connected = control not in ready or self._read_control()
+            if control in readable and not self._read_control():
+                self._begin_stop(_CONTROLLERD_ENDED)
+                return
             now = processes.boottime()
-            if not is_connected or now >= self._deadline - _EARLY_SECONDS:
-                self._verdict = self._verdict or (_LEASE_ENDED if is_connected else Ending("controllerd ended", True))
+            if self._has_lease_ended(now):
+                self._begin_stop(_LEASE_ENDED)
                 return
-            if now >= self._kill_at:
+            if now >= self._sigkill_at:
                 return
-            if now >= too_long_at and self._verdict is None:
-                self._stop(Ending(f"it has not ended within its timeout of {self._order.timeout_seconds:g} s"))
-                os.kill(pid, stacks.SIGNAL)
-                tell_at = now + _STACKS_SECONDS
-                self._kill_at += _STACKS_SECONDS
-            if now >= lingers_at:
-                self._stop(Ending(_LINGERED))
-            if self._verdict is not None and now >= tell_at:
-                self._was_signalled = self._written() is None
-                os.killpg(pid, signal.SIGTERM)
-                tell_at = math.inf
-            if now >= look_at:
-                processes.reap_orphans(but=pid)
+            self._enforce_time_limits(pid, now)
+            if now >= next_tick_at:
+                processes.reap_orphans(except_pid=pid)
                 if processes.use_more_memory_than(self._order.memory_mib << 20):
-                    self._verdict = Ending(f"it has used more than its memory_mib of {self._order.memory_mib}")
+                    limit = self._order.memory_mib
+                    self._stop_reason = Ending(error=f"it has used more than its memory_mib of {limit}")
                     return
-                if lingers_at == math.inf and self._has_succeeded():
-                    lingers_at = now + _LINGER_SECONDS
-                    with contextlib.suppress(OSError):
-                        self._control.send(messages.RETURNED)
-                look_at = processes.boottime() + _TICK_SECONDS
-            if output in ready:
+                self._notice_return(now)
+                next_tick_at = processes.boottime() + _TICK_SECONDS
+            if output in readable:
                 self._log.feed(os.read(output, 1 << 12))
 
-    def _stop(self, verdict: Ending) -> None:
-        if self._verdict is None:
-            self._verdict = verdict
-            self._kill_at = processes.boottime() + messages.GRACE_SECONDS
+    def _has_lease_ended(self, now: float) -> bool:
+        return now >= self._lease_deadline - _EARLY_SECONDS
+
+    def _enforce_time_limits(self, pid: int, now: float) -> None:
+        """Begin to stop a job that has exceeded a time limit, and send SIGTERM when that is due."""
+        if now >= self._timeout_at and self._stop_reason is None:
+            os.kill(pid, stacks.SIGNAL)
+            timed_out = Ending(error=f"it has not ended within its timeout of {self._order.timeout_seconds:g} s")
+            self._begin_stop(timed_out, delay_seconds=_STACKS_SECONDS)
+        if now >= self._linger_until:
+            self._begin_stop(Ending(error=_LINGERED))
+        if processes.boottime() >= self._sigterm_at:
+            self._got_sigterm_before_return = self._read_reported_ending() is None
+            os.killpg(pid, signal.SIGTERM)
+            self._sigterm_at = math.inf
+
+    def _notice_return(self, now: float) -> None:
+        """If the function has succeeded while its process lives on, limit the process's time, and tell controllerd."""
+        if self._linger_until == math.inf and self._has_succeeded():
+            self._linger_until = now + _LINGER_SECONDS
+            with contextlib.suppress(OSError):
+                self._control.send(messages.RETURNED)
+
+    def _begin_stop(self, reason: Ending, delay_seconds: float = 0.0) -> None:
+        """Schedule SIGTERM and SIGKILL, unless the job is already being stopped for another reason."""
+        if self._stop_reason is None:
+            self._stop_reason = reason
+            self._sigterm_at = processes.boottime() + delay_seconds
+            self._sigkill_at = self._sigterm_at + messages.GRACE_SECONDS
 
     def _read_control(self) -> bool:
-        """Take what controllerd has sent. Return False if it has closed the socket."""
+        """Handle the lines that controllerd has sent. Return False if it has closed the socket."""
         try:
             data = self._control.recv(1 << 16)
         except OSError:
             return False
-        *lines, self._unread = (self._unread + data).split(b"\n")
+        *lines, self._unfinished_control_line = (self._unfinished_control_line + data).split(b"\n")
         for line in lines:
             if line + b"\n" == messages.STOP:
-                self._stop(Ending("it was told to stop", was_stopped=True))
+                self._begin_stop(_TOLD_TO_STOP)
             else:
-                self._deadline = float(line)
-        if self._deadline:
-            # A deadline that has passed already leaves the killing to this process, which also finds the descendants.
-            self._timer.set(max(self._deadline, processes.boottime() + _EARLY_SECONDS))
+                self._lease_deadline = float(line)
+        if self._lease_deadline:
+            # Even if the deadline has passed, this process gets a moment to kill the job itself. Unlike the kernel, it
+            # also finds the descendants that have left the job's process group.
+            self._kill_timer.set(max(self._lease_deadline, processes.boottime() + _EARLY_SECONDS))
         return bool(data)
 
-    def _written(self) -> Ending | None:
-        """Return how the function has ended, None if the job's process has not written that."""
+    def _read_reported_ending(self) -> Ending | None:
+        """Return what the job's process has reported, or None if it has reported nothing valid so far."""
         with contextlib.suppress(ValueError, TypeError):
-            said = Ending(**json.loads(os.pread(self._ending_file, messages.MAX_ENDING_BYTES, 0)))
-            return Ending(said.error and str(said.error), False, said.result)
+            reported = Ending(**json.loads(os.pread(self._ending_file, messages.MAX_ENDING_BYTES, 0)))
+            # The job can write anything into this file. It must not be able to claim that it was stopped.
+            error = None if reported.error is None else str(reported.error)
+            return Ending(error=error, was_stopped=False, result=reported.result)
         return None
 
     def _has_succeeded(self) -> bool:
-        """Return whether a scheduled run has returned by itself. After SIGTERM, its work may be half done."""
-        if not self._order.ends_at_return or self._was_signalled:
+        """Return whether a scheduled run has returned by itself. If it returns after SIGTERM, it may be half done."""
+        if not self._order.ends_at_return or self._got_sigterm_before_return:
             return False
-        return (said := self._written()) is not None and said.error is None
+        reported = self._read_reported_ending()
+        return reported is not None and reported.error is None
 
-    def _judge(self, status: int) -> Ending:
-        said = self._written()
-        if said is not None and self._has_succeeded():
-            return said
-        if self._verdict is not None:
-            return self._verdict
-        if said is not None and (said.error is not None or status == 0):
-            return said
-        if status < 0:
-            return Ending(f"its process was ended by signal {-status} ({signal.strsignal(-status)})")
-        return Ending(f"its process has exited with status {status}")
+    def _decide_ending(self, exit_status: int) -> Ending:
+        """Combine the job's own report, the supervisor's reason to stop it, and its exit status."""
+        reported = self._read_reported_ending()
+        if reported is not None and self._has_succeeded():
+            return reported
+        if self._stop_reason is not None:
+            return self._stop_reason
+        if reported is not None and (reported.error is not None or exit_status == 0):
+            return reported
+        if exit_status < 0:
+            number = -exit_status
+            return Ending(error=f"its process was ended by signal {number} ({signal.strsignal(number)})")
+        return Ending(error=f"its process has exited with status {exit_status}")
+
+    def _log_failure(self, error: str, *, was_stopped: bool) -> Ending:
+        """Log the stacks and the error of a run that has not succeeded. Return its ending, without secrets."""
+        dump = os.pread(self._stacks_file, stacks.MAX_DUMP_BYTES, 0).decode(errors="replace")
+        self._log.append(stacks.summary(dump, self._order.folder), journal.ERROR)
+        error = plain(self._redactor.redact(error), MAX_REASON_CHARACTERS)
+        if was_stopped:
+            self._journal.write(f"interrupted: {error}", journal.WARNING)
+        else:
+            self._journal.write(f"failed: {error}", journal.ERROR)
+        return Ending(error=error, was_stopped=was_stopped, output=self._log.tail)
 
 
 def main() -> None:
+    """Receive an order on standard input, which is a socket. Carry it out, and answer with its ending."""
     control = socket.socket(fileno=0)
     control.settimeout(_ORDER_SECONDS)
-    _, descriptors, _, _ = socket.recv_fds(control, 1, 2)
+    _, descriptors, _, _ = socket.recv_fds(control, bufsize=1, maxfds=2)
     if len(descriptors) != 2:
         return  # controllerd has ended meanwhile.
     order_file, dial = descriptors
-    order = Order(**json.loads(os.pread(order_file, os.fstat(order_file).st_size, 0)))
+    order = messages.read_order(order_file)
     try:
         processes.confine()
         for folder in (order.folder, os.environ["PYTHONPATH"]):
@@ -233,9 +284,9 @@ def main() -> None:
                 raise OSError(f"user {os.getuid()} cannot read {folder}: give controllerd another --jobs-dir")
         ending = Supervisor(control, order).run(order_file, dial)
     except OSError as error:
-        ending = Ending(f"its process cannot be started: {error}")
+        ending = Ending(error=f"its process cannot be started: {error}")
     with contextlib.suppress(OSError):
-        control.sendall(messages.line(ending))
+        control.sendall(messages.encode_line(ending))
 
 
 if __name__ == "__main__":

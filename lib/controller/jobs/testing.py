@@ -35,10 +35,12 @@ class Harness:
         try:
             schedule.check(definition, time.time())
         except schedule.Ambiguous as error:
-            # The job may be installed already. A Python warning would fail its tests under `-W error`.
+            # An earlier release may have installed this job, so its tests must still pass. That is also why this is
+            # logged: a Python warning would fail them under `-W error`.
             log.warning("a first install will refuse this schedule: %s", error)
         self._job = job
-        self._settings = definition.resolve({definition.key_for(k): str(v) for k, v in (settings or {}).items()})
+        texts = {definition.key_for(key): str(value) for key, value in (settings or {}).items()}
+        self._settings = definition.resolve(texts)
         self._previous: Outcome | None = None
         self._channels: list[SqliteChannel] = []
         self._folder = tempfile.TemporaryDirectory(prefix="job-")
@@ -75,29 +77,32 @@ class Harness:
         if slot is None and has_slot and definition.is_scheduled:
             slot = datetime.datetime.fromtimestamp(schedule.next_slot(definition, time.time()), datetime.UTC)
         run = Run(
-            hyphenated(getattr(self._job, "__name__", "job")),
-            dict(self._settings),
-            self._open_session,
+            name=hyphenated(getattr(self._job, "__name__", "job")),
+            settings=dict(self._settings),
+            open_session=self._open_session,
             slot=slot,
             attempt=attempt,
             previous=previous or self._previous,
             controller="0",
             model=model if definition.per_model else None,
         )
-        self._previous = "failed"
+        self._previous = "failed"  # This stays if the function raises.
         try:
             with run.checking_writes():
-                if inspect.isawaitable(result := self._job.call(run)):
-                    asyncio.run(_awaited(result))
+                result = self._job.call(run)
+                if inspect.isawaitable(result):
+                    asyncio.run(_as_coroutine(result))
         finally:
             while self._channels:
                 self._channels.pop().close()
         self._previous = "succeeded"
 
     def _open_session(self) -> JobSession:
-        self._channels.append(SqliteChannel(self._file))
-        return JobSession(self._channels[-1])
+        channel = SqliteChannel(self._file)
+        self._channels.append(channel)
+        return JobSession(channel)
 
 
-async def _awaited(result: Awaitable[object]) -> None:
+async def _as_coroutine(result: Awaitable[object]) -> None:
+    """`asyncio.run` accepts only a coroutine, but a job may return any awaitable."""
     await result

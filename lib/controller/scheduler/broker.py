@@ -220,6 +220,6 @@ class _Connection:
             await self._send({"id": outcome.last_insert_id, "count": outcome.rows_affected, "columns": columns})
 
     async def _send(self, message: object) -> None:
-        self._writer.write(messages.line(message))
+        self._writer.write(messages.encode_line(message))
         await self._writer.drain()
         await asyncio.sleep(0)

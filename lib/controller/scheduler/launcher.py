@@ -47,7 +47,7 @@ class Launcher:
         try:
             async with self._supervisor() as control:
                 with open(os.memfd_create("order"), "wb", buffering=0) as file:  # noqa: ASYNC230, PTH123 - In memory.
-                    file.write(messages.line(order))
+                    file.write(messages.encode_line(order))
                     socket.send_fds(control, [b"."], [file.fileno(), dial.fileno()])
                 answer = await _attend(control, seconds_left, must_stop, on_return)
         except OSError as error:

@@ -22,7 +22,7 @@ import msgspec
 from controller.domain.models.model import ALIVE
 from controller.domain.models.service import Models
 from controller.engine import Engine, Manifold, lend
-from controller.jobs import job_log
+from controller.jobs import redactor
 from controller.jobs.definition import Definition
 from controller.leases import Manager, is_responsible, responsibility, singular
 from controller.leases.lease import JOB
@@ -250,7 +250,7 @@ class JobManager:
             return self._unpack_problems.get(digest, _UNPACKING)
         proxy = self.charm.proxy or {key: os.environ[key] for key in _PROXY if key in os.environ}
         hidden = [each.text for each in given.values() if each.is_secret]
-        hidden += [password for url in proxy.values() for password in job_log.passwords_in(url)]
+        hidden += [password for url in proxy.values() for password in redactor.passwords_in(url)]
         return Setup(definition, digest, folder, package.entry_points[name], values, hidden, proxy, catalogue.revision)
 
     def _start_and_stop(self, group: asyncio.TaskGroup) -> None:

@@ -51,13 +51,13 @@ CHANGES = (
     ),
     Change(
         "a job's output shows a secret that arrives in two chunks",
-        "controller.jobs.job_log:_start_of_unfinished",
-        "lambda form, text: len(text)",
+        "controller.jobs.redactor:_start_of_unfinished",
+        "lambda spelling, text: len(text)",
         "tests/unit/controller/jobs/test_job_log.py::test_secret_is_masked_across_every_border_of_chunks",
     ),
     Change(
         "a job's error shows its secret",
-        "controller.jobs.job_log:Redactor.redact",
+        "controller.jobs.redactor:Redactor.redact",
         "lambda self, text: text",
         f"{_LAUNCHER}::test_secret_reaches_neither_the_log_nor_the_error",
     ),

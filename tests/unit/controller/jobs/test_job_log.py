@@ -4,9 +4,10 @@ import urllib.parse
 
 import pytest
 
-from controller.jobs.job_log import JobLog, Redactor
+from controller.jobs.job_log import JobLog
 from controller.jobs.journal import Journal
 from controller.jobs.messages import MAX_OUTPUT_CHARACTERS
+from controller.jobs.redactor import Redactor
 
 SECRET = "hunter2 'ü\"/\\+&secret"
 
