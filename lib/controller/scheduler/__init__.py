@@ -1,1 +1,14 @@
-"""controllerd's side of jobs. Begin with `controller.scheduler.manager`. `controller.jobs` is the job's side."""
+"""The part of controllerd that installs jobs, decides when and where each one runs, and records what has happened.
+
+`controller.jobs` is the other side: the code in a job's own processes. Begin reading with `manager`.
+
+| subject | modules |
+|---|---|
+| what the cluster stores about jobs | `store`, `records` and `runs`. Each controller caches it in a `mirror` |
+| the operator's commands | `service` and `commands`. `installation` installs a package after its `trial` |
+| running a job | `manager` starts a `worker`, whose `launcher` starts the processes, whose SQL the `broker` runs |
+| what a run needs | its `run_setup`, its `settings`, its `patches`, and its files from `unpacking` in the `cache` |
+| what the operator sees | `overview` and `health`, in the formats of `listing` |
+
+A *slot* is a time at which a job's schedule asks for a run. A job's *holder* is the controller that holds its lease.
+"""

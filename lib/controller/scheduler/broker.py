@@ -1,6 +1,7 @@
-"""Runs the statements of a job's process on its one database, behind the fence (`controller.jobs.messages`).
+"""Runs the SQL statements of a job's process on the job's database. `controller.jobs.messages` has the protocol.
 
-The job has no key to the cluster. So it reaches no other database, and cannot get around the checks of statements.
+A job has no key to the cluster, so all its statements pass through here. It therefore cannot reach another database,
+or avoid the checks of statements. The database is fenced, so a run cannot write after another holder has begun.
 """
 
 from __future__ import annotations
@@ -30,117 +31,171 @@ MAX_CONNECTIONS: Final = 64
 TRANSACTION_SECONDS = 300.0
 
 _LOCK_SECONDS = 10.0
-_ROWS_IN_A_LINE: Final = 200
-# A statement may be what has ended the leader, so it is not sent to one leader after another.
+_ROWS_PER_LINE: Final = 200
+# A statement is repeated only once after the leader was lost, because the statement itself may have crashed it.
 _MAX_ATTEMPTS: Final = 2
-_PARSER: Final = ThreadPoolExecutor(1, "job-statements")
-_NOTHING: Final = Result(None, 0)
+_PARSER_THREAD: Final = ThreadPoolExecutor(max_workers=1, thread_name_prefix="job-statements")
+_EMPTY_RESULT: Final = Result(last_insert_id=None, rows_affected=0)
 _ROLLED_BACK: Final = "the transaction was rolled back, so call rollback() and repeat it"
+# These errors mean that the job has gone, or has sent something that is not a valid request.
+_CONNECTION_ERRORS: Final = (OSError, ValueError, TypeError, LookupError, RecursionError)
 
 
 @dataclass(frozen=True)
-class _Request:
-    """One step of a job's connection, with its statement and parameters."""
+class _JobRequest:
+    """One line from a job. `step` is one of the words of `controller.jobs.connection.Step`."""
 
     step: str
     sql: str
     values: tuple[Value, ...]
 
-    async def statement(self) -> Statement:
+    async def parse(self) -> Statement:
         """Return the parsed statement. Raises Refused.
 
-        A long statement takes seconds, so a thread parses it. The other layers then find it in the cache.
+        Parsing a long statement can take seconds, so a thread does it. The client then finds the result in its cache.
         """
         if len(self.sql) <= statements.MAX_SHORT_CHARACTERS:
             return statements.read(self.sql)
-        return await asyncio.get_running_loop().run_in_executor(_PARSER, statements.read, self.sql)
+        return await asyncio.get_running_loop().run_in_executor(_PARSER_THREAD, statements.read, self.sql)
 
     async def run(self, tx: Transaction) -> Result:
-        statement = await self.statement()
+        statement = await self.parse()
+        parameters = statement.as_given(self.values)
         if statement.kind is Kind.READ:
-            return Result(None, 0, await tx.query(self.sql, statement.as_given(self.values)))
-        return await tx.execute(self.sql, statement.as_given(self.values))
+            return Result(last_insert_id=None, rows_affected=0, returned=await tx.query(self.sql, parameters))
+        return await tx.execute(self.sql, parameters)
 
 
 class _RollBack(Exception):
-    """Leaves a transaction's block without a commit."""
+    """A function that `FencedDatabase.run` has called raises this to end the transaction without a commit."""
 
 
 @contextlib.asynccontextmanager
 async def serving(database: FencedDatabase | None = None, limits: Limits | None = None) -> AsyncIterator[socket.socket]:
-    """Yield the job's end of the dial socket. The end of the block rolls back what is still open."""
+    """Serve the database connections of one run during this block, which gets the job's end of the dial socket.
+
+    Without the arguments, as in the trial of a package, every connection is refused. The end of the block rolls back
+    the transactions that are still open.
+    """
     loop = asyncio.get_running_loop()
-    tasks = set[asyncio.Task[None]]()
-    writing = asyncio.Lock()
-    local_end, remote_end = socket.socketpair(type=socket.SOCK_SEQPACKET)
+    tasks: set[asyncio.Task[None]] = set()
+    write_lock = asyncio.Lock()
+    our_end, jobs_end = socket.socketpair(type=socket.SOCK_SEQPACKET)
 
     def accept() -> None:
         with contextlib.suppress(OSError):
-            data, descriptors, _, _ = socket.recv_fds(local_end, 1, 1)
+            data, descriptors, _, _ = socket.recv_fds(our_end, bufsize=1, maxfds=1)
             if not data and not descriptors:
-                loop.remove_reader(local_end)  # The job has shut the socket down.
+                loop.remove_reader(our_end)  # The job has shut the socket down.
             for descriptor in descriptors:
                 if database is None or limits is None or len(tasks) >= MAX_CONNECTIONS:
                     os.close(descriptor)
                     continue
                 os.set_inheritable(descriptor, False)
-                task = loop.create_task(_Connection(database, limits, writing).serve(descriptor))
+                task = loop.create_task(_serve(descriptor, database, limits, write_lock))
                 tasks.add(task)
                 task.add_done_callback(tasks.discard)
 
-    with local_end, remote_end:
-        local_end.setblocking(False)
-        loop.add_reader(local_end, accept)
+    with our_end, jobs_end:
+        our_end.setblocking(False)
+        loop.add_reader(our_end, accept)
         try:
-            yield remote_end
+            yield jobs_end
         finally:
-            loop.remove_reader(local_end)
-            await asyncio.sleep(0)  # A task that has not begun would not close its socket.
+            loop.remove_reader(our_end)
+            await asyncio.sleep(0)  # A task that is cancelled before its first step would not close its socket.
             for task in tasks:
                 task.cancel()
             await asyncio.gather(*tasks, return_exceptions=True)
 
 
-class _Connection:
-    """Serves one database connection of a job's process."""
+async def _serve(descriptor: int, database: FencedDatabase, limits: Limits, write_lock: asyncio.Lock) -> None:
+    with contextlib.suppress(*_CONNECTION_ERRORS):
+        reader, writer = await asyncio.open_unix_connection(
+            sock=socket.socket(fileno=descriptor), limit=messages.MAX_LINE_BYTES
+        )
+        try:
+            await _JobConnection(_JobStream(reader, writer), database, limits, write_lock).serve()
+        finally:
+            writer.transport.abort()
 
-    def __init__(self, database: FencedDatabase, limits: Limits, writing: asyncio.Lock) -> None:
+
+class _JobStream:
+    """Reads a job's requests from one socket, and writes the answers.
+
+    Each line lets other tasks run. However fast a job sends, this controller must go on renewing its leases.
+    """
+
+    def __init__(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        self._reader = reader
+        self._writer = writer
+
+    async def receive(self) -> _JobRequest:
+        await asyncio.sleep(0)
+        step, sql, values = json.loads(await self._reader.readline())
+        return _JobRequest(step, sql, messages.decode_values(values))
+
+    async def send_result(self, result: Result) -> None:
+        rows = result.returned.rows
+        for start in range(0, len(rows), _ROWS_PER_LINE):
+            await self._send([messages.encode_values(row) for row in rows[start : start + _ROWS_PER_LINE]])
+        columns = result.returned.columns
+        await self._send({"id": result.last_insert_id, "count": result.rows_affected, "columns": columns})
+
+    async def send_error(self, error: errors.DbAccessorError) -> None:
+        await self._send({"error": type(error).__name__, "reason": str(error), "code": error.code})
+
+    async def _send(self, message: object) -> None:
+        self._writer.write(messages.encode_line(message))
+        await self._writer.drain()
+        await asyncio.sleep(0)
+
+
+class _JobConnection:
+    """Serves one database connection of a job. All connections of a run share `write_lock`, so one writes at a time."""
+
+    def __init__(self, stream: _JobStream, database: FencedDatabase, limits: Limits, write_lock: asyncio.Lock) -> None:
+        self._stream = stream
         self._database = database
         self._limits = limits
-        self._writing = writing
+        self._write_lock = write_lock
 
-    async def serve(self, descriptor: int) -> None:
-        # These errors mean that the job has gone, or does not speak the protocol.
-        with contextlib.suppress(OSError, ValueError, TypeError, LookupError, RecursionError):
-            stream = socket.socket(fileno=descriptor)
-            self._reader, self._writer = await asyncio.open_unix_connection(sock=stream, limit=messages.MAX_LINE_BYTES)
+    async def serve(self) -> None:
+        """Answer requests until one of `_CONNECTION_ERRORS` is raised."""
+        while True:
+            request = await self._stream.receive()
             try:
-                while True:
-                    request = await self._receive()
-                    try:
-                        await self._answer(await self._outside_transaction(request))
-                    except errors.DbAccessorError as error:
-                        await self._answer(error)
-                    except LeaseError as error:
-                        await self._answer(errors.NotReady(f"this controller no longer has the job: {error}"))
-            finally:
-                self._writer.transport.abort()
+                result = await self._handle(request)
+                if result is not None:
+                    await self._stream.send_result(result)
+            except errors.DbAccessorError as error:
+                await self._stream.send_error(error)
+            except LeaseError as error:
+                await self._stream.send_error(errors.NotReady(f"this controller no longer has the job: {error}"))
 
-    async def _outside_transaction(self, request: _Request) -> Result | None:
+    async def _handle(self, request: _JobRequest) -> Result | None:
+        """Handle a request that arrives while no transaction is open. Return the answer that is still to be sent."""
         if request.step == "rollback":
-            return _NOTHING
-        if request.step not in ("alone", "begin"):
+            return _EMPTY_RESULT
+        if request.step == "begin":
+            async with self._holding_write_lock():
+                return await _JobTransaction(self._stream, self._limits, request).run(self._database)
+        if request.step != "alone":  # The job continues a transaction that has ended here, for example by its timeout.
             raise errors.NotReady(_ROLLED_BACK)
-        if request.step == "alone" and (await request.statement()).kind is Kind.READ:
-            return await self._alone(request, read_only=True)
-        async with self._write_lock():
-            return await (self._transaction(request) if request.step == "begin" else self._alone(request))
+        statement = await request.parse()
+        if statement.kind is Kind.READ:
+            return await self._run_alone(request, read_only=True)
+        async with self._holding_write_lock():
+            return await self._run_alone(request, read_only=False)
 
-    async def _alone(self, request: _Request, *, read_only: bool = False) -> Result:
-        attempts = iter(range(_MAX_ATTEMPTS))
+    async def _run_alone(self, request: _JobRequest, *, read_only: bool) -> Result:
+        """Run one statement in a transaction of its own."""
+        attempts = 0
 
         async def attempt(tx: Transaction) -> Result:
-            if next(attempts, None) is None:
+            nonlocal attempts
+            attempts += 1
+            if attempts > _MAX_ATTEMPTS:
                 raise _RollBack
             return await request.run(tx)
 
@@ -150,76 +205,81 @@ class _Connection:
         except _RollBack:
             raise errors.NotReady(f"nothing was done: the leader was lost {_MAX_ATTEMPTS} times meanwhile") from None
 
-    async def _transaction(self, first: _Request) -> Result | None:
-        """Answer the statements of a transaction. Return the answer to its last request, None if it has one already."""
-        request: _Request | None = first
-        attempts = iter(range(_MAX_ATTEMPTS))
-        deadline = asyncio.get_running_loop().time() + TRANSACTION_SECONDS
-
-        async def converse(tx: Transaction) -> None:
-            nonlocal request
-            # `run` tries again after a failure, but after the first answer, only the job can repeat its work.
-            if request is not first or next(attempts, None) is None:
-                raise _RollBack
-            await tx.confirm()
-            while request is not None and request.step in ("begin", "continue"):
-                try:
-                    async with self._limits.statement():
-                        result = await request.run(tx)
-                    await self._answer(result)
-                except errors.Refused as error:  # The transaction goes on, or refuses all that follows.
-                    await self._answer(error)
-                except errors.DbAccessorError as error:
-                    if request is first:
-                        raise  # The job has seen nothing yet, so the transaction can begin again.
-                    await self._answer(errors.NotReady(f"{_ROLLED_BACK}: {error}", code=error.code))
-                    request = None
-                    break
-                request = None
-                tx.replay_if_lost()
-                with contextlib.suppress(TimeoutError):
-                    async with asyncio.timeout_at(deadline):
-                        request = await self._receive()
-            if request is None or request.step != "commit":
-                raise _RollBack
-
-        try:
-            await self._database.run(converse, deadline_seconds=TRANSACTION_SECONDS)
-        except (_RollBack, errors.NotReady, errors.NotLeader) as error:
-            if request is not None and request.step != "rollback":
-                reason = str(error) or "the leader has changed"
-                raise errors.NotReady(f"nothing was committed, so repeat the transaction: {reason}") from error
-        except LeaseError:
-            if request is not None:
-                raise
-        return None if request is None else _NOTHING
-
     @contextlib.asynccontextmanager
-    async def _write_lock(self) -> AsyncIterator[None]:
+    async def _holding_write_lock(self) -> AsyncIterator[None]:
         deadline = asyncio.get_running_loop().time() + _LOCK_SECONDS
         async with retry.in_time(deadline, "another connection of this job keeps a transaction open"):
-            await self._writing.acquire()
+            await self._write_lock.acquire()
         try:
             yield
         finally:
-            self._writing.release()
+            self._write_lock.release()
 
-    async def _receive(self) -> _Request:
-        await asyncio.sleep(0)  # Other tasks renew leases, however many requests are waiting.
-        step, sql, values = json.loads(await self._reader.readline())
-        return _Request(step, sql, messages.decode_values(values))
 
-    async def _answer(self, outcome: Result | errors.DbAccessorError | None) -> None:
-        if isinstance(outcome, errors.DbAccessorError):
-            await self._send({"error": type(outcome).__name__, "reason": str(outcome), "code": outcome.code})
-        elif outcome is not None:
-            columns = outcome.returned.columns
-            rows = outcome.returned.rows
-            for start in range(0, len(rows), _ROWS_IN_A_LINE):
-                await self._send([messages.encode_values(row) for row in rows[start : start + _ROWS_IN_A_LINE]])
-            await self._send({"id": outcome.last_insert_id, "count": outcome.rows_affected, "columns": columns})
+class _JobTransaction:
+    """Serves one transaction of a job, from its request "begin" until it commits, rolls back, or times out."""
 
-    async def _send(self, message: object) -> None:
-        self._writer.write(messages.encode_line(message))
-        await self._writer.drain()
-        await asyncio.sleep(0)
+    def __init__(self, stream: _JobStream, limits: Limits, first_request: _JobRequest) -> None:
+        self._stream = stream
+        self._limits = limits
+        self._first_request = first_request
+        self._unanswered: _JobRequest | None = first_request  # The job is waiting for the answer to this request.
+        self._attempts = 0
+        self._deadline = asyncio.get_running_loop().time() + TRANSACTION_SECONDS
+
+    async def run(self, database: FencedDatabase) -> Result | None:
+        """Return or raise the answer to the job's last request. Return None if the job is not waiting for one.
+
+        In that case, the transaction was rolled back, and the job learns of that with its next request.
+        """
+        try:
+            await database.run(self._attempt, deadline_seconds=TRANSACTION_SECONDS)
+        except (_RollBack, errors.NotReady, errors.NotLeader) as error:
+            if self._unanswered is not None and self._unanswered.step != "rollback":
+                reason = str(error) or "the leader has changed"
+                raise errors.NotReady(f"nothing was committed, so repeat the transaction: {reason}") from error
+        except LeaseError:
+            if self._unanswered is not None:
+                raise
+        return None if self._unanswered is None else _EMPTY_RESULT
+
+    async def _attempt(self, tx: Transaction) -> None:
+        """Run the job's statements in `tx`. Return to commit it."""
+        # The database calls this method again after a failure. That works only until the first answer is sent, because
+        # the job's later statements may depend on that answer.
+        self._attempts += 1
+        if self._unanswered is not self._first_request or self._attempts > _MAX_ATTEMPTS:
+            raise _RollBack
+        await tx.confirm()
+        request = self._first_request
+        while request.step in ("begin", "continue"):
+            await self._answer_statement(tx, request)
+            tx.replay_if_lost()
+            request = await self._receive_in_time()
+            self._unanswered = request
+        if request.step != "commit":
+            raise _RollBack
+
+    async def _receive_in_time(self) -> _JobRequest:
+        """Return the job's next request. Raises _RollBack if the transaction has been open for too long."""
+        try:
+            async with asyncio.timeout_at(self._deadline):
+                return await self._stream.receive()
+        except TimeoutError:
+            raise _RollBack from None
+
+    async def _answer_statement(self, tx: Transaction, request: _JobRequest) -> None:
+        """Run one statement, and send its result or its error. Raises _RollBack if the transaction is lost."""
+        try:
+            async with self._limits.statement():
+                result = await request.run(tx)
+            await self._stream.send_result(result)
+        except errors.Refused as error:  # As in SQLite, the transaction stays open after a failed statement.
+            await self._stream.send_error(error)
+        except errors.DbAccessorError as error:
+            if request is self._first_request:
+                raise  # The job has seen nothing yet, so the database may begin the transaction again.
+            await self._stream.send_error(errors.NotReady(f"{_ROLLED_BACK}: {error}", code=error.code))
+            self._unanswered = None
+            raise _RollBack from None
+        self._unanswered = None

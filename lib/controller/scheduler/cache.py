@@ -1,6 +1,8 @@
-"""The folder from which jobs run: their unpacked wheels, and a copy of our code. Every user may read it.
+"""The folder from which jobs run. It has each package's unpacked wheels, and the *runtime*: a copy of our own code.
 
-Nothing in it is synced to the disk. Instead, its names contain the id of the boot, so a reboot makes everything anew.
+A job runs without privileges, so every user may read this folder. Nothing in it is synced to the disk, so a crash of
+the machine may damage it. That does no harm: the name of a package's folder contains the id of the boot, and each start
+of controllerd writes the runtime again.
 """
 
 from __future__ import annotations
@@ -9,6 +11,7 @@ import asyncio
 import contextlib
 import os
 import shutil
+import stat
 import sys
 import tempfile
 import time
@@ -22,7 +25,7 @@ from controller.plugins import wheels
 PYTHON: Final = os.path.realpath(sys.executable)
 
 _LIB: Final = Path(__file__).parents[2]
-# What `controller.jobs.supervisor` and `controller.jobs.runner` import.
+# The runtime consists of these files. A job's supervisor and its runner must import no others of ours.
 _RUNTIME: Final = (
     "controller/__init__.py",
     "controller/jobs/*.py",
@@ -43,70 +46,74 @@ _RUNTIME: Final = (
     "dbaccessor/frameworks/async_connection.py",
     "dbaccessor/frameworks/dialect.py",
 )
-# With these, SQLAlchemy finds its dialect there.
+# These files make the runtime look like an installed package, in which SQLAlchemy finds our dialect.
 _METADATA: Final = {
     Path("dbaccessor.dist-info/METADATA"): f"Name: dbaccessor\nVersion: {dbaccessor.__version__}\n",
     Path("dbaccessor.dist-info/entry_points.txt"): (
         "[sqlalchemy.dialects]\ndbaccessor = dbaccessor.frameworks.dialect:Dialect\n"
     ),
 }
-_COMPILE: Final = "import compileall, os, sys; os.nice(30); compileall.compile_dir(sys.argv[1], quiet=2)"
-# The compiler yields to all other work, so on a busy machine it takes this long. No job starts meanwhile.
+_COMPILE_PROGRAM: Final = "import compileall, os, sys; os.nice(30); compileall.compile_dir(sys.argv[1], quiet=2)"
+# The compiler has the lowest priority, and no job can start before it ends. So it is stopped after this time.
 _COMPILE_SECONDS: Final = 15.0
-# Longer than an install needs a package before it is stored, and than a job needs its old one to stop.
+# An unused package is deleted after this time. Until then, it may be in its trial, or its last run may be stopping.
 _UNUSED_SECONDS = 300.0
 
 
 class Cache:
-    """The folder with the jobs' unpacked wheels, and with a copy of our code.
+    """Manages the folder `path`. A package is identified by the digest of its wheels. The methods raise OSError.
 
-    Create it when controllerd starts: a refresh replaces our code on the disk, and jobs must get this version.
-
-    Methods raise OSError.
+    Create this object when controllerd starts. The constructor reads our code into memory, because a refresh replaces
+    the files on the disk, and a job must get the same version as the controllerd that serves it.
     """
 
     def __init__(self, path: Path) -> None:
         self.runtime = path.absolute() / "runtime"
         self._packages = path.absolute() / "packages"
-        self._code = {file.relative_to(_LIB): file.read_bytes() for glob in _RUNTIME for file in _LIB.glob(glob)}
-        self._code |= {name: text.encode() for name, text in _METADATA.items()}
-        self._boot = Path("/proc/sys/kernel/random/boot_id").read_text()[:8]
+        self._runtime_files = _read_runtime_files()
+        self._boot_id = Path("/proc/sys/kernel/random/boot_id").read_text()[:8]
         self._has_runtime = False
-        self._wanted_at: dict[Path, float] = {}
+        self._last_needed_at: dict[Path, float] = {}
         self._writing = asyncio.Lock()
 
     def find(self, digest: str) -> Path | None:
-        """Return the folder of a package if jobs can run from it."""
+        """Return the folder of a package, or None if jobs cannot run from it yet. This counts as a use for `sweep`."""
         folder = self._folder(digest)
-        self._wanted_at[folder] = time.monotonic()
-        return folder if self._has_runtime and self.runtime.exists() and folder.exists() else None
+        self._last_needed_at[folder] = time.monotonic()
+        if self._has_runtime and self.runtime.exists() and folder.exists():
+            return folder
+        return None
 
-    async def fill(self, digest: str, contents: Callable[[], Awaitable[list[bytes]]]) -> Path:
-        """Return the folder of a package. If it is missing, unpack the wheels. Also raises Refused."""
+    async def fill(self, digest: str, fetch_wheels: Callable[[], Awaitable[list[bytes]]]) -> Path:
+        """Return the folder of a package. If it is missing, fetch and unpack its wheels first. Also raises Refused."""
         async with self._writing:
             if not self._has_runtime or not self.runtime.exists():
-                await self._build(self.runtime, self._write_code)
+                await self._build(self.runtime, self._write_runtime)
                 self._has_runtime = True
             if self.find(digest) is None:
-                fetched = await contents()
-                await self._build(self._folder(digest), lambda folder: wheels.unpack(fetched, folder))
+                contents = await fetch_wheels()
+                await self._build(self._folder(digest), lambda folder: wheels.unpack(contents, folder))
         return self._folder(digest)
 
-    async def sweep(self, digests: Collection[str]) -> None:
-        """Delete what no job has needed for some minutes."""
+    async def sweep(self, digests_in_use: Collection[str]) -> None:
+        """Delete all other packages that have not been needed for some minutes. Does nothing while `fill` runs."""
+        if self._writing.locked():
+            return
         now = time.monotonic()
-        kept = {self._folder(digest) for digest in digests}
-        if not self._writing.locked():
-            async with self._writing:
-                for folder in {*self._packages.glob("*")} - kept:
-                    if now - self._wanted_at.setdefault(folder, now) >= _UNUSED_SECONDS:
-                        del self._wanted_at[folder]
-                        await asyncio.to_thread(shutil.rmtree, folder.rename(f"{folder}.old"), ignore_errors=True)
+        folders_in_use = {self._folder(digest) for digest in digests_in_use}
+        async with self._writing:
+            for folder in set(self._packages.glob("*")) - folders_in_use:
+                last_needed_at = self._last_needed_at.setdefault(folder, now)
+                if now - last_needed_at >= _UNUSED_SECONDS:
+                    del self._last_needed_at[folder]
+                    renamed = folder.rename(f"{folder}.old")  # `find` must not return a folder that is half deleted.
+                    await asyncio.to_thread(shutil.rmtree, renamed, ignore_errors=True)
 
     def _folder(self, digest: str) -> Path:
-        return self._packages / f"{digest}-{self._boot}"
+        return self._packages / f"{digest}-{self._boot_id}"
 
     async def _build(self, target: Path, write: Callable[[Path], None]) -> None:
+        """Let `write` fill a temporary folder, compile its modules, and then give it the name `target`."""
         for parent in (self._packages.parent, self._packages):
             if not parent.exists():
                 parent.mkdir(parents=True)
@@ -120,16 +127,25 @@ class Cache:
             if new.exists():
                 await asyncio.to_thread(shutil.rmtree, new, ignore_errors=True)
 
-    def _write_code(self, folder: Path) -> None:
-        for name, content in self._code.items():
+    def _write_runtime(self, folder: Path) -> None:
+        for name, content in self._runtime_files.items():
             (folder / name).parent.mkdir(parents=True, exist_ok=True)
             (folder / name).write_bytes(content)
 
 
+def _read_runtime_files() -> dict[Path, bytes]:
+    """Return the content of each file of the runtime, by its relative path."""
+    files = {path: text.encode() for path, text in _METADATA.items()}
+    for pattern in _RUNTIME:
+        for file in _LIB.glob(pattern):
+            files[file.relative_to(_LIB)] = file.read_bytes()
+    return files
+
+
 async def _compile(folder: Path) -> None:
-    """Compile what there is time for. A job cannot write here, so each run would compile its imports again."""
+    """Compile the modules in a folder. A job cannot write there, so each run would otherwise compile them again."""
     silent = asyncio.subprocess.DEVNULL
-    command = (PYTHON, "-I", "-S", "-c", _COMPILE, folder)
+    command = (PYTHON, "-I", "-S", "-c", _COMPILE_PROGRAM, folder)
     process = await asyncio.create_subprocess_exec(*command, stdin=silent, stdout=silent, stderr=silent)
     try:
         with contextlib.suppress(TimeoutError):
@@ -141,7 +157,9 @@ async def _compile(folder: Path) -> None:
 
 
 def _publish(new: Path, target: Path) -> None:
+    """Make a folder readable for every user, and move it to `target`."""
     for path in (new, *new.rglob("*")):
-        path.chmod(0o755 if path.stat().st_mode & 0o100 else 0o644)
+        is_executable = path.stat().st_mode & stat.S_IXUSR
+        path.chmod(0o755 if is_executable else 0o644)
     shutil.rmtree(target, ignore_errors=True)
     new.rename(target)

@@ -1,6 +1,6 @@
-"""The operator's commands that decide which slots run: an install, `resume-job` and `run-job`.
+"""How the operator's commands change which slots of a job run: installing a package, `resume-job` and `run-job`.
 
-Each is idempotent, and runs in the caller's transaction on any controller.
+Each function works within its caller's transaction, and is idempotent. It may run on any controller.
 """
 
 from __future__ import annotations
@@ -12,91 +12,115 @@ from msgspec.structs import replace
 from controller.jobs import schedule
 from controller.jobs.definition import Definition
 from controller.scheduler import runs, store
-from controller.scheduler.listing import stamp
-from controller.scheduler.records import JobId, Record, Request
+from controller.scheduler.listing import format_time
+from controller.scheduler.records import JobId, Record, RunRequest
 from dbaccessor import errors
 from dbaccessor.client.aio.database import Transaction
 
 
 async def reschedule(
-    tx: Transaction, name: str, old: Definition | None, new: Definition | None, epoch: str, now: float
+    tx: Transaction, name: str, *, old: Definition | None, new: Definition | None, epoch: str, now: float
 ) -> None:
-    """Let a job's schedule begin now, if it has changed. None stands for a job that is not installed."""
+    """Let a job's schedule begin now, if an install or a removal has changed it.
+
+    `old` is None for a job that was not installed before, and `new` is None for a job that is being removed.
+    """
     keeps_work = False
     if old is not None and new is not None and old.per_model == new.per_model:
         if old.schedule == new.schedule:
             return
         keeps_work = new.is_scheduled
     change = functools.partial(Record.reschedule, epoch=epoch, now=now, keeps_work=keeps_work)
-    for job in {JobId(name), *await store.records_of(tx, name)}:
+    stored_records = await store.records_of(tx, name)
+    for job in {JobId(name), *stored_records}:
         await runs.change_record(tx, job, old, change)
 
 
 async def resume(tx: Transaction, job: JobId, definition: Definition, now: float) -> None:
-    early_slots = await runs.started_after(tx, job, now)
+    """End a job's pause."""
+    early_slots = await runs.slots_started_after(tx, job, now)
     await runs.change_record(tx, job, definition, lambda record: record.resume(now, early_slots))
 
 
 async def request_run(
-    tx: Transaction, job: JobId, definition: Definition, request: Request, now: float, *, force: bool = False
+    tx: Transaction, job: JobId, definition: Definition, request: RunRequest, *, now: float, force: bool = False
 ) -> str:
-    """Ask the job's holder for a run. Raises Refused.
+    """Store a request for one run, which the job's holder then starts. Raises Refused.
 
-    Returns the id of the request that the run will have: an equal request that still waits serves for both.
+    Return the id under which the run will be listed. If a request for the same slot is still waiting, that one's run
+    serves both, and its id is returned. `force` allows a slot that has, or may have, succeeded already.
     """
-    attempts = {} if request.slot is None else await runs.attempts(tx, job, request.slot)
-    is_known = request.slot is not None and await runs.knows_outcome(tx, job, request.slot)
-    request = replace(request, attempt=max(attempts, default=0) + 1)
+    slot = request.slot
+    outcomes: dict[int, str] = {}
+    is_outcome_known = False
+    if slot is not None:
+        outcomes = await runs.outcomes_by_attempt(tx, job, slot)
+        is_outcome_known = await runs.knows_outcome(tx, job, slot)
+    request = replace(request, attempt=max(outcomes, default=0) + 1)
 
-    def ask(record: Record) -> Record:
-        if record.request_id == request.id:
+    def add_request(record: Record) -> Record:
+        if record.request_id == request.id:  # An earlier attempt at this command has already stored it.
             return record
-        if request.slot is not None:
-            _check_slot(job, definition, request.slot, now, is_recorded=bool(attempts))
-            _check_repeat(job, record, request.slot, has_succeeded="succeeded" in attempts.values(), force=force)
-            if not (is_known or force):
-                _check_unrecorded(job, record, request.slot)
-        if not definition.is_scheduled and record.is_paused:
+        if slot is not None:
+            _check_slot(job, definition, slot, now=now, is_recorded=bool(outcomes))
+            _check_repeat(job, record, slot, has_succeeded="succeeded" in outcomes.values(), force=force)
+            if not is_outcome_known and not force:
+                _check_unrecorded(job, record, slot)
+        return _with_request(job, definition, record, request)
+
+    _, record = await store.change_record(tx, job, add_request)
+    return request.id if record.request is None else record.request.id
+
+
+def _with_request(job: JobId, definition: Definition, record: Record, request: RunRequest) -> Record:
+    if not definition.is_scheduled:
+        if record.is_paused:
             raise errors.Refused(f"job {job.name} is paused, and has no schedule, so a run would not end: resume it")
-        if not definition.is_scheduled and record.running is not None:
+        if record.running is not None:
             return record
-        if (waiting := record.request) is not None and waiting.slot != request.slot:
-            raise errors.Refused(f"another run of job {job.name} is already requested: try again when it has started")
-        # A holder of 0.4.0 knows only `is_requested`, and would start the run without its slot.
-        is_plain = request.slot is None and not record.is_paused
-        return replace(record, request=waiting or request, is_requested=is_plain, request_id=request.id)
-
-    _, record = await store.change_record(tx, job, ask)
-    return (record.request or request).id
+    if record.request is not None and record.request.slot != request.slot:
+        raise errors.Refused(f"another run of job {job.name} is already requested: try again when it has started")
+    # A holder with version 0.4.0 knows only the flag `is_requested`. The flag stays off if such a holder would get the
+    # run wrong: it knows nothing of a requested slot, or of a run during a pause.
+    suits_old_holder = request.slot is None and not record.is_paused
+    return replace(record, request=record.request or request, is_requested=suits_old_holder, request_id=request.id)
 
 
-def _check_slot(job: JobId, definition: Definition, slot: float, now: float, *, is_recorded: bool) -> None:
-    """Refuse a time that was never due. A slot that `is_recorded` may be one of an earlier schedule."""
+def _check_slot(job: JobId, definition: Definition, slot: float, *, now: float, is_recorded: bool) -> None:
+    """Refuse a time at which the job was never due. A slot in the table of runs may be one of an earlier schedule."""
     if not definition.is_scheduled:
         raise errors.Refused(f"job {job.name} has no schedule: name no slot")
     if slot > now:
-        raise errors.Refused(f"{stamp(slot)} is in the future: name a slot of job {job.name} that was due already")
-    if not is_recorded and (following := schedule.next_slot(definition, slot - 1)) != slot:
-        remedy = f"the next one after it is {stamp(following)}"
-        raise errors.Refused(f"{stamp(slot)} is not a slot of job {job.name} ({definition.schedule}); {remedy}")
+        raise errors.Refused(
+            f"{format_time(slot)} is in the future: name a slot of job {job.name} that was due already"
+        )
+    if is_recorded:
+        return
+    nearest_slot = schedule.next_slot(definition, after=slot - 1)
+    if nearest_slot != slot:
+        remedy = f"the next one after it is {format_time(nearest_slot)}"
+        raise errors.Refused(f"{format_time(slot)} is not a slot of job {job.name} ({definition.schedule}); {remedy}")
 
 
 def _check_repeat(job: JobId, record: Record, slot: float, *, has_succeeded: bool, force: bool) -> None:
-    named = f"the slot {stamp(slot)} of job {job.name}"
+    """Refuse a slot that is running, or that has succeeded. `has_succeeded` is what the table of runs says."""
+    subject = f"the slot {format_time(slot)} of job {job.name}"
     if record.running is not None and record.running.slot == slot:
-        raise errors.Refused(f"{named} is running now: wait for its outcome")
-    last = record.last  # The table lacks a run on a controller of 0.4.0.
-    if not force and (has_succeeded or (last is not None and (last.run.slot, last.outcome) == (slot, "succeeded"))):
-        where = ", or name the model in which it has failed" if job.model else ""
-        raise errors.Refused(f"{named} has already succeeded: add --force to run it again{where}")
+        raise errors.Refused(f"{subject} is running now: wait for its outcome")
+    # A controller with version 0.4.0 writes no rows into the table, but it does update the record.
+    last = record.last
+    was_last_success = last is not None and last.run.slot == slot and last.outcome == "succeeded"
+    if (has_succeeded or was_last_success) and not force:
+        alternative = ", or name the model in which it has failed" if job.model else ""
+        raise errors.Refused(f"{subject} has already succeeded: add --force to run it again{alternative}")
 
 
 def _check_unrecorded(job: JobId, record: Record, slot: float) -> None:
-    """Refuse a slot that may have succeeded without a row: old rows are deleted, and 0.4.0 writes none."""
+    """Refuse a slot that may have succeeded although the table of runs has no row for it, because old rows expire."""
     may_have_started = slot <= record.cursor or slot in record.early_slots
     is_last_run = record.last is not None and record.last.run.slot == slot
     if may_have_started and record.last_success is not None and not is_last_run:
         raise errors.Refused(
-            f"the slot {stamp(slot)} of job {job.name} may have succeeded already, because its outcome is not recorded:"
-            " add --force to run it anyway"
+            f"the slot {format_time(slot)} of job {job.name} may have succeeded already, because its outcome is not"
+            " recorded: add --force to run it anyway"
         )

@@ -1,9 +1,13 @@
-"""Starts the supervisor of a run, passes it the lease's deadlines, and returns when the job's processes are gone."""
+"""Starts the supervisor of a run, keeps telling it the deadline of the job's lease, and waits for the run's end.
+
+`controller.jobs.supervisor` is the other side, and `controller.jobs.messages` describes the protocol.
+"""
 
 from __future__ import annotations
 
 import asyncio
 import contextlib
+import dataclasses
 import math
 import os
 import socket
@@ -21,14 +25,18 @@ from dbaccessor.support import decoding
 from dbaccessor.support.sanitize import MAX_REASON_CHARACTERS, plain
 
 _TICK_SECONDS: Final = 0.1
+# Killing a job's processes may take this long.
 _KILL_SECONDS: Final = 0.2
+# A deadline is computed anew at each tick. A smaller difference than this is only the jitter of that computation.
+_MIN_DEADLINE_CHANGE_SECONDS: Final = 0.01
 _NO_ANSWER: Final = "its supervisor has ended without an answer, perhaps for lack of memory: see the journal"
 
 
 class Launcher:
-    """Starts the supervisor of each run.
+    """Starts a supervisor for each run.
 
-    With `activation`, systemd starts a supervisor for each connection to that socket. Else this process does.
+    Under the charm, `activation` is the path of a socket, and systemd starts a supervisor for each connection to it.
+    Without that socket, the supervisor is a child of this process.
     """
 
     def __init__(self, cache: Cache, activation: Path | None) -> None:
@@ -39,81 +47,118 @@ class Launcher:
         self,
         order: Order,
         dial: socket.socket,
+        *,
         seconds_left: Callable[[], float],
         must_stop: Callable[[], bool],
         on_return: Callable[[], None] = lambda: None,
     ) -> Ending:
-        """Run the order for as long as `seconds_left` allows. Cancelling this kills the job, but does not wait."""
+        """Carry out an order, and return when the job's processes are gone. `dial` is the socket of `broker.serving`.
+
+        - `seconds_left` returns how long the job may still run. When the time is up, the job is killed.
+        - `must_stop` returns True to end the job gracefully: with SIGTERM, and some seconds later with SIGKILL.
+        - `on_return` is called if the run has succeeded, but its process has not ended yet.
+
+        Cancelling this call kills the job too, but does not wait until its processes are gone.
+        """
         try:
-            async with self._supervisor() as control:
-                with open(os.memfd_create("order"), "wb", buffering=0) as file:  # noqa: ASYNC230, PTH123 - In memory.
-                    file.write(messages.encode_line(order))
-                    socket.send_fds(control, [b"."], [file.fileno(), dial.fileno()])
-                answer = await _attend(control, seconds_left, must_stop, on_return)
+            async with self._start_supervisor() as control:
+                _send_order(control, order, dial)
+                answer = await _await_answer(control, _Deadlines(seconds_left, must_stop), on_return)
         except OSError as error:
-            return Ending(f"its process cannot be started: {error}")
+            return Ending(error=f"its process cannot be started: {error}")
         try:
             ending = decoding.from_json(answer, Ending)
         except msgspec.DecodeError:
-            return Ending(_NO_ANSWER, was_stopped=must_stop() or seconds_left() <= 0)
-        reason = ending.error and plain(ending.error, MAX_REASON_CHARACTERS)
-        return Ending(reason, ending.was_stopped, ending.result, ending.output[-messages.MAX_OUTPUT_CHARACTERS :])
+            return Ending(error=_NO_ANSWER, was_stopped=must_stop() or seconds_left() <= 0)
+        return _sanitize(ending)
 
-    @contextlib.asynccontextmanager
-    async def _supervisor(self) -> AsyncIterator[socket.socket]:
+    def _start_supervisor(self) -> contextlib.AbstractAsyncContextManager[socket.socket]:
+        """Return a context with the socket to a new supervisor. Closing that socket makes it kill the job and exit."""
         if self._activation is not None:
-            with socket.socket(socket.AF_UNIX) as control:
-                control.setblocking(False)
-                try:
-                    control.connect(str(self._activation))  # A unix socket connects at once, or not at all.
-                except OSError as error:
-                    raise OSError(f"{self._activation}: {error.strerror}; see systemctl status for it") from error
-                yield control
-            return
-        control, other = socket.socketpair()
-        with control:
-            with other:
-                process = await asyncio.create_subprocess_exec(
-                    *(PYTHON, "-s", "-S", "-P", "-m", "controller.jobs.supervisor"),
-                    stdin=other.fileno(),
-                    stdout=asyncio.subprocess.DEVNULL,
-                    cwd="/",
-                    env={"PYTHONPATH": str(self.cache.runtime)},
-                    start_new_session=True,
-                )
-            control.setblocking(False)
-            try:
-                yield control
-            finally:
-                control.close()
-                with contextlib.suppress(TimeoutError):
-                    await asyncio.wait_for(process.wait(), messages.GRACE_SECONDS)
+            return _start_through_systemd(self._activation)
+        return _start_as_child(self.cache.runtime)
 
 
-async def _attend(
-    control: socket.socket,
-    seconds_left: Callable[[], float],
-    must_stop: Callable[[], bool],
-    on_return: Callable[[], None],
-) -> bytes:
-    """Return the supervisor's answer. Without one, return b"" once it has died, or its last deadline has passed."""
-    boottime = Clock().boottime
+@contextlib.asynccontextmanager
+async def _start_through_systemd(activation: Path) -> AsyncIterator[socket.socket]:
+    with socket.socket(socket.AF_UNIX) as control:
+        control.setblocking(False)
+        try:
+            control.connect(str(activation))  # A Unix socket connects at once, or not at all.
+        except OSError as error:
+            raise OSError(f"{activation}: {error.strerror}; see systemctl status for it") from error
+        yield control
+
+
+@contextlib.asynccontextmanager
+async def _start_as_child(runtime: Path) -> AsyncIterator[socket.socket]:
+    command = (PYTHON, "-s", "-S", "-P", "-m", "controller.jobs.supervisor")
+    control, supervisors_end = socket.socketpair()
+    with control:
+        with supervisors_end:
+            process = await asyncio.create_subprocess_exec(
+                *command,
+                stdin=supervisors_end.fileno(),
+                stdout=asyncio.subprocess.DEVNULL,
+                cwd="/",
+                env={"PYTHONPATH": str(runtime)},
+                start_new_session=True,
+            )
+        control.setblocking(False)
+        try:
+            yield control
+        finally:
+            control.close()
+            with contextlib.suppress(TimeoutError):
+                await asyncio.wait_for(process.wait(), messages.GRACE_SECONDS)
+
+
+def _send_order(control: socket.socket, order: Order, dial: socket.socket) -> None:
+    # The order contains secrets, so its file exists only in memory.
+    with open(os.memfd_create("order"), "wb", buffering=0) as file:  # noqa: PTH123
+        file.write(messages.encode_line(order))
+        socket.send_fds(control, buffers=[b"."], fds=[file.fileno(), dial.fileno()])
+
+
+class _Deadlines:
+    """Decides which deadlines, and which request to stop, one supervisor gets. Times are those of CLOCK_BOOTTIME."""
+
+    def __init__(self, seconds_left: Callable[[], float], must_stop: Callable[[], bool]) -> None:
+        self._seconds_left = seconds_left
+        self._must_stop = must_stop
+        self._last_sent = 0.0
+        self._latest_sent = 0.0  # A supervisor that hangs may have read only this one, and no earlier one after it.
+        self._end_of_stop = math.inf  # Once the job was told to stop, no deadline lies after this time.
+
+    def next_lines(self, now: float) -> bytes:
+        """Return the lines that must be sent now. Usually, there are none."""
+        stop_line = b""
+        if self._end_of_stop == math.inf and self._must_stop():
+            self._end_of_stop = now + messages.GRACE_SECONDS + _KILL_SECONDS
+            stop_line = messages.STOP
+        deadline = min(now + self._seconds_left(), self._end_of_stop)
+        has_changed = abs(deadline - self._last_sent) > _MIN_DEADLINE_CHANGE_SECONDS
+        have_both_passed = deadline <= now and self._last_sent <= now
+        if not has_changed or have_both_passed:
+            return stop_line
+        self._last_sent = deadline
+        self._latest_sent = max(self._latest_sent, deadline)
+        return messages.deadline_line(deadline) + stop_line
+
+    def have_all_passed(self, now: float) -> bool:
+        """Return whether the job is certainly gone, because the kernel kills it at its deadline."""
+        return now > self._latest_sent + _KILL_SECONDS
+
+
+async def _await_answer(control: socket.socket, deadlines: _Deadlines, on_return: Callable[[], None]) -> bytes:
+    """Send deadlines until the supervisor answers. The answer is incomplete if the supervisor has died or hangs."""
+    clock = Clock()
     reading = asyncio.ensure_future(_read_answer(control, on_return))
-    promised = 0.0
-    sent = 0.0
-    last_until = math.inf
     try:
         while not reading.done():
-            now = boottime()
-            lines = b""
-            if last_until == math.inf and must_stop():
-                last_until = now + messages.GRACE_SECONDS + _KILL_SECONDS
-                lines = messages.STOP
-            if abs((until := min(now + seconds_left(), last_until)) - sent) > 0.01 and (until > now or sent > now):
-                promised = max(promised, until)
-                sent = until
-                lines = messages.deadline_line(until) + lines
-            if now > promised + _KILL_SECONDS:
+            now = clock.boottime()
+            lines = deadlines.next_lines(now)
+            if deadlines.have_all_passed(now):
                 return b""
             with contextlib.suppress(OSError):  # The supervisor has ended, or it hangs until its last deadline.
                 control.send(lines)
@@ -125,10 +170,20 @@ async def _attend(
 
 
 async def _read_answer(control: socket.socket, on_return: Callable[[], None]) -> bytes:
+    loop = asyncio.get_running_loop()
     answer = b""
     with contextlib.suppress(OSError):
-        while not answer.endswith(b"\n") and (data := await asyncio.get_running_loop().sock_recv(control, 1 << 16)):
+        while not answer.endswith(b"\n"):
+            data = await loop.sock_recv(control, 1 << 16)
+            if not data:
+                break
             answer = (answer + data)[-messages.MAX_ENDING_BYTES :]
             if answer == messages.RETURNED:
                 on_return()
     return answer
+
+
+def _sanitize(ending: Ending) -> Ending:
+    """Limit the texts of an ending. The supervisor has the same user as the job, and so cannot be trusted either."""
+    error = None if ending.error is None else plain(ending.error, MAX_REASON_CHARACTERS)
+    return dataclasses.replace(ending, error=error, output=ending.output[-messages.MAX_OUTPUT_CHARACTERS :])

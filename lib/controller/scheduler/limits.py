@@ -1,4 +1,4 @@
-"""How much one job may ask of this controller at a time, in all models together. The rest of its work waits."""
+"""Limits how much work jobs give this controller and the database at a time. Work beyond a limit waits for its turn."""
 
 from __future__ import annotations
 
@@ -7,23 +7,32 @@ import contextlib
 from collections.abc import AsyncIterator
 from typing import Final
 
-# For all jobs. A statement takes one of the leader's 64 threads, which Raft also needs for its disk.
+# This limit is for all jobs together. A statement takes one of the leader's 64 threads, which Raft needs for its disk.
 MAX_STATEMENTS: Final = 16
+
+_MAX_RUNS_OF_JOB: Final = 4
+_MAX_RECORD_WRITES_OF_JOB: Final = 2
+_MAX_STATEMENTS_OF_JOB: Final = 4
 
 
 class Limits:
-    """The semaphores that bound one job's concurrent work.
+    """The semaphores of one job. If the job runs for each model, all its models share them.
 
-    `runs` limits scheduled runs, and `changes` the writes of records, which share a queue with the operator's.
+    - `runs` is held during a scheduled run.
+    - `record_writes` is held while a worker changes a record. These writes share a queue with the operator's commands,
+      which must not have to wait for a thousand models.
+
+    `all_statements` is the semaphore of MAX_STATEMENTS, which all jobs share.
     """
 
     def __init__(self, all_statements: asyncio.Semaphore) -> None:
-        self.runs = asyncio.Semaphore(4)
-        self.changes = asyncio.Semaphore(2)
-        self._statements = asyncio.Semaphore(4)
+        self.runs = asyncio.Semaphore(_MAX_RUNS_OF_JOB)
+        self.record_writes = asyncio.Semaphore(_MAX_RECORD_WRITES_OF_JOB)
+        self._statements = asyncio.Semaphore(_MAX_STATEMENTS_OF_JOB)
         self._all_statements = all_statements
 
     @contextlib.asynccontextmanager
     async def statement(self) -> AsyncIterator[None]:
+        """Wait until the job may run another SQL statement, and count that statement during the block."""
         async with self._statements, self._all_statements:
             yield

@@ -1,4 +1,7 @@
-"""What controllerd tells hactl and the metrics about jobs. Pure."""
+"""The formats in which controllerd describes jobs to hactl and to the metrics. Pure.
+
+They are sent as JSON, and shown with `--format json`, so the names of the fields must not change.
+"""
 
 from __future__ import annotations
 
@@ -18,7 +21,12 @@ State = Literal["running", "scheduled", "waiting", "moving", "stopping", "paused
 class JobStatus(msgspec.Struct, frozen=True, rename="kebab"):
     """One job, as `hactl jobs` shows it.
 
-    Times are in UTC. "" stands for none. `reason` says why the job waits, or how it has failed.
+    Times are in UTC, and "" stands for an absent value.
+
+    - `reason`: why the job waits, or how it has failed
+    - `holder`: the id of the controller that holds the job's lease
+    - `failed_slot`: the slot of the last failure, until a run succeeds
+    - `request`: only in the answer to `run-job`, the id under which the run will be listed
     """
 
     name: str
@@ -36,14 +44,14 @@ class JobStatus(msgspec.Struct, frozen=True, rename="kebab"):
     overdue_seconds: int
     database: str
     running_since: str = ""
-    failed_slot: str = ""  # The slot of the last failure, until a run succeeds.
-    request: str = ""  # Only in the answer to `run-job`: the id by which to find the run.
+    failed_slot: str = ""
+    request: str = ""
 
 
 class RunStatus(msgspec.Struct, frozen=True, rename="kebab"):
     """One run, or the skipped slots from `slot` to `last_slot`, as `hactl job-runs` shows it.
 
-    Times are in UTC. "" stands for none. Only a run that the operator has asked for has a `request`.
+    Times are in UTC, and "" stands for an absent value. Only a run that the operator has asked for has a `request`.
     """
 
     name: str
@@ -64,7 +72,7 @@ class RunStatus(msgspec.Struct, frozen=True, rename="kebab"):
 class SettingStatus(msgspec.Struct, frozen=True, rename="kebab"):
     """One setting, as `hactl job-config` shows it.
 
-    `value` is None for a secret, and for a key that is not set. Only the latter has no `source`.
+    `value` is None for a secret, and for a key that is not set. `source` is "" only for a key that is not set.
     """
 
     key: str
@@ -74,10 +82,13 @@ class SettingStatus(msgspec.Struct, frozen=True, rename="kebab"):
 
 
 class Changed(Rollout, frozen=True, rename="kebab"):
-    """The answer to an install or a removal. A change of job packages alone `restarts` no controller."""
+    """The answer to `install-workers` and `remove-workers`.
+
+    `restarts` is False if only packages with jobs have changed, because those need no restart of the controllers.
+    `next_runs` has the next few times of each scheduled job that was installed. That list is empty for a paused job.
+    """
 
     restarts: bool = True
-    # For each scheduled job that was installed. A paused job has none.
     next_runs: dict[str, list[str]] = msgspec.field(default_factory=dict)
 
     @classmethod
@@ -85,7 +96,8 @@ class Changed(Rollout, frozen=True, rename="kebab"):
         return cls(**msgspec.structs.asdict(rollout), restarts=restarts)
 
 
-def stamp(time: float | None) -> str:
+def format_time(time: float | None) -> str:
+    """Return seconds since 1970 as a time in UTC, or "" for None and for infinity."""
     if time is None or time == math.inf:
         return ""
     return datetime.datetime.fromtimestamp(time, datetime.UTC).strftime("%Y-%m-%dT%H:%M:%SZ")

@@ -1,4 +1,9 @@
-"""The job-pruner, a worker on one controller: deletes the jobs' databases and records of deleted models."""
+"""The job-pruner: a worker on one controller that deletes what the jobs have stored for a destroyed model.
+
+It looks for records of jobs whose model has no row. Such a record proves that the operator has destroyed the model: a
+record is created only while its model has a row, and only `destroy-model` leads to the deletion of that row. Both
+tables are in the same database, so a restore cannot separate them. A job's database without a record is never deleted.
+"""
 
 from __future__ import annotations
 
@@ -16,31 +21,33 @@ from dbaccessor.client.aio.namespaces import CONTROLLER
 NAME: Final = "job-pruner"
 
 _EVERY_SECONDS = 60.0
-_GONE: Final = "SELECT name, model FROM controller_job WHERE model != '' AND model NOT IN (SELECT uuid FROM model)"
+_JOBS_OF_DESTROYED_MODELS: Final = (
+    "SELECT name, model FROM controller_job WHERE model != '' AND model NOT IN (SELECT uuid FROM model)"
+)
 
 
 class JobPruner(Poller):
-    """Deletes the jobs' databases and records of deleted models.
+    """Deletes the database, the record and the runs of each job of a destroyed model.
 
-    A job has its record before its database, and no database is created for a deleted model. So none is missed.
+    No database is missed, because a job's record is created before its database, and deleted after it.
     """
 
     without = "the jobs' databases of deleted models stay"
 
-    def __init__(self, held: Responsibility, databases: Databases) -> None:
+    def __init__(self, responsibility: Responsibility, databases: Databases) -> None:
         self.poll_seconds = _EVERY_SECONDS
         self._databases = databases
-        self._controller = held.fenced(databases.database(CONTROLLER))
+        self._controller_database = responsibility.fenced(databases.database(CONTROLLER))
 
     async def poll(self) -> bool:
-        gone = [JobId(*row) for row in await self._controller.read(_GONE)]
-        for job in gone:
+        jobs = [JobId(name, model) for name, model in await self._controller_database.read(_JOBS_OF_DESTROYED_MODELS)]
+        for job in jobs:
             await self._databases.delete(job.database)
-            await self._controller.run(functools.partial(_forget, job))
-        return bool(gone)
+            await self._controller_database.run(functools.partial(_delete_rows, job))
+        return bool(jobs)
 
 
-async def _forget(job: JobId, tx: Transaction) -> None:
+async def _delete_rows(job: JobId, tx: Transaction) -> None:
     await tx.execute("DELETE FROM controller_job WHERE name = ? AND model = ?", job)
-    await runs.forget(tx, job)
+    await runs.delete_all(tx, job)
     await tx.execute("DELETE FROM fence WHERE name = ?", (str(job.lease),))

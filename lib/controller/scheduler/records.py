@@ -1,7 +1,11 @@
-"""What the cluster remembers of a job, and how each event changes it. Pure. Times are seconds since 1970.
+"""The record in which the cluster stores the state of a job, and how each event changes it. Pure.
 
-A controller of 0.4.0 drops the fields that it does not know whenever it writes a record. So a field that was added
-later must be safe to lose: `cursor` and `running` alone keep a slot from starting twice.
+Each method of `Record` returns a new record, which the caller writes in the transaction in which it has read the old
+one. Times are seconds since 1970.
+
+Records are stored as JSON, so the names of the fields must not change. An older controller drops the fields that it
+does not know whenever it writes a record. So a new field must be safe to lose: `cursor` and `running` alone keep a slot
+from starting twice.
 """
 
 from __future__ import annotations
@@ -18,22 +22,28 @@ from controller.jobs.definition import Definition
 from controller.jobs.run import Outcome
 from controller.leases.lease import JOB, Key
 
+# This is the error of a run that the next holder of the lease finds unfinished.
 LOST: Final = "its controller has stopped, or has lost the lease"
 
-_MAX_DELAY_SECONDS: Final = 30.0
-_MAX_BACKOFF_SECONDS: Final = 3600.0
+_HOUR_SECONDS: Final = 3600
+_MAX_RESTART_DELAY_SECONDS: Final = 30.0
+_MAX_RETRY_DELAY_SECONDS: Final = 3600.0
 _MAX_GAPS: Final = 10
+_MAX_COUNTED_SLOTS: Final = 10
 _MAX_EARLY_SLOTS: Final = 300
 _MIN_RECOVERY_SECONDS = 10.0
 _MAX_RECOVERY_SECONDS: Final = 600.0
-# The history keeps a fixed number of events, so a job that fails every second must not push the others out.
-_MAX_EVENTS_AN_HOUR: Final = 6
-# A cursor further ahead than this comes from a clock that was wrong.
+# The cluster's history keeps a fixed number of events. A job that fails every second must not push the others out.
+_MAX_EVENTS_PER_HOUR: Final = 6
+# If the cursor is further in the future than this, a controller's clock must have been wrong.
 _MAX_SKEW_SECONDS: Final = 3600.0
 
 
 class JobId(NamedTuple):
-    """A job of the cluster, or one model's copy of a job. `model` is a uuid, or "" for the cluster."""
+    """Identifies a job. `model` is a model's uuid, or "" for a job that runs once for the cluster.
+
+    A job with `per_model` counts as a separate job for each model, with its own lease, record and database.
+    """
 
     name: str
     model: str = ""
@@ -44,27 +54,36 @@ class JobId(NamedTuple):
 
     @property
     def database(self) -> str:
-        # With hyphens, a name could end in -wal. The end of a uuid has 48 random bits.
-        suffix = f"-{self.model[-12:]}" if self.model else ""
-        return f"job-{self.name.replace('-', '_')}{suffix}"
+        # The job's name gets underscores, because SQLite reserves file names that end in -wal or -journal.
+        database = f"job-{self.name.replace('-', '_')}"
+        if self.model:
+            return f"{database}-{self.model[-12:]}"  # These 48 bits of a uuid are random.
+        return database
 
 
 class Started(msgspec.Struct, frozen=True):
-    """The start of a run."""
+    """A run that has started at `time`, on `controller`, with the package that has this `digest`.
+
+    - `slot`: the time for which the run was scheduled. It is None for a job without a schedule, and after a plain
+      `run-job`.
+    - `request`: the id of the operator's request, if that has started the run
+    - `ignores_pause`: True if the run was requested during a pause, which then does not stop it
+    - `has_returned`: True if the run has succeeded, but its process has not ended yet
+    """
 
     id: str
     controller: str
-    digest: str  # Of the package.
+    digest: str
     time: float
     slot: float | None = None
     attempt: int = 1
-    request: str = ""  # The id of the operator's request, if that has started the run.
+    request: str = ""
     ignores_pause: bool = False
-    has_returned: bool = False  # The run has succeeded, but its process has not ended yet.
+    has_returned: bool = False
 
 
 class Ended(msgspec.Struct, frozen=True):
-    """A finished run with its outcome."""
+    """A run that has ended at `time`, with its outcome."""
 
     run: Started
     outcome: Outcome
@@ -73,14 +92,17 @@ class Ended(msgspec.Struct, frozen=True):
 
 
 class Move(msgspec.Struct, frozen=True):
-    """A request to move the job to the controller `to`."""
+    """A request to move the job to the controller `to`. It comes from the operator, or follows a failed run."""
 
     id: str
     to: str
 
 
-class Request(msgspec.Struct, frozen=True):
-    """The operator's request for one run. It lapses with its `epoch`, because a backup may bring it back."""
+class RunRequest(msgspec.Struct, frozen=True):
+    """The operator's request for one run.
+
+    It is valid only in its `epoch`. Otherwise, restoring a backup could bring back a request that was long carried out.
+    """
 
     id: str
     epoch: str
@@ -89,24 +111,45 @@ class Request(msgspec.Struct, frozen=True):
 
 
 class Retry(msgspec.Struct, frozen=True):
-    """The next attempt at a slot whose last attempt ended without success at the time `since`."""
+    """The next attempt at a slot. The previous attempt has ended without success at the time `since`."""
 
     slot: float
     attempt: int
     since: float
 
     def due_at(self, definition: Definition, now: float) -> float:
-        first = definition.retry_delay_seconds
-        backoff = min(first * 2.0 ** (self.attempt - 2), max(first, _MAX_BACKOFF_SECONDS))
-        was_clock_set_back = now < self.since - backoff
-        return now if was_clock_set_back else self.since + backoff
+        """Return when this attempt may start. The delay doubles with each retry."""
+        first_delay = definition.retry_delay_seconds
+        earlier_retries = self.attempt - 2
+        delay = min(first_delay * 2.0**earlier_retries, max(first_delay, _MAX_RETRY_DELAY_SECONDS))
+        was_clock_set_back = now < self.since - delay
+        return now if was_clock_set_back else self.since + delay
 
 
 class Record(msgspec.Struct, frozen=True, rename="kebab"):
     """The stored state of one job.
 
-    A slot up to the time `cursor` starts only as a retry, or on request. `failures` counts the consecutive runs that
-    left work undone.
+    The schedule:
+
+    - `cursor`: all slots up to this time have started, or were skipped. They run again only as a retry, or on request.
+    - `epoch`: the cluster's epoch in which the cursor was last known to be right
+    - `retry`: the retry that waits
+    - `gaps`: how many slots were skipped before each of the latest scheduled runs
+    - `early_slots`: future slots that have already run under a wrong clock, before the cursor was set back
+
+    The operator's commands:
+
+    - `is_paused`, `move` and `request`: the effects of `pause-job`, `move-job` and `run-job`
+    - `is_requested`: the form of `request` that version 0.4.0 reads and writes
+    - `request_id`: the id of the last `run-job` or `move-job`, by which a repetition of the command is recognized
+
+    The runs:
+
+    - `running`: the run in progress
+    - `last` and `last_failure`: the last run that has ended, and the last one that has left work undone
+    - `last_success`: when the job last succeeded
+    - `failures`: how many runs have left work undone since then
+    - `events_in_hour`: an hour, counted from 1970, and how many events this job has added to the history in that hour
     """
 
     is_paused: bool = False
@@ -120,45 +163,51 @@ class Record(msgspec.Struct, frozen=True, rename="kebab"):
     last_success: float | None = None
     last_failure: Ended | None = None
     failures: int = 0
-    told: tuple[int, int] = (0, 0)  # An hour since 1970, and how many events the history has got in it.
-    request: Request | None = None
+    events_in_hour: tuple[int, int] = msgspec.field(default=(0, 0), name="told")
+    request: RunRequest | None = None
     retry: Retry | None = None
-    gaps: tuple[int, ...] = ()  # How many slots were skipped before each of the latest scheduled runs.
-    early_slots: tuple[float, ...] = ()  # They have started under a wrong clock, before the cursor was set back.
-
-    def for_new_model(self) -> Record:
-        """Return the record that a model begins with. This one has no model, and says if the whole job is paused."""
-        return Record(is_paused=self.is_paused)
-
-    def adopt(self, definition: Definition, epoch: str, now: float) -> Record:
-        """Return the record for a new holder of the lease. The lease proves that no earlier run goes on."""
-        record = self
-        if self.running is not None and self.running.has_returned:
-            record = self.end(definition, Ended(self.running, "succeeded", now))
-        elif self.running is not None:
-            record = self.end(definition, Ended(self.running, "interrupted", now, LOST))
-            # A job that has not run well yet may be the cause. It must not go from controller to controller unseen.
-            if not (definition.is_scheduled or self.is_paused) and (self.last_success or 0.0) < self.running.time:
-                record = replace(record, last_failure=record.last, failures=self.failures + 1)
-        if epoch == self.epoch:
-            return record
-        # A restore or a forced reconfiguration may have set the record back. So a new epoch makes up for no slot.
-        request = self.request if self.request is not None and self.request.epoch == epoch else None
-        return replace(record, epoch=epoch, cursor=max(self.cursor, now), retry=None, request=request)
-
-    def reschedule(self, epoch: str, now: float, *, keeps_work: bool) -> Record:
-        """Return the record for a schedule that begins now. With `keeps_work`, a request and a retry stay."""
-        record = replace(self, epoch=self.epoch or epoch, cursor=max(self.cursor, now), gaps=())
-        return record if keeps_work else record._without_work()
+    gaps: tuple[int, ...] = ()
+    early_slots: tuple[float, ...] = ()
 
     @property
     def needs_holder(self) -> bool:
         """Whether a controller should hold the job's lease. A paused job needs one only for a requested run."""
-        return not self.is_paused or self.request is not None or bool(self.running and self.running.ignores_pause)
+        if not self.is_paused or self.request is not None:
+            return True
+        return self.running is not None and self.running.ignores_pause
 
     @property
     def may_start(self) -> bool:
+        """Whether the holder may start a run, if one is due."""
         return self.needs_holder and self.move is None and self.running is None
+
+    @property
+    def problem(self) -> str | None:
+        """What has gone wrong since the last success, as the end of a sentence that begins with the job's name."""
+        failure = self.last_failure
+        if self.is_paused or self.failures == 0 or failure is None:
+            return None
+        verb = "failed" if failure.outcome == "failed" else "was interrupted"
+        times = f" ({self.failures} runs in a row)" if self.failures > 1 else ""
+        return f"{verb} on controller {failure.run.controller}{times}: {failure.error}"
+
+    @property
+    def recovery_seconds(self) -> float:
+        """How long a job without a schedule must run to count as a success: twice as long as its last failed run."""
+        if self.failures == 0 or self.last_failure is None:
+            return _MIN_RECOVERY_SECONDS
+        failed_after_seconds = self.last_failure.time - self.last_failure.run.time
+        return min(max(2 * failed_after_seconds, _MIN_RECOVERY_SECONDS), _MAX_RECOVERY_SECONDS)
+
+    def restart_delay_seconds(self, digest: str) -> float:
+        """Return how long a job without a schedule waits before it starts again, with the package of this digest.
+
+        The delay doubles with each failure. It applies only if the last run has failed with the same package.
+        """
+        if self.failures == 0 or self.last is None or self.last != self.last_failure or self.last.run.digest != digest:
+            return 0.0
+        doublings = min(self.failures - 1, 10)  # A much higher power would overflow.
+        return min(2.0**doublings, _MAX_RESTART_DELAY_SECONDS)
 
     def due_at(self, definition: Definition, now: float) -> float:
         """Return when the next run of a scheduled job is due. A request comes first, then a retry, then a slot."""
@@ -166,32 +215,86 @@ class Record(msgspec.Struct, frozen=True, rename="kebab"):
             return now
         if self.is_paused:
             return math.inf
-        if (retry := self.next_retry(definition)) is not None:
+        retry = self.next_retry(definition)
+        if retry is not None:
             return retry.due_at(definition, now)
-        return schedule.next_slot(definition, self.cursor or now)
+        return schedule.next_slot(definition, after=self.cursor or now)
 
     def next_retry(self, definition: Definition) -> Retry | None:
         """Return the retry that waits, unless a new version of the job allows fewer retries."""
-        return self.retry if self.retry is not None and self.retry.attempt <= definition.retries + 1 else None
+        if self.retry is None or self.retry.attempt > definition.retries + 1:
+            return None
+        return self.retry
+
+    def is_far_ahead(self, now: float) -> bool:
+        """Return whether the cursor is so far in the future that a wrong clock must have put it there."""
+        return self.cursor > now + _MAX_SKEW_SECONDS
+
+    def for_new_model(self) -> Record:
+        """Return the first record for a model. Call this on the job's record without a model."""
+        return Record(is_paused=self.is_paused)
+
+    def adopt(self, definition: Definition, epoch: str, now: float) -> Record:
+        """Return the record for a new holder of the lease. The lease proves that no earlier run is still going on."""
+        record = self._end_lost_run(definition, now)
+        if epoch == self.epoch:
+            return record
+        # A restore or a forced reconfiguration may have brought back an older record. The slots since then may have
+        # run already, so a new epoch skips them all.
+        request = self.request
+        if request is not None and request.epoch != epoch:
+            request = None
+        return replace(record, epoch=epoch, cursor=max(self.cursor, now), retry=None, request=request)
+
+    def _end_lost_run(self, definition: Definition, now: float) -> Record:
+        run = self.running
+        if run is None:
+            return self
+        if run.has_returned:
+            return self.end(definition, Ended(run=run, outcome="succeeded", time=now))
+        ended = Ended(run=run, outcome="interrupted", time=now, error=LOST)
+        record = self.end(definition, ended)
+        # For a job without a schedule, an interruption is normally no failure. But if this run has not recovered yet,
+        # it may itself have brought its controller down. It must not do that to one after another without a report.
+        has_recovered = self.last_success is not None and self.last_success >= run.time
+        if not definition.is_scheduled and not self.is_paused and not has_recovered:
+            return replace(record, last_failure=ended, failures=self.failures + 1)
+        return record
+
+    def reschedule(self, epoch: str, now: float, *, keeps_work: bool) -> Record:
+        """Return the record for a schedule that begins now. With `keeps_work`, a waiting request or retry stays."""
+        record = replace(self, epoch=self.epoch or epoch, cursor=max(self.cursor, now), gaps=())
+        return record if keeps_work else record._without_waiting_work()
 
     def start(self, definition: Definition, run: Started) -> Record:
-        """Return the record with this run and its slot, or without a run if none is due."""
+        """Return the record with `run` in progress, after filling in its slot. If no run is due, none is started."""
         if not self.may_start:
             return self
         if self.request is not None or self.is_requested or not definition.is_scheduled:
-            request = self.request or Request("", self.epoch)
-            run = replace(run, slot=request.slot, attempt=request.attempt)
-            run = replace(run, request=request.id, ignores_pause=self.is_paused)
-            return replace(self, running=run, cursor=max(self.cursor, run.slot or 0), request=None, is_requested=False)
-        if (retry := self.next_retry(definition)) is not None:
-            if retry.due_at(definition, run.time) > run.time:
-                return self
-            return replace(self, running=replace(run, slot=retry.slot, attempt=retry.attempt), retry=None)
-        if (slot := schedule.due_slot(definition, self.cursor, run.time)) is None:
+            return self._start_at_once(run)
+        retry = self.next_retry(definition)
+        if retry is None:
+            return self._start_slot(definition, run)
+        if retry.due_at(definition, run.time) > run.time:
+            return self
+        return replace(self, running=replace(run, slot=retry.slot, attempt=retry.attempt), retry=None)
+
+    def _start_at_once(self, run: Started) -> Record:
+        """Start a requested run, or the run of a job without a schedule."""
+        request = self.request or RunRequest(id="", epoch=self.epoch)
+        run = replace(run, slot=request.slot, attempt=request.attempt, request=request.id, ignores_pause=self.is_paused)
+        cursor = self.cursor if run.slot is None else max(self.cursor, run.slot)
+        return replace(self, running=run, cursor=cursor, request=None, is_requested=False)
+
+    def _start_slot(self, definition: Definition, run: Started) -> Record:
+        """Start the latest slot that is due. The earlier ones are skipped."""
+        slot = schedule.due_slot(definition, after=self.cursor, now=run.time)
+        if slot is None:
             return self
         if slot in self.early_slots:
             return replace(self, cursor=slot)
-        gaps = (*self.gaps, _count_between(definition, self.cursor, slot))[-_MAX_GAPS:]
+        skipped = _count_slots_between(definition, after=self.cursor, before=slot)
+        gaps = (*self.gaps, skipped)[-_MAX_GAPS:]
         return replace(self, running=replace(run, slot=slot), cursor=slot, retry=None, gaps=gaps)
 
     def note_return(self, run_id: str) -> Record:
@@ -200,95 +303,93 @@ class Record(msgspec.Struct, frozen=True, rename="kebab"):
             return self
         return replace(self, running=replace(self.running, has_returned=True))
 
+    def note_success(self, now: float) -> Record:
+        return replace(self, failures=0, last_success=now)
+
     def end(self, definition: Definition, ended: Ended, move_to: str | None = None) -> Record:
-        """Return the record after its run has ended. After a failure, the next run is on the controller `move_to`."""
+        """Return the record after its run has ended.
+
+        After a failed run, the job moves to the controller `move_to`, because the cause may lie on this machine.
+        """
         if self.running is None or self.running.id != ended.run.id:
             return self
         record = replace(self, running=None, last=ended, retry=self._retry_after(definition, ended))
         if ended.outcome == "succeeded":
-            return record.recover(ended.time)
+            return record.note_success(ended.time)
         if ended.outcome == "interrupted" and (self.is_paused or not definition.is_scheduled):
-            return record  # No work is missing that the operator expects.
-        should_move = ended.outcome == "failed" and not self.is_paused
-        move = Move(ended.run.id, move_to) if should_move and move_to is not None else None
-        return replace(record, last_failure=ended, failures=self.failures + 1, move=self.move or move)
+            return record  # This is no failure: the operator has stopped the run, or the job simply starts again.
+        move = self.move
+        if move is None and move_to is not None and ended.outcome == "failed" and not self.is_paused:
+            move = Move(id=ended.run.id, to=move_to)
+        return replace(record, last_failure=ended, failures=self.failures + 1, move=move)
 
     def _retry_after(self, definition: Definition, ended: Ended) -> Retry | None:
+        """Return the retry that waits after this run."""
         run = ended.run
-        is_retried_slot = self.retry is not None and self.retry.slot == run.slot
-        if run.slot is None or (run.request and not is_retried_slot):
-            return self.retry  # A requested run begins no retries, and ends none of another slot.
+        is_slot_being_retried = self.retry is not None and self.retry.slot == run.slot
+        # A requested run is not retried, and leaves the retry of another slot alone.
+        if run.slot is None or (run.request and not is_slot_being_retried):
+            return self.retry
         if ended.outcome == "succeeded" or self.is_paused or run.attempt > definition.retries:
             return None
-        return Retry(run.slot, run.attempt + 1, ended.time)
-
-    def recover(self, now: float) -> Record:
-        return replace(self, failures=0, last_success=now)
+        return Retry(slot=run.slot, attempt=run.attempt + 1, since=ended.time)
 
     def pause(self) -> Record:
         """Return the paused record. This also stops a run that was requested during an earlier pause."""
-        running = self.running and replace(self.running, ignores_pause=False)
-        return replace(self._without_work(), is_paused=True, move=None, running=running)
-
-    def _without_work(self) -> Record:
-        return replace(self, is_requested=False, request=None, retry=None)
+        running = None if self.running is None else replace(self.running, ignores_pause=False)
+        return replace(self._without_waiting_work(), is_paused=True, move=None, running=running)
 
     def resume(self, now: float, early_slots: Iterable[float] = ()) -> Record:
-        """Return the record with its pause ended. The slots of the pause are skipped.
+        """Return the record with its pause ended. The slots that were due during the pause are skipped.
 
-        A cursor from a wrong clock is set back. The `early_slots`, which have started under that clock, stay done.
+        This is also how the operator repairs a cursor that a wrong clock has moved far into the future: it is set back.
+        `early_slots` are the future slots that have run under that clock. They do not run again.
         """
         if not self.is_paused:
             return self
         record = replace(self, is_paused=False, failures=0, gaps=())
-        if not self.is_ahead(now):
+        if not self.is_far_ahead(now):
             return replace(record, cursor=max(self.cursor, now))
-        ahead = sorted(slot for slot in {*self.early_slots, *early_slots} if slot > now)
-        return replace(record, cursor=now, early_slots=tuple(ahead[:_MAX_EARLY_SLOTS]))
+        future_slots = sorted(slot for slot in {*self.early_slots, *early_slots} if slot > now)
+        return replace(record, cursor=now, early_slots=tuple(future_slots[:_MAX_EARLY_SLOTS]))
 
-    def is_ahead(self, now: float) -> bool:
-        return self.cursor > now + _MAX_SKEW_SECONDS
-
-    def delay_seconds(self, digest: str) -> float:
-        """Return how long a job without a schedule waits before it starts again with this package."""
-        if self.last is None or self.last != self.last_failure or self.last.run.digest != digest or not self.failures:
-            return 0.0
-        return min(2.0 ** min(self.failures - 1, 10), _MAX_DELAY_SECONDS)
-
-    @property
-    def recovery_seconds(self) -> float:
-        """How long a job without a schedule must run to count as a success: well beyond its last failure."""
-        failure = self.last_failure if self.failures else None
-        lived = 0.0 if failure is None else failure.time - failure.run.time
-        return min(max(2 * lived, _MIN_RECOVERY_SECONDS), _MAX_RECOVERY_SECONDS)
-
-    @property
-    def problem(self) -> str | None:
-        """What has gone wrong since the last success, as the end of a sentence that names the job."""
-        if self.is_paused or not self.failures or (ended := self.last_failure) is None:
-            return None
-        verb = "failed" if ended.outcome == "failed" else "was interrupted"
-        times = f" ({self.failures} runs in a row)" if self.failures > 1 else ""
-        return f"{verb} on controller {ended.run.controller}{times}: {ended.error}"
+    def _without_waiting_work(self) -> Record:
+        return replace(self, is_requested=False, request=None, retry=None)
 
 
 def with_event(before: Record, after: Record, now: float) -> tuple[Record, str | None]:
-    """Return `after`, and what the history should say about the change, as the end of a sentence."""
-    hour, count = after.told if after.told[0] == int(now // 3600) else (int(now // 3600), 0)
-    is_news = after.failures != before.failures and after.failures & (after.failures - 1) == 0  # 0, 1, 2, 4, 8, …
-    has_new_error = after.failures > before.failures and _error(after) != _error(before)
-    if count >= _MAX_EVENTS_AN_HOUR or not (is_news or has_new_error) or after.is_paused:
+    """Decide whether the change from `before` to `after` deserves an event in the cluster's history.
+
+    Return `after`, with the event counted, and the event's text, which continues a sentence that begins with the job's
+    name. The text is None if there is no event.
+    """
+    current_hour = int(now // _HOUR_SECONDS)
+    counted_hour, event_count = after.events_in_hour
+    if counted_hour != current_hour:
+        event_count = 0
+    if after.is_paused or event_count >= _MAX_EVENTS_PER_HOUR or not _is_noteworthy(before, after):
         return after, None
-    return replace(after, told=(hour, count + 1)), after.problem or "works again"
+    return replace(after, events_in_hour=(current_hour, event_count + 1)), after.problem or "works again"
 
 
-def _count_between(definition: Definition, after: float, before: float) -> int:
-    """Return the number of slots between two times. The count stops early, because an outage may span millions."""
-    count = 0
-    while count < _MAX_GAPS and (after := schedule.next_slot(definition, after)) < before:
-        count += 1
-    return count
+def _is_noteworthy(before: Record, after: Record) -> bool:
+    """Return True for a recovery, for a new error, and for the 1st, 2nd, 4th, 8th … failure in a row."""
+    if after.failures == before.failures:
+        return False
+    is_power_of_two = after.failures.bit_count() == 1
+    has_new_error = after.failures > before.failures and _last_error(after) != _last_error(before)
+    return after.failures == 0 or is_power_of_two or has_new_error
 
 
-def _error(record: Record) -> str:
+def _last_error(record: Record) -> str:
     return "" if record.last_failure is None else record.last_failure.error
+
+
+def _count_slots_between(definition: Definition, after: float, before: float) -> int:
+    """Return the number of slots between two times. The count stops early, because an outage may span millions."""
+    slot = after
+    for count in range(_MAX_COUNTED_SLOTS):
+        slot = schedule.next_slot(definition, after=slot)
+        if slot >= before:
+            return count
+    return _MAX_COUNTED_SLOTS

@@ -1,39 +1,39 @@
-"""Serves `hactl jobs`, `job-runs`, `pause-job`, `resume-job`, `run-job`, `move-job` and `job-config`.
+"""Carries out `hactl jobs`, `job-runs`, `pause-job`, `resume-job`, `run-job`, `move-job` and `job-config`.
 
-A command only writes a row, which the job's holder finds within a second. So it needs a quorum, and nothing else.
+A command only writes to the database, where the job's holder finds the change within a second. So a command works on
+any controller, and needs nothing but a quorum.
 """
 
 from __future__ import annotations
 
 import time
-from collections.abc import Awaitable, Callable, Mapping
-from functools import partial
+from collections.abc import Awaitable, Callable, Collection, Mapping
 from typing import Final
 
 from msgspec.structs import replace
 
 from controller.jobs.definition import Definition, hyphenated
 from controller.scheduler import commands, records, runs, settings, store
-from controller.scheduler.listing import JobStatus, RunStatus, SettingStatus, stamp
+from controller.scheduler.listing import JobStatus, RunStatus, SettingStatus, format_time
 from controller.scheduler.manager import JobManager
-from controller.scheduler.records import JobId, Move, Record, Request
+from controller.scheduler.records import JobId, Move, Record, RunRequest
 from controller.transactor import run_idempotent
 from dbaccessor import errors
 from dbaccessor.client.aio.database import Transaction
 from dbaccessor.client.aio.namespaces import CONTROLLER
 
 NAME: Final = "job-commands"
-MAX_VALUE_BYTES: Final = 1 << 16
 
-_Change = Callable[[Transaction, JobId, Definition], Awaitable[object]]
+# Applies a command to one job, or to one model of a job, within the given transaction.
+_Command = Callable[[Transaction, JobId, Definition], Awaitable[None]]
 
 
 class Jobs:
-    """Executes the operator's commands for jobs.
+    """The operator's commands for jobs. The methods raise Refused.
 
-    For a job of each model, a command without `model` applies to all models. Methods raise Refused.
-
-    The caller chooses the `id` of a command, so that a repeated request changes nothing.
+    `name` is the job's name, and `model` is a model's name or uuid. If a job runs for each model, a command with an
+    empty `model` applies to all its models. The caller chooses the `id` of a command, so that it can safely repeat a
+    request whose answer was lost.
     """
 
     def __init__(self, manager: JobManager) -> None:
@@ -41,143 +41,178 @@ class Jobs:
         self._database = manager.databases.database(CONTROLLER)
 
     async def all(self, name: str = "", model: str = "") -> list[JobStatus]:
-        found = [self._manager.status_of(job) for job in await self._find(name, model)]
-        return sorted(found, key=lambda status: (status.name, status.model))
+        """Return the status of the matching jobs. An empty `name` matches all jobs."""
+        statuses = [self._manager.status_of(job) for job in await self._find_jobs(name, model)]
+        return sorted(statuses, key=lambda status: (status.name, status.model))
 
     async def list_runs(self, name: str, model: str, outcome: str, request: str, limit: int) -> list[RunStatus]:
-        """Return the requests that wait, and then the runs and skipped slots, the newest first."""
+        """Return the requests that wait, and then the runs and skipped slots, the newest first.
+
+        `outcome` and `request` are filters, unless they are empty. `request` is the id of a request for a run.
+        """
         name = hyphenated(name)
-        jobs = await self._find(name, model)
-        models = {job.model: self._manager.jobs()[job] or "" for job in jobs}
-        # `run-job --wait` needs the recorded outcome: this controller may not have seen a new lease yet.
-        unheld = (self._manager.mirror.record(job) for job in jobs if not request and not self._manager.holder(job))
-        lost = {record.running.id for record in unheld if record.running is not None}
+        jobs = await self._find_jobs(name, model)
+        model_names = {job.model: self._manager.jobs()[job] or "" for job in jobs}
+        # `run-job --wait` asks for one request, and must not get a guess: this controller may have missed a new lease.
+        lost_runs = set() if request else self._runs_without_holder(jobs)
 
         async def read(tx: Transaction) -> tuple[dict[JobId, Record], list[RunStatus]]:
-            rows = await runs.latest(tx, name, models, outcome=outcome, request=request, limit=limit)
+            rows = await runs.latest(tx, name, model_names, outcome=outcome, request=request, limit=limit)
             return await store.records_of(tx, name), rows
 
-        stored, rows = await self._database.run(read, read_only=True)
-        found = [
-            RunStatus(name, models[job.model], "requested", stamp(asked.slot), attempt=asked.attempt, request=asked.id)
-            for job, record in stored.items()
-            if (asked := record.request) and job.model in models and request in ("", asked.id) and not outcome
-        ]
-        alive = {record.running.id for record in stored.values() if record.running is not None} - lost
-        returned = {record.running.id for record in stored.values() if record.running and record.running.has_returned}
-        for row in rows:
-            is_lost = row.outcome == "running" and row.id not in alive  # Only the next holder corrects the row.
-            if is_lost and row.id in returned:
-                found.append(replace(row, outcome="succeeded"))
-            else:
-                found.append(replace(row, outcome="interrupted", reason=records.LOST) if is_lost else row)
-        return found[:limit]
+        stored_records, rows = await self._database.run(read, read_only=True)
+        listed = []
+        if not outcome:
+            waiting = _list_waiting_requests(stored_records, model_names)
+            listed += [status for status in waiting if request in ("", status.request)]
+        listed += _correct_lost_runs(rows, stored_records.values(), lost_runs)
+        return listed[:limit]
 
     async def pause(self, name: str, model: str) -> list[JobStatus]:
         async def pause(tx: Transaction, job: JobId, _: Definition) -> None:
             await store.change_record(tx, job, Record.pause)
 
-        return await self._change(name, model, pause, with_later_models=True)
+        return await self._apply(name, model, pause, includes_future_models=True)
 
     async def resume(self, name: str, model: str) -> list[JobStatus]:
         async def resume(tx: Transaction, job: JobId, definition: Definition) -> None:
             await commands.resume(tx, job, definition, time.time())
 
-        return await self._change(name, model, resume, with_later_models=True)
+        return await self._apply(name, model, resume, includes_future_models=True)
 
     async def request_run(self, id: str, name: str, model: str, slot: float | None, force: bool) -> list[JobStatus]:
-        ids: dict[str, str] = {}
-        asked = Request(id, str(self._manager.databases.epoch), slot)
+        """Ask for one run, now. The `request` of each returned status is the id under which its run will be listed."""
+        request = RunRequest(id=id, epoch=str(self._manager.databases.epoch), slot=slot)
+        ids_by_database: dict[str, str] = {}  # A status has no JobId, but its database identifies the job too.
 
-        async def request(tx: Transaction, job: JobId, definition: Definition) -> None:
-            ids[job.database] = await commands.request_run(tx, job, definition, asked, time.time(), force=force)
+        async def add_request(tx: Transaction, job: JobId, definition: Definition) -> None:
+            request_id = await commands.request_run(tx, job, definition, request, now=time.time(), force=force)
+            ids_by_database[job.database] = request_id
 
-        found = await self._change(name, model, request)
-        return [replace(status, request=ids[status.database]) for status in found if status.database in ids]
+        statuses = await self._apply(name, model, add_request)
+        return [
+            replace(status, request=ids_by_database[status.database])
+            for status in statuses
+            if status.database in ids_by_database
+        ]
 
     async def move(self, id: str, name: str, model: str, to: str) -> list[JobStatus]:
-        """Move the job to the controller `to`, by default to the next one that answers."""
-        if to and to not in (answering := self._manager.controllers()):
-            raise errors.Refused(f"there is no controller {to} that answers; these do: {', '.join(answering)}")
+        """Move the job to the controller `to`. If that is empty, move it to the next controller that answers."""
+        if to and to not in self._manager.controllers():
+            answering = ", ".join(self._manager.controllers())
+            raise errors.Refused(f"there is no controller {to} that answers; these do: {answering}")
 
-        def move(job: JobId, record: Record) -> Record:
-            if record.request_id == id:
-                return record
-            if record.is_paused:
-                raise errors.Refused(f"job {job.name} is paused: resume it first")
-            if not (target := to or self._manager.successor(self._manager.holder(job))):
-                raise errors.Refused(f"no other controller answers, so job {job.name} stays")
-            is_there = target == self._manager.holder(job) and record.move is None
-            return record if is_there else replace(record, move=Move(id, target), request_id=id)
+        async def add_move(tx: Transaction, job: JobId, _: Definition) -> None:
+            await store.change_record(tx, job, lambda record: self._with_move(job, record, move_id=id, to=to))
 
-        return await self._change(name, model, lambda tx, job, _: store.change_record(tx, job, partial(move, job)))
+        return await self._apply(name, model, add_move)
 
     async def config(self, name: str, changes: Mapping[str, str]) -> list[SettingStatus]:
         """Set each key, or unset it with "". Return all of the job's settings, without the values of secrets."""
         await self._manager.refresh(confirmed=True)
         name = hyphenated(name)
         if changes:
-            await run_idempotent(self._database, lambda tx: self._set(tx, name, changes))
+            await run_idempotent(self._database, lambda tx: self._store_settings(tx, name, changes))
             await self._manager.refresh(confirmed=True)
-        catalogue = self._manager.mirror.catalogue
-        definition = catalogue.package_of(name).definitions[name]
-        given = settings.given(name, definition, catalogue, self._manager.charm)
-        found = []
-        for key in definition.keys:
-            if (value := given.get(key)) is not None:
-                found.append(SettingStatus(key, None if value.is_secret else value.text, value.source, value.is_secret))
-            elif (default := definition.settings.get(key)) is not None:
-                found.append(SettingStatus(key, str(default), "default", False))
-            else:
-                found.append(SettingStatus(key, None, "", key in definition.secrets))
-        return found
+        return settings.describe(name, self._manager.mirror.catalogue, self._manager.charm)
 
-    async def _set(self, tx: Transaction, name: str, changes: Mapping[str, str]) -> None:
+    def _runs_without_holder(self, jobs: list[JobId]) -> set[str]:
+        """Return the ids of the runs that are recorded as running, although no controller holds their job's lease."""
+        run_ids = set()
+        for job in jobs:
+            run = self._manager.mirror.record(job).running
+            if run is not None and not self._manager.holder(job):
+                run_ids.add(run.id)
+        return run_ids
+
+    def _with_move(self, job: JobId, record: Record, *, move_id: str, to: str) -> Record:
+        if record.request_id == move_id:  # An earlier attempt at this command has already stored it.
+            return record
+        if record.is_paused:
+            raise errors.Refused(f"job {job.name} is paused: resume it first")
+        holder = self._manager.holder(job)
+        target = to or self._manager.successor(holder)
+        if not target:
+            raise errors.Refused(f"no other controller answers, so job {job.name} stays")
+        if target == holder and record.move is None:
+            return record
+        return replace(record, move=Move(id=move_id, to=target), request_id=move_id)
+
+    async def _store_settings(self, tx: Transaction, name: str, changes: Mapping[str, str]) -> None:
         catalogue = await store.catalogue(tx)
-        definition = catalogue.package_of(name).definitions[name]
-        given = settings.given(name, definition, catalogue, self._manager.charm)
-        for spelling, text in changes.items():
+        for key, text in changes.items():
             try:
-                if text or hyphenated(spelling) not in catalogue.settings.get(name, {}):
-                    key = definition.key_for(spelling)
-                    if key in given and given[key].source != "hactl":
-                        raise ValueError(f"{key} comes from the charm's option {given[key].source}: change it there")
-                    if len(text.encode()) > MAX_VALUE_BYTES:
-                        raise ValueError(f"{key} has more than {MAX_VALUE_BYTES >> 10} KiB")
-                    if text:
-                        definition.convert(key, text)
+                settings.check_change(name, catalogue, self._manager.charm, key=key, text=text)
             except ValueError as error:
                 raise errors.Refused(f"job {name}: {error}") from None
-            await store.put_setting(tx, name, hyphenated(spelling), text)
+            await store.put_setting(tx, name, hyphenated(key), text)
 
-    async def _change(
-        self, name: str, model: str, change: _Change, *, with_later_models: bool = False
+    async def _apply(
+        self, name: str, model: str, command: _Command, *, includes_future_models: bool = False
     ) -> list[JobStatus]:
+        """Apply a command to all matching jobs in one transaction, and return their new status."""
         name = hyphenated(name)
-        jobs = await self._find(name, model)
-        if with_later_models and not model and (whole := JobId(name)) not in jobs:
-            jobs.append(whole)
+        jobs = await self._find_jobs(name, model)
+        # A job for each model also has a record without a model, from which the record of each new model is made.
+        if includes_future_models and not model and JobId(name) not in jobs:
+            jobs.append(JobId(name))
 
-        async def apply(tx: Transaction) -> None:
-            definition = (await store.catalogue(tx)).package_of(name).definitions[name]
+        async def apply_to_all(tx: Transaction) -> None:
+            catalogue = await store.catalogue(tx)
+            definition = catalogue.definition_of(name)
             for job in jobs:
-                await change(tx, job, definition)
+                await command(tx, job, definition)
 
-        await run_idempotent(self._database, apply)
+        await run_idempotent(self._database, apply_to_all)
         try:
             return await self.all(name, model)
-        except errors.LATER as error:  # These errors would say that nothing was done.
+        except errors.LATER as error:  # These errors would tell the caller that nothing was done.
             raise errors.Indefinite(f"the command is stored, but its effect cannot be read: {error}") from error
 
-    async def _find(self, name: str, model: str) -> list[JobId]:
+    async def _find_jobs(self, name: str, model: str) -> list[JobId]:
         await self._manager.refresh(confirmed=True)
-        jobs = self._manager.jobs()
         name = hyphenated(name)
-        if name and not self._manager.mirror.catalogue.package_of(name).definitions[name].per_model and model:
-            raise errors.Refused(f"job {name} runs once for the cluster, not for each model: name no model")
-        found = [
-            job for job, model_name in jobs.items() if name in ("", job.name) and model in ("", model_name, job.model)
+        if name:
+            definition = self._manager.mirror.catalogue.definition_of(name)  # This refuses an unknown name.
+            if model and not definition.per_model:
+                raise errors.Refused(f"job {name} runs once for the cluster, not for each model: name no model")
+        matching = [
+            job
+            for job, model_name in self._manager.jobs().items()
+            if name in ("", job.name) and model in ("", model_name, job.model)
         ]
-        if model and not found:
+        if model and not matching:
             raise errors.Refused(f"there is no model {model} with such a job")
-        return found
+        return matching
+
+
+def _list_waiting_requests(stored_records: Mapping[JobId, Record], model_names: Mapping[str, str]) -> list[RunStatus]:
+    return [
+        RunStatus(
+            name=job.name,
+            model=model_names[job.model],
+            outcome="requested",
+            slot=format_time(record.request.slot),
+            attempt=record.request.attempt,
+            request=record.request.id,
+        )
+        for job, record in stored_records.items()
+        if record.request is not None and job.model in model_names
+    ]
+
+
+def _correct_lost_runs(
+    rows: list[RunStatus], stored_records: Collection[Record], lost_runs: set[str]
+) -> list[RunStatus]:
+    """Give each run that was lost with its controller the outcome that the job's next holder is going to record."""
+    recorded_runs = {record.running.id: record.running for record in stored_records if record.running is not None}
+    corrected = []
+    for row in rows:
+        run = recorded_runs.get(row.id)
+        if row.outcome != "running" or (run is not None and run.id not in lost_runs):
+            corrected.append(row)
+        elif run is not None and run.has_returned:
+            corrected.append(replace(row, outcome="succeeded"))
+        else:
+            corrected.append(replace(row, outcome="interrupted", reason=records.LOST))
+    return corrected

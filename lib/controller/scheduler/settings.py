@@ -1,61 +1,109 @@
-"""Joins a job's settings from the charm and from hactl. The charm's win. Pure."""
+"""Combines the three places in which an operator can give a job's settings. Pure.
+
+The charm's option `job-secrets` takes precedence over its option `job-settings`, and both over `hactl job-config`. In
+the names of jobs and keys, a hyphen and an underscore are the same.
+"""
 
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
-from typing import Literal
+from typing import Final, Literal
 
 from controller.jobs import setting_text
 from controller.jobs.definition import Definition, hyphenated
+from controller.scheduler.listing import SettingStatus
 from controller.scheduler.store import Catalogue
 from controller.unit.charm_settings import CharmSettings
+
+MAX_VALUE_BYTES: Final = 1 << 16
 
 Source = Literal["hactl", "job-settings", "job-secrets"]
 
 
 @dataclass(frozen=True, repr=False)
-class Given:
-    """The value of a setting, and where the operator has given it."""
+class GivenSetting:
+    """The text of a setting, and where the operator has given it. It has no `repr`, because it may be a secret."""
 
     text: str
     source: Source
     is_secret: bool
 
 
-def given(name: str, definition: Definition, catalogue: Catalogue, charm: CharmSettings) -> dict[str, Given]:
-    """Return the values that an operator has given for the job's declared keys."""
-    stored = _by_hyphens(catalogue.settings.get(name, {}))
-    options = _options_of(name, charm)
-    found = {}
+def given(name: str, definition: Definition, catalogue: Catalogue, charm: CharmSettings) -> dict[str, GivenSetting]:
+    """Return the value that the operator has given for each of the job's keys. Keys without one are left out."""
+    from_hactl = _with_hyphenated_keys(catalogue.settings.get(name, {}))
+    from_charm = _charm_options_of(name, charm)
+    values = {}
     for key in definition.keys:
         spelling = hyphenated(key)
         is_secret = key in definition.secrets
         if (text := charm.secrets.get(f"{name}-{spelling}")) is not None:
-            found[key] = Given(setting_text.normalized(text), "job-secrets", True)
-        elif (text := options.get(spelling)) is not None:
-            found[key] = Given(setting_text.normalized(text), "job-settings", is_secret)
-        elif (text := stored.get(spelling)) is not None:
-            found[key] = Given(setting_text.normalized(text), "hactl", is_secret)
-    return found
+            values[key] = GivenSetting(setting_text.normalized(text), source="job-secrets", is_secret=True)
+        elif (text := from_charm.get(spelling)) is not None:
+            values[key] = GivenSetting(setting_text.normalized(text), source="job-settings", is_secret=is_secret)
+        elif (text := from_hactl.get(spelling)) is not None:
+            values[key] = GivenSetting(setting_text.normalized(text), source="hactl", is_secret=is_secret)
+    return values
+
+
+def describe(name: str, catalogue: Catalogue, charm: CharmSettings) -> list[SettingStatus]:
+    """Return all settings of a job for `hactl job-config`, without the values of secrets. Raises Refused."""
+    definition = catalogue.definition_of(name)
+    values = given(name, definition, catalogue, charm)
+    statuses = []
+    for key in definition.keys:
+        setting = values.get(key)
+        default = definition.settings.get(key)
+        if setting is not None:
+            shown = None if setting.is_secret else setting.text
+            statuses.append(SettingStatus(key=key, value=shown, source=setting.source, is_secret=setting.is_secret))
+        elif default is not None:
+            statuses.append(SettingStatus(key=key, value=str(default), source="default", is_secret=False))
+        else:
+            statuses.append(SettingStatus(key=key, value=None, source="", is_secret=key in definition.secrets))
+    return statuses
+
+
+def check_change(name: str, catalogue: Catalogue, charm: CharmSettings, *, key: str, text: str) -> None:
+    """Raise ValueError unless hactl may set this key to `text`, or unset it with ""."""
+    definition = catalogue.definition_of(name)
+    if not text and hyphenated(key) in catalogue.settings.get(name, {}):
+        return  # A stored value can always be removed, even if the job no longer declares its key.
+    key = definition.key_for(key)
+    current = given(name, definition, catalogue, charm).get(key)
+    if current is not None and current.source != "hactl":
+        raise ValueError(f"{key} comes from the charm's option {current.source}: change it there")
+    if len(text.encode()) > MAX_VALUE_BYTES:
+        raise ValueError(f"{key} has more than {MAX_VALUE_BYTES >> 10} KiB")
+    if text:
+        definition.convert(key, text)
 
 
 def unused(catalogue: Catalogue, charm: CharmSettings) -> Iterator[str]:
-    """Yield a sentence for each of the charm's keys that no installed job declares. It may be misspelled."""
-    keys = {name: {*map(hyphenated, package.definitions[name].keys)} for name, package in catalogue.jobs.items()}
+    """Yield a sentence for each key in the charm's options that no installed job declares. It may be misspelled."""
+    declared_keys = {
+        name: {hyphenated(key) for key in definition.keys} for name, definition in catalogue.definitions.items()
+    }
     for name, options in charm.settings.items():
-        if hyphenated(name) not in keys:
+        if hyphenated(name) not in declared_keys:
             yield f"job-settings names {name}, which is no installed job"
-        else:
-            extra = (key for key in options if hyphenated(key) not in keys[hyphenated(name)])
-            yield from (f"job-settings has {key}, which job {name} does not declare" for key in extra)
-    known = {f"{name}-{key}" for name, declared in keys.items() for key in declared}
-    yield from (f"job-secrets has {key}, which is no JOB-KEY of a job" for key in charm.secrets if key not in known)
+            continue
+        for key in options:
+            if hyphenated(key) not in declared_keys[hyphenated(name)]:
+                yield f"job-settings has {key}, which job {name} does not declare"
+    secret_keys = {f"{name}-{key}" for name, keys in declared_keys.items() for key in keys}
+    for key in charm.secrets:
+        if key not in secret_keys:
+            yield f"job-secrets has {key}, which is no JOB-KEY of a job"
 
 
-def _options_of(name: str, charm: CharmSettings) -> dict[str, str]:
-    return _by_hyphens(next((values for job, values in charm.settings.items() if hyphenated(job) == name), {}))
+def _charm_options_of(name: str, charm: CharmSettings) -> dict[str, str]:
+    for spelling, options in charm.settings.items():
+        if hyphenated(spelling) == name:
+            return _with_hyphenated_keys(options)
+    return {}
 
 
-def _by_hyphens(values: Mapping[str, str]) -> dict[str, str]:
+def _with_hyphenated_keys(values: Mapping[str, str]) -> dict[str, str]:
     return {hyphenated(key): value for key, value in values.items()}

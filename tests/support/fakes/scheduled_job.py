@@ -6,7 +6,7 @@ import itertools
 
 from controller.jobs.definition import Definition
 from controller.scheduler import commands, health, runs, store
-from controller.scheduler.records import Ended, JobId, Record, Request, Started
+from controller.scheduler.records import Ended, JobId, Record, RunRequest, Started
 from fakes import sqlite_database
 
 JOB = JobId("census")
@@ -25,7 +25,11 @@ class ScheduledJob:
         self.install(definition)
 
     def install(self, definition: Definition | None) -> None:
-        self._write(lambda tx: commands.reschedule(tx, JOB.name, self.definition, definition, self.epoch, self.now))
+        self._write(
+            lambda tx: commands.reschedule(
+                tx, JOB.name, old=self.definition, new=definition, epoch=self.epoch, now=self.now
+            )
+        )
         self.definition = definition
 
     def adopt(self) -> None:
@@ -55,11 +59,13 @@ class ScheduledJob:
         self._write(lambda tx: commands.resume(tx, JOB, self.definition, self.now))
 
     def request(self, slot: float | None = None, *, force: bool = False) -> str:
-        request = Request(next(self._ids), self.epoch, slot)
-        return self._write(lambda tx: commands.request_run(tx, JOB, self.definition, request, self.now, force=force))
+        request = RunRequest(next(self._ids), self.epoch, slot)
+        return self._write(
+            lambda tx: commands.request_run(tx, JOB, self.definition, request, now=self.now, force=force)
+        )
 
     def change(self, change, output: str = "") -> None:
-        self._write(lambda tx: runs.change_record(tx, JOB, self.definition, change, output))
+        self._write(lambda tx: runs.change_record(tx, JOB, self.definition, change, output=output))
 
     def problem(self) -> str | None:
         return health.problem(self.definition, self.record, self.now)

@@ -10,7 +10,7 @@ from controller.controllerd.control.routes import Handlers
 from controller.domain.history import events
 from controller.domain.history.events import Kind
 from controller.domain.history.sql_text import without_values
-from controller.scheduler.listing import stamp
+from controller.scheduler.listing import format_time
 from controller.unit import unix_http
 from controller.unit.unix_http import Handler, Response
 from dbaccessor.status import without_node_ids
@@ -50,7 +50,7 @@ _AUDITED: Final[dict[str, tuple[Kind, Callable[[_Body], str | None]]]] = {
     "/jobs/resume": (Kind.JOB, lambda b: f"resume {_job(b)}"),
     "/jobs/run": (
         Kind.JOB,
-        lambda b: f"run {_job(b)} for {stamp(b['slot'])}" if b.get("slot") else f"run {_job(b)} now",
+        lambda b: f"run {_job(b)} for {format_time(b['slot'])}" if b.get("slot") else f"run {_job(b)} now",
     ),
     "/jobs/move": (Kind.JOB, lambda b: f"move {_job(b)} to controller {b['to']}" if b.get("to") else f"move {_job(b)}"),
     "/jobs/config": (

@@ -94,7 +94,7 @@ CHANGES = (
     Change(
         "the trial of a job keeps its patches",
         "controller.scheduler.patches:apply",
-        "lambda database, definition, seconds, rehearse=False: original(database, definition, seconds)",
+        "lambda database, definition, seconds, roll_back=False: original(database, definition, seconds)",
         "tests/functional/controller/jobs/test_one_controller.py::test_failed_trial_changes_nothing",
     ),
 )

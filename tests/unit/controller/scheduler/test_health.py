@@ -28,7 +28,7 @@ def test_clock_that_is_set_back_is_reported_if_it_holds_back_a_slot():
 
 
 def test_job_is_overdue_while_its_holder_leaves_it_due():
-    overdue = health.Overdue()
+    overdue = health.OverdueJobs()
     found = []
 
     for cursor, monotonic in ((60, 0), (60, 59), (60, 61), (120, 62)):

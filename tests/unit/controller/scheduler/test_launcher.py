@@ -60,7 +60,11 @@ class Trial:
         async def run():
             async with broker.serving() as dial:
                 left = lambda: max(0, self.deadline - time.monotonic())  # noqa: E731
-                task = asyncio.create_task(self.launcher.run(order, dial, left, lambda: self.stops, self.on_return))
+                task = asyncio.create_task(
+                    self.launcher.run(
+                        order, dial, seconds_left=left, must_stop=lambda: self.stops, on_return=self.on_return
+                    )
+                )
                 while meanwhile and not task.done() and not (self.folder / "pids").exists():
                     await asyncio.sleep(0.01)
                 if meanwhile and asyncio.iscoroutine(waiting := meanwhile()):

@@ -75,16 +75,16 @@ def test_interruption_is_no_problem_for_a_job_that_always_runs():
 def test_job_that_keeps_losing_its_lease_is_reported_and_delayed():
     record = started(Record(), 1, ALWAYS)
 
-    assert record.recover(20).adopt(ALWAYS, "", 30).problem is None
+    assert record.note_success(20).adopt(ALWAYS, "", 30).problem is None
     assert "was interrupted" in record.adopt(ALWAYS, "", 5).problem
-    assert record.adopt(ALWAYS, "", 5).delay_seconds("digest") == 1
+    assert record.adopt(ALWAYS, "", 5).restart_delay_seconds("digest") == 1
 
 
 def test_job_that_fails_after_minutes_does_not_recover_before_its_next_failure():
     record = ended(started(Record(), 1, ALWAYS), "failed", ALWAYS, after=120)
 
     assert record.recovery_seconds > 120
-    assert (record.delay_seconds("digest"), record.delay_seconds("mended")) == (1, 0)
+    assert (record.restart_delay_seconds("digest"), record.restart_delay_seconds("mended")) == (1, 0)
 
 
 def test_resume_mends_a_cursor_from_a_wrong_clock_only():
