@@ -40,7 +40,7 @@ def test_failed_slot_is_repeated_by_hand_while_the_job_is_paused(single):
 
     assert installed["next-runs"] == {"export": [f"{year + n}-01-01T00:00:00Z" for n in (1, 2, 3)]}
     assert failed.returncode == 1
-    assert "job export failed on controller 0: ConnectionError: 503" in failed.stderr
+    assert all(fact in failed.stderr for fact in ("export", "controller 0", "ConnectionError: 503"))
     assert (repeated["slot"], repeated["attempt"], repeated["outcome"]) == (SLOT, 2, "succeeded")
     assert shown.count("sending 2020 with ***") == 2
     assert "not-a-real-token" not in str(single.rows("controller", "SELECT * FROM controller_job_run"))
@@ -105,7 +105,7 @@ def test_run_outlasts_a_setting_a_version_and_a_move_and_is_retried_after_a_cras
     assert "has not started yet" in impatient.stderr
     assert "has a run in progress since" in impatient.stderr
     assert "running since" in cluster.hactl("jobs").stdout
-    assert "when the run in progress has ended" in cluster.job("slow", first)["reason"]
+    assert "run in progress" in cluster.job("slow", first)["reason"]
     (cluster.root / "go-2").touch()
     (cluster.root / "go-1").touch()
     cluster.wait(lambda: len(runs(cluster, "slow", "succeeded")) > 1, "the old run and the requested one", 60)

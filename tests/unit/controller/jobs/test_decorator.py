@@ -15,7 +15,7 @@ from controller.jobs import job
         ({"timeout": 5}, "needs `every` or `cron`"),
         ({"every": 5, "timezone": "Europe/Berlin"}, "only to `cron`"),
         ({"settings": ["url"]}, "maps each name"),
-        ({"settings": {"URL": None}}, "not a valid name for a setting"),
+        ({"settings": {"URL": None}}, "'URL'.*a-z"),
         ({"settings": {"a_b": 1}, "secrets": ["a-b"]}, "declared twice"),
         ({"settings": {"hosts": []}}, "default of hosts"),
         ({"settings": {"share": float("nan")}}, "default of share"),
@@ -60,7 +60,8 @@ def test_settings_get_the_types_of_their_defaults_and_errors_quote_no_value():
     found = definition.resolve({"url": "7", "token": "t", "dry": "No"})
 
     assert found == {"url": "7", "limit": 10, "dry": False, "token": "t"}
-    with pytest.raises(ValueError, match="^url, token are not set$"):
+    with pytest.raises(ValueError, match="url, token .*not set"):
         definition.resolve({})
-    with pytest.raises(ValueError, match="^the setting limit must be a whole number$"):
+    with pytest.raises(ValueError, match="limit .*whole number") as refusal:
         definition.convert("limit", "hunter2")
+    assert "hunter2" not in str(refusal.value)

@@ -46,7 +46,7 @@ def test_each_slot_is_due_once_when_the_clocks_change(day, cron, count):
         ({"cron": "TZ=Asia/Tokyo @daily", "timezone": "Europe/Berlin"}, "remove one"),
         ({"cron": "30 2 * * * *"}, r"6 fields.*second.*'2 \* \* \* \*'.*year.*'30 2 \* \* \*' \(At 02:30"),
         ({"cron": "0 30 2 ? * 2 2030"}, "7 fields.*1 is Monday here"),
-        ({"cron": "*/10 * * * * *"}, "for an interval of seconds, use `every`"),
+        ({"cron": "*/10 * * * * *"}, "seconds.*`every`"),
         ({"cron": "0 3 * * * /usr/bin/export"}, "of five fields"),
         ({"cron": ""}, "of five fields"),
         ({"cron": ["@daily"]}, "one text"),

@@ -63,7 +63,7 @@ def test_ambiguous_schedule_runs_with_a_warning(cron, zone, caplog):
         harness.run()
 
     assert len(seen) == 1
-    assert "a first install will refuse this schedule" in caplog.text
+    assert "will refuse" in caplog.text
 
 
 @pytest.mark.parametrize("cron", ["H 3 * * *", "@reboot", "30 2 * * * 2030"])

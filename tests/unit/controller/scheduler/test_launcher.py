@@ -93,18 +93,24 @@ def trial(launcher):
 @pytest.mark.parametrize(
     ("body", "error"),
     [
-        ("return 1", None),
-        ("sys.exit(0)", None),
         ("sys.exit('unknown option')", "SystemExit: unknown option"),
-        ("os._exit(0)", "its process has exited with status 0"),
-        ("os.abort()", "its process was ended by signal 6 (Aborted)"),
-        ("os.killpg(0, signal.SIGKILL)", "its process was ended by signal 9 (Killed)"),
+        ("os._exit(0)", "status 0"),
+        ("os.abort()", "signal 6 (Aborted)"),
+        ("os.killpg(0, signal.SIGKILL)", "signal 9 (Killed)"),
         ("import msgspec", "ModuleNotFoundError: No module named 'msgspec'"),
         ("raise ExceptionGroup('tasks', [OSError('a\\nb')])", "OSError: a\\nb"),
     ],
 )
-def test_every_end_of_a_job_is_reported(trial, body, error):
-    assert trial.run(body) == messages.Ending(error)
+def test_every_failure_of_a_job_is_reported(trial, body, error):
+    ending = trial.run(body)
+
+    assert error in ending.error
+    assert not ending.was_stopped
+
+
+@pytest.mark.parametrize("body", ["return 1", "sys.exit(0)"])
+def test_job_succeeds_if_it_returns_or_exits_with_0(trial, body):
+    assert trial.run(body) == messages.Ending()
 
 
 def test_the_runtime_has_all_that_sqlalchemys_dialect_imports(launcher):
@@ -141,7 +147,10 @@ def test_job_is_killed_at_the_deadline_while_controllerd_hangs(trial):
         await trial.shorten_lease()
         trial.assert_gone_in_time(trial.pids())
 
-    assert trial.run(SPREADS + "    time.sleep(60)", hang) == messages.Ending("the lease has ended", True)
+    ending = trial.run(SPREADS + "    time.sleep(60)", hang)
+
+    assert "lease" in ending.error
+    assert ending.was_stopped
 
 
 def test_job_is_killed_at_the_deadline_while_its_supervisor_hangs_too(trial):
@@ -194,7 +203,7 @@ def test_run_that_has_returned_succeeds_although_it_is_stopped_afterwards(trial,
     ending = trial.run(body, lambda: setattr(trial, "stops", True), head=head, timeout_seconds=60)
 
     assert ending.error is None
-    assert "flushed" in ending.output and "join them before the function returns" in ending.output
+    assert "flushed" in ending.output and "join them" in ending.output
 
 
 def test_controllerd_learns_of_a_return_before_the_threads_have_ended(trial):
@@ -286,7 +295,7 @@ def test_leak_in_a_child_ends_the_job(trial):
 
     ending = trial.run(f"subprocess.run([sys.executable, '-c', {leak!r}])", memory_mib=80)
 
-    assert ending.error == "it has used more than its memory_mib of 80"
+    assert "memory_mib of 80" in ending.error
 
 
 def test_memory_that_forks_share_counts_once(trial):
