@@ -69,6 +69,8 @@ class Launcher:
         try:
             ending = decoding.from_json(answer, Ending)
         except msgspec.DecodeError:
+            if answer.startswith(messages.RETURNED):  # The supervisor has died, but only after the run had succeeded.
+                return Ending()
             return Ending(error=_NO_ANSWER, was_stopped=must_stop() or seconds_left() <= 0)
         return _sanitize(ending)
 

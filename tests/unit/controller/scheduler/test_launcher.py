@@ -215,6 +215,17 @@ def test_controllerd_learns_of_a_return_before_the_threads_have_ended(trial):
     assert ending.error is None
 
 
+def test_run_that_has_returned_succeeds_although_its_supervisor_dies_afterwards(trial):
+    body = f"""
+    with open(run.settings["pids"], "w") as file:
+        print(os.getppid(), file=file)
+    {LINGERS}
+    """
+    trial.on_return = lambda: os.kill(trial.pids()[0], signal.SIGKILL)
+
+    assert trial.run(body, timeout_seconds=60).error is None
+
+
 def test_async_run_that_has_returned_succeeds_although_it_is_stopped_while_its_tasks_end(trial):
     body = """
     async def heartbeat():
