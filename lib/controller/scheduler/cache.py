@@ -32,6 +32,7 @@ _RUNTIME: Final = (
     "dbaccessor/__init__.py",
     "dbaccessor/compatibility.py",
     "dbaccessor/errors.py",
+    "dbaccessor/timing.py",
     "dbaccessor/support/**/*.py",
     "dbaccessor/sql/*.py",
     "dbaccessor/dqlite/*.py",
