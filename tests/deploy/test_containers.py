@@ -13,6 +13,7 @@ import time
 
 import pytest
 
+from system import control_plane
 from system.pods import EXAMPLE, Image, Namespaces, Network, Pod
 
 ASK = "import sys, urllib.request as r; print(r.urlopen(r.Request(sys.argv[1], method=sys.argv[2])).read().decode())"
@@ -142,24 +143,8 @@ def test_the_compose_file(folder, image, program):
 
 def accepted_by_kubernetes(folder, program):
     """Return the objects as a real API server stores them. It refuses unknown fields."""
-    subprocess.run(["openssl", "genrsa", "-out", folder / "accounts.key"], check=True, capture_output=True)
-    (folder / "tokens").write_text("test,test,1,system:masters\n")
-    accounts = [f"--service-account-{name}-file={folder}/accounts.key" for name in ("key", "signing-key")]
-    server = [program("kube-apiserver"), "--etcd-servers=http://127.0.0.1:2379", f"--cert-dir={folder}/tls", *accounts]
-    server += [f"--token-auth-file={folder}/tokens", "--service-account-issuer=test", "--advertise-address=10.85.1.1"]
-    kubectl = [program("kubectl"), "--server=https://127.0.0.1:6443", "--token=test", f"--cache-dir={folder}/cache"]
-    kubectl += [f"--certificate-authority={folder}/tls/apiserver.crt", "--tls-server-name=kubernetes"]
-    with contextlib.ExitStack() as stack:
-        alone = stack.enter_context(contextlib.closing(Namespaces()))
-        for line in ([program("etcd"), f"--data-dir={folder}/etcd"], server):
-            process = stack.enter_context(subprocess.Popen(alone.inside(*line), stderr=subprocess.DEVNULL))
-            stack.callback(process.kill)
-        until("the API server", lambda: succeeds(alone.inside(*kubectl, "get", "namespace", "default")))
-        apply = ["apply", "--validate=strict", "--warnings-as-errors", "-o", "json", "-f", EXAMPLE / "statefulset.yaml"]
-        apply += ["-f", EXAMPLE / "cronjob.yaml"]
-        return {
-            each["kind"]: each for each in json.loads(subprocess.check_output(alone.inside(*kubectl, *apply)))["items"]
-        }
+    with control_plane.running(folder, program) as kubernetes:
+        return kubernetes.apply(EXAMPLE / "statefulset.yaml", EXAMPLE / "cronjob.yaml")
 
 
 def variables(container, pod_name):

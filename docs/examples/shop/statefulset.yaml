@@ -30,7 +30,9 @@ spec:
   serviceName: shop-members
   replicas: 3
   podManagementPolicy: Parallel  # One pod alone has no quorum, and would never get ready.
-  minReadySeconds: 10
+  # With Parallel, a rolling update would stop a pod while another is down, and so end the quorum.
+  # docs/how-to/run-as-a-service.md has the commands that replace the pods after a change.
+  updateStrategy: {type: OnDelete}
   selector: {matchLabels: {app: shop}}
   template:
     metadata:
@@ -62,6 +64,9 @@ spec:
             - {name: DBACCESSOR_METRICS_LISTEN, value: ":17667"}
             - {name: DBACCESSOR_BACKUP_INTERVAL_HOURS, value: "24"}  # The schedule of cronjob.yaml.
           ports: [{name: metrics, containerPort: 17667}]
+          # Three times the data plus 512 MiB, here for 512 MiB of data. There are no limits, because a
+          # throttled member causes failovers, and a limit on memory would end one leader after the other.
+          resources: {requests: {memory: 2Gi, cpu: 500m}}
           # The shop starts after this probe. It never gives up, because a restart would only make a long start longer.
           startupProbe:
             exec: {command: [dbaccessor, ready]}
@@ -81,6 +86,7 @@ spec:
           env:
             - {name: DATABASE_URL, value: "dbaccessor:///main?directory=/var/lib/shop/member"}
           ports: [{name: http, containerPort: 8000}]
+          resources: {requests: {memory: 256Mi, cpu: 100m}}  # Eviction looks at the requests of the whole pod.
           volumeMounts:
             - {name: data, mountPath: /var/lib/shop}
       volumes:
@@ -89,4 +95,4 @@ spec:
     - metadata: {name: data}
       spec:
         accessModes: [ReadWriteOnce]
-        resources: {requests: {storage: 10Gi}}
+        resources: {requests: {storage: 10Gi}}  # At least six times the data, plus 1 GiB.
