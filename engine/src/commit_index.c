@@ -1,4 +1,4 @@
-/* Shows raft's commit index, which libdqlite does not report. docs/explanation/consistency.md says how reads use it. */
+/* Shows raft's commit index, which libdqlite does not report. docs/contribute/read-proofs.md says how reads use it. */
 
 #include "src/server.h"
 

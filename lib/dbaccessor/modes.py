@@ -1,7 +1,7 @@
 """The three modes in which a member runs, and the table of the safety rules that differ between them.
 
 Code asks `ControllerConf.has_rule`. It looks at `ControllerConf.mode` only to choose the words of a message.
-docs/explanation/membership.md shows the same table, and says what each rule does.
+docs/contribute/member-internals.md shows the same table, and says what each rule does.
 """
 
 from __future__ import annotations

@@ -2,7 +2,7 @@
 
 A mark is a random id, which the transaction inserts just before its COMMIT. It names an *anchor*: a committed mark that
 the client has read before. The insert fails if the anchor is gone, or if the id is there already. Old marks are deleted
-in order, so an id outlives its anchor, and can be committed only once (docs/explanation/consistency.md).
+in order, so an id outlives its anchor, and can be committed only once. See docs/contribute/client-internals.md.
 """
 
 from __future__ import annotations

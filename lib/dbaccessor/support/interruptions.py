@@ -1,7 +1,7 @@
 """Lets the client cope with an exception that a signal handler raises in the middle of a call.
 
 Python runs a handler when a function begins, after a call into C, and in each turn of a loop. So its exception can
-arrive almost anywhere, and have any class. docs/explanation/consistency.md has the rules that the client follows.
+arrive almost anywhere, and have any class. docs/contribute/client-internals.md has the client's rules.
 """
 
 from __future__ import annotations

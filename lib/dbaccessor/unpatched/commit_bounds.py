@@ -1,6 +1,17 @@
 """Bounds a leader's commit index by the acknowledgements that pass its proxy, because libdqlite does not report it.
 
-docs/explanation/consistency.md has the proof that local reads build on these bounds. No I/O.
+docs/contribute/read-proofs.md has the proof that local reads build on two bounds. The proxy sees each acknowledgement
+before the node does, so the bounds also hold with these values:
+
+- *needed* uses the highest acknowledged index in place of the commit index.
+- *applied* is the last commit index that the node has sent. It is *needed* if a majority of the voters, without the
+  leader, has acknowledged exactly this index, and the node has taken these messages from its sockets.
+
+One acknowledgement of two is not enough, because the proxy cannot see whether the leader has stored the entry. While
+one of three voters is down, reads therefore go to the leader after each write, until the next heartbeat.
+
+With an untested version, only a commit index that the node has sent counts as *applied*. The proof then needs raft's
+rules, and not the order of the node's callbacks. No I/O.
 
 Versions: all
 Test: tests/unit/dbaccessor/client/local_reads/test_proof.py

@@ -12,7 +12,7 @@ from dbaccessor.modes import Mode, Rule
 from dbaccessor.standalone import settings
 from dbaccessor.standalone.process import member_conf
 
-MANUAL = Path(__file__).parents[3] / "docs/explanation/membership.md"
+MANUAL = Path(__file__).parents[3] / "docs/contribute/member-internals.md"
 
 
 def parse(keys: str) -> conf.ControllerConf:

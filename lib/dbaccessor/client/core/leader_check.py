@@ -2,7 +2,7 @@
 
 Dqlite reads without asking a quorum. So a leader that was paused and deposed returns old data, until it notices that it
 no longer leads. A write that changes no row has the same problem. Therefore a majority confirms each read: the node
-itself, and enough *other* voters. docs/explanation/consistency.md explains both ways to do this:
+itself, and enough *other* voters. docs/contribute/read-proofs.md explains both ways to do this:
 
 - *Beside the read* (`ask_beside`, then `is_confirmed`): while the node lists the voters and then reads, other voters
   report the newest term that they know. If the node has led in that term or a later one, the read is confirmed. This

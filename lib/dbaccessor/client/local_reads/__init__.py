@@ -2,7 +2,7 @@
 
 A local read first proves that the replica is current, with one small request to the leader. It then runs the query in
 the program's own process. If either step is not possible, the leader runs the query as usual.
-docs/explanation/consistency.md has the proof, and `dbaccessor.member.replica` is the side that writes the files.
+docs/contribute/read-proofs.md has the proof, and `dbaccessor.member.replica` is the side that writes the files.
 
 A query passes these modules:
 

@@ -1,4 +1,4 @@
-"""The two rules that make a local read linearizable. Pure. docs/explanation/consistency.md has the proof.
+"""The two rules that make a local read linearizable. Pure. docs/contribute/read-proofs.md has the proof.
 
 One rule says how far the replica may advance in the log. The other says whether the member that answered as the leader
 was still the leader.

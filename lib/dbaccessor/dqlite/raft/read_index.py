@@ -2,7 +2,7 @@
 
 A leader's proxy takes it from the engine, and from the raft messages that it forwards.
 
-docs/explanation/consistency.md has the proof that local reads build on these indexes.
+docs/contribute/read-proofs.md has the proof that local reads build on these indexes.
 """
 
 from __future__ import annotations

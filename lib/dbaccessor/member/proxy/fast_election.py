@@ -2,7 +2,7 @@
 
 The voter with the newest log has to start the election. So its proxy sends it raft's TimeoutNow, the message with which
 a leader hands over leadership. Raft itself counts the votes. If a step of this module fails, raft's election timeout
-applies. docs/explanation/failover.md lists the conditions.
+applies. docs/contribute/member-internals.md lists the conditions.
 
 Everything runs on the proxy's loop.
 

@@ -1,7 +1,7 @@
 """Follows the Raft log of a running node on the disk, like `tail -f`, and yields only committed entries.
 
 The node takes no notice of this reader. At any moment, it may append entries, truncate uncommitted ones, rename a full
-segment, or delete old segments after a snapshot. docs/explanation/consistency.md says why reading is safe nevertheless.
+segment, or delete old segments after a snapshot. docs/contribute/read-proofs.md says why reading is safe nevertheless.
 """
 
 from __future__ import annotations
