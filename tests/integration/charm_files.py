@@ -50,6 +50,11 @@ def model_count(packed: Path, folder: Path) -> Path:
     return _support_charm(packed, folder, "modelcount")
 
 
+def notebook(packed: Path, folder: Path) -> Path:
+    """Return a consumer of a database, with the charm library and the client of `packed`."""
+    return _support_charm(packed, folder, "notebook")
+
+
 def s3_provider(packed: Path, folder: Path) -> Path:
     return _support_charm(packed, folder, "s3provider")
 

@@ -1,0 +1,94 @@
+"""An application of 0.5.0 keeps its database through a refresh. The operator then restores, hands over and drops it."""
+
+import json
+from pathlib import Path
+
+import charm_files
+import pytest
+from deployment import APP, Deployment, until
+
+pytestmark = pytest.mark.long
+
+LEADER = f"{APP}/leader"
+
+
+def test_an_application_with_the_released_library_keeps_database_and_credential(deployment: Deployment, tmp_path: Path):
+    juju = deployment.juju
+    released = charm_files.released(deployment.charm, tmp_path, "a271cc13")
+    notebook = charm_files.notebook(released, tmp_path)
+    deployment.deploy(3, released)
+    juju.deploy(notebook, "notes")
+    relate(deployment, "notes", "app-notes")
+    assert add_note(deployment, "notes", "before") == "before"
+    credential = read_credential(deployment)
+    started = deployment.started_at()
+
+    juju.refresh(APP, path=deployment.charm)
+    deployment.wait_for_restarts(started)
+
+    until("the leader has recorded the request", lambda: listed(deployment)["app-notes"]["request"] == "notes")
+    assert read_credential(deployment) == credential
+    assert add_note(deployment, "notes", "after") == "before after"
+    assert listed(deployment)["app-notes"]["used-by"] == ["notes"]
+
+    restored = restore_after_a_mistake(deployment)
+    rename(deployment, notebook, restored)
+    deployment.action(LEADER, "drop-database", database="app-notes", confirm="app-notes")
+    assert list(listed(deployment)) == [restored]
+    deployment.settle(3)
+    deployment.check_rows()
+
+
+def restore_after_a_mistake(deployment: Deployment) -> str:
+    unit = max(deployment.units())
+    backup = deployment.action(unit, "create-backup")["file"]
+    add_note(deployment, "notes", "mistake")
+
+    restored = deployment.action(unit, "restore-database", file=backup, database="app-notes")["database"]
+    deployment.action(LEADER, "hand-over-database", database=restored, application="notes")
+
+    wait_for(deployment, "notes", restored)
+    assert add_note(deployment, "notes", "restored") == "before after restored"
+    return restored
+
+
+def rename(deployment: Deployment, notebook: Path, database: str) -> None:
+    juju = deployment.juju
+    juju.remove_relation("notes", f"{APP}:controller")
+    until("the database is unused", lambda: not listed(deployment)[database]["in-use"])
+    juju.deploy(notebook, "diary")
+    juju.integrate("diary", f"{APP}:controller")
+    command = f"hand-over-database application=diary database={database}"
+    until("the status names the action", lambda: command in deployment.message(deployment.leader_unit()))
+    assert not juju.status().apps["diary"].is_active
+
+    deployment.action(LEADER, "hand-over-database", database=database, application="diary")
+
+    wait_for(deployment, "diary", database)
+    assert add_note(deployment, "diary", "renamed") == "before after restored renamed"
+
+
+def relate(deployment: Deployment, application: str, database: str) -> None:
+    deployment.juju.integrate(application, f"{APP}:controller")
+    wait_for(deployment, application, database)
+
+
+def wait_for(deployment: Deployment, application: str, database: str) -> None:
+    def has_it(_: object) -> bool:
+        units = deployment.juju.status().apps[application].units.values()
+        return [unit.workload_status.message for unit in units] == [database]
+
+    deployment.wait(f"{application} has {database}", has_it)
+    deployment.settle(3)  # Each controller writes the grant in a hook of its own.
+
+
+def add_note(deployment: Deployment, application: str, text: str) -> str:
+    return deployment.action(f"{application}/0", "add-note", text=text)["notes"]
+
+
+def read_credential(deployment: Deployment) -> str:
+    return deployment.on("notes/0", "sha256sum", "/var/lib/notebook/cert.pem", "/var/lib/notebook/key.pem")
+
+
+def listed(deployment: Deployment) -> dict[str, dict]:
+    return {row["name"]: row for row in json.loads(deployment.action(LEADER, "list-databases")["json"])}
