@@ -71,14 +71,14 @@ def _make(unit: str, say: Callable[[str], None], keep: int) -> NewBackup:
     file = paths.BACKUPS / names.new(now, uuid, unit, scheduled=keep > 0)
     manifest = hactl_process.run(["backup"], [str(file)], say)
     copy = ""
-    for name in names.expired(_sizes(), uuid, keep) if keep else ():
+    for name in names.expired(_sizes(), uuid, keep, file.name) if keep else ():
         (paths.BACKUPS / name).unlink(missing_ok=True)
     try:
         with _bucket() as bucket:
             if bucket is not None:
                 bucket.put(file.name, file)
                 copy = bucket.url + file.name
-                for name in names.expired(bucket.sizes(), uuid, keep) if keep else ():
+                for name in names.expired(bucket.sizes(), uuid, keep, file.name) if keep else ():
                     bucket.delete(name)
                 bucket.abort_uploads(lambda name: names.is_abandoned(name, file.name))
     except Failure as error:

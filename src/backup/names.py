@@ -43,12 +43,17 @@ def parse(text: str) -> Name | None:
     return Name(text, made, found[2], int(found[3]), found[4] is not None)
 
 
-def expired(files: Iterable[str], cluster_uuid: str, keep: int) -> list[str]:
-    """Return the scheduled backups of this cluster, except for the `keep` newest. Other files never expire."""
+def expired(files: Iterable[str], cluster_uuid: str, keep: int, new: str) -> list[str]:
+    """Return this cluster's scheduled backups to delete, so that `keep` are left with `new`. Other files never expire.
+
+    Only backups before `new` count. So it stays although the clock was set back, and so does a later one that another
+    unit has put into the same bucket.
+    """
     found = [
         name for file in files if (name := parse(file)) and name.scheduled and name.cluster == _begin(cluster_uuid)
     ]
-    return [name.text for name in sorted(found, key=lambda name: name.text)[:-keep]]
+    earlier = sorted((name.text for name in found if name.text < new), reverse=True)
+    return sorted(earlier[keep - 1 :])
 
 
 def is_abandoned(upload: str, newest: str) -> bool:

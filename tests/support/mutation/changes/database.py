@@ -6,8 +6,14 @@ CHANGES = (
     Change(
         "a scheduled backup deletes those that an operator has made",
         "backup.names:expired",
-        "lambda files, cluster_uuid, keep: sorted(files)[:-keep]",
+        "lambda files, cluster_uuid, keep, new: sorted(files)[:-keep]",
         "tests/unit/charm/backup/test_backups.py::test_only_the_oldest_scheduled_backups_of_the_same_cluster_expire",
+    ),
+    Change(
+        "after the clock was set back, a scheduled backup deletes itself",
+        "backup.names:expired",
+        "lambda files, cluster_uuid, keep, new: original(files, cluster_uuid, keep, max(files))",
+        "tests/unit/charm/backup/test_backups.py::test_the_new_backup_stays_although_the_clock_was_set_back",
     ),
     Change(
         "a read is believed though no other voter confirms it",

@@ -64,7 +64,13 @@ def test_only_the_oldest_scheduled_backups_of_the_same_cluster_expire():
 
     files = [made(4), made(1), made(3), made(2), made(1, "7" * 8), made(1, scheduled=False), "ha.tar"]
 
-    assert names.expired(files, UUID, 2) == [made(1), made(2)]
+    assert names.expired(files, UUID, 2, made(4)) == [made(1), made(2)]
+
+
+def test_the_new_backup_stays_although_the_clock_was_set_back():
+    old, new, *later = (names.new(NIGHT.replace(day=day), UUID, "controller/0", scheduled=True) for day in range(1, 6))
+
+    assert names.expired([old, new, *later], UUID, 1, new) == [old]
 
 
 def test_a_backup_is_made_listed_and_offered_for_a_restore(unit: Machine):
