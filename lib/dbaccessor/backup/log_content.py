@@ -11,7 +11,7 @@ import itertools
 import os
 import sqlite3
 import struct
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
 from dataclasses import dataclass
 from pathlib import Path
 from typing import IO, Final, TypeVar
@@ -80,24 +80,29 @@ def write_marked(directory: Path, into: Path, mark: int) -> Content:
     raise MarkMissing("the copied log ends too early, because too much was written meanwhile: try again")
 
 
-def write_newest(directory: Path, into: Path, name: str) -> Path | None:
-    """Write one database into a folder, as it is at the end of the log. Return None if the log does not have it.
+def write_newest(
+    directory: Path, into: Path, only: str | None = None, without: Collection[str] = ()
+) -> dict[str, Path]:
+    """Write `only` one database into a folder, or all `without` some, as they are at the end of the log.
 
-    The last entries may not be committed, so this is no backup. Raises OSError and ValueError.
+    Return their files by name. The last entries may not be committed, so this is no backup. Raises OSError and
+    ValueError.
     """
     listing = Listing.of(directory)
     _, snapshot_index, _, snapshot = listing.snapshot
-    path = (write_snapshot(directory / snapshot, into, name) if snapshot else {}).get(name, into / "new.sqlite")
-    path.touch()
+    databases = write_snapshot(directory / snapshot, into, only, without) if snapshot else {}
     # Entries that the snapshot has already do no harm, because all later ones are written over them.
     segments = [segment for _, last, segment in listing.closed if last > snapshot_index]
-    with path.open("r+b") as file:
-        for segment in (*segments, *(segment for _, segment in listing.opened)):
-            for entry in _whole_transactions(directory / segment):
-                changed, pages = decode(memoryview(entry))
-                for number, page in pages if changed == name else ():
-                    os.pwrite(file.fileno(), page, (number - 1) * len(page))
-    return path if path.stat().st_size else None
+    for segment in (*segments, *(segment for _, segment in listing.opened)):
+        for entry in _whole_transactions(directory / segment):
+            name, pages = decode(memoryview(entry))
+            if only in (None, name) and name not in without:
+                path = databases.setdefault(name, into / f"new-{len(databases)}.sqlite")
+                path.touch()
+                with path.open("r+b") as file:
+                    for number, page in pages:
+                        os.pwrite(file.fileno(), page, (number - 1) * len(page))
+    return databases
 
 
 def _whole_transactions(segment: Path) -> Iterator[bytes]:
@@ -110,7 +115,7 @@ def _whole_transactions(segment: Path) -> Iterator[bytes]:
                     yield entry
 
 
-def write_snapshot(path: Path, into: Path, only: str | None = None) -> dict[str, Path]:
+def write_snapshot(path: Path, into: Path, only: str | None = None, without: Collection[str] = ()) -> dict[str, Path]:
     """Write the snapshot's databases into a folder, and return their files by name. Raises OSError and ValueError."""
     state = _Reader(snapshot_file.decompressed(path))
     databases = {}
@@ -120,7 +125,7 @@ def write_snapshot(path: Path, into: Path, only: str | None = None) -> dict[str,
     for number in range(count):
         name = state.text()
         size, log_size = state.words(2)
-        if only not in (None, name):
+        if only not in (None, name) or name in without:
             state.copy(size + log_size, Path(os.devnull))
             continue
         databases[name] = file = into / f"{number}.sqlite"

@@ -12,6 +12,7 @@ from dbaccessor import errors
 from dbaccessor.backup import archive, log_content
 from dbaccessor.backup.archive import Manifest
 from dbaccessor.client.aio.namespaces import CONTROLLER
+from dbaccessor.sql import internal_tables
 from dbaccessor.support.sanitize import plain
 
 
@@ -55,7 +56,7 @@ def listed_in(data_dir: Path) -> tuple[str, ...] | None:
         contextlib.suppress(OSError, ValueError, sqlite3.Error, errors.DbAccessorError),
         archive.scratch_folder() as folder,
     ):
-        if (file := log_content.write_newest(data_dir, Path(folder), CONTROLLER)) is not None:
+        if (file := log_content.write_newest(data_dir, Path(folder), CONTROLLER).get(CONTROLLER)) is not None:
             with contextlib.closing(archive.open_database(file)) as controller:
                 rows = controller.execute("SELECT namespace FROM namespace_list").fetchall()
             return (CONTROLLER, *(str(name) for (name,) in rows))
@@ -64,6 +65,26 @@ def listed_in(data_dir: Path) -> tuple[str, ...] | None:
 
 def _joined(*sentences: str | None) -> str:
     return "; ".join(sentence for sentence in sentences if sentence)
+
+
+def unlisted_in(data_dir: Path, listed: Collection[str]) -> tuple[str, ...]:
+    """Return the other databases with tables in a node's files, such as those of `hactl sql --unlisted`.
+
+    A deleted database stays in the files, but without tables. Files that cannot be read give no names.
+    """
+    with (
+        contextlib.suppress(OSError, ValueError, sqlite3.Error, errors.DbAccessorError),
+        archive.scratch_folder() as folder,
+    ):
+        files = log_content.write_newest(data_dir, Path(folder), without=listed)
+        return tuple(name for name, file in files.items() if _has_tables(file))
+    return ()
+
+
+def _has_tables(file: Path) -> bool:
+    with contextlib.closing(archive.open_database(file)) as database:
+        tables = database.execute("SELECT sql FROM sqlite_schema WHERE type = 'table' AND name NOT GLOB 'sqlite_*'")
+        return not all(internal_tables.is_own(sql) for (sql,) in tables)
 
 
 def _listing(names: Collection[str]) -> str:

@@ -114,6 +114,8 @@ def removal(manifest: Manifest, where: Target, present: Collection[str] | None) 
         may_be_stale = any(member.controller_id != where.controller_id for member in where.store.members().known)
     elif present is None and not where.cluster_id:
         present = ()  # A new cluster begins.
+    if present is not None and where.store.has_files():
+        present = {*present, *removed_databases.unlisted_in(where.store.data_dir, present)}
     if present is not None and not manifest.epoch.number:
         # An import never has this database, and a cluster without the charm keeps nothing of a user's in it.
         present = set(present) - {CONTROLLER}

@@ -39,6 +39,23 @@ def test_restore_and_import_name_the_databases_that_the_file_lacks(tmp_path, cap
     assert removed_databases.listed_in(data) is None
 
 
+def test_a_restore_names_an_unlisted_database_unless_it_is_empty(tmp_path):
+    backup = tmp_path / "all.tar"
+    with Cluster(tmp_path) as cluster:
+        cluster.form(1)
+        here = cluster.state_dir(0)
+        cluster.wait(lambda: hactl("--state-dir", here, "add-model", "blog").returncode == 0, "a model")
+        for name, sql in [("side", "CREATE TABLE t (n)"), ("gone", "CREATE TABLE t (n)"), ("gone", "DROP TABLE t")]:
+            write = {"namespace": name, "sql": sql, "unlisted": True, "apply": True}
+            assert cluster.request(0, "POST", "/sql/write", 20, write)[0] == 200
+        assert hactl("--state-dir", here, "backup", backup).returncode == 0
+        restore = ("--state-dir", here, "restore", backup, "--put-aside", "--format", "json")
+
+        assert json_output(hactl(*restore, "--dry-run"))["removed"] == ["side"]
+        cluster.terminate(0)
+        assert json_output(hactl(*restore))["removed"] == ["side"]
+
+
 def test_a_member_that_may_be_behind_names_the_databases_that_stay(tmp_path):
     backup = tmp_path / "all.tar"
     with Cluster(tmp_path) as cluster:

@@ -9,7 +9,7 @@ CHANGES = (
     Change(
         "a dry run does not name the databases that the backup lacks",
         "dbaccessor.backup.removed_databases:compare",
-        "lambda manifest, present: Removal((), None)",
+        "lambda manifest, present, **_: Removal((), None)",
         "tests/unit/controller/hactl/test_backup.py::test_dry_run_names_the_leaders_databases_that_the_backup_lacks",
     ),
     Change(
