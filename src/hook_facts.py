@@ -160,12 +160,22 @@ def leaving(charm: ops.CharmBase, event: ops.EventBase, goal: Goal | None) -> bo
 def goal_state() -> Goal | None:
     """Return the units that Juju's goal-state names for this application; None if Juju does not answer."""
     try:
-        units = hookcmds.goal_state().units
+        goal_state = hookcmds.goal_state()
     except hookcmds.Error as error:
         logger.warning("goal-state failed: %s", error.stderr.strip() or error)
         return None
-    dying = frozenset(name for name, goal in units.items() if goal.status == "dying")
-    return Goal(alive=frozenset(units) - dying, dying=dying)
+    dying = frozenset(name for name, goal in goal_state.units.items() if goal.status == "dying")
+    related = {name: goal.status for goals in goal_state.relations.values() for name, goal in goals.items()}
+    return Goal(alive=frozenset(goal_state.units) - dying, dying=dying, leaving_applications=_leaving(related))
+
+
+def _leaving(related: dict[str, str]) -> frozenset[str]:
+    """Return the applications whose relation or last unit is going. `related` has applications and units."""
+    living = {name.partition("/")[0] for name, status in related.items() if "/" in name and status != "dying"}
+    applications = {name: status for name, status in related.items() if "/" not in name}
+    return frozenset(
+        name for name, status in applications.items() if status in ("dying", "broken") or name not in living
+    )
 
 
 def network(model: ops.Model, shared: str = "", others: Callable[[], Iterable[UnitBag]] = tuple) -> Network:

@@ -39,11 +39,13 @@ from dbaccessor.support import natural_order
 class Goal:
     """The units as Juju's goal-state names them.
 
-    A unit that is being removed is first dying, and later goal-state does not name it.
+    A unit that is being removed is first dying, and later goal-state does not name it. `leaving_applications` are the
+    related applications of this model whose relation or last unit Juju is removing.
     """
 
     alive: frozenset[str]
     dying: frozenset[str] = frozenset()
+    leaving_applications: frozenset[str] = frozenset()
 
     @property
     def named(self) -> frozenset[str]:

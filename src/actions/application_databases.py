@@ -16,7 +16,7 @@ from actions import parameters, results
 from applications import client_relation, databases, ownership, records
 from applications.ownership import Requester
 from backup import archives
-from controller.unit.database_records import Change, Record, State
+from controller.unit.database_records import Record, State
 from controller.unit.failure import Failure
 
 
@@ -82,9 +82,9 @@ class DatabaseActions(ops.Object):
                     raise Failure(f"{target.name} is incomplete, because it is {target.state}: see list-databases")
                 if target.name != requester.current:
                     self._require_unused(target.name, found)
-            previous = [record for record in ownership.displaced(found, requester) if record.name != target.name]
-            changes = [Change(record, _without_owner(record, target.name)) for record in previous]
-            records.update([*changes, Change(target, requester.record(target.name))])
+            changes = ownership.hand_over(found, requester, target, is_new=asked.database == databases.NEW)
+            records.update(changes)
+            previous = [change.before for change in changes[:-1]]
             self._reconcile(event)
             event.set_results({"database": target.name, "done": f"{requester.title} is the owner of {target.name}"})
             if previous:
@@ -186,10 +186,6 @@ def _choose(requesters: Sequence[Requester], asked: parameters.HandOverDatabase)
         choices = " or ".join(sorted({f"request={each.request}" for each in named}))
         raise Failure(f"say which of the databases of {asked.application} you mean: {choices}")
     return min(chosen, key=lambda each: each.relation)
-
-
-def _without_owner(record: Record, successor: str) -> Record:
-    return Record(name=record.name, note=f"{record.owner} had it before {successor}")
 
 
 def _line(row: Listed) -> str:

@@ -83,13 +83,17 @@ def _exists(charm: ops.CharmBase, relation: ops.Relation) -> bool:
         if relation.app is None:
             raise ops.RelationNotFoundError
         dict(relation.data[relation.app])
+    except ops.ModelError as error:
+        # Any other error proves nothing. The callers meet it again, and leave this relation as it is.
+        return not (isinstance(error, ops.RelationNotFoundError) or "permission denied" in str(error))
+    try:
         bag = relation.data[charm.app]
         if not bag:
             bag["schema"] = str(SCHEMA)
             del bag["schema"]
     except ops.ModelError as error:
-        # Any other error proves nothing. The callers meet it again, and leave this relation as it is.
-        return not (isinstance(error, ops.RelationNotFoundError) or "permission denied" in str(error))
+        # Juju also denies this databag to a unit that has just lost its leadership.
+        return not isinstance(error, ops.RelationNotFoundError)
     return True
 
 

@@ -11,17 +11,19 @@ from __future__ import annotations
 import contextlib
 import datetime
 import logging
-from collections.abc import Mapping, Sequence
+import shlex
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 
 import msgspec
 import ops
 
 import db_cluster
+import hook_facts
 import options
 import paths
 from applications import client_relation, ownership, records
-from applications.ownership import Decision, Duplicate, Requester, Uncertain
+from applications.ownership import Decision, Duplicate, Granted, Requester, Uncertain
 from controller.unit.database_records import Change, Record
 from controller.unit.failure import NO_QUORUM, UNREACHABLE, Failure
 from dbaccessor.network.tls import grants
@@ -42,25 +44,34 @@ NEW = "new"
 
 
 class Access(msgspec.Struct, frozen=True):
-    """The public part of a relation's credential. `secret` is an id, and `renew` the day on which it is replaced."""
+    """The public part of a relation's credential. `secret` is an id, and `renew` the day on which it is replaced.
+
+    `request` and `charm` are what the application said in the last hook.
+    """
 
     database: str
     owner: str
     authority: str
     secret: str
     renew: datetime.date
+    request: str = ""
+    charm: str = ""
 
 
 @dataclass(frozen=True)
 class Requests:
-    """What the relations ask for. `unreadable` has the error for each relation about which Juju does not answer."""
+    """What the relations ask for. `unreadable` has the error for each relation about which Juju does not answer.
+
+    `going` has the databases of applications that Juju is removing.
+    """
 
     requesters: list[Requester]
+    going: set[str]
     unreadable: dict[ops.Relation, ops.ModelError]
 
     def decide(self, found: Sequence[Record], accesses: Mapping[int, Access]) -> dict[int, Decision]:
         busy = {accesses[relation.id].database for relation in self.unreadable if relation.id in accesses}
-        return ownership.decide(self.requesters, found, busy)
+        return ownership.decide(self.requesters, found, busy, self.going)
 
 
 def sync(charm: ops.CharmBase, facts: Facts, status: HookStatus, *, serves: bool) -> bool:
@@ -113,7 +124,7 @@ def serves_another_model(charm: ops.CharmBase) -> bool:
 
 
 def read_requests(model: ops.Model, relations: Sequence[ops.Relation], accesses: Mapping[int, Access]) -> Requests:
-    requests = Requests([], {})
+    requests = Requests([], set(), {})
     for relation in relations:
         access = accesses.get(relation.id)
         try:
@@ -125,12 +136,27 @@ def read_requests(model: ops.Model, relations: Sequence[ops.Relation], accesses:
                 relation=relation.id,
                 name=relation.app.name,
                 model=_other_model(model, relation, access),
-                current="" if access is None else access.database,
+                granted=Granted() if access is None else Granted(access.database, access.request, access.charm),
             )
             requests.requesters.append(requester)
         except ops.ModelError as error:
             requests.unreadable[relation] = error
+    if any(not requester.current for requester in requests.requesters):
+        requests.going.update(_going(relations, accesses))
     return requests
+
+
+def _going(relations: Sequence[ops.Relation], accesses: Mapping[int, Access]) -> Iterator[str]:
+    """Yield the databases of leaving applications. goal-state omits the consumers of offers, so their units count."""
+    goal = hook_facts.goal_state()
+    for relation in relations:
+        if (access := accesses.get(relation.id)) is None:
+            continue
+        if "@" in access.owner:
+            if not relation.units:
+                yield access.database
+        elif goal is not None and access.owner in goal.leaving_applications:
+            yield access.database
 
 
 def _other_model(model: ops.Model, relation: ops.Relation, access: Access | None) -> str:
@@ -158,14 +184,17 @@ def _settle(
         problems |= {by_id[each.relation]: error for each in waiting}
     else:
         decisions = requests.decide(found, accesses)
+        stored = {record.name: record for record in found}
         for requester in requests.requesters:
             relation = by_id[requester.relation]
             decision = decisions[relation.id]
             try:
-                if isinstance(decision, Record):
-                    _provide(charm, relation, decision, found, accesses)
-                else:
+                if not isinstance(decision, Record) or decision.name != requester.current:
                     _withdraw(charm.model, accesses, relation.id)
+                if isinstance(decision, Record):
+                    _store(decision, stored)
+                    _provide(charm, relation, requester, decision.name, accesses)
+                else:
                     status.add(ops.BlockedStatus(_explain(decision, requester, charm.app.name)))
             except (Failure, ops.ModelError) as error:
                 problems[relation] = error
@@ -182,7 +211,8 @@ def _explain(decision: Duplicate | Uncertain, requester: Requester, controllers:
         )
     return (
         f"{requester.title} may be the owner of {' or '.join(decision.databases[:3])}: juju run {controllers}/leader"
-        f" hand-over-database application={requester.name} database={decision.databases[0]}, or database={NEW}"
+        f" hand-over-database application={requester.name} request={shlex.quote(requester.request)}"
+        f" database={decision.databases[0]}, or database={NEW}"
     )
 
 
@@ -198,22 +228,26 @@ def _is_passing(error: Exception) -> bool:
     return isinstance(error, Failure) and error.code in (NO_QUORUM, UNREACHABLE)
 
 
-def _provide(
-    charm: ops.CharmBase, relation: ops.Relation, wanted: Record, found: Sequence[Record], accesses: dict[int, Access]
-) -> None:
-    """Create what the relation lacks. The record comes first, so that no credential opens another owner's database."""
-    access = accesses.get(relation.id)
-    if access is not None and access.database != wanted.name:
-        _withdraw(charm.model, accesses, relation.id)
-        access = None
-    before = next((record for record in found if record.name == wanted.name), None) or records.create(wanted)
+def _store(wanted: Record, stored: dict[str, Record]) -> None:
+    """Create the database, and update its record. This precedes the credential, so none opens another owner's data."""
+    before = stored.get(wanted.name) or records.create(wanted)
     if before != wanted:
         records.update([Change(before, wanted)])
+        stored[wanted.name] = wanted
     records.create(wanted)  # This completes a creation that a kill or a restore has interrupted.
+
+
+def _provide(
+    charm: ops.CharmBase, relation: ops.Relation, requester: Requester, database: str, accesses: dict[int, Access]
+) -> None:
+    """Give the relation a credential for the database, unless it has one."""
+    access = accesses.get(relation.id)
     if access is None or not _is_usable(charm.model, access):
-        fresh = _issue(charm, relation, wanted.name, wanted.owner)
+        access = _issue(charm, relation, database, requester.owner)
         _withdraw(charm.model, accesses, relation.id)
-        accesses[relation.id] = fresh
+    if requester.request:
+        access = msgspec.structs.replace(access, request=requester.request, charm=requester.charm)
+    accesses[relation.id] = access
 
 
 def _is_usable(model: ops.Model, access: Access) -> bool:

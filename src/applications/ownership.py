@@ -14,7 +14,9 @@ import re
 from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass
 
-from controller.unit.database_records import PREFIX, Record
+import msgspec
+
+from controller.unit.database_records import PREFIX, Change, Record
 from dbaccessor.support.sanitize import plain
 
 _PLAIN_NAME = re.compile(r"app-[a-z0-9-]{1,59}(?<!-wal)(?<!-shm)(?<!-journal)")
@@ -22,12 +24,20 @@ _MAX_STEM_CHARACTERS = 46
 _MAX_CLAIM_CHARACTERS = 100
 
 
+@dataclass(frozen=True)
+class Granted:
+    """The database that a relation has, and its request and charm in the last hook. 0.5.0 has stored neither."""
+
+    database: str = ""
+    request: str = ""
+    charm: str = ""
+
+
 @dataclass(frozen=True, kw_only=True)
 class Requester:
-    """A relation that asks for a database. `name` and `model` come from Juju, and `current` is the database it has.
+    """A relation that asks for a database. `name` and `model` come from Juju. The other texts are those of `Record`.
 
     `model` is "" for the controllers' own, so that an application finds its data after a restore in a new model.
-    The other fields are those of `Record`.
     """
 
     relation: int
@@ -37,7 +47,11 @@ class Requester:
     application: str
     charm: str
     identity: str
-    current: str
+    granted: Granted
+
+    @property
+    def current(self) -> str:
+        return self.granted.database
 
     @property
     def owner(self) -> str:
@@ -47,8 +61,8 @@ class Requester:
     def title(self) -> str:
         return f"{self.name} (which calls itself {self.application})" if self.model else self.name
 
-    def record(self, database: str) -> Record:
-        """Return the record of a database that this relation has."""
+    def record(self, database: str, shared_by: Collection[str] = ()) -> Record:
+        """Return the record of a database that this relation has. A shared database stays shared."""
         return Record(
             name=database,
             owner=self.owner,
@@ -57,6 +71,7 @@ class Requester:
             charm=self.charm,
             identity=self.identity,
             relation=self.relation,
+            shared_by=tuple(sorted({*shared_by, self.request})) if shared_by else (),
         )
 
 
@@ -77,7 +92,7 @@ class Uncertain:
 Decision = Record | Duplicate | Uncertain
 
 
-def parse(bag: Mapping[str, str], *, relation: int, name: str, model: str, current: str) -> Requester:
+def parse(bag: Mapping[str, str], *, relation: int, name: str, model: str, granted: Granted) -> Requester:
     """Return what an application's databag asks for. The library of 0.5.0 sends only `database`, with its own name."""
     request = _claim(bag.get("database", ""))
     claimed_name = _claim(bag.get("application", "")) or request
@@ -90,39 +105,57 @@ def parse(bag: Mapping[str, str], *, relation: int, name: str, model: str, curre
         application=claimed_name if model else name,
         charm=_claim(bag.get("charm", "")),
         identity=_digest(shown_id) if shown_id else "",
-        current=current,
+        granted=granted,
     )
 
 
-def decide(requesters: Collection[Requester], records: Iterable[Record], busy: Collection[str]) -> dict[int, Decision]:
+def decide(
+    requesters: Collection[Requester], records: Iterable[Record], busy: Collection[str], going: Collection[str] = ()
+) -> dict[int, Decision]:
     """Return a decision for each relation's id. A `Record` is the one that its database must have, and may be new.
 
-    `busy` are the databases of relations that cannot be read now.
+    `busy` are the databases of relations that cannot be read now, and `going` those of applications that are leaving.
     """
-    table = _Table(records, busy)
+    table = _Table(records, busy, going)
     decisions: dict[int, Decision] = {}
-    # Of two names, the application's own gets the database that 0.5.0 has created.
+    # Of two names, the application's own gets the plain `app-APPLICATION`.
     ordered = sorted(requesters, key=lambda each: (each.request != each.application, each.relation))
-    for requester in ordered:
-        if table.may_keep(requester):
-            decisions[requester.relation] = table.keep(requester)
+    keepers = [requester for requester in ordered if table.may_keep(requester)]
+    for requester in keepers:
+        is_shared = any(other.current == requester.current for other in keepers if other != requester)
+        decisions[requester.relation] = table.keep(requester, is_shared=is_shared)
     # All certain owners come first, so that their databases raise no doubt about the others.
     for step in (table.find, table.find_or_create):
         for requester in ordered:
             if requester.relation not in decisions and (decision := step(requester)) is not None:
                 decisions[requester.relation] = decision
-    return decisions
+    # Relations that share a database all get its final record.
+    return {key: table.final(value) if isinstance(value, Record) else value for key, value in decisions.items()}
 
 
-def displaced(records: Iterable[Record], requester: Requester) -> list[Record]:
-    """Return the records that must lose their owner when the requester gets another database, or it would keep one."""
-    kept = (requester.current, requester.owner)
-    return [
-        record
-        for record in records
-        if (record.name, record.owner) == kept
-        or (is_same_application(record, requester) and record.request in (requester.request, ""))
-    ]
+def hand_over(records: Iterable[Record], requester: Requester, target: Record, *, is_new: bool) -> list[Change]:
+    """Return the changes that give `target` to the requester, the last of which is that of `target`.
+
+    The database that the requester had loses its owner. All relations that shared it move to `target`, unless that is
+    new and empty: then those with other requests stay.
+    """
+    changes = []
+    shared_by = set(target.shared_by)
+    for record in records:
+        requests = record.requests or (requester.application,)
+        is_own = is_same_application(record, requester) and requester.request in requests
+        is_kept = (record.name, record.owner) == (requester.current, requester.owner)
+        if record.name == target.name or not (is_own or is_kept):
+            continue
+        staying = tuple(request for request in record.shared_by if request != requester.request)
+        if is_new and staying:
+            after = msgspec.structs.replace(record, request=staying[0], shared_by=staying)
+        else:
+            shared_by.update(record.shared_by)
+            note = f"{record.owner} had it before {target.name}"
+            after = Record(name=record.name, application=requester.application, shared_by=record.shared_by, note=note)
+        changes.append(Change(record, after))
+    return [*changes, Change(target, requester.record(target.name, shared_by))]
 
 
 def is_same_application(record: Record, requester: Requester) -> bool:
@@ -152,42 +185,56 @@ def stem(name: str) -> str:
 class _Table:
     """The records while `decide` gives them away."""
 
-    def __init__(self, records: Iterable[Record], busy: Collection[str]) -> None:
+    def __init__(self, records: Iterable[Record], busy: Collection[str], going: Collection[str]) -> None:
         self._records = {record.name: record for record in records}
         self._in_use = set(busy)
+        self._going = going
+
+    def final(self, record: Record) -> Record:
+        return self._records[record.name]
 
     def may_keep(self, requester: Requester) -> bool:
-        """Return False if a hand-over or a restore has given the relation's database another owner."""
+        """Return False if a hand-over or a restore has put another's data, or another request's, under the name."""
         record = self._records.get(requester.current)
-        return record is not None and record.owner == requester.owner
-
-    def keep(self, requester: Requester) -> Record:
-        """Let a relation keep its database, even if it asks for another name now. The record follows that name."""
-        record = self._records[requester.current]
-        is_shared = record.name in self._in_use  # Under 0.5.0, all relations of an application had the same database.
-        is_name_taken = any(other.request == requester.request for other in self._owned(requester) if other != record)
+        if record is None or record.owner != requester.owner:
+            return False
+        granted = requester.granted
         # The databag of an application that is being removed may read as empty.
-        if is_shared or is_name_taken or not requester.request:
+        if not requester.request:
+            return True
+        if any(requester.request in other.requests for other in self._owned(requester) if other != record):
+            return False
+        is_same_charm = record.charm == granted.charm or is_same_application(record, requester)
+        is_same_request = not record.requests or not {granted.request, requester.request}.isdisjoint(record.requests)
+        return is_same_charm and is_same_request
+
+    def keep(self, requester: Requester, *, is_shared: bool) -> Record:
+        """Let a relation keep its database, even if it asks for a new name now. The record follows that name."""
+        record = self._records[requester.current]
+        if not requester.request:
             return self._give(record)
-        return self._give(requester.record(record.name))
+        shared_by = (*record.requests, requester.request) if is_shared else record.shared_by
+        return self._give(requester.record(record.name, shared_by))
 
     def find(self, requester: Requester) -> Record | Duplicate | None:
-        """Return the application's database for this name, or else one whose name 0.5.0 has not recorded."""
+        """Return the application's database for this name. One that 0.5.0 has created is for the application's own."""
         owned = self._owned(requester)
-        for request in (requester.request, ""):
-            for record in owned:
-                if record.request == request:
-                    is_in_use = record.name in self._in_use
-                    return Duplicate(record.name) if is_in_use else self._give(requester.record(record.name))
-        return None
+        found = [record for record in owned if requester.request in record.requests]
+        if requester.request == requester.application:
+            found += [record for record in owned if not record.requests]
+        if not found:
+            return None
+        record = found[0]
+        if record.name in self._in_use and not (record.shared_by and record.owner == requester.owner):
+            return Duplicate(record.name)
+        return self._give(requester.record(record.name, record.shared_by))
 
     def find_or_create(self, requester: Requester) -> Decision:
         if (found := self.find(requester)) is not None:
             return found
         doubts = [record for record in self._records.values() if self._may_be_owner(record, requester)]
         if doubts:
-            doubts.sort(key=lambda record: record.request != requester.request)
-            doubts.sort(key=lambda record: stem(record.name) != stem(PREFIX + requester.application))
+            doubts.sort(key=lambda record: _likelihood(record, requester), reverse=True)
             return Uncertain(tuple(record.name for record in doubts))
         # A restored backup may be older than the relation. The same name then keeps the credential valid.
         is_missing = requester.current and requester.current not in self._records
@@ -195,18 +242,22 @@ class _Table:
 
     def _may_be_owner(self, record: Record, requester: Requester) -> bool:
         """Return whether the requester may be the owner after a new name, a new deployment or a move."""
-        if not record.is_whole or is_same_application(record, requester):
+        if not record.is_whole:
             return False
+        if is_same_application(record, requester):
+            return not record.requests
+        is_namesake = record.known_as == requester.application
         if not record.owner:
-            return stem(record.name) == stem(PREFIX + requester.application)
-        is_namesake = _application(record) == requester.application
+            # A worker's database is unrecorded too, so its owner counts as unknown only under a name of ours.
+            is_unknown = not record.known_as and (record.state == "ready" or record.name.startswith(f"{PREFIX}remote-"))
+            return is_namesake or is_unknown or stem(record.name) == stem(PREFIX + requester.application)
         is_same_model = record.model == requester.model
-        is_same_request = record.request == requester.request
-        if record.name in self._in_use:
+        is_same_request = requester.request in record.requests
+        if record.name in self._in_use and record.name not in self._going:
             # Names are unique within a model, so Juju still lists a relation that the requester has replaced.
             return is_same_model and is_namesake and is_same_request
         # Two unknown charms count as the same. An unknown application can be any.
-        is_alike = record.charm == requester.charm or is_same_request or not _application(record)
+        is_alike = record.charm == requester.charm or is_same_request or not record.known_as
         return is_namesake or (is_same_model and is_alike)
 
     def _owned(self, requester: Requester) -> list[Record]:
@@ -218,9 +269,12 @@ class _Table:
         return record
 
 
-def _application(record: Record) -> str:
-    """Return the owner's name in its own model, "" if it is unknown."""
-    return record.application if record.model else record.owner
+def _likelihood(record: Record, requester: Requester) -> tuple[bool, bool, bool]:
+    """Rank a candidate. The default request is the application's name, so two defaults count as the same request."""
+    was_default = not record.requests or record.known_as in record.requests
+    are_defaults = was_default and requester.request == requester.application
+    is_same_request = are_defaults or requester.request in record.requests
+    return is_same_request, record.known_as == requester.application, bool(record.owner)
 
 
 def _claim(text: str) -> str:

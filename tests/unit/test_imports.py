@@ -126,6 +126,7 @@ def test_the_charm_takes_from_lib_only_the_formats_of_files_and_the_socket():
         "dbaccessor.state.free_space",
         "controller.unit.hold",
         "controller.unit.planned_stop",
+        "controller.unit.database_records",
         "dbaccessor.state.identity",
         "dbaccessor.support.text.reader",
         "dbaccessor.support.text.yaml_text",

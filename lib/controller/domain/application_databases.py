@@ -6,7 +6,10 @@ and never a database that a worker, a job or an import has created under the sam
 
 from __future__ import annotations
 
+import contextlib
+import sqlite3
 from collections.abc import Sequence
+from pathlib import Path
 from typing import Final
 
 import msgspec
@@ -14,6 +17,7 @@ import msgspec
 from controller.node import Databases
 from controller.unit.database_records import PREFIX, Change, Record
 from dbaccessor import errors
+from dbaccessor.backup import archive
 from dbaccessor.client.aio.database import Transaction
 from dbaccessor.client.aio.namespaces import CONTROLLER
 from dbaccessor.support import decoding
@@ -100,6 +104,23 @@ async def write(tx: Transaction, record: Record) -> None:
         await tx.execute(f"INSERT INTO {_OWNERS} VALUES (?, ?)", (record.name, record.owner))
     text = msgspec.json.encode(record).decode()
     await tx.execute(f"INSERT OR REPLACE INTO {_DETAILS} VALUES (?, ?)", (record.name, text))
+
+
+def read_from_backup(file: Path, name: str) -> Record:
+    """Return a database's record in a backup, as far as the backup has one. This blocks."""
+    record = Record(name=name)
+    with (
+        contextlib.suppress(archive.BadArchive, OSError, sqlite3.Error, msgspec.DecodeError),
+        archive.scratch_folder() as folder,
+    ):
+        _, files = archive.unpack(file, Path(folder), only=CONTROLLER, skims=True)
+        if CONTROLLER in files:
+            with contextlib.closing(archive.open_database(files[CONTROLLER])) as saved:
+                for (owner,) in saved.execute(f"SELECT owner FROM {_OWNERS} WHERE namespace = ?", (name,)):
+                    record = Record(name=name, owner=owner)
+                for (text,) in saved.execute(f"SELECT record FROM {_DETAILS} WHERE namespace = ?", (name,)):
+                    record = decoding.from_json(text, Record)
+    return record
 
 
 async def _read_table(tx: Transaction, table: str) -> dict[str, str]:

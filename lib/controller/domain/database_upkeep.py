@@ -6,6 +6,7 @@ step, an incomplete database is listed as such, and a drop removes it. A restore
 
 from __future__ import annotations
 
+import asyncio
 from pathlib import Path
 from typing import Final
 
@@ -42,7 +43,9 @@ async def restore(databases: Databases, file: str, database: str, name: str) -> 
         raise errors.Refused(f"{database} is no database of an application, whose names begin with {PREFIX}")
     controller = databases.database(CONTROLLER)
     async with loading.open_source(Path(file), database) as source:
-        begun = Record(name=name, state="restoring", note=f"{database} as it was at {source.manifest.made}")
+        saved = await asyncio.to_thread(application_databases.read_from_backup, Path(file), database)
+        note = f"{database} as it was at {source.manifest.made}"
+        begun = Record(name=name, state="restoring", application=saved.known_as, shared_by=saved.shared_by, note=note)
         await controller.run(lambda tx: _reserve(tx, begun))
         await databases.create(name, provided=lambda tx: application_databases.replace(tx, Change(begun, begun)))
         await source.load(databases.connector, name)

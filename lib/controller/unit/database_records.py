@@ -21,6 +21,8 @@ class Record(msgspec.Struct, frozen=True, kw_only=True):
     Juju vouches only for `owner`: the application's name in the controllers' model, with `@MODEL-UUID` for another
     model. `request`, `application` and `charm` are what the application has said, and `identity` is a digest of the
     random id that it has shown. `relation` is the last relation that had the database. `note` explains a missing owner.
+
+    `shared_by` has the requests of relations that share the database, as all of one application did under 0.5.0.
     """
 
     name: str
@@ -32,11 +34,22 @@ class Record(msgspec.Struct, frozen=True, kw_only=True):
     identity: str = ""
     relation: int | None = None
     note: str = ""
+    shared_by: tuple[str, ...] = ()
 
     @property
     def model(self) -> str:
         """The uuid of the owner's model, "" for the controllers' own."""
         return self.owner.partition("@")[2]
+
+    @property
+    def requests(self) -> tuple[str, ...]:
+        """The names under which the owner has asked for this database. There is none if 0.5.0 has created it."""
+        return self.shared_by or ((self.request,) if self.request else ())
+
+    @property
+    def known_as(self) -> str:
+        """The name that the owner, or the former owner, has in its own model."""
+        return self.owner if self.owner and not self.model else self.application
 
     @property
     def is_whole(self) -> bool:

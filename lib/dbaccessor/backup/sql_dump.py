@@ -92,12 +92,13 @@ class Dump:
         for table in stored:
             if not table.name.startswith(prefixes):
                 yield from self._table(table)
+        # A full-text index may take its columns from a view.
+        yield from (Step(entry.sql) for entry in self._entries if entry.kind == "view")
         yield from (Step(table.sql) for table in virtual)
         for table in stored:
             if table.name.startswith(prefixes):
                 yield from self._table(table)
-        for kind in ("view", "trigger"):
-            yield from (Step(entry.sql) for entry in self._entries if entry.kind == kind)
+        yield from (Step(entry.sql) for entry in self._entries if entry.kind == "trigger")
         yield from self._sqlite_tables()
         (application_id,) = self._source.execute("PRAGMA application_id").fetchone()
         yield Step(f"PRAGMA application_id = {application_id:d}")

@@ -35,6 +35,7 @@ CREATE INDEX by_parent ON child (parent + 1) WHERE parent > 0;
 CREATE VIEW names AS SELECT name FROM parent;
 CREATE TRIGGER logged AFTER INSERT ON child BEGIN INSERT INTO log VALUES (new.id); END;
 CREATE VIRTUAL TABLE words USING fts5(name, content=parent, content_rowid=id);
+CREATE VIRTUAL TABLE old_words USING fts4(content=names);
 CREATE VIRTUAL TABLE boxes USING rtree(id, low, high);
 INSERT INTO parent VALUES (5, 'quick fox'), (9, 'é');
 INSERT INTO child VALUES (1, 5, NULL), (2, 404, 1.5), (70, 9, '2026-01-01');
@@ -141,6 +142,18 @@ def test_a_restored_database_equals_the_backups(cluster, tmp_path, monkeypatch, 
     on_one_node(cluster, play)
 
     assert content(tmp_path / "after.tar", NEW) == content(backup, "app-shop")
+
+
+def test_a_restored_database_remembers_its_application(cluster, tmp_path):
+    async def play(accessor, databases):
+        await application_databases.add(databases, "app-old", "shop")
+        await accessor.backup(tmp_path / "all.tar")
+
+        record = await database_upkeep.restore(databases, str(tmp_path / "all.tar"), "app-old", NEW)
+
+        assert (record.owner, record.application) == ("", "shop")
+
+    on_one_node(cluster, play)
 
 
 def test_a_restore_changes_no_existing_database(cluster, tmp_path):

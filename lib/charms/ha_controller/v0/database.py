@@ -98,7 +98,10 @@ class DatabaseChangedEvent(ops.EventBase):
 
 
 class DatabaseGoneEvent(ops.EventBase):
-    """The relation was removed. The credential opens nothing any more, and the data stays with the controllers."""
+    """The relation was removed, or the controllers have withdrawn the database.
+
+    The credential opens nothing any more, and the data stays with the controllers.
+    """
 
 
 class DatabaseRequiresEvents(ops.ObjectEvents):
@@ -116,6 +119,7 @@ class DatabaseRequires(ops.Object):
     """
 
     on = DatabaseRequiresEvents()  # pyright: ignore[reportAssignmentType]
+    _stored = ops.StoredState()  # type: ignore[no-untyped-call]
 
     def __init__(
         self, charm: ops.CharmBase, relation_name: str = "controller", database_name: str | None = None
@@ -123,11 +127,13 @@ class DatabaseRequires(ops.Object):
         super().__init__(charm, relation_name)
         self._relation_name = relation_name
         self._database_name = database_name or charm.app.name
+        self._stored.set_default(has_database=False)
         events = charm.on[relation_name]
         for event in (events.relation_created, charm.on.leader_elected, charm.on.upgrade_charm):
             self.framework.observe(event, self._request)
+        self.framework.observe(charm.on.upgrade_charm, self._on_upgrade)
         self.framework.observe(events.relation_changed, self._on_changed)
-        self.framework.observe(events.relation_broken, self._on_broken)
+        self.framework.observe(events.relation_broken, self._on_gone)
 
     def get_database(self) -> Database | None:
         """Return the database; None without a relation, and until the controllers have answered."""
@@ -165,30 +171,49 @@ class DatabaseRequires(ops.Object):
             "database": self._database_name,
             "application": self.model.app.name,
             "charm": self.framework.meta.name,
-            "application-id": self._application_id(),
         }
+        if self._is_in_another_model(relation):
+            request["application-id"] = self._application_id()
         try:
             relation.data[self.model.app].update(request)
         except ops.ModelError as error:
             if not _is_refusal(error):
                 raise
 
+    def _is_in_another_model(self, relation: ops.Relation) -> bool:
+        try:
+            return relation.remote_model.uuid != self.model.uuid
+        except (ops.ModelError, AttributeError):  # Juju or ops is too old to tell.
+            return True
+
     def _application_id(self) -> str:
         """Return a random id that lasts as long as the application. It proves who asks through an offer."""
+        fresh = {"application-id": secrets.token_hex(16)}
         try:
-            return self.model.get_secret(label=_ID_LABEL).get_content()["application-id"]
+            secret = self.model.get_secret(label=_ID_LABEL)
         except ops.SecretNotFoundError:
-            content = {"application-id": secrets.token_hex(16)}
-            self.model.app.add_secret(content, label=_ID_LABEL, description="Identifies the owner of a database")
-            return content["application-id"]
+            self.model.app.add_secret(fresh, label=_ID_LABEL, description="Identifies the owner of a database")
+            return fresh["application-id"]
+        if kept := secret.get_content(refresh=True).get("application-id"):
+            return kept
+        secret.set_content(fresh)  # Juju 4.0.12 can empty a model's secrets.
+        return fresh["application-id"]
+
+    def _on_upgrade(self, _: ops.UpgradeCharmEvent) -> None:
+        """An earlier library has stored nothing, and a new pod has lost what was stored."""
+        self._stored.has_database = self._read_answer() is not None
 
     def _on_changed(self, event: ops.RelationChangedEvent) -> None:
         if self.get_database() is not None:
+            self._stored.has_database = True
             self.on.database_changed.emit()
         elif self._read_answer() is not None:
             event.defer()  # Juju runs no hook when it grants the secret, so each later hook looks again.
+        elif self._stored.has_database:
+            self._on_gone(event)
 
-    def _on_broken(self, _: ops.RelationBrokenEvent) -> None:
+    def _on_gone(self, _: ops.RelationEvent) -> None:
+        self._stored.has_database = False
         self.on.database_gone.emit()
 
 

@@ -4,13 +4,15 @@ import dataclasses
 import json
 import re
 from pathlib import Path
+from types import SimpleNamespace
 
 import ops
 import pytest
 import yaml
-from ops import testing
+from ops import hookcmds, testing
 from scenario.mocking import _MockModelBackend
 
+import hook_facts
 import paths
 from controller.unit.database_records import Record
 from dbaccessor.network.tls import cert_files, grants
@@ -155,7 +157,7 @@ def test_a_database_of_another_owner_is_not_granted(machine, served):
     assert granted() == ()
     assert "secret-tls" not in bag(out)
     assert out.unit_status.name == "blocked"
-    assert "hand-over-database application=shop database=app-shop" in out.unit_status.message
+    assert "hand-over-database application=shop request=controller database=app-shop" in out.unit_status.message
 
 
 def test_a_second_relation_gets_a_database_only_under_another_name(machine):
@@ -224,6 +226,51 @@ def test_the_trouble_of_one_relation_leaves_the_others_alone(machine, served, mo
     assert ("app-shop" not in {grant.database for grant in granted()}) == is_gone
     assert (bag(served)["user"] not in {user["name"] for user in machine.controllerd.users}) == is_gone
     assert (error in out.unit_status.message) != is_gone
+
+
+def test_a_unit_that_loses_its_leadership_in_a_hook_ends_no_access(machine, served, monkeypatch):
+    real = _MockModelBackend.relation_get
+
+    def relation_get(backend, relation_id, member_name, *words, **named):
+        if (relation_id, member_name) == (SHOP.id, backend.app_name):
+            raise ops.ModelError("ERROR permission denied")
+        return real(backend, relation_id, member_name, *words, **named)
+
+    monkeypatch.setattr(_MockModelBackend, "relation_get", relation_get)
+    before = granted()
+
+    again(machine, served)
+
+    assert granted() == before
+    assert bag(served)["user"] in {user["name"] for user in machine.controllerd.users}
+
+
+@pytest.mark.parametrize("is_going", [True, False])
+@pytest.mark.parametrize("model", [None, "another"])
+def test_a_second_deployment_waits_only_if_the_first_is_being_removed(machine, model, is_going):
+    first = dataclasses.replace(SHOP, remote_model_uuid=model)
+    out = relate(machine, first)
+    first = out.get_relation(first.id)
+    if is_going and model:
+        first = dataclasses.replace(first, remote_units_data={})
+    elif is_going:
+        machine.goal = dataclasses.replace(machine.goal, leaving_applications=frozenset({"shop"}))
+    asks = {"database": "store"}
+    store = testing.Relation("controller", remote_app_name="store", remote_app_data=asks, remote_model_uuid=model)
+
+    out = again(machine, out, relations={*out.get_relations("db-cluster"), first, store})
+
+    assert ("database" not in bag(out, store)) == is_going
+    assert "database" in bag(out)
+
+
+def test_goal_state_shows_which_applications_are_leaving(monkeypatch):
+    statuses = {"a": "joined", "a/0": "dying", "b": "joined", "b/0": "dying", "b/1": "waiting", "c": "joined"}
+    statuses |= {"d": "broken", "d/0": "active"}
+    goals = {name: SimpleNamespace(status=status) for name, status in statuses.items()}
+    monkeypatch.setattr(hookcmds, "goal_state", lambda: SimpleNamespace(units={}, relations={"controller": goals}))
+
+    assert hook_facts.goal_state().leaving_applications == {"a", "c", "d"}
 
 
 def test_a_certificate_authority_that_was_removed_by_force_fails_no_hook(machine, served, monkeypatch):

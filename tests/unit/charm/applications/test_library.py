@@ -59,7 +59,7 @@ def test_all_relations_of_one_deployment_show_the_same_id():
     context = testing.Context(Two, meta={"name": "webshop", "requires": endpoints}, app_name="shop")
 
     def requests(secrets):
-        relations = [testing.Relation(name) for name in endpoints]
+        relations = [testing.Relation(name, remote_model_uuid="another") for name in endpoints]
         out = context.run(context.on.leader_elected(), testing.State(relations=relations, secrets=secrets, leader=True))
         return [out.get_relation(relation.id).local_app_data for relation in relations], out.secrets
 
@@ -69,6 +69,25 @@ def test_all_relations_of_one_deployment_show_the_same_id():
     assert second == first | {"database": "reports"}
     assert requests(secrets)[0][0] == first
     assert requests(())[0][0]["application-id"] != first["application-id"]
+
+
+def test_an_application_in_the_controllers_model_owns_no_secret(context):
+    out = context.run(context.on.relation_created(RELATION), testing.State(relations={RELATION}, leader=True))
+
+    assert not out.secrets
+
+
+@pytest.mark.parametrize("is_upgraded", [True, False])
+def test_a_withdrawn_database_is_gone(context, is_upgraded):
+    first = context.on.upgrade_charm() if is_upgraded else context.on.relation_changed(RELATION, remote_unit=0)
+    state = context.run(first, testing.State(relations={RELATION}, secrets={SECRET}))
+    withdrawn = dataclasses.replace(RELATION, remote_app_data={"user": "shop"})
+
+    for _ in range(2):
+        state = dataclasses.replace(state, relations={withdrawn})
+        state = context.run(context.on.relation_changed(withdrawn, remote_unit=0), state)
+
+    assert [event.handle.kind for event in context.emitted_events].count("database_gone") == 1
 
 
 def test_a_secret_that_is_granted_late_is_announced_once(context):

@@ -6,23 +6,25 @@ import random
 import pytest
 
 from applications import ownership
-from applications.ownership import Duplicate, Uncertain
+from applications.ownership import Duplicate, Granted, Uncertain
 from controller.unit.database_records import Record
 from dbaccessor.client.aio.namespaces import check_name
 
 _RELATIONS = itertools.count()
 
 
-def asks(name="shop", *, model="", current="", **bag):
+def asks(name="shop", *, model="", current="", was="", **bag):
     """A relation with today's library. `name` is Juju's."""
     application = bag.get("application", "shop" if model else name)
     given = {"database": application, "application": application, "charm": "webshop"}
     given |= {"application-id": bag.pop("id", f"id-{next(_RELATIONS)}"), **bag}
-    return ownership.parse(given, relation=next(_RELATIONS), name=name, model=model, current=current)
+    return ownership.parse(given, relation=next(_RELATIONS), name=name, model=model, granted=Granted(current, was))
 
 
 def asks_as_released(name="shop", *, model="", current="", database="shop"):
-    return ownership.parse({"database": database}, relation=next(_RELATIONS), name=name, model=model, current=current)
+    return ownership.parse(
+        {"database": database}, relation=next(_RELATIONS), name=name, model=model, granted=Granted(current)
+    )
 
 
 def outcomes(records, *requesters, busy=()):
@@ -45,7 +47,7 @@ RELEASED_REMOTE = Record(name="app-remote-a.1", owner="remote-a@m")
         pytest.param(LOCAL, asks(id="first", charm="renamed"), id="switched charm"),
         pytest.param(REMOTE, asks("remote-a", model="m", id="first"), id="offer on 3.6"),
         pytest.param(REMOTE, asks("remote-b", model="m", id="first"), id="offer on 4.0"),
-        pytest.param(RELEASED, asks(database="any"), id="database of 0.5.0"),
+        pytest.param(RELEASED, asks(), id="database of 0.5.0"),
         pytest.param(RELEASED, asks_as_released(), id="library of 0.5.0"),
         pytest.param(RELEASED_REMOTE, asks_as_released("remote-a", model="m"), id="0.5.0 and an offer on 3.6"),
     ],
@@ -69,6 +71,9 @@ def test_a_certain_owner_gets_its_database_again(record, requester):
         pytest.param(RELEASED_REMOTE, asks("remote-b", model="m"), id="0.5.0 and an offer on 4.0"),
         pytest.param(Record(name="app-shop.20260101t000000"), asks(), id="restored"),
         pytest.param(Record(name="app-shop", state="unrecorded"), asks(), id="imported"),
+        pytest.param(Record(name="app-old.1", application="shop"), asks(), id="restored under another name"),
+        pytest.param(Record(name="app-remote-a.1"), asks("remote-b", model="m"), id="restored from 0.5.0"),
+        pytest.param(RELEASED, asks(database="reports"), id="0.5.0 and another name"),
     ],
 )
 def test_an_uncertain_owner_gets_neither_the_data_nor_an_empty_database(record, requester):
@@ -84,6 +89,8 @@ def test_an_uncertain_owner_gets_neither_the_data_nor_an_empty_database(record, 
         pytest.param(Record(name="app-shop", state="dropped"), asks(), id="dropped"),
         pytest.param(Record(name="app-shop", state="dropping"), asks(), id="dropping"),
         pytest.param(Record(name="app-shop.2", state="restoring"), asks(), id="restoring"),
+        pytest.param(Record(name="app-blog.1", application="blog"), asks(), id="another's copy"),
+        pytest.param(Record(name="app-worker", state="unrecorded"), asks(), id="a worker's"),
     ],
 )
 def test_a_stranger_gets_a_new_database(record, requester):
@@ -119,13 +126,58 @@ def test_the_applications_own_name_gets_the_database_of_the_last_release():
 
 
 def test_a_relation_that_changes_its_request_keeps_its_database_under_the_new_name():
-    (record,) = ownership.decide([asks(database="orders", current="app-shop")], [LOCAL], ()).values()
+    (record,) = ownership.decide([asks(database="orders", current="app-shop", was="shop")], [LOCAL], ()).values()
 
     assert outcomes([record], asks(database="orders")) == ["app-shop"]
 
 
+def test_after_a_whole_restore_no_relation_keeps_a_name_with_other_data():
+    reports = asks(database="reports", was="reports", current="app-shop")
+    saved_reports = reports.record("app-shop.1")
+
+    assert outcomes([LOCAL, saved_reports], reports, asks(was="shop", current="app-shop.1")) == [
+        "app-shop.1",
+        "app-shop",
+    ]
+    assert outcomes([LOCAL], asks(charm="wiki", was="shop", current="app-shop")) == [Uncertain(("app-shop",))]
+
+
+def shared():
+    """Return the record of a database of 0.5.0 with two relations, of which one has got its own name since."""
+    main = asks(current="app-shop")
+    reports = asks(database="reports", current="app-shop")
+    (record,) = set(ownership.decide([main, reports], [RELEASED], ()).values())
+    assert set(ownership.decide([main, reports], [record], ()).values()) == {record}
+    return record, main, reports
+
+
+def test_each_relation_of_a_shared_database_finds_it_again():
+    record, main, reports = shared()
+
+    for staying, returning in [(main, asks(database="reports")), (reports, asks())]:
+        (alone,) = ownership.decide([staying], [record], ()).values()
+        assert outcomes([alone], staying, returning) == ["app-shop", "app-shop"]
+
+
+@pytest.mark.parametrize(("is_new", "of_main"), [(False, "app-shop.1"), (True, "app-shop")])
+def test_relations_that_share_move_together_unless_one_gets_an_empty_database(is_new, of_main):
+    record, main, reports = shared()
+
+    changes = ownership.hand_over([record], reports, Record(name="app-shop.1"), is_new=is_new)
+
+    assert outcomes([change.after for change in changes], main, reports) == [of_main, "app-shop.1"]
+
+
+def test_the_likeliest_database_of_a_renamed_application_comes_first():
+    records = [asks(database="reports").record("app-shop"), asks().record("app-shop.1")]
+
+    main, reports = outcomes(records, asks("store"), asks("store", database="reports"))
+
+    assert (main.databases[0], reports.databases[0]) == ("app-shop.1", "app-shop")
+
+
 def test_a_databag_that_reads_as_empty_erases_no_record():
-    leaving = ownership.parse({}, relation=1, name="remote-a", model="m", current=REMOTE.name)
+    leaving = ownership.parse({}, relation=1, name="remote-a", model="m", granted=Granted(REMOTE.name))
 
     assert ownership.decide([leaving], [REMOTE], ()) == {1: REMOTE}
 
@@ -138,7 +190,7 @@ def test_no_claim_gets_the_data_of_another_application():
         bag = {key: chance.choice(words) for key in ("database", "application", "charm", "application-id")}
         name, model = chance.choice([("thief", ""), ("remote-b", "m"), ("remote-a", "other"), ("shop", "m")])
 
-        (outcome,) = outcomes(records, ownership.parse(bag, relation=1, name=name, model=model, current=""))
+        (outcome,) = outcomes(records, ownership.parse(bag, relation=1, name=name, model=model, granted=Granted()))
 
         assert outcome not in [record.name for record in records]
 
