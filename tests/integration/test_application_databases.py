@@ -58,7 +58,7 @@ def rename(deployment: Deployment, notebook: Path, database: str) -> None:
     until("the database is unused", lambda: not listed(deployment)[database]["in-use"])
     juju.deploy(notebook, "diary")
     juju.integrate("diary", f"{APP}:controller")
-    command = f"hand-over-database application=diary database={database}"
+    command = f"hand-over-database application=diary request=diary database={database}"
     until("the status names the action", lambda: command in deployment.message(deployment.leader_unit()))
     assert not juju.status().apps["diary"].is_active
 
