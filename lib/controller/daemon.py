@@ -45,7 +45,7 @@ from controller.controllerd.drain import Drain
 from controller.controllerd.health import Health
 from controller.controllerd.notifier import Notifier
 from controller.domain import domain_schema
-from controller.domain.machines import provider_tracker
+from controller.domain.machines import agent_census, provider_tracker
 from controller.engine import Engine, Missing
 from controller.leases import store as lease_store
 from controller.node import Fatal, Node
@@ -207,9 +207,10 @@ class Daemon:
     def _workers(self) -> Workers:
         packages = self._running(installer.NAME, installer.Installer)
         providers = self._running(provider_tracker.NAME, provider_tracker.ProviderTracker)
+        census = self._running(agent_census.NAME, agent_census.AgentCensus)
         jobs = self._jobs()
         rollout = packages.workers if packages else Workers()
-        note = next((each.note for each in (rollout, jobs, providers) if each and each.note), None)
+        note = next((each.note for each in (rollout, jobs, providers, census) if each and each.note), None)
         return Workers(
             ready=self._health.ready,
             problem=self._health.problem or rollout.problem,

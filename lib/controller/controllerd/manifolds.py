@@ -23,7 +23,7 @@ from controller.domain.addresses.setter import AddressSetter
 from controller.domain.addresses.space_updater import SpaceUpdater
 from controller.domain.addresses.spaces import SpaceService
 from controller.domain.history import recorder
-from controller.domain.machines import provider_tracker
+from controller.domain.machines import agent_census, provider_tracker
 from controller.domain.machines.agent_census import AgentCensus
 from controller.domain.machines.enrolment import Enrolment
 from controller.domain.machines.provider_tracker import ProviderTracker
@@ -98,7 +98,7 @@ def controller_manifolds(
         "space-keeper": once(Manifold(lambda get: _space_updater(get, own), (domain_schema.NAME,))),
         "api-address-setter": once(Manifold(lambda get: _address_setter(get, own), (domain_schema.NAME,))),
         "presence-expiry": once(Manifold(_presence_expiry, (domain_schema.NAME,))),
-        "agent-census": once(Manifold(_agent_census, (domain_schema.NAME, "models"))),
+        agent_census.NAME: once(Manifold(_agent_census, (domain_schema.NAME, "models"))),
         "model-worker-manager": Manifold(
             lambda get: _model_worker_manager(get, model_plugins, on_model_start),
             ("models", LEASES, "controller-config", "enrolment", provider_tracker.NAME),

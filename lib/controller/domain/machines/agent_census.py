@@ -1,4 +1,4 @@
-"""Counts each model's agents by their presence, for the metrics. It runs on the primary controller.
+"""Counts each model's agents by their presence, for the metrics and the status. It runs on the primary controller.
 
 Only a model's own database says which agents should exist, and there may be a thousand models. So the census keeps each
 model's list, and reads it again after an announced change, while machines start, and otherwise rarely.
@@ -26,10 +26,14 @@ from dbaccessor.client.aio.database import Transaction
 
 log = logging.getLogger(__name__)
 
+NAME: Final = "agent-census"
+
 # A change of machines is announced first, and is written within this time.
 _AGAIN_SECONDS: Final = 15.0
 _IDLE_SECONDS: Final = 600.0
 _MAX_MODELS_AT_ONCE: Final = 20
+# An agent whose controller has stopped finds another one within this time.
+_RECONNECT_SECONDS: Final = 60.0
 
 
 class _Expected(NamedTuple):
@@ -53,12 +57,15 @@ class AgentCensus(Poller):
         self._sightings = Sightings({}, is_complete=False)
         self._changes: int | None = None
         self._counts: dict[str, dict[str, int]] = {}
+        self._lost_since: dict[Agent, float] = {}
+        self.note: str | None = None
 
     async def poll(self) -> bool:
         self._changes, self._sightings = await self._database.run(self._read_sightings, read_only=True)
         alive = {uuid: entry for uuid, entry in (await self._models.watched()).items() if entry.model.life == ALIVE}
         await self._refresh(alive)
         self._counts = {alive[uuid].model.name: self._count(uuid) for uuid, e in self._expected.items() if e.tags}
+        self.note = _describe(self._count_long_lost(alive))
         lost = (agent for agent, controller in self._sightings.controllers.items() if not controller)
         if removed := [agent for agent in lost if self._is_removed(agent, alive)]:
             await self._database.run(lambda tx: presence.forget(tx, removed))
@@ -100,8 +107,25 @@ class AgentCensus(Poller):
         found = Counter(self._sightings.presence(Agent(model_uuid, tag)) for tag in self._expected[model_uuid].tags)
         return {state.value: found[state] for state in Presence}
 
+    def _count_long_lost(self, alive: Watched) -> Counter[str]:
+        """Return the number of agents that have had their time to reconnect, by the name of their model."""
+        now = asyncio.get_running_loop().time()
+        agents = (Agent(uuid, tag) for uuid, expected in self._expected.items() for tag in expected.tags)
+        lost = (agent for agent in agents if self._sightings.presence(agent) is Presence.LOST)
+        self._lost_since = {agent: self._lost_since.get(agent, now) for agent in lost}
+        overdue = (agent for agent, since in self._lost_since.items() if now - since >= _RECONNECT_SECONDS)
+        return Counter(alive[agent.model_uuid].model.name for agent in overdue)
+
     def _is_removed(self, agent: Agent, alive: Watched) -> bool:
         expected = self._expected.get(agent.model_uuid)
         if expected is None:
             return True
         return expected.machine_changes == alive[agent.model_uuid].machine_changes and agent.tag not in expected.tags
+
+
+def _describe(lost: Counter[str]) -> str | None:
+    if not lost:
+        return None
+    agents = "1 agent is" if lost.total() == 1 else f"{lost.total()} agents are"
+    where = "" if len(lost) == 1 else f" in {len(lost)} models"
+    return f"{agents} lost{where}: run hactl machines --model {min(lost)}"

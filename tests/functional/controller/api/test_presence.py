@@ -75,6 +75,22 @@ def test_only_dead_agents_are_lost_in_an_outage_and_the_others_spread_again(tmp_
 
 
 @pytest.mark.long
+def test_the_status_names_a_lost_agent(tmp_path: Path):
+    with Cluster(tmp_path, 87, tls=True) as cluster:
+        cluster.constants = {"controller.domain.machines.agent_census._RECONNECT_SECONDS": 0}
+        cluster.form(1)
+        with Agentd(enrol(cluster, 1)[0]) as agent:
+            cluster.wait(lambda: shown(cluster) == ["connected"], "the agent connects")
+
+            agent.process.kill()
+
+            cluster.wait(lambda: "1 agent" in cluster.status(0)["headline"]["controller"]["text"], "the unit's status")
+        status = hactl.run(cluster.state_dir(0), "status")
+        assert "hactl machines --model controller" in status.stdout
+        assert status.returncode == 0
+
+
+@pytest.mark.long
 @pytest.mark.timeout(400)
 def test_agents_and_controllers_of_0_4_0_work_through_an_upgrade_and_a_rollback(tmp_path: Path):
     releases.unpack("bd6b14e0", tmp_path, "lib")

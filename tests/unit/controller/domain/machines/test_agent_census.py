@@ -56,6 +56,21 @@ def test_the_census_and_the_list_of_machines_agree():
     assert [machine.agent_controller for machine in listed] == ["2", "", "", ""]
 
 
+def test_the_note_names_the_model_of_an_agent_that_stays_lost():
+    world = World()
+
+    async def play() -> None:
+        await world.counts_after(30)
+        assert world.census.note is None
+        await world.counts_after(40)
+        assert "1 agent" in world.census.note and "hactl machines --model web" in world.census.note
+        await world.controller.run(lambda tx: presence.report(tx, "2", Heartbeat("b", 2), AGENTS[1:2], []))
+        await world.counts_after(5)
+        assert world.census.note is None
+
+    jumping_loop.run(play())
+
+
 def test_a_cloud_machine_counts_once_it_has_started():
     world = World(manual=False)
 
