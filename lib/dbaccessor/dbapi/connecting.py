@@ -17,7 +17,8 @@ from dbaccessor.client.local_reads.session import LocalSession
 from dbaccessor.client.sync import shield
 from dbaccessor.client.sync.session import Limits, Session
 from dbaccessor.dbapi import exceptions
-from dbaccessor.dbapi.connection import LEGACY_TRANSACTION_CONTROL, WAIT_SECONDS, Connection
+from dbaccessor.dbapi.connection import LEGACY_TRANSACTION_CONTROL, Connection
+from dbaccessor.dbapi.pragma_answers import WAIT_SECONDS
 from dbaccessor.standalone import DEFAULT_DATABASE as DEFAULT_DATABASE
 from dbaccessor.standalone import settings
 from dbaccessor.standalone.program import clusters

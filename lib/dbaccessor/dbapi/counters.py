@@ -3,15 +3,20 @@
 from __future__ import annotations
 
 import functools
-from collections.abc import Callable
+import re
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import Final, NamedTuple
 
-from dbaccessor.client.transaction_state import TransactionState
+from dbaccessor.dbapi import rewriting
+from dbaccessor.dbapi.exceptions import NotSupportedError
+from dbaccessor.dbapi.rewriting import Edit
 from dbaccessor.dqlite.protocol.results import Result
 from dbaccessor.sql import tokens
 from dbaccessor.sql.rows import Rows
 from dbaccessor.sql.statements import Statement
+from dbaccessor.sql.tokens import Token
 
+_CALL: Final = re.compile(r"\b(last_insert_rowid|changes|total_changes)\s*\(", re.IGNORECASE)
 _HAS_ROWID: Final = "SELECT 1 FROM pragma_table_list(?) WHERE type <> 'view' AND NOT wr"
 
 Query = Callable[[str, str], Rows]
@@ -49,20 +54,50 @@ class Counters:
         rowid = self.last_rowid.read(query)
         return {"LAST_INSERT_ROWID": rowid, "CHANGES": self.changes, "TOTAL_CHANGES": self.total_changes}
 
-    def note(self, statement: Statement, result: Result, transaction: TransactionState) -> None:
-        """Note a statement that `counts_rows`, and has succeeded."""
+    def note(self, statement: Statement, result: Result) -> bool:
+        """Note a statement that `counts_rows`, and has succeeded. Return whether the node has reported a new rowid."""
         self.total_changes += result.rows_affected
         self.changes = result.rows_affected
         if statement.verb not in ("INSERT", "REPLACE") or not result.rows_affected:
-            return
-        if statement.inserts or result._rowid.value != 0:
+            return False
+        has_rowid = result._rowid.value != 0
+        if statement.inserts or has_rowid:
             self.inserted = result
-        if result._rowid.value != 0:
+        if has_rowid:
             self.last_rowid = LastRowid(result)
-            transaction.has_inserted = True
         elif statement.inserts:  # An upsert also reports 0 if it has only updated.
             nonzero, tables = self.last_rowid
             self.last_rowid = LastRowid(nonzero, tables | {_table_of(statement.sql, statement.verb)})
+        return has_rowid
+
+    def count_only_last_row(self) -> None:
+        """Correct `changes()` after one statement has inserted several rows of an `executemany`."""
+        self.changes = min(1, self.changes)
+
+
+class CounterCalls(rewriting.Rewrite):
+    """Replaces the calls of the three functions by their values.
+
+    `read` gives None for a value that only the leader knows, and it does so only while `is_known_to_leader`.
+    """
+
+    triggers = ("last_insert_rowid", "changes")
+
+    def __init__(self, read: Callable[[], Mapping[str, int | None]], is_known_to_leader: Callable[[], bool]) -> None:
+        self._read = read
+        self._is_known_to_leader = is_known_to_leader
+
+    def applies_to(self, sql: str) -> bool:
+        return _CALL.search(sql) is not None
+
+    def edits(self, sql: str, found: Sequence[Token]) -> Iterator[Edit]:
+        values = self._read()
+        for name, opening, closing in zip(found, found[1:], found[2:], strict=False):
+            if name.is_word(*values) and rewriting.is_sign(opening, "(") and rewriting.is_sign(closing, ")"):
+                if (value := values[name.text]) is not None:
+                    yield Edit(name.start, closing.end, f"(/*{name.text}*/0 + {value})")
+                elif not self._is_known_to_leader():
+                    raise NotSupportedError(f"{name.text.lower()}() is not known after this write: use RETURNING")
 
 
 @functools.lru_cache(32)

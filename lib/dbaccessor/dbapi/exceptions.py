@@ -7,6 +7,9 @@ import sqlite3
 from dbaccessor import errors
 from dbaccessor.support.wording import in_member_words
 
+# The reason of most NotSupportedErrors.
+REMOTE = "the leader runs every statement, in another process"
+
 _TOO_BIG = 18
 _MISMATCH = 20
 # sqlite3 lists SQLite's result codes first, and its extended ones behind other constants with small numbers.

@@ -36,7 +36,28 @@ _MOMENT: Final = (
 )
 
 
-def is_original(name: str, function: object) -> bool:
+class PeeweeDates(rewriting.Substitute):
+    """Replaces the calls of those of the two functions that are peewee's own."""
+
+    triggers = ("date_part", "date_trunc")
+
+    def __init__(self) -> None:
+        self._names: set[str] = set()
+
+    def offer(self, name: str, function: object) -> bool:
+        self._names.discard(name.upper())
+        if _is_original(name, function):
+            self._names.add(name.upper())
+        return name.upper() in self._names
+
+    def applies_to(self, sql: str) -> bool:
+        return bool(self._names)
+
+    def edits(self, sql: str, found: Sequence[Token]) -> Iterator[Edit]:
+        return _edits(sql, found, self._names)
+
+
+def _is_original(name: str, function: object) -> bool:
     """Return whether this is peewee's own function of that name. A wrapper copies only its name and its module."""
     return (
         name.upper() in _FORMATS
@@ -46,15 +67,14 @@ def is_original(name: str, function: object) -> bool:
     )
 
 
-def edits(sql: str, names: Collection[str]) -> Iterator[Edit]:
-    """Replace each call of the functions with these names."""
-    found = tokens.split(sql) if "DATE_" in sql.upper() else []
+def _edits(sql: str, found: Sequence[Token], names: Collection[str]) -> Iterator[Edit]:
     for at, name in enumerate(found):
         if name.is_word(*names) and (call := rewriting.call_with_two_arguments(found, at)):
             comma, closing = call
             cases = " ".join(f"WHEN '{unit}' THEN '{form}'" for unit, form in _FORMATS[name.text].items())
             value = _repeatable(sql, found, comma.end, closing.start)
-            moment = _MOMENT.format(value=rewriting.apply(value, edits(value, names)), name=name.text.lower())
+            value = rewriting.apply(value, _edits(value, tokens.split(value), names))
+            moment = _MOMENT.format(value=value, name=name.text.lower())
             # The + removes the affinity of CAST, because the result of a function has none.
             yield Edit(name.start, found[at + 1].end, f"(+CAST(/*{name.text}*/strftime(CASE ")
             yield Edit(comma.start, comma.end, f" {cases} END, CASE WHEN coalesce(")

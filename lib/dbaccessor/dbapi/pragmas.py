@@ -55,7 +55,6 @@ _LEVELS: Final[dict[str, tuple[str, ...]]] = {
     "synchronous": ("off", "normal", "full", "extra"),
     "temp_store": ("default", "file", "memory"),
 }
-_MENTION: Final = re.compile("pragma", re.IGNORECASE)
 _FORM: Final = re.compile(r"pragma (?:main \. )?(\w+)(?: = ((?:[-+] )?[\w.-]+)| \( ((?:[-+] )?[\w.-]+) \))?", re.ASCII)
 
 
@@ -69,8 +68,6 @@ class Pragma:
 
 def parse(sql: str) -> Pragma | None:
     """Return the pragma if the connection answers it. Raises Refused."""
-    if not _MENTION.search(sql):
-        return None
     found = _FORM.fullmatch(" ".join(token.text for token in tokens.split(sql)[:9]).lower())
     if found is None or found[1] not in _NAMES:
         return None

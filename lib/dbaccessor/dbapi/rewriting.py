@@ -1,30 +1,23 @@
-"""Writes into a statement's text what SQLite would keep in the connection, because the leader's are pooled.
+"""The two ways in which a connection treats SQL specially: a `Rewrite` edits it, and an `Answer` replaces the leader.
 
+Both do what SQLite would do with the state of its connection, because the leader's connections are pooled.
 The new text is checked like any other, so nothing here can get past `dbaccessor.sql.statements`.
 """
 
 from __future__ import annotations
 
-import re
-from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterable, Iterator, Sequence
 from dataclasses import dataclass
-from typing import Final
+from typing import ClassVar, Final
 
 from dbaccessor.dbapi.exceptions import NotSupportedError
+from dbaccessor.dqlite.protocol.results import Result
 from dbaccessor.sql import tokens
 from dbaccessor.sql.tokens import Token
 from dbaccessor.sql.values import Value
 
-_COUNTER: Final = re.compile(r"\b(last_insert_rowid|changes|total_changes)\s*\(", re.IGNORECASE)
-_LIKE: Final = re.compile(r"\blike\b", re.IGNORECASE)
+NOTHING: Final = Result(None, 0)
 _BEFORE_TABLE: Final = ("INTO", "TABLE", "EXISTS", "REFERENCES")
-# The steps from a pattern of LIKE to one of GLOB. After the first three, no text has two wildcards in brackets.
-_QUOTING: Final = (("[", "[[]"), ("*", "[*]"), ("?", "[?]"))
-_WILDCARDS: Final = (("%", "*"), ("_", "?"))
-_STAND_INS: Final = ("[**]", "[??]", "[*?]")
-_PLAIN_LIKE: Final = (
-    "with PRAGMA case_sensitive_like, write x LIKE (pattern) ESCAPE '\\', with a literal after any ESCAPE, or use GLOB"
-)
 
 
 @dataclass(frozen=True)
@@ -34,6 +27,42 @@ class Edit:
     start: int
     end: int
     text: str
+
+
+class Answer:
+    """A kind of statement that the connection answers itself."""
+
+    triggers: ClassVar[tuple[str, ...]]
+    """Words in lower case. `result` sees only a statement whose text contains one of them."""
+
+    def result(self, sql: str) -> Result | None:
+        """Return None if the statement is not of this kind."""
+        raise NotImplementedError
+
+
+class Rewrite:
+    """A change to the text of statements, before they are sent."""
+
+    triggers: ClassVar[tuple[str, ...]]
+    """Words in lower case. The methods see only a statement whose text contains one of them."""
+    sees_definitions: ClassVar[bool] = False
+    """Whether they also see CREATE and ALTER. An edit there would be stored, and apply to all connections."""
+
+    def applies_to(self, sql: str) -> bool:
+        """Return False if there are certainly no edits, which spares the search through the tokens."""
+        return True
+
+    def edits(self, sql: str, found: Sequence[Token]) -> Iterable[Edit]:
+        """`found` has the tokens of `sql`. Raises NotSupportedError if no edit gives the right result."""
+        raise NotImplementedError
+
+
+class Substitute(Rewrite):
+    """SQL in place of the functions that a framework defines in Python."""
+
+    def offer(self, name: str, function: object) -> bool:
+        """Note a new definition of this name, and return whether its calls are replaced."""
+        raise NotImplementedError
 
 
 def apply(sql: str, edits: Iterable[Edit]) -> str:
@@ -52,57 +81,13 @@ def original_name(column: str, sql: str, edits: Iterable[Edit]) -> str:
     return column
 
 
-def counters(sql: str, read: Callable[[], Mapping[str, int | None]], *, is_known_to_leader: bool) -> Iterator[Edit]:
-    """Replace the calls of these functions. If a value is None, only the transaction that has set it knows it."""
-    found, values = (tokens.split(sql), read()) if _COUNTER.search(sql) else ([], {})
-    for name, opening, closing in zip(found, found[1:], found[2:], strict=False):
-        if name.is_word(*values) and _is(opening, "(") and _is(closing, ")"):
-            if (value := values[name.text]) is not None:
-                yield Edit(name.start, closing.end, f"(/*{name.text}*/0 + {value})")
-            elif not is_known_to_leader:
-                raise NotSupportedError(f"{name.text.lower()}() is not known after this write: use RETURNING")
-
-
-def has_like(sql: str) -> bool:
-    return _LIKE.search(sql) is not None and any(token.is_word("LIKE") for token in tokens.split(sql))
-
-
-def case_sensitive_like(sql: str) -> Iterator[Edit]:
-    """Turn each LIKE into GLOB.
-
-    SQLite's own pragma would also change a LIKE in an index or a CHECK, and the index would no longer match its table.
-    """
-    found = tokens.split(sql) if _LIKE.search(sql) else []
-    padded = [*found, *[Token("end", "", -1, len(sql), len(sql))] * 3]
-    for at in (at for at, token in enumerate(found) if token.is_word("LIKE")):
-        after = skip_pattern(padded, at + 1, _PLAIN_LIKE)
-        start = end = padded[after - 1].end
-        steps = [*_QUOTING, *_WILDCARDS]
-        if padded[after].is_word("ESCAPE"):
-            literal = padded[after + 1]
-            after = after + 2
-            if not re.fullmatch(r"'[^][*?%_']'", sql[literal.start : literal.end]):
-                raise NotSupportedError(_PLAIN_LIKE)
-            end = literal.end
-            escape = literal.text
-            escaped = list(zip((escape, "%", "_"), _STAND_INS, strict=True))
-            steps[3:3] = [*((escape + plain, stand_in) for plain, stand_in in escaped), (escape, "")]
-            steps += [(stand_in, plain) for plain, stand_in in escaped]
-        if padded[after].is_word("COLLATE") or not (
-            padded[after].kind in ("word", "end") or _is(padded[after], ",)=!")
-        ):
-            raise NotSupportedError(_PLAIN_LIKE)
-        yield Edit(found[at].start, found[at].end, "GLOB " + "replace(" * len(steps))
-        yield Edit(start, end, "".join(f", '{old}', '{new}')" for old, new in steps))
-
-
 def called(sql: str, names: Collection[str]) -> str | None:
     """Return one of these functions or collations that the statement uses. The names are in capitals."""
     if not any(name in sql.upper() for name in names):
         return None
     found = tokens.split(sql)
     for before, token, after in zip(found, found[1:], [*found[2:], found[0]], strict=False):
-        is_call = _is(after, "(") and not before.is_word(*_BEFORE_TABLE)
+        is_call = is_sign(after, "(") and not before.is_word(*_BEFORE_TABLE)
         is_use = is_call or before.is_word("COLLATE") or token.is_word("LIKE", "GLOB", "REGEXP", "MATCH")
         if is_use and token.text.upper() in names:
             return token.text.lower()
@@ -148,18 +133,18 @@ def skip_pattern(padded: Sequence[Token], at: int, remedy: str) -> int:
     """Return the position behind operands that are joined by ||. Raises NotSupportedError for any other pattern."""
     while True:
         first = padded[at]
-        if not _is(first, "("):
+        if not is_sign(first, "("):
             if first.kind in ("other", "end") or first.is_word("CASE", "NOT"):
                 raise NotSupportedError(remedy)
             at += 1
-            while _is(padded[at], "."):
+            while is_sign(padded[at], "."):
                 at += 2
-        if _is(opening := padded[at], "("):
+        if is_sign(opening := padded[at], "("):
             closing = next(n for n in range(at, len(padded)) if padded[n].depth < max(opening.depth, 0))
-            if opening is first and any(_is(t, ",") and t.depth == first.depth for t in padded[at:closing]):
+            if opening is first and any(is_sign(t, ",") and t.depth == first.depth for t in padded[at:closing]):
                 raise NotSupportedError(remedy)  # The function like(pattern, text).
             at = closing + 1
-        if not (_is(padded[at], "|") and _is(padded[at + 1], "|")):
+        if not (is_sign(padded[at], "|") and is_sign(padded[at + 1], "|")):
             return at
         at += 2
 
@@ -175,5 +160,5 @@ def call_with_two_arguments(found: Sequence[Token], at: int) -> tuple[Token, Tok
     return None
 
 
-def _is(token: Token, signs: str) -> bool:
+def is_sign(token: Token, signs: str) -> bool:
     return token.kind == "other" and token.text in signs

@@ -1,139 +1,138 @@
-"""When sqlite3 begins and ends a transaction. `stand_in.Connection` gets these rules from here."""
+"""The transaction rules of the stand-in, in which `isolation_level` and `autocommit` mean what they mean in sqlite3."""
 
 from __future__ import annotations
 
-import functools
-from collections.abc import Callable, Iterable
+from collections.abc import Callable
 from typing import TypeVar
 
 from dbaccessor import errors
+from dbaccessor.client.sync import session as sync_session
+from dbaccessor.client.transaction_state import Policy
 from dbaccessor.dbapi import exceptions
-from dbaccessor.dbapi.connection import CHANGES_ROWS, LEGACY_TRANSACTION_CONTROL, Connection, exclusive
+from dbaccessor.dbapi.preparation import Prepared
+from dbaccessor.dbapi.rules import CHANGES_ROWS, LEGACY_TRANSACTION_CONTROL, Many, Rules
+from dbaccessor.dbapi.transactions import Session
 from dbaccessor.dqlite.protocol.results import Result
 from dbaccessor.sql import statements
-from dbaccessor.sql.parameters import Parameters
 from dbaccessor.sql.statements import Kind, Statement
 
 _T = TypeVar("_T")
 
 
-class Sqlite3Rules(Connection):
-    """A connection whose `isolation_level` and `autocommit` mean what they mean in sqlite3."""
+class Sqlite3Rules(Rules):
+    """Only a change of rows begins a transaction, or else the program's BEGIN. That takes no lock before a write."""
 
-    like_sqlite3 = True
+    policy = Policy(defers=True, keeps_refused_commit=True, ends_at_or_rollback=True, fails_fast=True)
     # With `autocommit=False`, a new transaction follows each one. An exception must not skip that, because later writes
     # would be committed one by one. So it is noted first.
     _must_begin = False
 
-    def commit(self) -> None:
-        """End the transaction. If a deferred foreign key is violated, it stays open."""
-        self._finish("COMMIT")
+    def __init__(self, session: Session) -> None:
+        assert isinstance(session, sync_session.Session)  # A job's session has no snapshots.
+        session.policy = self.policy
+        super().__init__(session)
 
-    def rollback(self) -> None:
-        self._finish("ROLLBACK")
+    def run_call(self, sql: str, run: Callable[[], _T], prepare: Callable[[str], Prepared | Result] | None) -> _T:
+        """Call `run` in the transaction that sqlite3 would begin for `sql`. A script has no `prepare`, and gets none.
 
-    @exclusive
-    def _finish(self, verb: str) -> None:
-        if self._autocommit is False:
-            if verb == "COMMIT":
-                self._transactions.check_last_commit()
-            if not self._must_begin:
-                self._require_transaction(verb)
-            self._must_begin = True
-            try:
-                self._end(verb)
-            finally:
-                self._must_begin = not self.in_transaction
-            self._begin_next()
-        elif self._autocommit is not True:
-            self._end(verb)
+        sqlite3 begins it before it binds any value, but only for SQL that compiles.
+        """
+        try:
+            self.begin_if_due()
+            if prepare is None or not self._begins_transaction(sql) or isinstance(prepared := prepare(sql), Result):
+                return run()
+            statement, _ = prepared
+            return self._run_in_new_transaction(statement, run)
+        finally:
+            self.transactions.expect_write(False)
 
-    def _begin_next(self) -> None:
-        if self._must_begin and not self.in_transaction:
-            failed = self._session.transaction.commit_error
-            self._begin("BEGIN")
-            self._session.transaction.commit_error = failed  # A query must not make the next commit report success.
+    def begin_for(self, statement: Statement, *, in_script: bool = False) -> None:
+        if statement.kind is Kind.CONTROL:
+            if statement.verb != "BEGIN":
+                self._require_transaction(statement.verb)
+        elif self.serializable:
+            if not (self.session.transaction.is_open or in_script or self.commits_each_write):
+                self._begin("BEGIN")
+            self.transactions.lock_at_next_statement()
+        self.transactions.expect_write(statement.kind is Kind.WRITE)
+
+    def finish(self, verb: str) -> None:
+        if self.autocommit == LEGACY_TRANSACTION_CONTROL:
+            self.end(verb)
+        elif not self.autocommit:
+            self._end_and_begin(verb)
+
+    def plan_many(self) -> Many:
+        return Many.WITH_TRANSACTION if self.session.transaction.is_open else Many.ONE_BY_ONE
+
+    def level_asks_for_commit(self) -> bool:
+        return self.level is None
+
+    def set_autocommit(self, mode: int) -> None:
+        super().set_autocommit(mode)
+        self._must_begin = self.autocommit is False
+
+    def begin_if_due(self) -> None:
+        if self._must_begin and not self.session.transaction.is_open:
+            self.trace.show("BEGIN")
+            # Otherwise a query could make the next commit report success.
+            self.transactions.begin(keeps_commit_error=True)
         self._must_begin = False
 
+    def before_script(self) -> None:
+        if self.autocommit == LEGACY_TRANSACTION_CONTROL:
+            super().before_script()
+
+    def abandon(self) -> None:
+        self._must_begin |= self.autocommit is False and self.session.transaction.is_open
+        super().abandon()
+        self.begin_if_due()
+
+    def _begin_with_lock(self) -> None:
+        self.transactions.check_writable()
+        if self.session.transaction.is_open:  # SQLite takes the lock before it refuses the second BEGIN.
+            self.transactions.expect_write(True)
+            self.transactions.query("SELECT 1")
+        super()._begin_with_lock()
+
     def _begin(self, sql: str) -> None:
-        self._trace(sql)
-        self._transactions.control("BEGIN", sql)
+        self.trace.show(sql)
+        self.control("BEGIN", sql)
 
-    def _abandon(self) -> None:
-        self._must_begin |= self._autocommit is False and self.in_transaction
-        super()._abandon()
-        if not self.is_inherited:
-            with self._lock:
-                if not self._transactions.is_waiting:
-                    self._begin_next()
-
-    def _apply_autocommit(self) -> None:
-        self._must_begin = self._autocommit is False
-        if self._autocommit is True and self.in_transaction:
-            self._end("COMMIT")
-        self._begin_next()
-
-    def _apply_isolation_level(self) -> None:
-        if self._level is None and self.in_transaction:
-            self.commit()
-
-    def _commit_before_script(self) -> None:
-        if self._autocommit == LEGACY_TRANSACTION_CONTROL:
-            super()._commit_before_script()
-
-    @exclusive
-    def _run(self, sql: str, parameters: Parameters, *, in_script: bool = False) -> tuple[Result, bool]:
-        run = functools.partial(super()._run, sql, parameters, in_script=in_script)
+    def _end_and_begin(self, verb: str) -> None:
+        if verb == "COMMIT":
+            self.transactions.check_last_commit()
+        if not self._must_begin:
+            self._require_transaction(verb)
+        self._must_begin = True
         try:
-            self._begin_next()
-            return run() if in_script else self._after_begin(sql, run)
+            self.end(verb)
         finally:
-            self._session.transaction.wants_lock = False
+            self._must_begin = not self.session.transaction.is_open
+        self.begin_if_due()
 
-    @exclusive
-    def _run_many(self, sql: str, many: Iterable[Parameters]) -> int:
-        try:
-            self._begin_next()
-            return self._after_begin(sql, functools.partial(super()._run_many, sql, many))
-        finally:
-            self._session.transaction.wants_lock = False
+    def _begins_transaction(self, sql: str) -> bool:
+        is_implicit = self.autocommit == LEGACY_TRANSACTION_CONTROL and self.level is not None
+        return is_implicit and not self.session.transaction.is_open and CHANGES_ROWS.match(sql) is not None
 
-    def _begins_transaction(self, sql: object) -> bool:
-        is_implicit = self._autocommit == LEGACY_TRANSACTION_CONTROL and self._level is not None
-        return is_implicit and isinstance(sql, str) and CHANGES_ROWS.match(sql) is not None
-
-    def _after_begin(self, sql: str, run: Callable[[], _T]) -> _T:
-        """Call `run` in the transaction that sqlite3 would begin. It begins none for SQL that does not compile."""
-        if self.in_transaction or not self._begins_transaction(sql):
-            return run()
-        self._check_length(sql)
-        if isinstance(prepared := self._prepare(sql), Result):
-            return run()
-        statement, _ = prepared
-        self._begin(f"BEGIN {self.isolation_level}")
+    def _run_in_new_transaction(self, statement: Statement, run: Callable[[], _T]) -> _T:
+        self._begin(f"BEGIN {self.level}")
         try:
             return run()
-        except exceptions.OperationalError as error:
-            if error.sqlite_errorcode == errors.ERROR and not self._compiles(statement):
-                self._transactions.roll_back()
+        except (errors.Refused, exceptions.OperationalError) as error:  # The second is from a row of `executemany`.
+            code = error.code if isinstance(error, errors.Refused) else error.sqlite_errorcode
+            if code == errors.ERROR and not self._compiles(statement):
+                self.transactions.roll_back()
             raise
 
     def _compiles(self, statement: Statement) -> bool:
         try:
-            self._transactions.run(statements.read(f"EXPLAIN {statement.sql}"), (None,) * len(statement.parameters))
+            self.transactions.run(statements.read(f"EXPLAIN {statement.sql}"), (None,) * len(statement.parameters))
         except errors.DbAccessorError as error:
             return error.code != errors.ERROR
         return True
 
-    def _begin_for(self, statement: Statement, *, in_script: bool = False) -> None:
-        if statement.kind is Kind.CONTROL:
-            if statement.verb != "BEGIN":
-                self._require_transaction(statement.verb)
-        elif self.serializable and (self.in_transaction or not (in_script or self.commits_each_write)):
-            self._lock_at_next_statement()
-        self._session.transaction.wants_lock = statement.kind is Kind.WRITE
-
     def _require_transaction(self, verb: str) -> None:
-        if not self.in_transaction and self._session.transaction.commit_error is None:
+        if not self.session.transaction.is_open and not self.transactions.has_failed_commit:
             action = "rollback" if verb == "ROLLBACK" else "commit"
             raise errors.Refused(f"cannot {action} - no transaction is active", code=errors.ERROR)

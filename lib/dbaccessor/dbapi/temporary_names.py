@@ -8,10 +8,9 @@ from __future__ import annotations
 
 from typing import Final
 
-from dbaccessor.client.transaction_state import TransactionState
 from dbaccessor.dbapi.exceptions import NotSupportedError
 from dbaccessor.sql import tokens
-from dbaccessor.sql.statements import Kind, Statement
+from dbaccessor.sql.statements import Statement
 
 LIFETIME: Final = "a temporary table, view or trigger lasts only until its transaction ends"
 HIDDEN_QUERY: Final = (
@@ -26,25 +25,21 @@ class TemporaryNames:
     def __init__(self) -> None:
         self._expired: set[str] = set()  # SQLite would still hide these.
 
-    def check(self, statement: Statement, transaction: TransactionState) -> None:
-        """Raise NotSupportedError if the statement would change a table that SQLite would still hide."""
-        if self._expired and statement.kind is Kind.WRITE:
+    def check(self, statement: Statement, hidden_now: frozenset[str]) -> None:
+        """Raise NotSupportedError if this write would change a table that SQLite would still hide."""
+        if self._expired:
             schema, name = tokens.target(statement.sql, statement.verb)
-            is_hidden_again = transaction.is_open and name.upper() in transaction.hidden_names
-            if not schema and name.upper() in self._expired and not is_hidden_again:
+            if not schema and name.upper() in self._expired and name.upper() not in hidden_now:
                 raise NotSupportedError(
                     f"{LIFETIME}, so {name} now means the permanent one: to change that, write main.{name}"
                 )
 
-    def note(self, statement: Statement, transaction: TransactionState) -> bool:
-        """Note a statement that has succeeded. Return whether it may have changed the result of HIDDEN_QUERY."""
-        transaction.has_temporary |= statement.verb == "CREATE" and statement.temporary
-        if self._expired and statement.verb == "DROP":
-            schema, name = tokens.target(statement.sql, statement.verb)
-            if schema.upper() == "TEMP":
-                self._expired.discard(name.upper())
-        may_change_schema = statement.verb in ("CREATE", "ALTER", "DROP", "ROLLBACK")
-        return transaction.is_open and transaction.has_temporary and may_change_schema
+    def note_drop(self, statement: Statement) -> None:
+        """Note a DROP that has succeeded."""
+        schema, name = tokens.target(statement.sql, statement.verb)
+        if schema.upper() == "TEMP":
+            self._expired.discard(name.upper())
 
-    def end_transaction(self, transaction: TransactionState) -> None:
-        self._expired |= transaction.committed_names
+    def expire(self, names: frozenset[str]) -> None:
+        """Note the names that were hidden when a transaction was committed."""
+        self._expired |= names

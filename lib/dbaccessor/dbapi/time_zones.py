@@ -10,9 +10,12 @@ from collections.abc import Callable, Sequence
 from typing import Final
 
 from dbaccessor.dbapi import rewriting
+from dbaccessor.dbapi.exceptions import NotSupportedError
+from dbaccessor.dbapi.transactions import LocalQueries
+from dbaccessor.dqlite.protocol.results import Result
 from dbaccessor.sql import tokens
 from dbaccessor.sql.rows import Rows
-from dbaccessor.sql.statements import DATE_FUNCTIONS, Statement
+from dbaccessor.sql.statements import DATE_FUNCTIONS, Kind, Statement
 from dbaccessor.sql.values import Value
 
 MISMATCH: Final = (
@@ -46,6 +49,19 @@ class LeaderTimeZone:
             self._offsets = {at: row[0] for at, row in zip(moments, self._query(_OFFSETS, *moments), strict=True)}
             self._read_at = time.monotonic()
         return any(time.localtime(moment).tm_gmtoff != offset for moment, offset in self._offsets.items())
+
+
+def run_in_own_zone(statement: Statement, values: tuple[Value, ...], local: LocalQueries | None) -> Result:
+    """Run a query as a local read, which has this program's time zone. Otherwise raise NotSupportedError."""
+    if local is not None and statement.kind is Kind.READ:
+        outcome = local.run_here(statement, values, (_define_nothing,))
+        if isinstance(outcome, Result):
+            return outcome
+    raise NotSupportedError(MISMATCH)
+
+
+def _define_nothing(connection: object) -> None:
+    """With any definition, a local read raises its errors itself, instead of leaving the query to the leader."""
 
 
 def _uses_time_zone(statement: Statement, values: Sequence[Value]) -> bool:

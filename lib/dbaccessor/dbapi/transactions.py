@@ -4,11 +4,12 @@ from __future__ import annotations
 
 import dataclasses
 from collections.abc import Callable
+from dataclasses import dataclass, field
 from typing import Final, Protocol, TypeVar, runtime_checkable
 
 from dbaccessor import errors
 from dbaccessor.client.local_reads.queries import Definitions
-from dbaccessor.client.transaction_state import TransactionState, savepoints_after
+from dbaccessor.client.transaction_state import Policy, TransactionState, savepoints_after
 from dbaccessor.dbapi import pragmas, temporary_names
 from dbaccessor.dbapi.counters import Counters
 from dbaccessor.dbapi.exceptions import NotSupportedError
@@ -21,6 +22,7 @@ from dbaccessor.sql.values import Value
 _READONLY: Final = 8
 _QUERY_ONLY: Final = "attempt to write a readonly database: PRAGMA query_only is on"
 _INTERRUPTED_COMMIT: Final = errors.Indefinite("an exception has interrupted it, so its outcome is unknown")
+_MAY_CHANGE_SCHEMA: Final = ("CREATE", "ALTER", "DROP", "ROLLBACK")
 _CHANGED_BY_DROP: Final = (
     "SELECT DISTINCT s.name FROM sqlite_schema AS s, pragma_foreign_key_list(s.name) AS f WHERE s.type = 'table'"
     """ AND f."table" = ?1 COLLATE NOCASE AND s.name <> ?1 COLLATE NOCASE"""
@@ -54,31 +56,82 @@ class LocalQueries(Protocol):
     def close_results(self) -> None: ...
 
 
-class Transactions:
-    """Gives one connection SQLite's rules for transactions, savepoints, pragmas and counters. Not thread-safe.
+@dataclass
+class _Record:
+    """What `Transactions` notes about one transaction. Each gets a new record, so nothing has to be reset."""
 
-    It keeps only what outlasts a transaction. The rest is in `Session.transaction`. It raises the errors of
+    commit_error: errors.DbAccessorError | None = None
+    """Why its commit has failed. A rollback or a later write clears this."""
+    savepoints: list[Statement] = field(default_factory=list)
+    """Its savepoints, but only if the first one has begun the transaction."""
+    sent_pragmas: dict[str, int | str] = field(default_factory=dict)
+    has_inserted: bool = False
+    has_temporary: bool = False
+    """Whether it has created a temporary table, view or trigger."""
+    hidden_names: frozenset[str] = frozenset()
+    """The permanent tables and views that its temporary ones hide."""
+    committed_names: frozenset[str] = frozenset()
+    """What `hidden_names` was when sqlite3 would last have committed."""
+
+
+class Transactions:
+    """The owner of one connection's transaction, with its savepoints, pragmas and counters. Not thread-safe.
+
+    No other part of the DB-API changes a transaction, and the connection's rules decide when. It raises the errors of
     `dbaccessor.errors`.
     """
 
     is_waiting = False
     """Whether a call of the session has not returned. Its thread may run a signal handler or a finalizer meanwhile."""
 
-    def __init__(self, session: Session, *, like_sqlite3: bool = False) -> None:
+    def __init__(self, session: Session, policy: Policy) -> None:
         self.settings = pragmas.Settings()
         self.counters = Counters()
         self._session = session
-        self._like_sqlite3 = like_sqlite3
-        session.transaction.like_sqlite3 = like_sqlite3
+        self._policy = policy
+        self._record = _Record()  # Of the open transaction, or else of the last one.
         self._temporary_names = temporary_names.TemporaryNames()
         self._last_ended = session.transaction  # The last one that `note_ended` has seen.
 
-    def begin(self, *, locks: bool = False) -> None:
-        """Begin a transaction, without a request. With `locks`, even a query takes the write lock in it."""
+    @property
+    def is_open(self) -> bool:
+        return self._session.transaction.is_open
+
+    @property
+    def has_failed_commit(self) -> bool:
+        return self._record.commit_error is not None
+
+    def has_inserted(self) -> bool:
+        """Return whether the last insert belongs to the open transaction, so that the leader knows its rowid."""
+        return self.is_open and self._record.has_inserted
+
+    def read_counters(self) -> dict[str, int | None]:
+        return self.counters.read(self.query_aside)
+
+    def begin(self, *, keeps_commit_error: bool = False) -> None:
+        """Begin a transaction, without a request. Raises Refused if one is open."""
         self.note_ended()
+        if not self._session.transaction.is_open:  # This comes first, so that no transaction has another's record.
+            self._record = _Record(self._record.commit_error if keeps_commit_error else None)
         self._session.begin()
-        self._session.transaction.like_sqlite3 = self._like_sqlite3
-        self._session.transaction.is_deferred = self._like_sqlite3 and not locks
+
+    def begin_with_lock(self) -> None:
+        """Begin a transaction, and wait for the write lock. Raises Refused if one is open."""
+        if self._session.transaction.is_open:
+            self._session.begin()  # The session refuses this.
+        self._begin_with(statements.read("SELECT 1"), ())
+
+    def lock_at_next_statement(self) -> None:
+        """Let even a query take the write lock in the open transaction. This sends nothing."""
+        self._session.transaction.stop_deferring()
+
+    def expect_write(self, is_expected: bool) -> None:
+        """While a write is expected, even a query takes the write lock in a deferred transaction."""
+        self._session.transaction.expect_write(is_expected)
+
+    def count_names_as_committed(self) -> None:
+        """Protect the tables that are hidden now, even if the transaction is rolled back (`temporary_names`)."""
+        self._record.committed_names = self._record.hidden_names
 
     def commit(self) -> None:
         """End the transaction. If that fails, each further commit fails too, until a rollback or new work.
@@ -87,24 +140,25 @@ class Transactions:
         commit of nothing would tell them that their rows are stored.
         """
         transaction = self._session.transaction
-        if transaction.is_open:
-            transaction.commit_error = _INTERRUPTED_COMMIT
-            transaction.committed_names = transaction.hidden_names
-            try:
-                self.wait_for(self._session.commit)
-            except errors.DbAccessorError as error:
-                # The error itself would keep the connection alive, through its traceback.
-                copy = type(error)(str(error), code=error.code)
-                transaction.commit_error = None if self._session.transaction.is_open else copy
-                raise
-            transaction.commit_error = None
-            self.note_ended()
-        else:
+        if not transaction.is_open:
             self.check_last_commit()
+            return
+        record = self._record
+        record.commit_error = _INTERRUPTED_COMMIT
+        record.committed_names = record.hidden_names
+        try:
+            self.wait_for(self._session.commit)
+        except errors.DbAccessorError as error:
+            # The error itself would keep the connection alive, through its traceback.
+            copy = type(error)(str(error), code=error.code)
+            record.commit_error = None if self._session.transaction.is_open else copy
+            raise
+        record.commit_error = None
+        self.note_ended()
 
     def check_last_commit(self) -> None:
         """Raise the error of a failed commit again, unless the program has moved on from it."""
-        if (failed := self._session.transaction.commit_error) is not None:
+        if (failed := self._record.commit_error) is not None:
             message = f"the last commit has failed and has ended its transaction, so call rollback(): {failed}"
             raise type(failed)(message, code=failed.code)
 
@@ -118,16 +172,20 @@ class Transactions:
         self._session.abandon()
         self.accept_failed_commit()
 
+    def spoil(self) -> None:
+        """Roll back what the transaction has done, and let its later statements and its commit fail."""
+        self._session.spoil()
+
     def accept_failed_commit(self) -> None:
         """Note that the program has moved on from a failed commit, so that its next commit is about later work."""
-        self._session.transaction.commit_error = None
+        self._record.commit_error = None
 
     def note_ended(self) -> None:
         """Apply the end of a transaction to the connection. Each call repeats this, as an exception may skip it."""
         transaction = self._session.transaction
         if not transaction.is_open and transaction is not self._last_ended:
             self.settings.end_transaction()
-            self._temporary_names.end_transaction(transaction)
+            self._temporary_names.expire(self._record.committed_names)
             self._last_ended = transaction
 
     def wait_for(self, request: Callable[..., _T], *arguments: object) -> _T:
@@ -142,45 +200,25 @@ class Transactions:
             self.is_waiting = False  # The exception may have come within the `finally`.
             raise
 
-    def control(self, verb: str, sql: str) -> None:
-        """Run BEGIN, COMMIT, END or ROLLBACK."""
-        if verb == "ROLLBACK":
-            self.roll_back()
-        elif verb != "BEGIN":
-            self.commit()
-        elif not _asks_for_lock(sql):
-            self.begin()
-        elif self._like_sqlite3 and self.settings.values["query_only"]:
+    def check_writable(self) -> None:
+        if self.settings.values["query_only"]:
             raise errors.Refused(_QUERY_ONLY, code=_READONLY)
-        elif not self._session.transaction.is_open:
-            self._begin_with(statements.read("SELECT 1"), ())
-        else:
-            if self._like_sqlite3:  # SQLite takes the lock before it refuses the second BEGIN.
-                self._session.transaction.wants_lock = True
-                self.query("SELECT 1")
-            self.begin()
 
     def run(self, statement: Statement, values: tuple[Value, ...]) -> Result:
         """Run a statement in the open transaction, or else by itself."""
         transaction = self._session.transaction
         statement = statement.with_rowid if statement.is_upsert else statement
-        if statement.kind is Kind.WRITE and self.settings.values["query_only"]:
-            raise errors.Refused(_QUERY_ONLY, code=_READONLY)
-        if statement.verb == "CREATE" and statement.temporary and not transaction.is_open:
-            raise NotSupportedError(f"{temporary_names.LIFETIME}, and none is open: send BEGIN first")
-        self._temporary_names.check(statement, transaction)
-        if statement.verb == "DROP" and self._session.foreign_keys:
-            self._protect_children(statements.dropped_table(statement.sql))
-        if statement.kind is Kind.SAVEPOINT and (transaction.savepoints or not transaction.is_open):
-            return self._run_savepoint(statement)
         if statement.kind is Kind.WRITE:
-            self.accept_failed_commit()
+            self._check_write(statement)
+            self._record.commit_error = None  # The program has moved on.
+        if statement.kind is Kind.SAVEPOINT and (self._record.savepoints or not transaction.is_open):
+            return self._run_savepoint(statement)
         if statement.kind is Kind.WRITE and not transaction.is_open and self.settings.unsent({}):
             result = self._begin_with(statement, values, commits=True)
         else:
             result = self._send(statement, values)
-        if statement.counts_rows:
-            self.counters.note(statement, result, self._session.transaction)
+        if statement.counts_rows and self.counters.note(statement, result):
+            self._record.has_inserted = True
         return result
 
     def query(self, sql: str, *values: Value) -> Rows:
@@ -190,9 +228,23 @@ class Transactions:
         """Run a query that names none of the program's tables. It takes no snapshot, which could fail a later write."""
         return self.run(dataclasses.replace(statements.read(sql), uses_schema=False), values).returned
 
-    def send_pragmas(self) -> None:
+    def update_pragmas(self) -> None:
+        """Send the changed settings at once, if the open transaction has got any."""
+        if self.is_open and self._record.sent_pragmas:
+            self._send_pragmas()
+
+    def _check_write(self, statement: Statement) -> None:
+        is_open = self._session.transaction.is_open
+        self.check_writable()
+        if statement.verb == "CREATE" and statement.temporary and not is_open:
+            raise NotSupportedError(f"{temporary_names.LIFETIME}, and none is open: send BEGIN first")
+        self._temporary_names.check(statement, self._record.hidden_names if is_open else frozenset())
+        if statement.verb == "DROP" and self._session.foreign_keys:
+            self._protect_children(statements.dropped_table(statement.sql))
+
+    def _send_pragmas(self) -> None:
         """Give the open transaction the settings that it lacks."""
-        sent = self._session.transaction.sent_pragmas
+        sent = self._record.sent_pragmas
         for name, value in self.settings.unsent(sent).items():
             pragma = statements.read(f"PRAGMA {name} = {('OFF', 'ON', 'FAST')[int(value)]}")
             self.wait_for(self._session.run, pragma, ())
@@ -201,22 +253,32 @@ class Transactions:
     def _send(self, statement: Statement, values: tuple[Value, ...]) -> Result:
         transaction = self._session.transaction
         # The settings concern only writes, so a snapshot does not need them.
-        if transaction.is_open and (transaction.wants_lock or not transaction.is_deferred):
-            self.send_pragmas()
+        if transaction.is_open and (transaction.expects_write or not transaction.is_deferred):
+            self._send_pragmas()
         result = self.wait_for(self._session.run, statement, values)
-        if self._temporary_names.note(statement, transaction):
-            hidden = self.wait_for(self._session.run, statements.read(temporary_names.HIDDEN_QUERY), ())
-            transaction.hidden_names = frozenset(name.upper() for (name,) in hidden.returned)
+        if statement.verb in _MAY_CHANGE_SCHEMA:
+            self._note_temporary_names(statement)
         return result
+
+    def _note_temporary_names(self, statement: Statement) -> None:
+        record = self._record
+        record.has_temporary |= statement.verb == "CREATE" and statement.temporary
+        if statement.verb == "DROP":
+            self._temporary_names.note_drop(statement)
+        if self.is_open and record.has_temporary:
+            hidden = self.wait_for(self._session.run, statements.read(temporary_names.HIDDEN_QUERY), ())
+            record.hidden_names = frozenset(name.upper() for (name,) in hidden.returned)
 
     def _begin_with(self, statement: Statement, values: tuple[Value, ...], *, commits: bool = False) -> Result:
         """Begin a transaction, and run its first statement. After any exception, no transaction is open."""
         try:
             try:
-                self.begin(locks=statement.verb != "SAVEPOINT")
+                self.begin()
+                if statement.verb != "SAVEPOINT":
+                    self.lock_at_next_statement()
                 result = self._send(statement, values)
                 if statement.verb == "SAVEPOINT":
-                    self._session.transaction.savepoints.append(statement)
+                    self._record.savepoints.append(statement)
                 if commits:
                     self.commit()
             except errors.DbAccessorError:
@@ -230,15 +292,15 @@ class Transactions:
     def _run_savepoint(self, statement: Statement) -> Result:
         """As in SQLite, a savepoint outside a transaction begins one, and its RELEASE commits."""
         transaction = self._session.transaction
-        remaining = savepoints_after(transaction.savepoints if transaction.is_open else [], statement)
+        remaining = savepoints_after(self._record.savepoints if transaction.is_open else [], statement)
         if not transaction.is_open:
             return self._begin_with(statement, ())
-        if not remaining and self._like_sqlite3:  # If the commit is refused, the savepoint must still exist.
+        if not remaining and self._policy.keeps_refused_commit:  # The savepoint must still exist after a refusal.
             self.commit()
             return Result(None, 0)
         try:
             result = self._send(statement, ())
-            transaction.savepoints = remaining
+            self._record.savepoints = remaining
             if not remaining:
                 self.commit()
         except errors.DbAccessorError:
@@ -256,7 +318,3 @@ class Transactions:
                     f"dropping {table} would delete or change rows of {child}: send PRAGMA foreign_keys = OFF before"
                     f" the transaction, or empty {child} first"
                 )
-
-
-def _asks_for_lock(begin: str) -> bool:
-    return any(token.is_word("IMMEDIATE", "EXCLUSIVE") for token in tokens.split(begin))

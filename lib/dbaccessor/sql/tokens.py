@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import functools
 import itertools
 import re
 from collections.abc import Iterator
@@ -29,11 +30,14 @@ _TOKEN: Final = re.compile(
     re.VERBOSE | re.DOTALL,
 )
 _TRIGGER: Final = re.compile("(EXPLAIN )?CREATE (TEMP |TEMPORARY )?TRIGGER( |$)")
+# Several layers ask for the tokens of one statement. They take a hundred times its memory, so few long ones are kept.
+_MAX_SHORT_CHARACTERS: Final = 2000
+_MAX_KEPT_CHARACTERS: Final = 100_000
 # Programs look for the second sentence, which is sqlite3's.
 SEVERAL: Final = "several statements in one text. You can only execute one statement at a time, or a script"
 
 
-@dataclass(frozen=True)
+@dataclass(frozen=True, slots=True)
 class Token:
     """A word, name, literal or sign of a statement, with its place in the text."""
 
@@ -49,8 +53,14 @@ class Token:
         return self.kind == "word" and self.text in words
 
 
-def split(sql: str) -> list[Token]:
+def split(sql: str) -> tuple[Token, ...]:
     """Return the tokens of the only statement in `sql`, without space, comments and semicolons."""
+    if len(sql) <= _MAX_SHORT_CHARACTERS:
+        return _split_short(sql)
+    return _split_long(sql) if len(sql) <= _MAX_KEPT_CHARACTERS else _split(sql)
+
+
+def _split(sql: str) -> tuple[Token, ...]:
     tokens: list[Token] = []
     depth = 0
     ended = False
@@ -70,7 +80,11 @@ def split(sql: str) -> list[Token]:
             text = text[1:-1]
         depth += (text == "(") - (text == ")") if kind == "other" else 0
         tokens.append(Token(kind, text, depth, match.start(), match.end()))
-    return tokens
+    return tuple(tokens)
+
+
+_split_short = functools.lru_cache(64)(_split)
+_split_long = functools.lru_cache(2)(_split)
 
 
 def target(sql: str, verb: str) -> tuple[str, str]:

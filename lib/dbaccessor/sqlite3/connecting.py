@@ -2,17 +2,17 @@
 
 from __future__ import annotations
 
+import functools
 import os
 import sqlite3
 from typing import Any, Final
 
 from dbaccessor import errors
-from dbaccessor.dbapi import connecting, exceptions, rewriting, stand_in
+from dbaccessor.dbapi import connecting, exceptions, stand_in
 from dbaccessor.dbapi.connection import LEGACY_TRANSACTION_CONTROL
 from dbaccessor.dbapi.stand_in import failures, subclasses
 from dbaccessor.dbapi.transactions import Session
 from dbaccessor.sql import internal_tables, statements
-from dbaccessor.sql.statements import Kind, Statement
 from dbaccessor.sqlite3 import files
 from dbaccessor.sqlite3.redirected_path import RedirectedPath
 
@@ -56,7 +56,6 @@ class Connection(stand_in.Connection, metaclass=_AlsoStandard):
             return self
 
         target = _target(database, cluster)
-        self._redirected = target.local
         arguments = target.arguments | cluster
         target.check_imported(lambda: connecting.connect(**arguments, like_sqlite3=True))
         connecting.connect(
@@ -69,6 +68,9 @@ class Connection(stand_in.Connection, metaclass=_AlsoStandard):
             check_same_thread=check_same_thread,
             autocommit=autocommit,
         )
+        self._runner.preparer.check_write = functools.partial(
+            target.local.check_write, query=self._transactions.query_aside
+        )
         name = files.parse(database)
         if name.is_read_only:
             self._transactions.settings.make_read_only()
@@ -80,12 +82,6 @@ class Connection(stand_in.Connection, metaclass=_AlsoStandard):
             return bool(self._query(_ANY_TABLE))
         except exceptions.Error:  # A client connects even while the cluster is down. It may well have tables.
             return True
-
-    def _read(self, sql: str) -> tuple[Statement, list[rewriting.Edit]]:
-        statement, edits = super()._read(sql)
-        if statement.kind is Kind.WRITE:
-            self._redirected.check_write(statement, self._query)
-        return statement, edits
 
 
 def connect(database: files.FileName = connecting.DEFAULT_DATABASE, *arguments: Any, **keywords: Any) -> Connection:

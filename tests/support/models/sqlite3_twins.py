@@ -111,7 +111,7 @@ class Twins(contextlib.ExitStack):
         ours = self.ours.connections[number]
         ours._transactions.counters.last_rowid = LastRowid(Result(rowid, 1))
         ours._transactions.counters.changes = changes
-        ours._session.transaction.has_inserted = False
+        ours._transactions._record.has_inserted = False
 
 
 def _block(db, sql):

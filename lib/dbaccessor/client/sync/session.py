@@ -23,7 +23,7 @@ from dbaccessor.client.sync.route import Limits as Limits
 from dbaccessor.client.sync.snapshot import LAST_COMMIT, Snapshot
 from dbaccessor.client.sync.transaction import SyncTransaction
 from dbaccessor.client.sync.writer import ROLLBACK_SECONDS, Writer
-from dbaccessor.client.transaction_state import savepoints_after
+from dbaccessor.client.transaction_state import Policy, savepoints_after
 from dbaccessor.dqlite.protocol import wire
 from dbaccessor.dqlite.protocol.calls import Call
 from dbaccessor.dqlite.protocol.results import Result
@@ -49,6 +49,7 @@ class Session:
         """Applies from the next transaction on."""
         self.lock_seconds: float | None = None
         """The wait for the write lock, if that is not `wait_seconds`."""
+        self.policy = Policy()
         self.transaction = SyncTransaction(is_open=False, idle_seconds=limits.idle_seconds)
         """The open transaction, or else the last one."""
         self._client = client
@@ -61,7 +62,9 @@ class Session:
         if self.transaction.is_open:
             raise errors.Refused("cannot start a transaction within a transaction", code=errors.ERROR)
         self._clean_up()
-        self.transaction = SyncTransaction(is_open=True, idle_seconds=self._limits.idle_seconds)
+        self.transaction = SyncTransaction(
+            is_open=True, is_deferred=self.policy.defers, idle_seconds=self._limits.idle_seconds
+        )
 
     def run(self, statement: Statement, values: tuple[Value, ...]) -> Result:
         """Run a statement in the transaction. Without a transaction, a write is committed at once."""
@@ -86,7 +89,7 @@ class Session:
 
     def spoil(self) -> None:
         """Roll back what the transaction has done, and let its later statements and its commit fail."""
-        if self.transaction.work is not None or self.transaction.like_sqlite3:
+        if self.transaction.work is not None or self.policy.defers:
             self.transaction.failure = _INTERRUPTED
         self._clean_up()
 
@@ -120,7 +123,7 @@ class Session:
             return self._run_in_transaction(self.transaction, call)
         if statement.kind is Kind.READ:
             return self._read_alone(call)
-        if self.transaction.like_sqlite3:
+        if self.policy.fails_fast:
             self._check_lock(self.lock_seconds)
         try:
             return finish(Writer(self._route, self.foreign_keys, self.lock_seconds).autocommit(call))
@@ -135,7 +138,7 @@ class Session:
             try:
                 finish(work.commit())
             except errors.Refused as error:
-                if self.transaction.like_sqlite3 and error.code == errors.FOREIGN_KEY and self._keep_lock(work):
+                if self.policy.keeps_refused_commit and error.code == errors.FOREIGN_KEY and self._keep_lock(work):
                     self.transaction.is_open = True
                 else:
                     self._roll_back()
@@ -193,8 +196,8 @@ class Session:
 
     def _run_in_transaction(self, transaction: SyncTransaction, call: Call) -> Outcome:
         transaction.check_alive()
-        if transaction.work is None and transaction.like_sqlite3:
-            if transaction.is_deferred and not transaction.wants_lock and call.statement.kind is not Kind.WRITE:
+        if transaction.work is None and self.policy.defers:
+            if transaction.is_deferred and not transaction.expects_write and call.statement.kind is not Kind.WRITE:
                 return self._run_without_lock(transaction, call)
             self._catch_up(transaction)
         try:
@@ -205,7 +208,8 @@ class Session:
         except errors.DbAccessorError as error:
             if transaction.work is not None:  # Otherwise nothing has happened yet.
                 transaction.failure = str(error)
-                if transaction.like_sqlite3 and isinstance(error, errors.ConstraintFailed) and transaction.holds_lock():
+                has_ended = isinstance(error, errors.ConstraintFailed) and transaction.holds_lock()
+                if has_ended and self.policy.ends_at_or_rollback:
                     self._roll_back()  # SQLite itself has ended the transaction, as OR ROLLBACK asks.
             raise
         transaction.failure = None

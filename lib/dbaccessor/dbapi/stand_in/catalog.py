@@ -9,13 +9,13 @@ from collections.abc import Iterator, Sequence
 from typing import Final
 
 from dbaccessor import errors
-from dbaccessor.dbapi.rewriting import Edit
+from dbaccessor.dbapi.rewriting import Edit, Rewrite
 from dbaccessor.dqlite.protocol.results import Result
 from dbaccessor.sql import column_types, internal_tables, tokens
 from dbaccessor.sql.rows import Rows
 from dbaccessor.sql.tokens import Token
 
-MENTION: Final = re.compile("sqlite_(master|schema|stat1)|table_(list|x?info)", re.IGNORECASE)
+_MENTION: Final = re.compile("sqlite_(master|schema|stat1)|table_(list|x?info)", re.IGNORECASE)
 # The tables that list our objects, each with the column that has their names.
 _NAME_COLUMNS: Final = {
     "SQLITE_MASTER": "name",
@@ -32,9 +32,16 @@ _ROWID_NAMES: Final = ("ROWID", "_ROWID_", "OID")
 _JOIN_WORDS: Final = ("JOIN", "NATURAL", "LEFT", "RIGHT", "FULL", "INNER", "CROSS", "ON", "USING", "INDEXED", "NOT")
 
 
-def hide_internal_tables(sql: str) -> Iterator[Edit]:
-    """Filter each list of tables that the statement reads."""
-    found = tokens.split(sql)
+class HiddenTables(Rewrite):
+    """Filters each list of tables that a statement reads."""
+
+    triggers = tuple(name.lower() for name in _NAME_COLUMNS)
+
+    def edits(self, sql: str, found: Sequence[Token]) -> Iterator[Edit]:
+        return _hide_internal_tables(sql, found)
+
+
+def _hide_internal_tables(sql: str, found: Sequence[Token]) -> Iterator[Edit]:
     needs_rowid = any(token.text.upper() in _ROWID_NAMES for token in found)
     padded = [*found, *[Token("end", "", 0, len(sql), len(sql))] * 4]
     for at, name in enumerate(found):
@@ -75,7 +82,7 @@ def _qualify_rowids(found: Sequence[Token], table: str) -> Iterator[Edit]:
 
 def shows_types(sql: str) -> bool:
     """Return whether the statement reads column types from the schema. A program's table may have a similar name."""
-    found = tokens.split(sql) if MENTION.search(sql) else []
+    found = tokens.split(sql) if _MENTION.search(sql) else []
     if found and found[0].is_word("PRAGMA"):
         return True
     return any(

@@ -5,46 +5,22 @@ from __future__ import annotations
 import contextlib
 import functools
 import importlib
-import logging
-import re
 import sqlite3
 import threading
-from collections.abc import Callable, Iterable, Iterator
-from typing import Any, Final
+from collections.abc import Callable, Iterator
+from typing import Any
 
 from dbaccessor import errors
-from dbaccessor.dbapi import conversion, exceptions, pragmas, rewriting
+from dbaccessor.dbapi import connection, conversion, exceptions
 from dbaccessor.dbapi.counters import LastRowid
 from dbaccessor.dbapi.sqlite3_rules import Sqlite3Rules
-from dbaccessor.dbapi.stand_in import binding, catalog, failures, subclasses
+from dbaccessor.dbapi.stand_in import failures, subclasses
 from dbaccessor.dbapi.stand_in.cursor import Cursor, EmptyDatabase
+from dbaccessor.dbapi.stand_in.runner import Runner
 from dbaccessor.dbapi.transactions import Session
-from dbaccessor.dqlite.protocol.results import Result
-from dbaccessor.sql import internal_tables, tokens
-from dbaccessor.sql.parameters import Parameters
-from dbaccessor.sql.statements import Kind, Statement
-
-log = logging.getLogger(__name__)
-
-# sqlite3 counts rows only for a statement that begins with one of these words, and so not after WITH.
-_COUNTED: Final = re.compile(r"(?>\s+|--[^\n]*|/\*.*?\*/)*+(INSERT|UPDATE|DELETE|REPLACE)", re.IGNORECASE | re.DOTALL)
-_LEADING_SEMICOLONS: Final = re.compile(r"(\s*+;)+")
-_SPECIAL_WORD: Final = re.compile("vacuum|data_version|table_list|(page|freelist)_count", re.IGNORECASE)
-_PRAGMAS_AS_QUERIES: Final = {
-    # Each write transaction adds a mark.
-    "PRAGMA DATA_VERSION": f"SELECT coalesce(max(mark_number), 0) AS data_version FROM {internal_tables.MARKS}",
-    # A database never shrinks. A cache that evicts until it is small enough, as diskcache does, would stay empty.
-    "PRAGMA PAGE_COUNT": (
-        "SELECT page_count - freelist_count - (SELECT coalesce(sum(pageno), 0)"
-        f" FROM ({internal_tables.NAMES}) CROSS JOIN dbstat('main', 1) USING (name))"
-        " AS page_count FROM pragma_page_count, pragma_freelist_count"
-    ),
-    "PRAGMA FREELIST_COUNT": "SELECT 0 AS freelist_count",
-    "PRAGMA TABLE_LIST": f"SELECT * FROM pragma_table_list WHERE name NOT IN ({internal_tables.NAMES})",
-}
 
 
-class Connection(Sqlite3Rules, sqlite3.Connection):  # type: ignore[misc]
+class Connection(connection.Connection, sqlite3.Connection):  # type: ignore[misc]
     """A connection to a replicated database that behaves like one of sqlite3.
 
     The part that is written in C is closed from the start. So its methods raise an error, and cannot open any file.
@@ -61,7 +37,10 @@ class Connection(Sqlite3Rules, sqlite3.Connection):  # type: ignore[misc]
     ProgrammingError = sqlite3.ProgrammingError  # type: ignore[assignment]
     NotSupportedError = sqlite3.NotSupportedError  # type: ignore[assignment]
 
-    _bind = staticmethod(binding.bind)
+    like_sqlite3 = True
+
+    _rules_class = Sqlite3Rules
+    _runner_class = Runner
     _translate = staticmethod(failures.translate)
 
     def __init__(self, session: Session, **options: Any) -> None:
@@ -86,57 +65,6 @@ class Connection(Sqlite3Rules, sqlite3.Connection):  # type: ignore[misc]
         self._check_open(any_thread=True)
         lines: Iterator[str] = importlib.import_module("sqlite3.dump")._iterdump(self, **options)
         return lines
-
-    def _run(self, sql: str, parameters: Parameters, *, in_script: bool = False) -> tuple[Result, bool]:
-        self._check_length(sql)
-        if semicolons := _LEADING_SEMICOLONS.match(sql):
-            sql = sql[semicolons.end() :]
-        result, counts_rows = super()._run(sql, parameters, in_script=in_script)
-        if result.returned.columns and catalog.shows_types(sql):
-            result = catalog.with_declared_types(result)
-        return result, counts_rows and _COUNTED.match(sql) is not None
-
-    def _run_many(self, sql: str, many: Iterable[Parameters]) -> int:
-        count = super()._run_many(sql, many)
-        return count if _COUNTED.match(sql) else -1
-
-    def _refuse_many(self, statement: Statement) -> Exception:
-        return exceptions.ProgrammingError("executemany() can only execute DML statements.")
-
-    def _prepare(self, sql: str) -> tuple[Statement, list[rewriting.Edit]] | Result:
-        try:
-            return super()._prepare(sql)
-        except errors.Refused as refusal:
-            if refusal.code or type(refusal) is not errors.Refused:
-                raise
-            raise failures.of_refused_statement(sql, refusal) from None
-
-    def _answer_here(self, sql: str) -> Result | None:
-        if len(sql) < 200 and _SPECIAL_WORD.search(sql):
-            words = " ".join(token.text.upper() for token in tokens.split(sql)).replace("MAIN . ", "")
-            if words in ("VACUUM", "VACUUM MAIN"):
-                self._trace(sql)
-                return self._skip_vacuum()
-            if query := _PRAGMAS_AS_QUERIES.get(words):
-                self._trace(sql)
-                self._session.transaction.wants_lock = False
-                return Result(None, 0, self._transactions.query(query))
-        return super()._answer_here(sql)
-
-    def _skip_vacuum(self) -> Result:
-        if self.in_transaction:
-            raise errors.Refused("cannot VACUUM from within a transaction", code=errors.ERROR)
-        _warn_of_vacuum()
-        return Result(None, 0, pragmas.NO_ROWS)
-
-    def _read(self, sql: str) -> tuple[Statement, list[rewriting.Edit]]:
-        statement, edits = super()._read(sql)
-        if statement.kind in (Kind.CONTROL, Kind.SAVEPOINT) and (problem := failures.syntax_problem(sql)):
-            raise errors.Refused(problem, code=errors.ERROR)
-        return statement, edits
-
-    def _own_edits(self, sql: str) -> Iterable[rewriting.Edit]:
-        return catalog.hide_internal_tables(sql) if catalog.MENTION.search(sql) else ()
 
     def _read_rowid(self, rowid: LastRowid) -> int:
         """Any thread may call this, as any thread may read sqlite3's `lastrowid`."""
@@ -166,8 +94,3 @@ class Connection(Sqlite3Rules, sqlite3.Connection):  # type: ignore[misc]
 @functools.cache
 def _built_in_functions() -> frozenset[tuple[str]]:
     return frozenset(EmptyDatabase().execute("SELECT name FROM pragma_function_list WHERE type = 's'"))
-
-
-@functools.cache
-def _warn_of_vacuum() -> None:
-    log.warning("VACUUM does nothing on a cluster: free pages are used again, and restoring a backup removes them")

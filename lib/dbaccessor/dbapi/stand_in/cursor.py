@@ -71,7 +71,7 @@ class Cursor(cursor.Cursor, sqlite3.Cursor):  # type: ignore[misc]
     def executescript(self, script: str) -> Cursor:
         """Run a script. As in sqlite3, the cursor keeps its last result."""
         self._check_open()
-        self._connection._check_length(script)
+        self._connection._runner.preparer.limits.check_length(script)
         if b"\0" in script.encode():
             raise ValueError("embedded null character")
         self._connection._run_script(script)

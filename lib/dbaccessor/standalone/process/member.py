@@ -208,7 +208,7 @@ class Member:
         native.load()
         kernel_aio.require()
         os.chdir("/")  # The program's directory may be a mount, or a release that is about to be deleted.
-        # Any program may define a `regexp` for which SQLAlchemy's stands in (`dbaccessor.dbapi.substitutes`).
+        # Any program may define a `regexp` for which SQLAlchemy's stands in (`dbaccessor.dbapi.regexp`).
         await self.clients.load((*functions, "sqlalchemy"))
         await self._check_port()
         self._sign()

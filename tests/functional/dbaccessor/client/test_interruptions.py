@@ -404,7 +404,9 @@ def test_an_exception_at_each_point(interrupt, story, kind):
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("file", ["sync/snapshot.py", "sync/session.py", "dbapi/sqlite3_rules.py"])
+@pytest.mark.parametrize(
+    "file", ["sync/snapshot.py", "sync/session.py", "dbapi/sqlite3_rules.py", "dbapi/transactions.py"]
+)
 def test_an_exception_at_each_point_of_a_deferred_transaction(interrupt, file):
     """The other files have their turn in shorter stories."""
     interrupt(ReadThenWrite, lambda points: [point for point in points if point.file.endswith(file)])

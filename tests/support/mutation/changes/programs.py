@@ -5,7 +5,7 @@ from mutation.change import Change
 CHANGES = (
     Change(
         "isolation_level = None is ignored, and rows are lost at close()",
-        "dbaccessor.dbapi.connection:Connection.commits_each_write",
+        "dbaccessor.dbapi.rules:Rules.commits_each_write",
         "property(lambda self: self.autocommit is True)",
         "tests/functional/dbaccessor/dbapi/like_sqlite3/test_transactions.py::test_an_isolation_level_begins_and_ends_transactions_as_in_sqlite3",
     ),

@@ -11,6 +11,7 @@ import pytest
 
 import dbaccessor
 from dbaccessor import dbapi
+from dbaccessor.sql import tokens
 from samples.sqlite3_stories import INSERT, outcome
 
 
@@ -193,3 +194,16 @@ def test_a_parent_table_can_be_rebuilt_with_defer_foreign_keys(same):
         yield from db.execute("SELECT * FROM a")
 
     same(story)
+
+
+@pytest.mark.parametrize("like_sqlite3", [False, True])
+def test_a_statement_is_split_into_tokens_once_for_all_rewrites(connect, monkeypatch, like_sqlite3):
+    db = connect(like_sqlite3=like_sqlite3)
+    db.execute("PRAGMA case_sensitive_like = ON")
+    sql = f"SELECT changes(), 'a' LIKE 'A', unistr('b'), 'pragma {like_sqlite3}' FROM sqlite_schema"
+    scanned, scan = [], tokens._scan
+    monkeypatch.setattr(tokens, "_scan", lambda text: scanned.append(text) or scan(text))
+
+    db.execute(sql)
+
+    assert scanned.count(sql) == 1

@@ -1,15 +1,14 @@
-"""SQL that gives the results of common functions in Python, so that the leader can run a statement that calls them."""
+"""Lets the member's `regexp` stand in for a program's, after `regexp_proof` has shown that both search alike."""
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from typing import Final
 
 from dbaccessor.dbapi import rewriting
 from dbaccessor.dbapi.exceptions import NotSupportedError
 from dbaccessor.dbapi.regexp_proof import Search
 from dbaccessor.dbapi.rewriting import Edit
-from dbaccessor.sql import tokens
 from dbaccessor.sql.tokens import Token
 
 # The comments in the edits let `rewriting.original_name` tell them from the program's own text.
@@ -32,12 +31,28 @@ _BEFORE_OPERAND: Final = (
 )
 
 
-def regexp(sql: str, search: Search) -> Iterator[Edit]:
-    """Let each REGEXP treat values that are not text as the program's function does.
+class Regexp(rewriting.Rewrite):
+    """Lets each REGEXP treat values that are not text as the program's function does.
 
     The member's own reads a number as text. For NULL it gives NULL, with which NOT REGEXP would skip the row.
     """
-    found = tokens.split(sql) if any(search) and REGEXP in sql.upper() else []
+
+    triggers = ("regexp",)
+    sees_definitions = True
+
+    def __init__(self) -> None:
+        self.search: Search | None = None
+        """None unless the program has defined a `regexp`, and that is proven."""
+
+    def applies_to(self, sql: str) -> bool:
+        return self.search is not None and any(self.search)
+
+    def edits(self, sql: str, found: Sequence[Token]) -> Iterator[Edit]:
+        assert self.search is not None
+        return _edits(sql, found, self.search)
+
+
+def _edits(sql: str, found: Sequence[Token], search: Search) -> Iterator[Edit]:
     padded = [*found, *[Token("end", "", -1, len(sql), len(sql))] * 3]
     for at in (at for at, token in enumerate(found) if token.is_word(REGEXP)):
         if found[0].is_word("CREATE", "ALTER"):
@@ -68,7 +83,7 @@ def _only_text(start: int, end: int) -> Iterator[Edit]:
     yield Edit(end, end, " AS /*regexp*/v) WHERE typeof(v) = 'text')")
 
 
-def _start_of_operand(found: list[Token], last: int) -> int:
+def _start_of_operand(found: Sequence[Token], last: int) -> int:
     """Return where the column, value, call or parenthesis that ends here begins. Raises NotSupportedError."""
     at = last
     if (found[at].kind, found[at].text) == ("other", ")"):

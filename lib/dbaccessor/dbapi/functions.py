@@ -1,0 +1,82 @@
+"""The functions, aggregates and collations that a program has defined in Python. Only a local read can call them."""
+
+from __future__ import annotations
+
+import functools
+import logging
+import operator
+import sqlite3
+from collections.abc import Callable
+
+from dbaccessor.dbapi import declared_types, peewee_dates, regexp, rewriting
+from dbaccessor.dbapi.exceptions import REMOTE, NotSupportedError
+from dbaccessor.dbapi.transactions import LocalQueries, Transactions
+from dbaccessor.dqlite.protocol.results import Result
+from dbaccessor.sql.statements import Kind, Statement
+from dbaccessor.sql.values import Value
+
+log = logging.getLogger("dbaccessor.dbapi.extensions")  # Programs may have configured the logger by this name.
+
+
+class Functions:
+    """The definitions of one connection. `local` is None if it has no local reads."""
+
+    def __init__(self, transactions: Transactions, local: LocalQueries | None) -> None:
+        self.names: set[str] = set()
+        """In capitals."""
+        self.regexp = regexp.Regexp()
+        self.substitutes: tuple[rewriting.Substitute, ...] = (peewee_dates.PeeweeDates(),)
+        self._transactions = transactions
+        self._local = local
+        self._definitions: dict[tuple[str, str, tuple[int, ...]], Callable[[sqlite3.Connection], object]] = {}
+
+    def define(self, method: str, name: str, implementation: object, *count: int, **options: bool) -> None:
+        """Note a call of this method of sqlite3's connection. An `implementation` of None removes the definition."""
+        name = str.__str__(name)  # A subclass may have its own `upper`.
+        key = (method, name.upper(), count)
+        self._definitions.pop(key, None)
+        is_replaced = [substitute.offer(name, implementation) for substitute in self.substitutes]
+        if implementation is None:
+            self.names.discard(name.upper())
+            return
+        self.names.add(name.upper())
+        self._definitions[key] = operator.methodcaller(method, name, *count, implementation, **options)
+        if self._local is None and not any(is_replaced):
+            _warn_once(name)
+
+    def callee(self, statement: Statement) -> str | None:
+        """Return the name of a definition that the statement uses. Refuses one that no local read could run."""
+        name = rewriting.called(statement.sql, self.names)
+        if name and (self._local is None or statement.kind is not Kind.READ):
+            raise NotSupportedError(f"{name} is defined in Python, but {REMOTE}: compute it in the program")
+        return name
+
+    def run(self, callee: str, statement: Statement, values: tuple[Value, ...]) -> Result:
+        """Run a query for which `callee` has returned this name."""
+        if self._transactions.is_open:
+            raise _not_local(callee, "this is a transaction")
+        run_here = functools.partial(self._run_here, callee, values)
+        if statement.wants_types:
+            return declared_types.run_with_types(statement, self.names, run_here, self._transactions.run)
+        return run_here(statement)
+
+    def _run_here(self, callee: str, values: tuple[Value, ...], statement: Statement) -> Result:
+        assert self._local is not None
+        outcome = self._local.run_here(statement, values, tuple(self._definitions.values()))
+        if isinstance(outcome, str):
+            raise _not_local(callee, outcome)
+        return outcome
+
+
+def _not_local(callee: str, reason: str) -> NotSupportedError:
+    return NotSupportedError(f"{callee} is defined in Python, and needs a local read, but {reason}")
+
+
+@functools.lru_cache(256)
+def _warn_once(name: str) -> None:
+    log.warning(
+        "%s is defined in Python, but %s: a statement that names it raises NotSupportedError, and a view, trigger or"
+        " index cannot use it",
+        name,
+        REMOTE,
+    )

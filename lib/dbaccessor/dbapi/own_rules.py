@@ -1,0 +1,108 @@
+"""The transaction rules of `dbaccessor.connect`: by default, the first write of any kind begins a transaction."""
+
+from __future__ import annotations
+
+import logging
+from dataclasses import dataclass
+from typing import Final
+
+from dbaccessor.client.transaction_state import Policy, TransactionState
+from dbaccessor.dbapi.rules import CHANGES_ROWS, LEGACY_TRANSACTION_CONTROL, Many, Rules
+from dbaccessor.sql.statements import Kind, Statement
+
+log = logging.getLogger("dbaccessor.dbapi.connection")  # Programs may have configured the logger by this name.
+
+_LOST_WORK: Final = (
+    "a transaction has ended without commit(), so %s is rolled back, which sqlite3 would have stored: call commit(), or"
+    " connect with like_sqlite3=True"
+)
+
+
+@dataclass
+class _Surprise:
+    """A transaction that a program for sqlite3 does not expect, because its first statement begins none there."""
+
+    transaction: TransactionState
+    stored_by_sqlite3: str | None = None
+    """Names the work that sqlite3 would have stored without a commit, for the warning at a rollback."""
+    has_only_ddl: bool = False
+    """Whether it has only DDL and queries, so that sqlite3 would still have no transaction."""
+    began_with_savepoint: bool = False
+
+
+class OwnRules(Rules):
+    """Where a program for sqlite3 would lose work under these rules, they commit that work, or warn."""
+
+    policy = Policy()
+    _surprise: _Surprise | None = None
+
+    def begin_for(self, statement: Statement, *, in_script: bool = False) -> None:
+        if self._surprise is not None:
+            self._follow_surprise(statement)
+        if statement.kind is Kind.READ and not self.serializable:
+            return
+        if self.session.transaction.is_open or in_script or self.commits_each_write or statement.kind is Kind.CONTROL:
+            return
+        is_legacy = self.autocommit == LEGACY_TRANSACTION_CONTROL
+        begins_only_for_rows = is_legacy and self.level is not ...
+        if self.serializable or statement.counts_rows or not begins_only_for_rows:
+            self.trace.show(f"BEGIN {self.level if isinstance(self.level, str) else ''}")
+            self.transactions.begin()
+            if is_legacy and not self.serializable and not CHANGES_ROWS.match(statement.sql):
+                self._surprise = _surprise_of(statement, self.session.transaction)
+
+    def finish(self, verb: str) -> None:
+        self.end(verb)
+
+    def plan_many(self) -> Many:
+        is_alone = self.commits_each_write and not self.session.transaction.is_open
+        return Many.TOGETHER if is_alone else Many.WITH_TRANSACTION
+
+    def level_asks_for_commit(self) -> bool:
+        return self.commits_each_write
+
+    def after_statement(self) -> None:
+        if self._surprise is not None and self._has_only_ddl():
+            self.transactions.count_names_as_committed()
+
+    def before_rollback(self) -> None:
+        surprise = self._surprise
+        if surprise is not None and surprise.transaction.is_open and surprise.stored_by_sqlite3:
+            log.warning(_LOST_WORK, surprise.stored_by_sqlite3)
+
+    def set_foreign_keys(self, is_on: bool) -> None:
+        if self._has_only_ddl() and is_on != self.session.foreign_keys:
+            # sqlite3 has committed the DDL, and obeys. Ignoring the pragma would let rows lose their parents.
+            self.session.foreign_keys = is_on
+            self.end("COMMIT")
+        else:
+            super().set_foreign_keys(is_on)
+
+    def _has_only_ddl(self) -> bool:
+        surprise = self._surprise
+        return surprise is not None and surprise.transaction.is_open and surprise.has_only_ddl
+
+    def _follow_surprise(self, statement: Statement) -> None:
+        surprise = self._surprise
+        if surprise is None or surprise.transaction is not self.session.transaction:
+            self._surprise = None
+            return
+        if surprise.has_only_ddl and statement.verb == "BEGIN":
+            # sqlite3 has committed the DDL. If that has failed here, a repeated BEGIN fails too.
+            self.end("COMMIT")
+        if surprise.began_with_savepoint and statement.verb == "RELEASE":
+            surprise.stored_by_sqlite3 = "a released savepoint"
+        if not surprise.transaction.is_open or not (_is_ddl(statement) or statement.kind is Kind.READ):
+            surprise.has_only_ddl = False
+
+
+def _surprise_of(first: Statement, transaction: TransactionState) -> _Surprise:
+    if _is_ddl(first):
+        return _Surprise(transaction, stored_by_sqlite3="its DDL", has_only_ddl=True)
+    if first.kind is Kind.SAVEPOINT:
+        return _Surprise(transaction, began_with_savepoint=True)
+    return _Surprise(transaction, stored_by_sqlite3="a write that begins with WITH")
+
+
+def _is_ddl(statement: Statement) -> bool:
+    return statement.kind is Kind.WRITE and not statement.counts_rows

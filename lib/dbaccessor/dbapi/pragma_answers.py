@@ -1,0 +1,48 @@
+"""Answers the pragmas of `pragmas`, and gives those that act at once their effect."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from dbaccessor.dbapi import case_sensitive_like, pragmas
+from dbaccessor.dbapi.rewriting import Answer
+from dbaccessor.dbapi.rules import Rules
+from dbaccessor.dqlite.protocol.results import Result
+from dbaccessor.sql.rows import Rows
+
+WAIT_SECONDS: Final = 10
+
+
+class PragmaAnswers(Answer):
+    """The pragmas that belong to one connection."""
+
+    triggers = ("pragma",)
+
+    def __init__(self, rules: Rules) -> None:
+        self._rules = rules
+
+    def result(self, sql: str) -> Result | None:
+        if (pragma := pragmas.parse(sql)) is None:
+            return None
+        self._rules.trace.show(sql)
+        return Result(None, 0, self._apply(pragma))
+
+    def _apply(self, pragma: pragmas.Pragma) -> Rows:
+        session = self._rules.session
+        transactions = self._rules.transactions
+        values = transactions.settings.values
+        lock_seconds = WAIT_SECONDS if session.lock_seconds is None else session.lock_seconds
+        values.update(foreign_keys=int(session.foreign_keys), busy_timeout=round(lock_seconds * 1000))
+        was_case_sensitive = values["case_sensitive_like"]
+        rows = transactions.settings.apply(pragma)
+        if pragma.name == "foreign_keys":
+            self._rules.set_foreign_keys(bool(values["foreign_keys"]))
+        elif pragma.name == "defer_foreign_keys":
+            transactions.update_pragmas()  # It changes what COMMIT checks, so it cannot wait for a statement.
+        elif pragma.name == "busy_timeout" and pragma.value is not None:
+            session.lock_seconds = int(values["busy_timeout"]) / 1000
+        elif values["case_sensitive_like"] and not was_case_sensitive:
+            values["case_sensitive_like"] = 0  # It stays off if the check fails.
+            case_sensitive_like.check_schema(transactions.query)
+            values["case_sensitive_like"] = 1
+        return rows

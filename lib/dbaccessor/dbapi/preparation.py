@@ -1,0 +1,101 @@
+"""Turns a program's SQL into the checked statement that is sent, or answers it without sending it."""
+
+from __future__ import annotations
+
+import functools
+import re
+import sqlite3
+from collections.abc import Callable, Sequence
+from typing import Final
+
+from dbaccessor import errors
+from dbaccessor.dbapi import case_sensitive_like, counters, dumps, exceptions, pragma_answers, rewriting
+from dbaccessor.dbapi.functions import Functions
+from dbaccessor.dbapi.limits import Limits
+from dbaccessor.dbapi.rewriting import NOTHING, Answer, Edit, Rewrite
+from dbaccessor.dbapi.rules import Rules
+from dbaccessor.dqlite.protocol.results import Result
+from dbaccessor.sql import statements, tokens
+from dbaccessor.sql.statements import Kind, Statement
+
+# The statement to send, and how its text differs from the program's.
+Prepared = tuple[Statement, Sequence[Edit]]
+
+_VERB: Final = re.compile(r"\s*[A-Za-z]")
+
+
+class Preparer:
+    """Applies the answers and rewrites of one connection. Most statements have none of their triggers, and skip all."""
+
+    def __init__(self, rules: Rules, functions: Functions) -> None:
+        self.limits = Limits()
+        self.check_write: Callable[[Statement], None] | None = None
+        """Sees each write before it is sent, and may refuse it."""
+        self._functions = functions
+        self._answers = self._make_answers(rules)
+        self._rewrites = self._make_rewrites(rules)
+        triggers = [answer.triggers for answer in self._answers] + [rewrite.triggers for rewrite in self._rewrites]
+        self._triggers = frozenset().union(*triggers)
+
+    def prepare(self, sql: str) -> Prepared | Result:
+        """Return what `read` returns, or the result of a statement that the connection answers itself."""
+        self.limits.check_length(sql)
+        find = _find_in_short if len(sql) <= statements.MAX_SHORT_CHARACTERS else _find
+        words = find(self._triggers, sql)
+        if not _VERB.match(sql) and not tokens.split(sql):
+            return NOTHING
+        if not words:
+            return self._check(statements.read(sql), sql), ()
+        for answer in self._answers:
+            if not words.isdisjoint(answer.triggers) and (result := answer.result(sql)) is not None:
+                return result
+        return self._rewrite(sql, words)
+
+    def read(self, sql: str) -> Prepared:
+        """Check and rewrite a statement. Raises Refused, or an exception of PEP 249."""
+        return self._rewrite(sql, _find(self._triggers, sql))
+
+    def _rewrite(self, sql: str, words: frozenset[str]) -> Prepared:
+        statement = statements.read(sql)
+        is_definition = statement.verb in ("CREATE", "ALTER")
+        edits: list[Edit] = []
+        for rewrite in self._rewrites:
+            is_triggered = not words.isdisjoint(rewrite.triggers)
+            if is_triggered and (rewrite.sees_definitions or not is_definition) and rewrite.applies_to(sql):
+                edits += rewrite.edits(sql, tokens.split(sql))
+        if edits:
+            statement = statements.read(rewriting.apply(sql, edits))
+        return self._check(statement, sql), edits
+
+    def _make_answers(self, rules: Rules) -> list[Answer]:
+        return [pragma_answers.PragmaAnswers(rules), dumps.DumpLines(rules.transactions)]
+
+    def _make_rewrites(self, rules: Rules) -> list[Rewrite]:
+        transactions = rules.transactions
+        return [
+            self._functions.regexp,
+            counters.CounterCalls(transactions.read_counters, transactions.has_inserted),
+            case_sensitive_like.CaseSensitiveLike(transactions.settings),
+            dumps.Unistr(),
+            *self._functions.substitutes,
+        ]
+
+    def _check(self, statement: Statement, sql: str) -> Statement:
+        """Return the statement that was read from `sql`, unless this connection cannot run it."""
+        if statement.verb == "VACUUM":
+            raise errors.Refused(statements.NO_VACUUM)
+        if len(statement.parameters) > self.limits.values[sqlite3.SQLITE_LIMIT_VARIABLE_NUMBER]:
+            raise exceptions.OperationalError("too many SQL variables")
+        if self._functions.names:
+            self._functions.callee(statement)
+        if self.check_write is not None and statement.kind is Kind.WRITE:
+            self.check_write(statement)
+        return statement
+
+
+def _find(triggers: frozenset[str], sql: str) -> frozenset[str]:
+    """Return the triggers that this text contains."""
+    return frozenset(filter(str.lower(sql).__contains__, triggers))
+
+
+_find_in_short = functools.lru_cache(256)(_find)

@@ -1,0 +1,113 @@
+"""Takes a program's statement from its text to its result: prepares it, binds its values, and chooses where it runs."""
+
+from __future__ import annotations
+
+import contextlib
+import dataclasses
+import sqlite3
+from collections.abc import Iterable, Sequence
+from typing import Protocol
+
+from dbaccessor import errors
+from dbaccessor.dbapi import batching, conversion, exceptions, rewriting, time_zones
+from dbaccessor.dbapi.functions import Functions
+from dbaccessor.dbapi.preparation import Preparer
+from dbaccessor.dbapi.rewriting import NOTHING, Edit
+from dbaccessor.dbapi.rules import Many, Rules
+from dbaccessor.dbapi.transactions import LocalQueries
+from dbaccessor.dqlite.protocol.results import Result, Rows, TypedResult
+from dbaccessor.sql.parameters import Parameters
+from dbaccessor.sql.statements import Kind, Statement
+
+
+class Caller(Protocol):
+    """What `executemany` uses of its connection. The runner does not keep that, so a dropped one ends at once."""
+
+    def transaction(self) -> contextlib.AbstractContextManager[object]: ...
+    def _run(self, sql: str, parameters: Parameters) -> tuple[Result, bool]: ...
+
+
+class Runner:
+    """Runs the statements of one connection by its rules. Not thread-safe.
+
+    It raises the errors of `dbaccessor.errors`, which the connection translates, and exceptions of PEP 249.
+    """
+
+    _preparer_class = Preparer
+    _bind = staticmethod(conversion.bind)
+
+    def __init__(self, rules: Rules, detect_types: int) -> None:
+        self.local = rules.session if isinstance(rules.session, LocalQueries) else None
+        self.functions = Functions(rules.transactions, self.local)
+        self.preparer = self._preparer_class(rules, self.functions)
+        self._rules = rules
+        self._transactions = rules.transactions
+        self._time_zone = time_zones.LeaderTimeZone(rules.transactions.query_aside)
+        self._wants_types = bool(detect_types & sqlite3.PARSE_DECLTYPES)
+
+    def run(self, sql: str, parameters: Parameters, *, in_script: bool = False) -> tuple[Result, bool]:
+        """Return the statement's result, and whether this has a count of rows."""
+        prepared = self.preparer.prepare(sql)
+        if isinstance(prepared, Result):
+            return prepared, False
+        statement, edits = prepared
+        values = self._bind(statement, parameters)
+        rules = self._rules
+        rules.begin_for(statement, in_script=in_script)
+        if rules.trace.callback is not None:
+            rules.trace.show(rewriting.expanded(sql, values))
+        if statement.kind is Kind.CONTROL:
+            rules.control(statement.verb, sql)
+            return NOTHING, False
+        if self._wants_types:
+            statement = statement.with_types
+        if self.functions.names and (callee := self.functions.callee(statement)):
+            result = self.functions.run(callee, statement, values)
+        elif statement.calls_date_function and self._time_zone.would_falsify(statement, values):
+            result = time_zones.run_in_own_zone(statement, values, None if self._transactions.is_open else self.local)
+        else:
+            result = self._transactions.run(statement, values)
+        rules.after_statement()
+        if statement.wants_types and not isinstance(result, TypedResult) and result.returned:
+            raise exceptions.NotSupportedError("PARSE_DECLTYPES needs a leader of 0.4.0 or later")
+        if edits:
+            result = _with_original_names(result, sql, edits)
+        return result, statement.counts_rows
+
+    def run_many(self, sql: str, many: Iterable[Parameters], caller: Caller) -> int:
+        """Run a write for each set of values, and return the number of rows that it has changed."""
+        self.preparer.limits.check_length(sql)
+        statement, edits = self.preparer.read(sql)
+        if statement.kind is not Kind.WRITE:
+            raise self._refuse_many(statement)
+        plan = self._rules.plan_many()
+        is_traced = self._rules.trace.callback is not None
+        with caller.transaction() if plan is Many.TOGETHER else contextlib.nullcontext():
+            if plan is Many.ONE_BY_ONE or edits or is_traced or not statement.counts_rows:
+                return sum(caller._run(sql, parameters)[0].rows_affected for parameters in many)
+            return self._run_batches(statement, many)
+
+    def _refuse_many(self, statement: Statement) -> Exception:
+        return errors.Refused(f"executemany() can only run statements that write, not {statement.verb}")
+
+    def _run_batches(self, statement: Statement, many: Iterable[Parameters]) -> int:
+        batch = batching.Batch(statement, self._transactions.run, foreign_keys=self._rules.session.foreign_keys)
+        try:
+            for parameters in many:
+                values = self._bind(statement, parameters)
+                self._rules.begin_for(statement)
+                if statement.calls_date_function and self._time_zone.would_falsify(statement, values):
+                    raise exceptions.NotSupportedError(time_zones.MISMATCH)
+                batch.add(values)
+                if not batching.can_read_ahead(many):
+                    batch.flush()
+        finally:
+            batch.flush()
+        if batch.has_ended_together:
+            self._transactions.counters.count_only_last_row()
+        return batch.rows_affected
+
+
+def _with_original_names(result: Result, sql: str, edits: Sequence[Edit]) -> Result:
+    columns = tuple(rewriting.original_name(name, sql, edits) for name in result.returned.columns)
+    return dataclasses.replace(result, returned=Rows(columns, result.returned.rows))

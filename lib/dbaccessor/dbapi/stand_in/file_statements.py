@@ -1,0 +1,63 @@
+"""Answers VACUUM and the pragmas about the database's file, which a replicated database does not have."""
+
+from __future__ import annotations
+
+import functools
+import logging
+from typing import Final
+
+from dbaccessor import errors
+from dbaccessor.dbapi import pragmas, rewriting
+from dbaccessor.dbapi.rules import Rules
+from dbaccessor.dqlite.protocol.results import Result
+from dbaccessor.sql import internal_tables, tokens
+
+log = logging.getLogger("dbaccessor.dbapi.stand_in.connection")  # Programs may have configured it by this name.
+
+_MAX_CHARACTERS: Final = 200
+_PRAGMAS_AS_QUERIES: Final = {
+    # Each write transaction adds a mark.
+    "PRAGMA DATA_VERSION": f"SELECT coalesce(max(mark_number), 0) AS data_version FROM {internal_tables.MARKS}",
+    # A database never shrinks. A cache that evicts until it is small enough, as diskcache does, would stay empty.
+    "PRAGMA PAGE_COUNT": (
+        "SELECT page_count - freelist_count - (SELECT coalesce(sum(pageno), 0)"
+        f" FROM ({internal_tables.NAMES}) CROSS JOIN dbstat('main', 1) USING (name))"
+        " AS page_count FROM pragma_page_count, pragma_freelist_count"
+    ),
+    "PRAGMA FREELIST_COUNT": "SELECT 0 AS freelist_count",
+    "PRAGMA TABLE_LIST": f"SELECT * FROM pragma_table_list WHERE name NOT IN ({internal_tables.NAMES})",
+}
+
+
+class FileStatements(rewriting.Answer):
+    """Skips VACUUM, and runs a query in place of each of the pragmas."""
+
+    triggers = ("vacuum", "data_version", "table_list", "page_count", "freelist_count")
+
+    def __init__(self, rules: Rules) -> None:
+        self._trace = rules.trace
+        self._transactions = rules.transactions
+
+    def result(self, sql: str) -> Result | None:
+        if len(sql) >= _MAX_CHARACTERS:
+            return None
+        words = " ".join(token.text.upper() for token in tokens.split(sql)).replace("MAIN . ", "")
+        if words in ("VACUUM", "VACUUM MAIN"):
+            self._trace.show(sql)
+            return self._skip_vacuum()
+        if query := _PRAGMAS_AS_QUERIES.get(words):
+            self._trace.show(sql)
+            self._transactions.expect_write(False)
+            return Result(None, 0, self._transactions.query(query))
+        return None
+
+    def _skip_vacuum(self) -> Result:
+        if self._transactions.is_open:
+            raise errors.Refused("cannot VACUUM from within a transaction", code=errors.ERROR)
+        _warn_of_vacuum()
+        return Result(None, 0, pragmas.NO_ROWS)
+
+
+@functools.cache
+def _warn_of_vacuum() -> None:
+    log.warning("VACUUM does nothing on a cluster: free pages are used again, and restoring a backup removes them")
