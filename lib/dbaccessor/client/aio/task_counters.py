@@ -8,6 +8,7 @@ import weakref
 from collections.abc import Iterator
 from typing import Any, Final
 
+from dbaccessor.client.core.journal import Outcome
 from dbaccessor.dqlite.protocol.calls import Call
 from dbaccessor.dqlite.protocol.results import Result
 from dbaccessor.sql import counters, statements
@@ -15,7 +16,7 @@ from dbaccessor.sql.statements import Kind, Statement
 
 # The check of statements refuses our own functions and tables.
 _SET_ROWID: Final = dataclasses.replace(statements.read("SELECT ?"), sql=counters.SET_ROWID)
-_CLEAR_ROWID: Final = dataclasses.replace(statements.read("SELECT 1"), sql=counters.CLEAR_ROWID)
+_CLEAR_ROWID: Final = dataclasses.replace(statements.read("SELECT 1 FROM t"), sql=counters.CLEAR_ROWID)
 _CLEAR_CHANGES: Final = dataclasses.replace(statements.read("DELETE FROM t"), sql=counters.CLEAR_CHANGES)
 
 
@@ -27,6 +28,7 @@ class Counters:
         self._earlier = inserted
         self._has_changes = False
         self._has_written = False
+        self._is_uncleared = False  # Whether the node has kept its rowid for the schema, before the last upsert.
 
     def calls_before(self, statement: Statement) -> Iterator[Call]:
         """Yield what must run before the statement. The node may refuse these calls."""
@@ -43,6 +45,11 @@ class Counters:
             yield Call(_CLEAR_CHANGES, ())
             self._has_changes = True
 
+    def note_preparation(self, call: Call, outcome: Outcome) -> None:
+        """Note the outcome of a call from `calls_before`."""
+        if call.statement is _CLEAR_ROWID and isinstance(outcome, Result):
+            self._is_uncleared = bool(outcome.returned.scalar())
+
     def note(self, statement: Statement, result: Result) -> Result:
         """Return the result for the caller, in which an upsert that has only updated has no rowid."""
         self._has_changes |= statement.counts_rows
@@ -54,8 +61,8 @@ class Counters:
         return result
 
     def _uncleared_rowid(self, statement: Statement) -> int | None:
-        """Return the rowid that the node has kept because the statement reads it."""
-        is_kept = counters.ROWID in statement.called_counters
+        """Return the rowid that the node has kept because the statement or the schema reads it."""
+        is_kept = self._is_uncleared or counters.ROWID in statement.called_counters
         return self.inserted._rowid.value if is_kept and self.inserted is not None else None
 
 

@@ -125,7 +125,7 @@ class Transaction:
         async with self._statement():
             if not self._read_only:  # Nothing ever writes on a reader's connection.
                 for preparation in self._counters.calls_before(call.statement):
-                    await self._work.run(preparation)
+                    self._counters.note_preparation(preparation, await self._work.run(preparation))
             outcome = await self._work.run(call)
         if isinstance(outcome, errors.Refused):
             raise outcome

@@ -43,3 +43,18 @@ def test_an_upsert_with_asyncio_has_an_id_only_if_it_inserts(empty):
             assert [result.last_insert_id for result in together] == [ids.get(name) for name in "daebfc"]
 
     asyncio.run(story())
+
+
+def test_the_trigger_of_an_upsert_with_asyncio_reads_the_id_of_the_last_insert(empty):
+    trigger = "CREATE TRIGGER note BEFORE INSERT ON t BEGIN UPDATE other SET a = last_insert_rowid(); END"
+
+    async def story():
+        async with await dbaccessor.connect_async(**empty) as database:
+            await database.executescript(f"{TABLES}; {trigger}")
+            async with database.transaction() as tx:
+                await tx.execute("INSERT INTO other (rowid) VALUES (7)")
+                for name, own_id, seen_id in [("a", 1, 7), ("a", None, 1), ("b", 2, 1)]:
+                    assert (await tx.execute(UPSERT, [name])).last_insert_id == own_id
+                    assert (await tx.query("SELECT a FROM other")).scalar() == seen_id
+
+    asyncio.run(story())
