@@ -75,7 +75,7 @@ class Extensions:
         self._check_open()
         if (name.upper(), narg) == (regexp.REGEXP, 2):
             search = regexp_proof.prove(func)
-            if func is not None and (search is None or any(search)):
+            if func is not None and (search is None or search.has_other_answers):
                 self._refuse_if_in_schema(name)
             self._runner.functions.regexp.search = search
             func = None if search else func

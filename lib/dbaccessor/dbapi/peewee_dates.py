@@ -72,20 +72,10 @@ def _edits(sql: str, found: Sequence[Token], names: Collection[str]) -> Iterator
         if name.is_word(*names) and (call := rewriting.call_with_two_arguments(found, at)):
             comma, closing = call
             cases = " ".join(f"WHEN '{unit}' THEN '{form}'" for unit, form in _FORMATS[name.text].items())
-            value = _repeatable(sql, found, comma.end, closing.start)
+            value = rewriting.repeatable(sql, found, comma.end, closing.start)
             value = rewriting.apply(value, _edits(value, tokens.split(value), names))
             moment = _MOMENT.format(value=value, name=name.text.lower())
             # The + removes the affinity of CAST, because the result of a function has none.
             yield Edit(name.start, found[at + 1].end, f"(+CAST(/*{name.text}*/strftime(CASE ")
             yield Edit(comma.start, comma.end, f" {cases} END, CASE WHEN coalesce(")
             yield Edit(closing.start, closing.end, f"{moment}) AS {_RESULT_TYPES[name.text]}))")
-
-
-def _repeatable(sql: str, found: Sequence[Token], start: int, end: int) -> str:
-    """Return this expression with a number at each `?`, so that a copy of it takes no further value."""
-    numbers = [
-        Edit(token.start - start, token.end - start, f"?{number}")
-        for token, number in rewriting.numbered_parameters(found)
-        if token.text == "?" and start <= token.start < end
-    ]
-    return f"({rewriting.apply(sql[start:end], numbers)})"

@@ -25,6 +25,7 @@ _BEFORE_OPERAND: Final = (
     "AND",
     "OR",
     "NOT",
+    "CASE",
     "WHEN",
     "THEN",
     "ELSE",
@@ -45,11 +46,14 @@ class Regexp(rewriting.Rewrite):
         """None unless the program has defined a `regexp`, and that is proven."""
 
     def applies_to(self, sql: str) -> bool:
-        return self.search is not None and any(self.search)
+        return self.search is not None and (self.search.has_other_answers or self.search.fails_for_blob)
 
     def edits(self, sql: str, found: Sequence[Token]) -> Iterator[Edit]:
         assert self.search is not None
-        return _edits(sql, found, self.search)
+        if self.search.has_other_answers:
+            yield from _edits(sql, found, self.search)
+        if self.search.fails_for_blob and not self.search.takes_only_text and not found[0].is_word("CREATE", "ALTER"):
+            yield from _failing_for_blob(sql, found)
 
 
 def _edits(sql: str, found: Sequence[Token], search: Search) -> Iterator[Edit]:
@@ -67,7 +71,9 @@ def _edits(sql: str, found: Sequence[Token], search: Search) -> Iterator[Edit]:
             continue
         if search.takes_only_text:
             last = at - 1 - is_negated
-            yield from _only_text(found[_start_of_operand(found, last)].start, found[last].end)
+            if (first := _start_of_operand(found, last)) is None:
+                raise NotSupportedError(_PLAIN_REGEXP)
+            yield from _only_text(found[first].start, found[last].end)
         if search.is_false_for_null:
             after = rewriting.skip_pattern(padded, at + 1, _PLAIN_REGEXP)
             if padded[after].kind not in ("word", "quoted", "end") and padded[after].text not in ",)=!":
@@ -77,14 +83,41 @@ def _edits(sql: str, found: Sequence[Token], search: Search) -> Iterator[Edit]:
             yield Edit(end, end, " IS NOT /*regexp*/(0)" if is_negated else " IS /*regexp*/(1)")
 
 
+def _failing_for_blob(sql: str, found: Sequence[Token]) -> Iterator[Edit]:
+    """Raise an error for a blob, as the program's function does. The member's own would search its `repr`."""
+    for at in (at for at, token in enumerate(found) if token.is_word(REGEXP)):
+        if not found[at - 1].is_word("INTO") and (call := rewriting.call_with_two_arguments(found, at)):
+            start = call[0].end
+            end = call[1].start
+        else:
+            last = at - 1 - found[at - 1].is_word("NOT")
+            first = _start_of_operand(found, last)
+            if first is None or not _can_be_blob(found[last]):  # Most longer operands, such as `a || b`, give none.
+                continue
+            start = found[first].start
+            end = found[last].end
+        kind = f"typeof{rewriting.repeatable(sql, found, start, end)}"
+        # SQL has no function that raises an error, but the error for a bad JSON path quotes the path.
+        error = f"json_extract('0', 'your regexp cannot search a ' || {kind})"
+        yield Edit(start, start, "(nullif(/*regexp*/")
+        yield Edit(end, end, f", CASE {kind} WHEN /*regexp*/'blob' THEN {error} END))")
+
+
+def _can_be_blob(last: Token) -> bool:
+    """Return whether a column, a parameter or a call ends with this token. A column may also be named regexp."""
+    if last.kind == "other":
+        return last.text == ")"
+    return not last.is_word(*_BEFORE_OPERAND, "END", "NULL", "ISNULL", "NOTNULL")
+
+
 def _only_text(start: int, end: int) -> Iterator[Edit]:
     """Turn any value but a text into NULL. The operand stands only once, because it may have a parameter."""
     yield Edit(start, start, "(SELECT /*regexp*/v FROM (SELECT ")
     yield Edit(end, end, " AS /*regexp*/v) WHERE typeof(v) = 'text')")
 
 
-def _start_of_operand(found: Sequence[Token], last: int) -> int:
-    """Return where the column, value, call or parenthesis that ends here begins. Raises NotSupportedError."""
+def _start_of_operand(found: Sequence[Token], last: int) -> int | None:
+    """Return where the column, value, call or parenthesis that ends here begins. None if the operand is longer."""
     at = last
     if (found[at].kind, found[at].text) == ("other", ")"):
         at = next((n for n in reversed(range(at)) if found[n].depth <= found[last].depth), 0) + 1
@@ -92,6 +125,4 @@ def _start_of_operand(found: Sequence[Token], last: int) -> int:
     while at > 2 and (found[at - 1].kind, found[at - 1].text) == ("other", "."):
         at -= 2
     before = found[at - 1]
-    if not (before.is_word(*_BEFORE_OPERAND) or (before.kind == "other" and before.text in "(,")):
-        raise NotSupportedError(_PLAIN_REGEXP)
-    return at
+    return at if before.is_word(*_BEFORE_OPERAND) or rewriting.is_sign(before, "(,") else None

@@ -48,6 +48,12 @@ class Search(NamedTuple):
     is_false_for_null: bool
     takes_only_text: bool
     """Whether it treats a number or a blob like NULL. Otherwise it reads them as text, or raises an error."""
+    fails_for_blob: bool = False
+
+    @property
+    def has_other_answers(self) -> bool:
+        """Whether it has an answer that differs from that of the member's `regexp`."""
+        return self.is_false_for_null or self.takes_only_text
 
 
 def prove(function: object) -> Search | None:
@@ -75,7 +81,7 @@ def prove(function: object) -> Search | None:
     constants = set(others.values())
     if not (constants <= {(None, None)} or constants == {(0, 0)}):
         return None
-    return Search(constants == {(0, 0)}, takes_only_text)
+    return Search(constants == {(0, 0)}, takes_only_text, fails_for_blob=(str, bytes) not in answers)
 
 
 def _all_runs(function: object, kinds: tuple[type, type], *, is_found: bool) -> Iterator[_Run]:

@@ -6,6 +6,7 @@ The new text is checked like any other, so nothing here can get past `dbaccessor
 
 from __future__ import annotations
 
+import re
 from collections.abc import Collection, Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from typing import ClassVar, Final
@@ -17,6 +18,9 @@ from dbaccessor.sql.tokens import Token
 from dbaccessor.sql.values import Value
 
 NOTHING: Final = Result(None, 0)
+# SQLite turns each of these keywords and operators into a call of the function with that name.
+_CALLING_KEYWORDS: Final = ("LIKE", "GLOB", "REGEXP", "MATCH", "CURRENT_DATE", "CURRENT_TIME", "CURRENT_TIMESTAMP")
+_ARROW: Final = re.compile("->>?")
 _BEFORE_TABLE: Final = ("INTO", "TABLE", "EXISTS", "REFERENCES")
 
 
@@ -88,9 +92,11 @@ def called(sql: str, names: Collection[str]) -> str | None:
     found = tokens.split(sql)
     for before, token, after in zip(found, found[1:], [*found[2:], found[0]], strict=False):
         is_call = is_sign(after, "(") and not before.is_word(*_BEFORE_TABLE)
-        is_use = is_call or before.is_word("COLLATE") or token.is_word("LIKE", "GLOB", "REGEXP", "MATCH")
+        is_use = is_call or before.is_word("COLLATE") or token.is_word(*_CALLING_KEYWORDS)
         if is_use and token.text.upper() in names:
             return token.text.lower()
+        if is_sign(token, "-") and (arrow := _ARROW.match(sql, token.start)) and arrow[0] in names:
+            return arrow[0]
     return None
 
 
@@ -115,6 +121,16 @@ def numbered_parameters(found: Iterable[Token]) -> Iterator[tuple[Token, int]]:
             continue
         highest = max(highest, number)
         yield token, number
+
+
+def repeatable(sql: str, found: Sequence[Token], start: int, end: int) -> str:
+    """Return this expression with a number at each `?`, so that a copy of it takes no further value."""
+    numbers = [
+        Edit(token.start - start, token.end - start, f"?{number}")
+        for token, number in numbered_parameters(found)
+        if token.text == "?" and start <= token.start < end
+    ]
+    return f"({apply(sql[start:end], numbers)})"
 
 
 def literal(value: Value) -> str:

@@ -6,7 +6,9 @@ from dbaccessor.dqlite.udf_bindings import Functions
 from dbaccessor.frameworks.matching import search
 
 
-def regexp(pattern: str | None, value: object) -> bool | None:
+def regexp(pattern: str | bytes | None, value: object) -> bool | None:
+    if isinstance(pattern, bytes):  # Also for NULL, which the DB-API may have put in place of a blob.
+        raise TypeError("the pattern of REGEXP must be a text")
     return None if pattern is None or value is None else search.is_found(pattern, str(value))
 
 

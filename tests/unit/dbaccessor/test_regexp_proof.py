@@ -10,7 +10,7 @@ from re import search as imported_search
 import pytest
 from django.db.backends.sqlite3._functions import _sqlite_regexp as of_django
 
-from dbaccessor.dbapi.regexp_proof import Search, prove
+from dbaccessor.dbapi.regexp_proof import prove
 
 log = logging.getLogger(__name__)
 calls = []
@@ -155,7 +155,7 @@ class Store:
     ],
 )
 def test_a_plain_search_is_proven(function, is_false_for_null, takes_only_text):
-    assert prove(function) == Search(is_false_for_null, takes_only_text)
+    assert prove(function)[:2] == (is_false_for_null, takes_only_text)
 
 
 @pytest.mark.parametrize(

@@ -30,7 +30,8 @@ def test_a_regexp_that_takes_only_text_finds_no_number(same):
         db.execute("CREATE TABLE t (v)")
         db.execute("INSERT INTO t VALUES ('1'), (1), (1.5), (x'31'), (NULL)")
         columns = (
-            "v REGEXP '1', t.v NOT REGEXP '1', regexp('1', v), abs((v)) REGEXP '1', (v || '') REGEXP '1', ? REGEXP v"
+            "v REGEXP '1', t.v NOT REGEXP '1', regexp('1', v), abs((v)) REGEXP '1', (v || '') REGEXP '1',"
+            " ? REGEXP (v || '')"
         )
         cursor = db.execute(f"SELECT {columns} FROM t", [1])
         yield cursor.fetchall()
@@ -38,6 +39,64 @@ def test_a_regexp_that_takes_only_text_finds_no_number(same):
         yield db.execute("DELETE FROM t WHERE (v) REGEXP ?", ["1"]).rowcount
 
     same(story)
+
+
+@pytest.mark.parametrize("condition", ["? REGEXP '^b'", "NOT (?) NOT REGEXP '^b'", "regexp('^b', max(?, 'a'))"])
+def test_a_blob_fails_unless_the_regexp_reads_it_as_text(db, condition):
+    db.create_function("regexp", 2, lambda pattern, text: text is not None and bool(re.search(pattern, text)))
+    cursor = db.execute(f"SELECT {condition}, ?", ["bc", 7])
+    assert (cursor.fetchall(), cursor.description[0][0]) == ([(1, 7)], condition)
+    with pytest.raises(dbapi.OperationalError, match="blob"):
+        db.execute(f"SELECT {condition}", [b"xyz"])
+
+    db.create_function("regexp", 2, lambda pattern, text: None if text is None else bool(re.search(pattern, str(text))))
+    assert db.execute(f"SELECT {condition}", [b"xyz"]).scalar() == 1
+
+
+def test_a_plain_regexp_takes_any_operand(same):
+    def story(db):
+        db.create_function("regexp", 2, lambda pattern, text: bool(re.search(pattern, text)))
+        db.execute("CREATE TABLE t (a CHECK (a REGEXP '.'))")
+        db.execute("INSERT INTO t VALUES ('x'), ('y')")
+        for operand in (
+            "a || 'x'",
+            "max(a)",
+            "lag(a, 1, 'x') OVER ()",
+            "CASE WHEN 1 THEN a END",
+            "CAST(a AS TEXT)",
+            "(SELECT max(a) FROM t)",
+            "a COLLATE NOCASE",
+            "main.t.a",
+        ):
+            cursor = db.execute(f"SELECT {operand} REGEXP '^x' FROM t")
+            yield cursor.fetchall(), cursor.description
+
+    same(story)
+
+
+def test_a_blob_as_the_pattern_is_an_error(db):
+    def lenient(pattern, text):
+        try:
+            return bool(re.search(pattern, text))
+        except TypeError:
+            return False
+
+    db.create_function("regexp", 2, lenient)
+
+    with pytest.raises(dbapi.OperationalError):
+        db.execute("SELECT ? REGEXP ?", [b"ab", b"^a"])
+
+
+@pytest.mark.parametrize(
+    ("name", "count", "use", "other"),
+    [("current_timestamp", 0, "CURRENT_TIMESTAMP", "'current_timestamp'"), ("->>", 2, "'[1]' ->> 0", "'[1]' -> 0")],
+)
+def test_a_keyword_or_an_operator_that_calls_a_function_in_python_is_refused(db, name, count, use, other):
+    db.create_function(name, count, lambda *_: "mine")
+
+    with pytest.raises(dbapi.NotSupportedError, match=f"{name} is defined in Python"):
+        db.execute(f"INSERT INTO t (name) VALUES ({use})")
+    db.execute(f"INSERT INTO t (name) VALUES ({other})")
 
 
 def test_a_regexp_with_other_answers_cannot_replace_the_one_in_the_schema(db):
