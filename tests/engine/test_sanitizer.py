@@ -14,6 +14,7 @@ TESTS = {
     "local_query": "tests/unit/dbaccessor/client/local_reads/test_replica_connection.py",
     "local_reads": "tests/functional/dbaccessor/client/local_reads",
     "wal_checksum": "tests/unit/dbaccessor/member/replica/test_wal_checksum.py",
+    "wire_rows": "tests/unit/dbaccessor/dqlite/protocol/test_compiled_rows.py",
     "confinement": "tests/functional/dbaccessor/member/test_applications.py",
 }
 # Each Python gets the sanitizer from its script. Other programs must not inherit it, because dd fails under it.

@@ -16,7 +16,7 @@ from dbaccessor.dbapi.transactions import Transactions
 from dbaccessor.dqlite.protocol.large_result import LargeRows
 from dbaccessor.dqlite.protocol.results import Result, TypedResult
 from dbaccessor.sql.parameters import Parameters
-from dbaccessor.sql.rows import Row, named
+from dbaccessor.sql.rows import Row, all_named, named
 from dbaccessor.sql.values import InvalidText
 
 Description = tuple[tuple[str, None, None, None, None, None, None], ...]
@@ -93,13 +93,14 @@ class Cursor:
         return self
 
     def fetchone(self) -> Any:
-        return next(self._fetching(), None)
+        self._check_open()
+        return next(self._apply_factory(self._values()), None)
 
     def fetchmany(self, size: int | None = None) -> list[Any]:
-        return list(itertools.islice(self._fetching(), self.arraysize if size is None else size))
+        return self._fetch_list(self.arraysize if size is None else size)
 
     def fetchall(self) -> list[Any]:
-        return list(self._fetching())
+        return self._fetch_list(None)
 
     def scalar(self) -> Any:
         """Return the first value of the next row, or None if there is no row."""
@@ -122,7 +123,8 @@ class Cursor:
         return self
 
     def __next__(self) -> Any:
-        return next(self._fetching())
+        self._check_open()
+        return next(self._apply_factory(self._values()))
 
     def __enter__(self) -> Cursor:
         return self
@@ -164,13 +166,21 @@ class Cursor:
         is_valid = isinstance(rows, RowsWithValidText) or not _has_invalid_text(rows.rows)
         self._must_convert = any(self._converters) or not is_valid
 
-    def _fetching(self) -> Iterator[Any]:
-        """Return the remaining rows, as the factories make them now."""
+    def _fetch_list(self, size: int | None) -> list[Any]:
         self._check_open()
-        rows = self._rows
         factory: Any = self.row_factory
+        if factory is Row or (factory is None and self._connection.named_rows):
+            return all_named(self._columns, itertools.islice(self._values(), size))
+        return list(itertools.islice(self._apply_factory(self._values()), size))
+
+    def _values(self) -> Iterator[tuple[Any, ...]]:
+        """Return the remaining rows as tuples, with the values that the converters and `text_factory` give."""
         if self._must_convert or self._connection.text_factory is not str:
-            rows = map(self._convert, rows)
+            return map(self._convert, self._rows)
+        return self._rows
+
+    def _apply_factory(self, rows: Iterator[tuple[Any, ...]]) -> Iterator[Any]:
+        factory: Any = self.row_factory
         if factory is None or factory is Row:
             return map(named(self._columns), rows) if factory or self._connection.named_rows else rows
         if isinstance(factory, type) and issubclass(factory, sqlite3.Row) and self._columns:

@@ -2,13 +2,26 @@
 
 from __future__ import annotations
 
+import collections
 import functools
-from collections.abc import Callable, Iterator
+import itertools
+from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass
-from typing import Any, SupportsIndex
+from typing import Any, Final, SupportsIndex
+
+_ROWS_AT_ONCE: Final = 500
+# The key that marks the attributes of several rows.
+_SHARED: Final = "_has_shared_attributes"
 
 
-class Row(tuple[Any, ...]):
+class _WithAttributes(tuple[Any, ...]):
+    """A tuple with Python's own `__dict__`, which `Row` hides."""
+
+
+_STORED: Final = vars(_WithAttributes)["__dict__"]
+
+
+class Row(_WithAttributes):
     """A tuple whose values can also be found by their column's name: `row["name"]`, or `dict(row)`.
 
     Names ignore case, as in SQL. If two columns have the same name, it means the first.
@@ -20,7 +33,7 @@ class Row(tuple[Any, ...]):
     @classmethod
     def of(cls, columns: tuple[str, ...], values: tuple[Any, ...]) -> Row:
         row = cls(values)
-        row._columns = columns
+        _STORED.__set__(row, {"_columns": columns})
         return row
 
     def __getitem__(self, key: SupportsIndex | slice | str) -> Any:
@@ -28,6 +41,36 @@ class Row(tuple[Any, ...]):
 
     def keys(self) -> tuple[str, ...]:
         return self._columns
+
+    # A dict of attributes for each row would double the time of a large result. So the rows of `all_named` share one,
+    # and a row gets its own before a program can see or change it.
+
+    @property
+    def __dict__(self) -> dict[str, Any]:
+        return self._own_attributes()
+
+    @__dict__.setter
+    def __dict__(self, attributes: dict[str, Any]) -> None:
+        _STORED.__set__(self, attributes)
+
+    def __setattr__(self, name: str, value: object) -> None:
+        self._own_attributes()
+        super().__setattr__(name, value)
+
+    def __delattr__(self, name: str) -> None:
+        self._own_attributes()
+        super().__delattr__(name)
+
+    def __getstate__(self) -> object:
+        self._own_attributes()
+        return super().__getstate__()
+
+    def _own_attributes(self) -> dict[str, Any]:
+        attributes: dict[str, Any] = _STORED.__get__(self)
+        if _SHARED in attributes:
+            attributes = {"_columns": self._columns}
+            _STORED.__set__(self, attributes)
+        return attributes
 
     def _position(self, name: str) -> int:
         if name in self._columns:
@@ -46,6 +89,14 @@ def named(columns: tuple[str, ...]) -> Callable[[tuple[Any, ...]], Row]:
     return functools.partial(Row.of, columns)
 
 
+def all_named(columns: tuple[str, ...], values: Iterable[tuple[Any, ...]]) -> list[Row]:
+    """Return rows with these columns, without a call of Python for each."""
+    rows = list(map(Row, values))
+    attributes = itertools.repeat({"_columns": columns, _SHARED: True})
+    collections.deque(map(_STORED.__set__, rows, attributes), maxlen=0)  # This runs the calls, and keeps nothing.
+    return rows
+
+
 @dataclass(frozen=True)
 class Rows:
     """A whole result. Iterating and indexing give `Row` objects, and `rows` has the same values as plain tuples."""
@@ -54,7 +105,11 @@ class Rows:
     rows: tuple[tuple[Any, ...], ...]
 
     def __iter__(self) -> Iterator[Row]:
-        return map(named(self.columns), self.rows)
+        rows = self.rows
+        if len(rows) <= _ROWS_AT_ONCE:
+            return iter(all_named(self.columns, rows))
+        parts = (rows[start : start + _ROWS_AT_ONCE] for start in range(0, len(rows), _ROWS_AT_ONCE))
+        return itertools.chain.from_iterable(all_named(self.columns, part) for part in parts)
 
     def __len__(self) -> int:
         return len(self.rows)

@@ -14,6 +14,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Any, Final, NamedTuple
 
+from dbaccessor.dqlite.protocol import compiled_rows
 from dbaccessor.sql import values
 from dbaccessor.sql.values import WORD, i64_at, text_at, u64_at
 from dbaccessor.sql.values import Parameters as Parameters
@@ -265,6 +266,10 @@ def _decode_rows(body: bytes) -> RowsPart:
     for _ in range(count):
         name, offset = text_at(body, offset)
         columns.append(name)
+    if compiled_rows.is_worthwhile(len(body) - offset) and body.endswith((_ROWS_DONE, _ROWS_MORE)):
+        decoded = compiled_rows.decode(body[offset:-WORD], count)
+        if decoded is not None:
+            return RowsPart(tuple(columns), decoded, body.endswith(_ROWS_DONE))
     rows: list[tuple[Value, ...]] = []
     # A row begins with the type codes of its values, four bits each. After the last row comes _ROWS_DONE or _ROWS_MORE.
     # These markers cannot be mistaken for type codes, because the types 14 and 15 do not exist.

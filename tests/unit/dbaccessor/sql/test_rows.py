@@ -1,6 +1,8 @@
 """Rows by position and by name."""
 
+import copy
 import pickle
+import sys
 
 import pytest
 
@@ -44,3 +46,46 @@ def test_first_and_scalar_are_none_without_a_row():
 
 def test_each_row_is_exactly_a_row_so_that_a_serializer_finds_it():
     assert {type(row) for row in (*TWO, TWO[0])} == {Row}
+
+
+@pytest.mark.parametrize(
+    "change",
+    [
+        lambda row: setattr(row, "note", 1),
+        lambda row: vars(row).update(note=1),
+        lambda row: delattr(row, "_columns"),
+        lambda row: row.__getstate__().clear(),
+        lambda row: setattr(row, "__dict__", {}),
+    ],
+)
+def test_a_change_to_the_attributes_of_a_row_leaves_the_other_rows_alone(change):
+    first, second = TWO
+
+    change(first)
+
+    assert not hasattr(second, "note")
+    assert second["name"] == "b"
+    assert vars(second) == vars(TWO[1]) == {"_columns": TWO.columns}
+
+
+@pytest.mark.parametrize("duplicate", [copy.copy, copy.deepcopy, lambda row: pickle.loads(pickle.dumps(row, 0))])
+def test_a_duplicate_of_a_row_has_its_names_and_its_attributes(duplicate):
+    first, second = TWO
+    first.note = 1
+
+    assert (duplicate(first).note, duplicate(second)["name"]) == (1, "b")
+    assert pickle.dumps(list(TWO)) == pickle.dumps([TWO[0], TWO[1]])
+
+
+def test_many_rows_need_no_call_of_python_for_each():
+    many = Rows(("n",), tuple((n,) for n in range(10_001)))
+    calls = []
+
+    sys.setprofile(lambda frame, event, _: event == "call" and calls.append(frame))
+    try:
+        rows = list(many)
+    finally:
+        sys.setprofile(None)
+
+    assert [row["n"] for row in rows] == list(range(10_001))
+    assert len(calls) < 100

@@ -1,0 +1,62 @@
+"""Decodes the rows of a response without a call of Python for each, if this machine has the engine.
+
+engine/src/wire_rows.c turns them into MessagePack, which msgspec decodes. Jobs import this module without having
+msgspec, and a program with only small results needs neither, so both are loaded at the first large response.
+"""
+
+from __future__ import annotations
+
+import functools
+import importlib
+from collections.abc import Callable
+from typing import Any, Final
+
+from dbaccessor.dqlite import library_file
+from dbaccessor.support import interruptions
+
+# Python is as fast for fewer bytes. A response with more has few rows, because a node ends it after 4 KiB.
+MIN_BYTES = 512
+_MAX_BYTES: Final = 64 << 10
+
+Part = tuple[tuple[Any, ...], ...]
+
+
+def decode(data: bytes, columns: int) -> Part | None:
+    """Return the rows, or None if Python must decode them: without the engine, or if they or a text are invalid."""
+    decoder = _load()
+    return None if decoder is None else decoder(data, columns)
+
+
+def is_worthwhile(size_bytes: int) -> bool:
+    return MIN_BYTES <= size_bytes <= _MAX_BYTES
+
+
+@functools.cache
+def _load() -> Callable[[bytes, int], Part | None] | None:
+    if (path := library_file.path()) == library_file.SONAME:
+        return None
+    try:
+        import ctypes
+
+        msgspec = importlib.import_module("msgspec")  # It is optional here.
+        size_t = ctypes.c_size_t
+        prototype = ctypes.PYFUNCTYPE(size_t, ctypes.c_char_p, size_t, size_t, ctypes.c_void_p, size_t)
+        convert = prototype(("dbaccessor_convert_rows", ctypes.PyDLL(path)))
+    except (ImportError, OSError, AttributeError) as error:  # A distribution's libdqlite lacks the function.
+        interruptions.pass_on(error)
+        return None
+    # This type has no Struct, so threads may share the decoder (`dbaccessor.support.decoding`).
+    unpack: Callable[[memoryview], Part] = msgspec.msgpack.Decoder(Part).decode
+
+    def decode_with_engine(data: bytes, columns: int) -> Part | None:
+        # A value of one word takes at most 12 bytes in MessagePack. A longer one grows by less.
+        output = bytearray(2 * len(data) + 32)
+        start = ctypes.c_char.from_buffer(output)
+        size = convert(data, len(data), columns, ctypes.addressof(start), len(output))
+        try:
+            return unpack(memoryview(output)[:size]) if size else None
+        except (UnicodeDecodeError, msgspec.DecodeError) as error:  # It depends on msgspec's version.
+            interruptions.pass_on(error)
+            return None
+
+    return decode_with_engine
