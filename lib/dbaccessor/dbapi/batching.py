@@ -1,21 +1,27 @@
-"""Runs `executemany`. Many rows of a plain INSERT go into one statement, because each costs a round trip."""
+"""Runs `executemany` without a round trip for each row.
+
+Many rows of a plain INSERT go into one statement. Those of any other write go as a series of requests.
+"""
 
 from __future__ import annotations
 
+import collections
 import functools
-from collections.abc import Callable
+import time
+from collections.abc import Callable, MappingView
 from typing import Final
 
 from dbaccessor import errors
-from dbaccessor.dqlite.protocol.results import Result
+from dbaccessor.dbapi.transactions import Transactions
+from dbaccessor.dqlite.protocol import series
 from dbaccessor.sql import statements, tokens
 from dbaccessor.sql.statements import Statement
 from dbaccessor.sql.values import Value
 
 _MIN_ROWS: Final = 4  # A batch takes three round trips.
-_MAX_ROWS: Final = 250
 _MAX_VALUES: Final = 4000
-_MAX_BYTES: Final = 1 << 20
+# Rows of a slow iterator are sent after this time, because the leader ends a transaction that is idle.
+_MAX_WAIT_SECONDS: Final = 0.5
 # SQLite checks foreign keys at the end of a statement, so a later row of a batch could hide an earlier row's violation.
 # That needs a table (?1) that refers to itself, or else a trigger, or rows that overwrite others (?2).
 _MAY_HIDE_VIOLATION: Final = """
@@ -28,48 +34,78 @@ _MAY_HIDE_VIOLATION: Final = """
 
 
 class Batch:
-    """Collects the rows for one statement. `run` must be in a transaction. The methods raise what it raises."""
+    """Collects the rows for one statement, in an open transaction. The methods raise what `Transactions` raises.
+
+    `check_open` raises if the program has closed the connection meanwhile.
+    """
 
     def __init__(
-        self, statement: Statement, run: Callable[[Statement, tuple[Value, ...]], Result], *, foreign_keys: bool
+        self, statement: Statement, transactions: Transactions, check_open: Callable[[], None], *, foreign_keys: bool
     ) -> None:
         self.rows_affected = 0
-        self.has_ended_together = False
-        """Whether the last row was sent together with others."""
-        self._is_safe = None if foreign_keys else True  # Whether a batch fails whenever one of its rows would.
         self._statement = statement
-        self._run = run
+        self._transactions = transactions
+        self._run = transactions.run
+        self._check_open = check_open
+        self._is_safe = None if foreign_keys else True  # Whether one INSERT fails whenever one of its rows would.
         self._around = _around_row(statement)
-        self._max_rows = 1 if self._around is None else min(_MAX_ROWS, _MAX_VALUES // len(statement.parameters))
+        self._max_rows = series.MAX_CALLS
+        if self._around is not None:
+            self._max_rows = min(self._max_rows, _MAX_VALUES // len(statement.parameters))
         self._rows: list[tuple[Value, ...]] = []
         self._bytes = 0
+        self._send_by = time.monotonic() + _MAX_WAIT_SECONDS
+        self._failure: errors.DbAccessorError | None = None
 
     def add(self, values: tuple[Value, ...]) -> None:
-        size = sum(len(value) for value in values if isinstance(value, str | bytes))
-        if self._bytes + size > _MAX_BYTES:
+        size = len(self._statement.sql) + sum(len(value) for value in values if isinstance(value, str | bytes))
+        if self._bytes + size > series.MAX_BYTES:
             self.flush()
         self._rows.append(values)
         self._bytes += size
-        if len(self._rows) >= self._max_rows:
+        if len(self._rows) >= self._max_rows or time.monotonic() >= self._send_by:
             self.flush()
 
     def flush(self) -> None:
-        rows = self._rows
-        self._rows = []
+        if (failure := self._failure) is not None:
+            raise type(failure)(str(failure), code=failure.code)
+        rows, self._rows = self._rows, []  # One line, so that a signal handler's statement cannot send them too.
         self._bytes = 0
         if rows:
-            self.has_ended_together = len(rows) >= _MIN_ROWS and self._insert_together(rows)
-        if not self.has_ended_together:
-            for values in rows:
-                self.rows_affected += self._run(self._statement, values).rows_affected
+            self._check_open()
+            self._send(rows)
+            self._send_by = time.monotonic() + _MAX_WAIT_SECONDS
+
+    def flush_for_iterator(self) -> None:
+        """Send the rows before a call of the iterator. That may catch an error, so each later flush raises it too."""
+        try:
+            self.flush()
+        except errors.DbAccessorError as error:
+            self._failure = type(error)(str(error), code=error.code)  # Without the traceback, which has the connection.
+            raise
+
+    def _send(self, rows: list[tuple[Value, ...]]) -> None:
+        if len(rows) >= _MIN_ROWS and self._can_insert_together():
+            if self._insert_together(rows):
+                self._transactions.counters.count_only_last_row()
+                return
+        elif len(rows) >= _MIN_ROWS and series.fits(self._statement):
+            # The first row takes the write lock, and passes the connection's checks for all.
+            self.rows_affected += self._run(self._statement, rows.pop(0)).rows_affected
+            if (count := self._transactions.run_series(self._statement, rows)) is not None:
+                self.rows_affected += count
+                return
+        for values in rows:
+            self.rows_affected += self._run(self._statement, values).rows_affected
+
+    def _can_insert_together(self) -> bool:
+        if self._around is not None and self._is_safe is None:
+            self._is_safe = not self._may_hide_violation()
+        return self._around is not None and bool(self._is_safe)
 
     def _insert_together(self, rows: list[tuple[Value, ...]]) -> bool:
         """Return False if nothing was inserted. As in sqlite3, the rows before a failing one must stay."""
         assert self._around is not None
-        if self._is_safe is None:
-            self._is_safe = not self._may_hide_violation()
-        if not self._is_safe:
-            return False
         row = f"({','.join('?' * len(rows[0]))})"
         try:
             together = statements.read(",".join([row] * len(rows)).join(self._around))
@@ -97,7 +133,7 @@ class Batch:
 
 def can_read_ahead(many: object) -> bool:
     """Return False for an iterator. After an error, a program may go on with it, and would miss the rows of a batch."""
-    return isinstance(many, list | tuple)
+    return isinstance(many, list | tuple | set | frozenset | collections.deque | MappingView)
 
 
 @functools.lru_cache(maxsize=32)

@@ -51,6 +51,8 @@ def exclusive(method: _Method) -> _Method:
                 raise exceptions.ProgrammingError(_INTERRUPTED)
             try:
                 transactions.note_ended()
+                if self._runner.batch is not None:  # The iterator of `executemany` has made this call.
+                    self._runner.batch.flush_for_iterator()
                 return method(self, *arguments, **keywords)
             except errors.DbAccessorError as error:
                 raise self._translate(error) from error

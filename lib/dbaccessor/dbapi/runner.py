@@ -18,6 +18,7 @@ from dbaccessor.dbapi.transactions import LocalQueries
 from dbaccessor.dqlite.protocol.results import Result, Rows, TypedResult
 from dbaccessor.sql.parameters import Parameters
 from dbaccessor.sql.statements import Kind, Statement
+from dbaccessor.sql.values import Value
 
 
 class Caller(Protocol):
@@ -25,6 +26,7 @@ class Caller(Protocol):
 
     def transaction(self) -> contextlib.AbstractContextManager[object]: ...
     def _run(self, sql: str, parameters: Parameters) -> tuple[Result, bool]: ...
+    def _check_open(self) -> None: ...
 
 
 class Runner:
@@ -40,6 +42,8 @@ class Runner:
         self.local = rules.session if isinstance(rules.session, LocalQueries) else None
         self.functions = Functions(rules.transactions, self.local)
         self.preparer = self._preparer_class(rules, self.functions)
+        self.batch: batching.Batch | None = None
+        """The rows that `executemany` has taken from an iterator. Any other call must send these first."""
         self._rules = rules
         self._transactions = rules.transactions
         self._time_zone = time_zones.LeaderTimeZone(rules.transactions.query_aside)
@@ -85,27 +89,40 @@ class Runner:
         with caller.transaction() if plan is Many.TOGETHER else contextlib.nullcontext():
             if plan is Many.ONE_BY_ONE or edits or is_traced or not statement.counts_rows:
                 return sum(caller._run(sql, parameters)[0].rows_affected for parameters in many)
-            return self._run_batches(statement, many)
+            # If an error takes all rows back, a program has no use for the rest of its iterator.
+            reads_ahead = plan is Many.TOGETHER or batching.can_read_ahead(many)
+            return self._run_batches(statement, many, caller, reads_ahead=reads_ahead)
 
     def _refuse_many(self, statement: Statement) -> Exception:
         return errors.Refused(f"executemany() can only run statements that write, not {statement.verb}")
 
-    def _run_batches(self, statement: Statement, many: Iterable[Parameters]) -> int:
-        batch = batching.Batch(statement, self._transactions.run, foreign_keys=self._rules.session.foreign_keys)
+    def _run_batches(
+        self, statement: Statement, many: Iterable[Parameters], caller: Caller, *, reads_ahead: bool
+    ) -> int:
+        foreign_keys = self._rules.session.foreign_keys
+        batch = batching.Batch(statement, self._transactions, caller._check_open, foreign_keys=foreign_keys)
+        outer = self.batch
         try:
-            for parameters in many:
-                values = self._bind(statement, parameters)
-                self._rules.begin_for(statement)
-                if statement.calls_date_function and self._time_zone.would_falsify(statement, values):
-                    raise exceptions.NotSupportedError(time_zones.MISMATCH)
-                batch.add(values)
-                if not batching.can_read_ahead(many):
-                    batch.flush()
-        finally:
-            batch.flush()
-        if batch.has_ended_together:
-            self._transactions.counters.count_only_last_row()
+            try:
+                self.batch = batch
+                for parameters in many:
+                    batch.add(self._values_for_row(statement, parameters))
+                    if not reads_ahead:
+                        batch.flush()
+            finally:
+                self.batch = outer
+                batch.flush()
+        except BaseException:
+            self.batch = outer  # The exception may have come within the `finally`.
+            raise
         return batch.rows_affected
+
+    def _values_for_row(self, statement: Statement, parameters: Parameters) -> tuple[Value, ...]:
+        values = self._bind(statement, parameters)
+        self._rules.begin_for(statement)
+        if statement.calls_date_function and self._time_zone.would_falsify(statement, values):
+            raise exceptions.NotSupportedError(time_zones.MISMATCH)
+        return values
 
 
 def _with_original_names(result: Result, sql: str, edits: Sequence[Edit]) -> Result:

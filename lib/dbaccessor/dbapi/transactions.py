@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import dataclasses
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 from typing import Final, Protocol, TypeVar, runtime_checkable
 
@@ -54,6 +54,13 @@ class LocalQueries(Protocol):
 
     def run_here(self, statement: Statement, values: tuple[Value, ...], definitions: Definitions) -> Result | str: ...
     def close_results(self) -> None: ...
+
+
+@runtime_checkable
+class SeriesOfWrites(Protocol):
+    """A session that can send many writes at once, as `dbaccessor.client.sync.session.Session` does."""
+
+    def run_series(self, statement: Statement, rows: Sequence[tuple[Value, ...]]) -> list[Result] | None: ...
 
 
 @dataclass
@@ -220,6 +227,17 @@ class Transactions:
         if statement.counts_rows and self.counters.note(statement, result):
             self._record.has_inserted = True
         return result
+
+    def run_series(self, statement: Statement, rows: Sequence[tuple[Value, ...]]) -> int | None:
+        """Repeat the write of the last `run` for each row. Return the sum of their counts, or None if none has run."""
+        if not isinstance(self._session, SeriesOfWrites):
+            return None
+        statement = statement.with_rowid if statement.is_upsert else statement
+        if (results := self.wait_for(self._session.run_series, statement, rows)) is None:
+            return None
+        for result in results:
+            self._record.has_inserted |= self.counters.note(statement, result)
+        return sum(result.rows_affected for result in results)
 
     def query(self, sql: str, *values: Value) -> Rows:
         return self.run(statements.read(sql), values).returned

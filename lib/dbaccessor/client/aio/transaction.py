@@ -9,7 +9,8 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-from collections.abc import AsyncIterator, Awaitable, Callable, Iterable
+import itertools
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Sequence
 
 from dbaccessor import errors
 from dbaccessor.client import retry
@@ -17,6 +18,7 @@ from dbaccessor.client.aio.leader_check import AsyncLeaderCheck
 from dbaccessor.client.aio.pool import Pool
 from dbaccessor.client.aio.task_counters import Counters
 from dbaccessor.client.core.replay import ReplayableTransaction
+from dbaccessor.dqlite.protocol import series
 from dbaccessor.dqlite.protocol.calls import Call
 from dbaccessor.dqlite.protocol.connection import Connection
 from dbaccessor.dqlite.protocol.results import Result, Rows
@@ -26,6 +28,7 @@ from dbaccessor.sql.parameters import Parameters
 from dbaccessor.sql.statements import Kind
 
 _ROLLBACK_SECONDS = 1.0
+_SERIES_ROUND_TRIPS = 2
 _TOO_LATE = "nothing was committed: the transaction was rolled back at its deadline"
 # An open transaction sends the leader a heartbeat at this interval. If other clients wait to write, the leader ends a
 # transaction that sends nothing for three such intervals (`dbaccessor.member.proxy.revocation`).
@@ -139,8 +142,32 @@ class Transaction:
         """Run one statement once for each set of values. The result has the sum of the affected rows."""
         if statements.read(sql).returning:
             raise errors.Refused("executemany() returns no rows: run a statement with RETURNING with execute()")
-        counts = [(await self._execute(sql, params, wants_rowid=False)).rows_affected for params in many]
-        return Result(None, sum(counts))
+        total = 0
+        # After an error, a program may go on with its iterator, and would miss the rows that a series has taken.
+        size = series.MAX_CALLS if isinstance(many, list | tuple) else 1
+        rows = iter(many)
+        while part := list(itertools.islice(rows, size)):
+            total += (await self._execute(sql, part.pop(0), wants_rowid=False)).rows_affected
+            results = await self._run_series(sql, part) if len(part) > _SERIES_ROUND_TRIPS else None
+            if results is None:
+                results = [await self._execute(sql, params, wants_rowid=False) for params in part]
+            total += sum(result.rows_affected for result in results)
+        return Result(None, total)
+
+    async def _run_series(self, sql: str, many: Sequence[Parameters]) -> list[Result] | None:
+        """Repeat a write that has just succeeded. Return None if the rows must run one by one, and none has run."""
+        async with self._lock:
+            try:
+                statement = self._check(sql, many[0])
+                calls = [Call(statement, statement.bind(params)) for params in many]
+            except errors.Refused:
+                return None
+            is_small = sum(len(call.request) for call in calls) <= series.MAX_BYTES
+            if not (is_small and series.fits(statement)) or statement.called_counters:
+                return None
+            async with self._statement():
+                results = await self._work.run_series(calls)
+            return None if results is None else [self._counters.note(statement, result) for result in results]
 
     async def executescript(self, script: str) -> None:
         """Run several statements, and discard their rows. None runs unless all pass the client's checks."""

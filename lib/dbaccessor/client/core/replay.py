@@ -11,7 +11,7 @@ from dbaccessor import errors
 from dbaccessor.client.core import journal, marking
 from dbaccessor.client.core.journal import Journal, Outcome
 from dbaccessor.client.core.route import Route
-from dbaccessor.dqlite.protocol import batch, wire
+from dbaccessor.dqlite.protocol import batch, series, wire
 from dbaccessor.dqlite.protocol.base_connection import BaseConnection
 from dbaccessor.dqlite.protocol.calls import Call
 from dbaccessor.dqlite.protocol.results import Result
@@ -82,6 +82,13 @@ class ReplayableTransaction(Generic[_C]):
         outcome = await self.persist(self._run, call)
         self._journal.add(call, outcome)
         return outcome
+
+    async def run_series(self, calls: Sequence[Call]) -> list[Result] | None:
+        """Do what `series.run` does, after the transaction's first write. Any exception ends the transaction."""
+        results = await self.persist(self._run_series, calls)
+        for call, result in zip(calls, results or (), strict=False):
+            self._journal.add(call, result)
+        return results
 
     async def run_first(self, connection: _C, call: Call, wait_seconds: float) -> Outcome:
         """Run and confirm the first statement. After a refusal, ask the connection whether the transaction goes on."""
@@ -218,6 +225,11 @@ class ReplayableTransaction(Generic[_C]):
             if await self._goes_on(connection):
                 return error
             raise
+
+    async def _run_series(self, connection: _C, calls: Sequence[Call]) -> list[Result] | None:
+        if connection.begins_apart:
+            return None
+        return await series.run(connection, calls, self._leader_check.left(self._route.statement_deadline()))
 
     async def _goes_on(self, connection: _C) -> bool:
         seconds = self._leader_check.left(self._route.wait_deadline())

@@ -130,6 +130,10 @@ class SyncConnection(BaseConnection):
         self.has_failed = True
         return f"{self.name}: {error}"
 
+    def note_progress(self, deadline_seconds: float) -> None:
+        super().note_progress(deadline_seconds)
+        self._deadline = time.monotonic() + deadline_seconds
+
     def send(self, data: bytes) -> None:
         rest = memoryview(self._unsent + data)
         self._unsent = b""

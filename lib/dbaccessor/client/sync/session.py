@@ -9,7 +9,7 @@ until then.
 from __future__ import annotations
 
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from typing import TypeVar, TypeVarTuple
 
 from dbaccessor import errors
@@ -72,6 +72,10 @@ class Session:
         if isinstance(outcome, errors.Refused):
             raise outcome
         return outcome
+
+    def run_series(self, statement: Statement, rows: Sequence[tuple[Value, ...]]) -> list[Result] | None:
+        """Run a write that has just succeeded in this transaction again, for each row. None means that none has run."""
+        return self._guarded(self._run_series, [Call(statement, values) for values in rows])
 
     def commit(self) -> None:
         """End the transaction, if there is one. Of our errors, only Indefinite leaves open whether it is committed."""
@@ -207,13 +211,29 @@ class Session:
             outcome = finish(transaction.work.run(call))
         except errors.DbAccessorError as error:
             if transaction.work is not None:  # Otherwise nothing has happened yet.
-                transaction.failure = str(error)
-                has_ended = isinstance(error, errors.ConstraintFailed) and transaction.holds_lock()
-                if has_ended and self.policy.ends_at_or_rollback:
-                    self._roll_back()  # SQLite itself has ended the transaction, as OR ROLLBACK asks.
+                self._note_failure(transaction, error)
             raise
         transaction.failure = None
         return outcome
+
+    def _run_series(self, calls: Sequence[Call]) -> list[Result] | None:
+        transaction = self.transaction
+        if transaction.work is None:  # It has ended, or has failed.
+            return None
+        transaction.check_alive()
+        try:
+            transaction.failure = _INTERRUPTED
+            results = finish(transaction.work.run_series(calls))
+        except errors.DbAccessorError as error:
+            self._note_failure(transaction, error)
+            raise
+        transaction.failure = None
+        return results
+
+    def _note_failure(self, transaction: SyncTransaction, error: errors.DbAccessorError) -> None:
+        transaction.failure = str(error)
+        if self.policy.ends_at_or_rollback and isinstance(error, errors.ConstraintFailed) and transaction.holds_lock():
+            self._roll_back()  # SQLite itself has ended the transaction, as OR ROLLBACK asks.
 
     def _run_without_lock(self, transaction: SyncTransaction, call: Call) -> Outcome:
         """Run a query or a savepoint's statement, before the first write of a deferred transaction."""

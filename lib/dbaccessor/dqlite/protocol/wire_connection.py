@@ -46,7 +46,7 @@ class WireConnection:
         self.led_at = 0.0  # The last moment at which the node is known to have led.
         self._only_reads = False
 
-    # A driver has the next six methods, and may replace the two after them.
+    # A driver has the next six methods, and may replace the three after them.
 
     async def reserve(self, changes: bool, deadline_seconds: float | None) -> None:
         """Wait until no other request is pending, and start the deadline. Close a connection that has ended."""
@@ -74,6 +74,10 @@ class WireConnection:
 
     def check_result_size(self) -> None:
         """Raise Refused if the rows that have arrived are too many to keep in memory."""
+
+    def note_progress(self, deadline_seconds: float) -> None:
+        """Note that the node has answered one of several statements. A driver may give the next a new deadline."""
+        self.asked_at = self.led_at = self.now()
 
     def conversation(
         self, changes: bool, deadline_seconds: float | None, *, is_statement: bool = False

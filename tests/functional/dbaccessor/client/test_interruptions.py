@@ -171,6 +171,11 @@ class WriteMany(Story):
         self.db.executemany(INSERT, [(self.key, part) for part in self.whole])
 
 
+class WriteSeries(WriteMany):
+    def call(self):
+        self.db.executemany("INSERT INTO entry SELECT ?, ?", ((self.key, part) for part in self.whole))
+
+
 class WriteInTransaction(Story):
     whole = "ab"
     outcomes = ("", "a", "ab")
@@ -322,6 +327,7 @@ STORIES = [
     WriteInSteps,
     FailingWrite,
     WriteMany,
+    WriteSeries,
     WriteInTransaction,
     Replay,
     Commit,

@@ -34,6 +34,18 @@ CHANGES = (
         "tests/functional/dbaccessor/dbapi/like_sqlite3/test_writes.py::test_executemany_takes_no_row_from_an_iterator_behind_one_that_fails",
     ),
     Change(
+        "the rows of executemany behind one that has ended the transaction commit by themselves",
+        "dbaccessor.dqlite.protocol.series:_GUARD",
+        "'SELECT 1 WHERE 0'",
+        "tests/functional/dbaccessor/dbapi/test_executemany.py::test_no_row_is_stored_after_one_has_ended_the_transaction",
+    ),
+    Change(
+        "the rows of executemany behind one that has failed stay",
+        "dbaccessor.dqlite.protocol.series:_TAKE_BACK",
+        "_KEEP",
+        "tests/functional/dbaccessor/dbapi/test_executemany.py::test_updates_leave_what_they_leave_in_sqlite3",
+    ),
+    Change(
         "a library writes into a redirected file, past the cluster",
         "dbaccessor.sqlite3.redirection:_watch_for_bypasses",
         "lambda: None",
