@@ -87,9 +87,7 @@ class Statement:
     @functools.cached_property
     def with_types(self) -> Statement:
         """Return the same statement, for which a leader of 0.4.0 or later gives a `TypedResult`."""
-        if not self.returning and self.verb not in ("SELECT", "VALUES"):
-            return replace(self)
-        return replace(self, wants_types=True, width=Width.EXCEEDS if self.width is Width.EXCEEDS else Width.UNKNOWN)
+        return replace(self, wants_types=self.returning or self.verb in ("SELECT", "VALUES"))
 
     @property
     def is_upsert(self) -> bool:

@@ -98,7 +98,8 @@ class Groups:
         statement = call.statement
         size = len(call.request)
         group = self._open
-        if not statement.counts_rows or statement.width is not Width.FITS or size > MAX_BYTES:
+        is_plain = statement.counts_rows and statement.width is Width.FITS and not statement.wants_types
+        if not is_plain or size > MAX_BYTES:
             return None
         if now < self._rests_until:
             return None

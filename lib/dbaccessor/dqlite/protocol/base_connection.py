@@ -216,7 +216,8 @@ class BaseConnection(WireConnection):
             await self._enlarge(seconds)
         before: pipeline.Requests = ()
         after = b""
-        if statement.needs_description and statement.kind is Kind.READ and not in_transaction:
+        asks_schema = statement.needs_description or statement.wants_types
+        if asks_schema and statement.kind is Kind.READ and not in_transaction:
             before = pipeline.HOLD
             after = pipeline.RELEASE
         elif statement.uses_schema and not (in_transaction and self._knows_schema):

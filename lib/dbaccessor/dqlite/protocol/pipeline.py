@@ -15,7 +15,7 @@ Outside a transaction, a query whose columns depend on the schema runs between H
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Final, NamedTuple
+from typing import Any, Final, NamedTuple
 
 from dbaccessor import errors
 from dbaccessor.dqlite.protocol import wire
@@ -50,7 +50,6 @@ class _Plan(NamedTuple):
 
     request: bytes
     columns: tuple[str, ...] | None = None
-    declared_types: tuple[str, ...] | None = None
 
 
 async def run_between(
@@ -71,8 +70,10 @@ async def run_between(
         plan = await _plan(connection, before, call)
         before = ()
     request = plan.request if isinstance(plan, _Plan) else b""
+    # The types come last: if their query failed and ended the transaction, a write behind it would commit by itself.
+    types = encode_query(wide_rows.TYPES_QUERY, (call.sql,)) if call.statement.wants_types else b""
     # The node lists the members first, and then runs the query, which fails if the node has stepped down.
-    connection.send((b"" if sent is None else _MEMBERS) + b"".join(before) + request + after)
+    connection.send((b"" if sent is None else _MEMBERS) + b"".join(before) + request + types + after)
     members: tuple[Member, ...] = ()
     if sent is not None:
         sent()
@@ -80,22 +81,28 @@ async def run_between(
     await _read_success(connection, before)
     outcome: Result | errors.DbAccessorError
     try:
-        outcome = await _read_planned(connection, call.statement, plan, sink) if isinstance(plan, _Plan) else plan
+        outcome = await connection.read_result(call.statement, plan.columns, sink) if isinstance(plan, _Plan) else plan
     except errors.DbAccessorError as error:
         if connection.querying or not connection.usable:
             raise
         outcome = nul_text.explain(error)
+    if types:
+        outcome = await _read_types(connection, outcome)
     if after and not isinstance(released := await connection.receive(), wire.Result):
         result_of(outcome)  # An error that has ended the transaction says more than "no such savepoint".
         connection.expect(released, wire.Result, changes=False)
     return outcome, members
 
 
-async def _read_planned(connection: WireConnection, statement: Statement, plan: _Plan, sink: Sink | None) -> Result:
-    result = await connection.read_result(statement, plan.columns, sink)
-    if plan.declared_types is None:
-        return result
-    return TypedResult(result.last_insert_id, result.rows_affected, result.returned, plan.declared_types)
+async def _read_types(
+    connection: WireConnection, outcome: Result | errors.DbAccessorError
+) -> Result | errors.DbAccessorError:
+    """Read the answer to TYPES_QUERY, and add it to the statement's result."""
+    rows: list[tuple[Any, ...]] = []  # Without a sink, this row would count as a part of a large result.
+    is_answered = await read_description(connection, rows.extend) is not None
+    if not is_answered or not isinstance(outcome, Result):
+        return outcome
+    return TypedResult(outcome.last_insert_id, outcome.rows_affected, outcome.returned, wide_rows.decode(rows[0][0]))
 
 
 async def _read_success(connection: WireConnection, requests: Requests) -> None:
@@ -106,23 +113,21 @@ async def _read_success(connection: WireConnection, requests: Requests) -> None:
 async def _plan(connection: WireConnection, before: Requests, call: Call) -> _Plan | errors.Refused:
     """Ask the node for the statement's columns. Return what to send, or why nothing may be sent."""
     statement = call.statement
-    queries = (wide_rows.QUERY, wide_rows.TYPES_QUERY) if statement.wants_types else (wide_rows.QUERY,)
-    connection.send(b"".join(before) + b"".join(encode_query(query, (statement.sql,)) for query in queries))
+    connection.send(b"".join(before) + encode_query(wide_rows.QUERY, (statement.sql,)))
     await _read_success(connection, before)
     names = await read_description(connection)
-    types = await read_description(connection) if statement.wants_types else None
     try:
         sql, columns = narrow(statement, names)
     except errors.Refused as refusal:
         return refusal
     request = call.request if columns is None else encode_query(sql, call.params)
-    return _Plan(request, columns, None if types is None else wide_rows.decode(types.scalar()))
+    return _Plan(request, columns)
 
 
-async def read_description(connection: WireConnection) -> Rows | None:
+async def read_description(connection: WireConnection, sink: Sink | None = None) -> Rows | None:
     """Return the answer to a query of `wide_rows`. None from a node of an earlier version, which lacks that."""
     try:
-        return await connection.read_rows()
+        return await connection.read_rows(sink)
     except errors.Refused as error:
         if wide_rows.FUNCTION not in str(error):
             raise
