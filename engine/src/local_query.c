@@ -55,6 +55,7 @@ EXPORT void dbaccessor_query_close(struct handle *h);
 EXPORT int dbaccessor_query_authorize(struct handle *h);
 EXPORT int dbaccessor_query_define(struct handle *h, int kind, const char *name, int arguments, int number);
 EXPORT int dbaccessor_query_run(struct handle *h, const unsigned char *request, int max_rows);
+EXPORT int dbaccessor_query_types(struct handle *h);
 EXPORT void dbaccessor_query_end(struct handle *h);
 EXPORT const char *dbaccessor_query_message(struct handle *h, int code);
 
@@ -392,6 +393,27 @@ int dbaccessor_query_run(struct handle *h, const unsigned char *request, int max
 	h->output = c->rows.data;
 	h->output_size = c->rows.size;
 	return code;
+}
+
+/* Set `output` to [[], [declared type, ...]] for the columns of the query that has started last. "" means none. */
+int dbaccessor_query_types(struct handle *h)
+{
+	struct connection *c = idle(h);
+	if (c == NULL || c->cache[0].statement == NULL) {
+		return SQLITE_MISUSE;
+	}
+	sqlite3_stmt *statement = c->cache[0].statement;
+	mp_clear(&c->rows);
+	mp_put_array(&c->rows, 2);
+	mp_put_array(&c->rows, 0);
+	mp_put_array(&c->rows, sqlite3_column_count(statement));
+	for (int i = 0; i < sqlite3_column_count(statement); i++) {
+		const char *type = sqlite3_column_decltype(statement, i);
+		mp_put_string(&c->rows, type != NULL ? type : "");
+	}
+	h->output = c->rows.data;
+	h->output_size = c->rows.size;
+	return c->rows.lacks_memory ? SQLITE_NOMEM : SQLITE_OK;
 }
 
 /* End the unfinished query, if there is one. */

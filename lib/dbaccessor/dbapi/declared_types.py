@@ -1,49 +1,21 @@
-"""Finds the declared types of a query that calls a function in Python, for PARSE_DECLTYPES.
+"""Lets the leader tell the declared types of a query that calls a function in Python, for PARSE_DECLTYPES.
 
-The leader tells the types, but it cannot compile such a query. The result of a call has no declared type, and neither
-has NULL. So the leader gets the query with NULL in place of each call.
+A program without the engine needs this. The leader cannot compile such a query. But the result of a call has no
+declared type, and neither has NULL. So the leader gets the query with NULL in place of each call.
 """
 
 from __future__ import annotations
 
-import dataclasses
-from collections.abc import Callable, Collection, Sequence
-from typing import Final
+from collections.abc import Collection, Sequence
 
-from dbaccessor import errors
 from dbaccessor.dbapi import rewriting
-from dbaccessor.dbapi.exceptions import NotSupportedError
 from dbaccessor.dbapi.rewriting import Edit
-from dbaccessor.dqlite.protocol.results import Result, TypedResult
-from dbaccessor.sql import statements, tokens, wide_rows
-from dbaccessor.sql.statements import Statement
+from dbaccessor.sql import tokens
 from dbaccessor.sql.tokens import Token
-from dbaccessor.sql.values import Value
-
-_TYPES: Final = dataclasses.replace(statements.read("SELECT ?, 1, 2"), sql=wide_rows.TYPES_QUERY)
 
 
-def run_with_types(
-    statement: Statement,
-    names: Collection[str],
-    run_here: Callable[[Statement], Result],
-    run_on_leader: Callable[[Statement, tuple[Value, ...]], Result],
-) -> TypedResult:
-    """Run a query that uses the functions or collations with these names, and add the types to its result."""
-    question = (_without(statement.sql, names),)
-    before = run_on_leader(_TYPES, question).returned.one()
-    rows = run_here(statements.read(statement.sql)).returned
-    if run_on_leader(_TYPES, question).returned.one() != before:
-        raise errors.NotReady("the schema has changed while the query began: repeat it")
-    types = wide_rows.decode(before[0])
-    if len(types) != len(rows.columns):
-        raise NotSupportedError(
-            "PARSE_DECLTYPES cannot find the types of this query, because of a function in Python: use PARSE_COLNAMES"
-        )
-    return TypedResult(None, 0, rows, types)
-
-
-def _without(sql: str, names: Collection[str]) -> str:
+def without_python(sql: str, names: Collection[str]) -> str:
+    """Return the query without the functions and collations that have these names."""
     found = tokens.split(sql)
     edits = []
     at = 1

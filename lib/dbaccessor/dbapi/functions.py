@@ -11,7 +11,7 @@ from collections.abc import Callable
 from dbaccessor.dbapi import declared_types, peewee_dates, regexp, rewriting
 from dbaccessor.dbapi.exceptions import REMOTE, NotSupportedError
 from dbaccessor.dbapi.transactions import LocalQueries, Transactions
-from dbaccessor.dqlite.protocol.results import Result
+from dbaccessor.dqlite.protocol.results import Result, TypedResult
 from dbaccessor.sql.statements import Kind, Statement
 from dbaccessor.sql.values import Value
 
@@ -55,16 +55,13 @@ class Functions:
         """Run a query for which `callee` has returned this name."""
         if self._transactions.is_open:
             raise _not_local(callee, "this is a transaction")
-        run_here = functools.partial(self._run_here, callee, values)
-        if statement.wants_types:
-            return declared_types.run_with_types(statement, self.names, run_here, self._transactions.run)
-        return run_here(statement)
-
-    def _run_here(self, callee: str, values: tuple[Value, ...], statement: Statement) -> Result:
         assert self._local is not None
-        outcome = self._local.run_here(statement, values, tuple(self._definitions.values()))
+        leader_sql = declared_types.without_python(statement.sql, self.names) if statement.wants_types else ""
+        outcome = self._local.run_here(statement, values, tuple(self._definitions.values()), leader_sql)
         if isinstance(outcome, str):
             raise _not_local(callee, outcome)
+        if isinstance(outcome, TypedResult) and len(outcome.declared_types) != len(outcome.returned.columns):
+            raise NotSupportedError(f"PARSE_DECLTYPES cannot find the types beside {callee}: use PARSE_COLNAMES")
         return outcome
 
 

@@ -52,7 +52,9 @@ class Session(Protocol):
 class LocalQueries(Protocol):
     """A session with local reads. `dbaccessor.client.local_reads.session.LocalSession` describes the methods."""
 
-    def run_here(self, statement: Statement, values: tuple[Value, ...], definitions: Definitions) -> Result | str: ...
+    def run_here(
+        self, statement: Statement, values: tuple[Value, ...], definitions: Definitions, leader_sql: str
+    ) -> Result | str: ...
     def close_results(self) -> None: ...
 
 

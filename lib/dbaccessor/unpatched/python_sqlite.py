@@ -44,6 +44,9 @@ class PythonSqlite(sqlite3.Connection):
         self._cursor = cursor
         return self.fetch(), tuple([column[0] for column in cursor.description or ()])
 
+    def declared_types(self) -> None:
+        """sqlite3 does not report them."""
+
     def fetch(self) -> Part:
         part = self._callbacks.around(self._read, self._cursor)
         if len(part) < PART_ROWS:

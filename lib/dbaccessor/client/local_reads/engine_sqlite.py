@@ -102,6 +102,13 @@ class EngineSqlite:
             return self._fill_part(rows), columns
         return rows, columns
 
+    def declared_types(self) -> tuple[str, ...] | None:
+        if not hasattr(self._engine, "dbaccessor_query_types"):  # The engine of 0.5.0 lacks it.
+            return None
+        self._check(self._engine.dbaccessor_query_types(self._pointer))
+        _, types = engine_messages.decode_result(self._handle.output[: self._handle.output_size])
+        return types
+
     def fetch(self) -> Part:
         return self._fill_part([])
 

@@ -41,6 +41,9 @@ class Sqlite(Protocol):
     def start(self, statement: Statement, values: tuple[Value, ...]) -> tuple[Part, tuple[str, ...]]:
         """Start a query. Return the first part of its result, and the names of its columns."""
 
+    def declared_types(self) -> tuple[str, ...] | None:
+        """Return the declared types of the last statement's columns, or None if this library cannot report them."""
+
     def fetch(self) -> Part:
         """Return the next part of the started query. The last part has fewer than PART_ROWS rows."""
 
@@ -73,3 +76,11 @@ def build() -> tuple[Any, ...]:
     connect = chosen()
     with contextlib.closing(connect(":memory:", 0, Guard())) as connection:
         return connection.query(BUILD_QUERY)[0]
+
+
+@functools.cache
+def reports_declared_types() -> bool:
+    connect = chosen()
+    with contextlib.closing(connect(":memory:", 0, Guard())) as connection:
+        connection.query("SELECT 1")
+        return connection.declared_types() is not None

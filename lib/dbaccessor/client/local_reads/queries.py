@@ -35,6 +35,7 @@ class LocalQuery(NamedTuple):
     - `definitions`: what it needs of the program. The leader lacks these, and so cannot run such a query instead.
     - `schema_version`: the version of the schema that the result must come from, None for any
     - `is_cancelled`: returns True once the caller no longer waits for the result
+    - `take_types`: gets the declared types of the result's columns, if the library reports them
     """
 
     statement: Statement
@@ -43,6 +44,7 @@ class LocalQuery(NamedTuple):
     definitions: Definitions = ()
     schema_version: int | None = None
     is_cancelled: Callable[[], bool] | None = None
+    take_types: Callable[[tuple[str, ...]], None] | None = None
 
 
 class SchemaMismatch(Exception):

@@ -94,6 +94,8 @@ class ReplicaConnection:
             # The applier may commit a migration at any moment, so the version is checked before and after the start.
             self._require_schema(query.schema_version)
             first_part, columns = self._sqlite.start(query.statement, query.values)
+            if query.take_types is not None:
+                query.take_types(self._sqlite.declared_types() or ())
             if guard.has_compiled:
                 self._inspect_schema()
             self._require_schema(query.schema_version)

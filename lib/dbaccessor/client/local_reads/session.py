@@ -5,10 +5,10 @@ from __future__ import annotations
 import dataclasses
 import math
 import time
-from typing import Any, Final
+from typing import Final
 
 from dbaccessor import errors
-from dbaccessor.client.local_reads import fetched_copy, freshness
+from dbaccessor.client.local_reads import fetched_copy, freshness, library
 from dbaccessor.client.local_reads.queries import Definitions, LocalQuery, OpenResults, SchemaMismatch
 from dbaccessor.client.local_reads.reader import LOCAL_VERBS, LocalReader
 from dbaccessor.client.sync.session import Limits, Session
@@ -39,7 +39,8 @@ class LocalSession(Session):
     def run(self, statement: Statement, values: tuple[Value, ...]) -> Result:
         if statement.kind is Kind.READ and not self.transaction.is_open:
             moment = max(freshness.required_moment(self._stale_seconds), self._used_leader_at)
-            result = self._read_replica(LocalQuery(statement, values, self._limits.statement_seconds), moment)
+            query = LocalQuery(statement, values, self._limits.statement_seconds)
+            result = self._read_replica(query, moment, statement.sql)
             if result is not None:
                 return result
         try:
@@ -51,11 +52,15 @@ class LocalSession(Session):
         """End the queries whose rows are not all fetched."""
         self._open_results.close()
 
-    def run_here(self, statement: Statement, values: tuple[Value, ...], definitions: Definitions) -> Result | str:
+    def run_here(
+        self, statement: Statement, values: tuple[Value, ...], definitions: Definitions, leader_sql: str
+    ) -> Result | str:
         """Run a query that calls the program's own functions, and so cannot go to the leader.
 
         If the replica is not ready, this method waits for it, and raises NotReady after the session's `wait_seconds`.
         If waiting would not help, it returns the reason instead of a result.
+
+        `leader_sql` is a query with the same declared types that the leader can compile.
         """
         if statement.verb not in LOCAL_VERBS:
             return f"{statement.verb} runs on the leader"
@@ -64,9 +69,9 @@ class LocalSession(Session):
         deadline = time.monotonic() + self._limits.wait_seconds
         state_at_start = self.reader.state
         while True:
-            result = self._read_replica(query, moment)
+            result = self._read_replica(query, moment, leader_sql)
             if result is None and self.reader.state.lasting:
-                result = self._read_fetched_copy(query)
+                result = self._read_fetched_copy(query, leader_sql)
             if result is not None:
                 return result
             state = self.reader.state
@@ -78,23 +83,23 @@ class LocalSession(Session):
                 raise errors.NotReady(f"this query needs the replica, which is not ready: {reason}")
             time.sleep(_RETRY_SECONDS)
 
-    def _read_replica(self, query: LocalQuery, moment: float) -> Result | None:
+    def _read_replica(self, query: LocalQuery, moment: float, leader_sql: str) -> Result | None:
         """Return the replica's result, or None if the replica cannot answer the query now."""
-        encoded_types = None
+        types: list[str] = []
         if query.statement.wants_types:
             if not self.reader.is_attached():
                 return None
-            query, encoded_types = self._ask_leader_for_types(query)
+            query = self._with_types(query, leader_sql, types)
         rows = self.reader.read(self._database, query, moment)
         if rows is None:
             return None
-        return self._make_result(query.statement, rows, encoded_types)
+        return self._make_result(query.statement, rows, types)
 
-    def _read_fetched_copy(self, query: LocalQuery) -> Result | None:
+    def _read_fetched_copy(self, query: LocalQuery, leader_sql: str) -> Result | None:
         """Return the result from a copy of the leader's database, or None if the cluster is too large for that."""
-        encoded_types = None
+        types: list[str] = []
         if query.statement.wants_types:
-            query, encoded_types = self._ask_leader_for_types(query)
+            query = self._with_types(query, leader_sql, types)
         try:
             rows = self._guarded(fetched_copy.read, self._route, query)
         except SchemaMismatch:
@@ -103,19 +108,22 @@ class LocalSession(Session):
             self._used_leader_at = freshness.now()
         if rows is None:
             return None
-        return self._make_result(query.statement, rows, encoded_types)
+        return self._make_result(query.statement, rows, types)
 
-    def _ask_leader_for_types(self, query: LocalQuery) -> tuple[LocalQuery, Any]:
-        """Get the declared types of the query's columns from the leader, because sqlite3 does not report them.
+    def _with_types(self, query: LocalQuery, leader_sql: str, types: list[str]) -> LocalQuery:
+        """Return a query after which `types` has the declared types of its columns.
 
-        The types are valid for one version of the schema. Return a query that requires this version, and the types.
+        Python's sqlite3 does not report them, so with that library the leader does. Its answer is valid for one version
+        of the schema, which the query then requires.
         """
-        encoded_types, schema_version, _ = super().run(_TYPES_STATEMENT, (query.statement.sql,)).returned.one()
-        return query._replace(schema_version=schema_version), encoded_types
+        if library.reports_declared_types():
+            return query._replace(take_types=types.extend)
+        encoded_types, schema_version, _ = super().run(_TYPES_STATEMENT, (leader_sql,)).returned.one()
+        types.extend(wide_rows.decode(encoded_types))
+        return query._replace(schema_version=schema_version)
 
-    def _make_result(self, statement: Statement, rows: Rows, encoded_types: Any) -> Result:
+    def _make_result(self, statement: Statement, rows: Rows, types: list[str]) -> Result:
         self._open_results.add(rows)
         if statement.wants_types:
-            declared_types = wide_rows.decode(encoded_types)
-            return TypedResult(last_insert_id=None, rows_affected=0, returned=rows, declared_types=declared_types)
+            return TypedResult(last_insert_id=None, rows_affected=0, returned=rows, declared_types=tuple(types))
         return Result(last_insert_id=None, rows_affected=0, returned=rows)

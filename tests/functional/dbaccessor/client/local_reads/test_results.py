@@ -187,7 +187,22 @@ def test_a_query_that_is_too_costly_for_the_replica_spares_the_leader(pair, sqli
             pair.until_local(pair.value)
 
 
+@pytest.mark.skipif(not library.reports_declared_types(), reason="only the engine reports declared types")
+def test_declared_types_follow_a_migration_without_a_request_to_the_leader(pair, monkeypatch):
+    monkeypatch.setattr("dbaccessor.client.local_reads.session._TYPES_STATEMENT", None)
+    query = statements.read("SELECT a, 1, * FROM t").with_types
+
+    for declared in ("MONEY", "POINT(2)"):
+        pair.remote.executescript(
+            f"DROP TABLE t; CREATE TABLE t (a {declared}); INSERT INTO t SELECT value FROM json_each('{[5] * 1500}')"
+        )
+        result = pair.until_local(lambda: pair.local._session.run(query, ()))
+
+        assert (result.returned.rows, result.declared_types) == (((5, 1, 5),) * 1500, (declared, "", declared))
+
+
 def test_declared_types_are_those_of_the_rows_if_a_migration_comes_between(pair, monkeypatch):
+    monkeypatch.setattr(library, "reports_declared_types", lambda: False)
     session = pair.local._session
     query = statements.read("SELECT a FROM t").with_types
     read = session.reader.read

@@ -1,4 +1,4 @@
-"""PARSE_DECLTYPES converts the same columns as in sqlite3, also in a query with a function in Python."""
+"""PARSE_DECLTYPES converts the same columns as in sqlite3, at no cost, and also beside a function in Python."""
 
 import contextlib
 import decimal
@@ -8,6 +8,8 @@ import sqlite3
 import pytest
 
 import dbaccessor
+from dbaccessor.client.local_reads import library
+from dbaccessor.client.sync.connection import SyncConnection
 
 QUERIES = (
     "SELECT price, twice(price), * FROM t WHERE twice(twice(?)) ORDER BY name COLLATE backwards",
@@ -30,7 +32,10 @@ def member(tmp_path):
     dbaccessor.close_all()
 
 
-def test_a_query_with_a_function_in_python_converts_its_columns(member, monkeypatch):
+@pytest.mark.parametrize("asks_leader", [False, True])
+def test_a_query_with_a_function_in_python_converts_its_columns(member, monkeypatch, asks_leader):
+    if asks_leader:
+        monkeypatch.setattr(library, "reports_declared_types", lambda: False)
     monkeypatch.setitem(sqlite3.converters, "MONEY", lambda data: decimal.Decimal(data.decode()))
 
     def results(db):
@@ -44,3 +49,19 @@ def test_a_query_with_a_function_in_python_converts_its_columns(member, monkeypa
     ours = results(dbaccessor.connect(*member, detect_types=sqlite3.PARSE_DECLTYPES))
 
     assert ours == results(sqlite3.connect(":memory:", detect_types=sqlite3.PARSE_DECLTYPES))
+
+
+def test_the_types_come_in_the_round_trip_of_the_statement(connect, monkeypatch):
+    monkeypatch.setitem(sqlite3.converters, "MONEY", lambda data: decimal.Decimal(data.decode()))
+    db = connect(detect_types=sqlite3.PARSE_DECLTYPES)
+    db.executescript("CREATE TABLE t (price MONEY UNIQUE); INSERT INTO t VALUES (1.1)")
+    sends, send = [], SyncConnection.send
+    monkeypatch.setattr(SyncConnection, "send", lambda self, data: sends.append(data) or send(self, data))
+
+    for sql in ("SELECT price FROM t", "UPDATE t SET price = 1.1 RETURNING price", "SELECT price FROM t AS again"):
+        sends.clear()
+        assert db.execute(sql).fetchall() == [(decimal.Decimal("1.1"),)]
+        assert sum(sql.encode() in data for data in sends) == 1
+    with pytest.raises(sqlite3.IntegrityError):
+        db.execute("INSERT INTO t VALUES (1.1) RETURNING price")
+    assert db.execute("SELECT count(*) FROM t").scalar() == 1
