@@ -64,6 +64,7 @@ def test_run_that_has_returned_succeeds_although_its_controller_is_killed_while_
 
     cluster.kill(0)
     cluster.start(0)
+    cluster.wait(lambda: cluster.serving(0), "it serves")
 
     cluster.until("mail", "last-success")
     assert [run["outcome"] for run in runs(cluster, "mail")] == ["succeeded"]
