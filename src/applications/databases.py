@@ -38,7 +38,8 @@ PEER_KEY = "applications"
 # For all units of one application together, on each controller.
 MAX_CONNECTIONS = 128
 # The names are those of Canonical's data interfaces.
-_FIELDS = ("database", "endpoints", "tls", "tls-ca", "secret-tls")
+_FIELDS = ("database", "endpoints", "tls", "tls-ca", "secret-tls", "application-id")
+_MAX_ID_CHARACTERS = 100
 # The value of the parameter `database` with which the operator hands over an empty database.
 NEW = "new"
 
@@ -91,7 +92,7 @@ def sync(charm: ops.CharmBase, facts: Facts, status: HookStatus, *, serves: bool
             db_cluster.write(peers, {PEER_KEY: msgspec.json.encode(accesses).decode() if accesses else ""})
         for relation in relations:
             try:
-                db_cluster.write(relation.data[charm.app], _describe(accesses.get(relation.id), peers))
+                db_cluster.write(relation.data[charm.app], _describe(relation, accesses.get(relation.id), peers))
             except ops.ModelError as error:
                 is_complete = False
                 _report(relation, error, status)
@@ -278,7 +279,7 @@ def _withdraw(model: ops.Model, accesses: dict[int, Access], relation_id: int) -
             model.get_secret(id=access.secret).remove_all_revisions()
 
 
-def _describe(access: Access | None, peers: Mapping[str, str]) -> dict[str, str]:
+def _describe(relation: ops.Relation, access: Access | None, peers: Mapping[str, str]) -> dict[str, str]:
     """Return the fields for an application's databag. `peers` has what the leader unit has just published."""
     if access is None:
         return dict.fromkeys(_FIELDS, "")
@@ -291,6 +292,8 @@ def _describe(access: Access | None, peers: Mapping[str, str]) -> dict[str, str]
         # A client also checks its own certificate against these authorities.
         "tls-ca": "".join((*cluster.pki.trusted, access.authority)),
         "secret-tls": access.secret,
+        # Of the application's units, only the leader can read its own databag.
+        "application-id": relation.data[relation.app].get("application-id", "")[:_MAX_ID_CHARACTERS],
     }
 
 

@@ -52,7 +52,6 @@ LIBAPI = 0
 LIBPATCH = 2
 
 _FIELDS = ("database", "endpoints", "tls-ca", "secret-tls")
-_ID_LABEL = "ha-controller-application-id"
 
 
 @dataclasses.dataclass(frozen=True)
@@ -127,7 +126,7 @@ class DatabaseRequires(ops.Object):
         super().__init__(charm, relation_name)
         self._relation_name = relation_name
         self._database_name = database_name or charm.app.name
-        self._stored.set_default(has_database=False)
+        self._stored.set_default(has_database=False, application_id="")
         events = charm.on[relation_name]
         for event in (events.relation_created, charm.on.leader_elected, charm.on.upgrade_charm):
             self.framework.observe(event, self._request)
@@ -172,9 +171,9 @@ class DatabaseRequires(ops.Object):
             "application": self.model.app.name,
             "charm": self.framework.meta.name,
         }
-        if self._is_in_another_model(relation):
-            request["application-id"] = self._application_id()
         try:
+            if self._is_in_another_model(relation):
+                request["application-id"] = self._application_id(relation)
             relation.data[self.model.app].update(request)
         except ops.ModelError as error:
             if not _is_refusal(error):
@@ -186,24 +185,28 @@ class DatabaseRequires(ops.Object):
         except (ops.ModelError, AttributeError):  # Juju or ops is too old to tell.
             return True
 
-    def _application_id(self) -> str:
-        """Return a random id that lasts as long as the application. It proves who asks through an offer."""
-        fresh = {"application-id": secrets.token_hex(16)}
-        try:
-            secret = self.model.get_secret(label=_ID_LABEL)
-        except ops.SecretNotFoundError:
-            self.model.app.add_secret(fresh, label=_ID_LABEL, description="Identifies the owner of a database")
-            return fresh["application-id"]
-        if kept := secret.get_content(refresh=True).get("application-id"):
-            return kept
-        secret.set_content(fresh)  # Juju 4.0.12 can empty a model's secrets.
-        return fresh["application-id"]
+    def _application_id(self, relation: ops.Relation) -> str:
+        """Return the random id that proves who asks through an offer.
+
+        The controllers repeat it in their answer, so every unit stores it, and a later leader can show it. It is not in
+        a secret, because removing the owner of a secret empties all secrets of its model on Juju 4.0.12.
+        """
+        shown = relation.data[self.model.app].get("application-id")
+        self._stored.application_id = shown or self._stored.application_id or secrets.token_hex(16)
+        return str(self._stored.application_id)
+
+    def _remember_id(self) -> None:
+        told = self._read_answer()
+        if told is not None and told.get("application-id"):
+            self._stored.application_id = told["application-id"]
 
     def _on_upgrade(self, _: ops.UpgradeCharmEvent) -> None:
         """An earlier library has stored nothing, and a new pod has lost what was stored."""
         self._stored.has_database = self._read_answer() is not None
+        self._remember_id()
 
     def _on_changed(self, event: ops.RelationChangedEvent) -> None:
+        self._remember_id()
         if self.get_database() is not None:
             self._stored.has_database = True
             self.on.database_changed.emit()

@@ -51,6 +51,13 @@ def granted():
     return grants.read(paths.STATE_DIR / "tls")
 
 
+def test_the_answer_repeats_the_id_of_an_offers_consumer(machine):
+    asked = {"database": "shop", "application-id": "ours"}
+    offer = testing.Relation("controller", remote_app_data=asked, remote_model_uuid="another")
+
+    assert bag(relate(machine, offer), offer)["application-id"] == "ours"
+
+
 def test_an_application_gets_a_database_whose_name_the_charm_assigns(machine, served):
     assert bag(served)["database"] == "app-shop"
     assert bag(served)["endpoints"] == "10.0.0.4:17666"

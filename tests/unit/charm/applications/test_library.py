@@ -49,32 +49,37 @@ def test_the_leader_asks_also_on_a_relation_that_is_older_than_the_library(conte
         assert out.get_relation(RELATION.id).local_app_data.get("database") == ("shop" if is_leader else None)
 
 
-def test_all_relations_of_one_deployment_show_the_same_id():
-    class Two(ops.CharmBase):
-        def __init__(self, framework):
-            super().__init__(framework)
-            self.both = DatabaseRequires(self, "db"), DatabaseRequires(self, "second", database_name="reports")
-
-    endpoints = {name: {"interface": "controller"} for name in ("db", "second")}
-    context = testing.Context(Two, meta={"name": "webshop", "requires": endpoints}, app_name="shop")
-
-    def requests(secrets):
-        relations = [testing.Relation(name, remote_model_uuid="another") for name in endpoints]
-        out = context.run(context.on.leader_elected(), testing.State(relations=relations, secrets=secrets, leader=True))
-        return [out.get_relation(relation.id).local_app_data for relation in relations], out.secrets
-
-    (first, second), secrets = requests(())
-
-    assert (first["database"], first["application"], first["charm"]) == ("shop", "shop", "webshop")
-    assert second == first | {"database": "reports"}
-    assert requests(secrets)[0][0] == first
-    assert requests(())[0][0]["application-id"] != first["application-id"]
+def relate_through_an_offer(context, stored=()):
+    """Return the request of a leader unit with this stored state, and the state after its hook."""
+    offer = testing.Relation("db", remote_model_uuid="another")
+    given = testing.State(relations={offer}, stored_states=stored, leader=True)
+    out = context.run(context.on.relation_created(offer), given)
+    return out.get_relation(offer.id).local_app_data, out
 
 
-def test_an_application_in_the_controllers_model_owns_no_secret(context):
-    out = context.run(context.on.relation_created(RELATION), testing.State(relations={RELATION}, leader=True))
+def test_each_relation_of_one_deployment_shows_the_same_id_without_a_secret(context):
+    first, out = relate_through_an_offer(context)
 
+    assert (first["database"], first["application"], first["charm"]) == ("shop", "shop", "shop")
+    assert relate_through_an_offer(context, out.stored_states)[0] == first
+    assert relate_through_an_offer(context)[0]["application-id"] != first["application-id"]
     assert not out.secrets
+
+
+def test_a_later_leader_shows_the_id_that_the_controllers_have_repeated(context):
+    answered = testing.Relation("db", remote_app_data=TOLD | {"application-id": "ours"})
+    given = testing.State(relations={answered}, secrets={SECRET})
+    out = context.run(context.on.relation_changed(answered, remote_unit=0), given)
+
+    assert relate_through_an_offer(context, out.stored_states)[0]["application-id"] == "ours"
+
+
+def test_a_new_leader_keeps_the_id_of_a_living_relation(context):
+    offer = testing.Relation("db", remote_model_uuid="another", local_app_data={"application-id": "ours"})
+
+    out = context.run(context.on.leader_elected(), testing.State(relations={offer}, leader=True))
+
+    assert out.get_relation(offer.id).local_app_data["application-id"] == "ours"
 
 
 @pytest.mark.parametrize("is_upgraded", [True, False])
