@@ -3,6 +3,7 @@
 from mutation.change import Change
 
 _CLIENTS = "tests/functional/dbaccessor/dqlite/test_client_connections.py"
+_SITE = "tests/functional/controller/test_django_site.py"
 
 CHANGES = (
     Change(
@@ -10,6 +11,12 @@ CHANGES = (
         "dbaccessor.frameworks.matching.worst_case:quick_length",
         "lambda pattern: 1 << 30",
         "tests/unit/dbaccessor/frameworks/matching/test_search.py::test_a_search_ends_at_its_limit_and_the_next_one_works",
+    ),
+    Change(
+        "an application's large values fill a controller's memory through a SQL function in Python",
+        "dbaccessor.dqlite.udf_limits:CallLimits.require",
+        "lambda self, size_bytes: None",
+        f"{_SITE}::test_a_function_refuses_a_value_above_the_limit",
     ),
     Change(
         "one value of 1 GB fills the leader's memory",
