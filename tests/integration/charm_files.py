@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import importlib.metadata
 import io
 import platform
 import subprocess
@@ -13,6 +14,7 @@ from pathlib import Path
 import yaml
 
 from samples import releases
+from system import typed_commands
 
 ROOT = Path(__file__).resolve().parents[2]
 _DESCRIPTIONS = ("metadata.yaml", "config.yaml", "actions.yaml")
@@ -59,14 +61,34 @@ def s3_provider(packed: Path, folder: Path) -> Path:
     return _support_charm(packed, folder, "s3provider")
 
 
-def _support_charm(packed: Path, folder: Path, name: str) -> Path:
+def django_site(packed: Path, folder: Path) -> Path:
+    """Return the charm of a Django site, with the Django of `.venv` and the manual's settings."""
+    source = ROOT / "tests" / "support" / "charms" / "djangosite"
+    files = {str(path.relative_to(source)): path.read_bytes() for path in source.glob("src/orders/**/*.py")}
+    files["src/orders/settings.py"] += typed_commands.block("django", "Through a relation").encode()
+    installed = [str(path) for path in ROOT.glob(".venv/lib/python*/site-packages")]
+    for name in ("django", "asgiref", "sqlparse"):
+        (package,) = importlib.metadata.distributions(name=name, path=installed)
+        for file in package.files:
+            if file.parts[0] == name and not _is_unused(file):
+                files[f"src/{file}"] = file.read_binary()
+    return _support_charm(packed, folder, "djangosite", files)
+
+
+def _is_unused(file: importlib.metadata.PackagePath) -> bool:
+    """Most of Django's files are translations, which would only slow down the deployment."""
+    is_translation = "LC_MESSAGES" in file.parts and "en" not in file.parts
+    return is_translation or not {"__pycache__", "gis", "static"}.isdisjoint(file.parts)
+
+
+def _support_charm(packed: Path, folder: Path, name: str, more: Mapping[str, bytes] | None = None) -> Path:
     source = ROOT / "tests" / "support" / "charms" / name
     described = yaml.safe_load((source / "charmcraft.yaml").read_text())
     metadata = {k: v for k, v in described.items() if k in ("name", "summary", "description", "requires", "provides")}
     files = {f"{key}.yaml": yaml.safe_dump(described[key]).encode() for key in {"actions", "config"} & set(described)}
     files["metadata.yaml"] = yaml.safe_dump(metadata).encode()
     files["src/charm.py"] = (source / "src" / "charm.py").read_bytes()
-    return _copy(packed, folder / f"{described['name']}.charm", ("src", *_DESCRIPTIONS), files)
+    return _copy(packed, folder / f"{described['name']}.charm", ("src", *_DESCRIPTIONS), {**files, **(more or {})})
 
 
 def _copy(packed: Path, target: Path, without: tuple[str, ...], files: Mapping[str, bytes]) -> Path:

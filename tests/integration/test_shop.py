@@ -2,71 +2,17 @@
 
 import json
 import os
-import subprocess
-import threading
 from pathlib import Path
 
 import pytest
 import shop_charm
+from customer import Customer
 from deployment import APP, Deployment, until
 
 pytestmark = pytest.mark.long
 
 SHOP = "shop/0"
 CREDENTIAL = "/var/lib/shop/database"
-# Places orders until its input closes, and prints those that the shop has acknowledged.
-CUSTOMER = """
-import contextlib, http.client, select, sys, uuid
-while not select.select([sys.stdin], [], [], 0.1)[0]:
-    with contextlib.suppress(OSError, http.client.HTTPException):
-        reference = uuid.uuid4().hex
-        shop = http.client.HTTPConnection("127.0.0.1", 8000, timeout=60)
-        shop.request("PUT", "/orders/" + reference)
-        if shop.getresponse().status == 204:
-            print(reference, flush=True)
-"""
-LIST = """
-import http.client
-shop = http.client.HTTPConnection("127.0.0.1", 8000, timeout=60)
-shop.request("GET", "/orders")
-response = shop.getresponse()
-assert response.status == 200
-print(response.read().decode())
-"""
-
-
-class Customer:
-    """A context manager that places orders on the shop's machine."""
-
-    def __init__(self, deployment: Deployment) -> None:
-        self._deployment = deployment
-        self._acknowledged: list[str] = []
-
-    def __enter__(self):
-        line = self._deployment.machines.command(SHOP, ["python3", "-c", CUSTOMER])
-        self._process = subprocess.Popen(line, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True)
-        self._reader = threading.Thread(target=self._read, daemon=True)
-        self._reader.start()
-        return self
-
-    def __exit__(self, *_: object) -> None:
-        self._process.stdin.close()
-        self._reader.join(70)
-        with self._process:
-            self._process.kill()
-
-    def _read(self) -> None:
-        for line in self._process.stdout:
-            self._acknowledged.append(line.strip())
-
-    def check(self, step: str) -> None:
-        """Wait for new orders, and check that the shop lists every order that it has acknowledged."""
-        wanted = len(self._acknowledged) + 3
-        until(f"orders after {step}", lambda: len(self._acknowledged) >= wanted)
-        expected = set(self._acknowledged)
-        listed = until("the list of orders", lambda: self._deployment.try_on(SHOP, "python3", "-c", LIST).stdout)
-        assert not expected - set(json.loads(listed)), f"orders are lost after {step}"
-        print(f"after {step}: all {len(expected)} acknowledged orders are there", flush=True)
 
 
 @pytest.fixture
@@ -83,7 +29,7 @@ def test_the_shop_loses_no_order_through_a_failover_a_rotation_new_units_and_a_n
     deployment.wait("an active shop", lambda _: juju.status().apps["shop"].is_active)
     deployment.settle(3)
 
-    with Customer(deployment) as customer:
+    with Customer(deployment, SHOP) as customer:
         customer.check("the deployment")
         process = shop_process(deployment)
 
