@@ -30,7 +30,7 @@ NICKNAMES: Final = {
 _ANY_TIME: Final = datetime.datetime.fromtimestamp(0, datetime.UTC)
 _MONTHS: Final = "january february march april may june july august september october november december"
 _WEEKDAYS: Final = "sunday monday tuesday wednesday thursday friday saturday"
-_SECOND_SUNDAY: Final = 7  # In cron, both 0 and 7 are Sunday.
+_SUNDAY_AS_SEVEN: Final = 7  # In cron, both 0 and 7 are Sunday.
 _RANGE: Final = re.compile(r"(?P<first>\w+)-(?P<last>\w+)(?:/(?P<step>[1-9]\d*))?")
 # This matches one number with its unit in the duration of `@every`, such as "1h" or "30 minutes".
 _AMOUNT: Final = r"(\d{1,10}(?:\.\d+)?) ?(s|secs?|seconds?|m|mins?|minutes?|h|hours?|d|days?)(?![a-z]) ?"
@@ -79,7 +79,7 @@ class Field:
         """Return the value of a number or of a name with three letters, or None if this field has no such value."""
         if word.isdecimal():
             number = int(word)
-            return number if number in self.values or number == _SECOND_SUNDAY else None
+            return number if number in self.values or number == _SUNDAY_AS_SEVEN else None
         for name, value in zip(self.names, self.values, strict=False):
             if name[:3] == word.lower():
                 return value
@@ -103,7 +103,10 @@ FIELDS: Final = (
 
 @functools.lru_cache(maxsize=1024)
 def translate(text: str) -> str:
-    """Return the expression in cronsim's spelling. If cronsim accepts it already, it is returned unchanged."""
+    """Return the expression in cronsim's spelling, or as a nickname, which the caller must look up in NICKNAMES.
+
+    An expression that cronsim accepts already is returned unchanged. An invalid one raises no error here.
+    """
     if text.strip() in NICKNAMES or is_accepted(text):
         return text
     without_comment = re.sub(r"\s#.*", "", text)

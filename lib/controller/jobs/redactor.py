@@ -10,7 +10,8 @@ from collections.abc import Iterable, Iterator
 from typing import Final
 
 MASK: Final = "***"
-# A piece of a secret is masked only if it has this length. A shorter one, such as a brace of JSON, reveals nothing.
+# A line, a JSON value or the base64 of a secret is masked only if it has at least this length. A shorter piece, such as
+# a brace of JSON, reveals nothing. A whole secret, and the password in a URL, are masked at any length.
 MIN_PIECE_CHARACTERS: Final = 6
 
 # Libraries differ in which characters they leave unquoted in a URL. These are the sets of urllib, requests and httpx.

@@ -52,8 +52,9 @@ class Launcher:
         must_stop: Callable[[], bool],
         on_return: Callable[[], None] = lambda: None,
     ) -> Ending:
-        """Carry out an order, and return when the job's processes are gone. `dial` is the socket of `broker.serving`.
+        """Carry out an order, and return when the job's processes are gone.
 
+        - `dial` is the socket through which the job opens connections to its database. `broker.serving` provides it.
         - `seconds_left` returns how long the job may still run. When the time is up, the job is killed.
         - `must_stop` returns True to end the job gracefully: with SIGTERM, and some seconds later with SIGKILL.
         - `on_return` is called if the run has succeeded, but its process has not ended yet.
@@ -129,7 +130,8 @@ class _Deadlines:
         self._seconds_left = seconds_left
         self._must_stop = must_stop
         self._last_sent = 0.0
-        self._latest_sent = 0.0  # A supervisor that hangs may have read only this one, and no earlier one after it.
+        # A new deadline can be earlier than the one before it, but a supervisor that hangs does not read the new one.
+        self._furthest_sent = 0.0
         self._end_of_stop = math.inf  # Once the job was told to stop, no deadline lies after this time.
 
     def next_lines(self, now: float) -> bytes:
@@ -144,12 +146,12 @@ class _Deadlines:
         if not has_changed or have_both_passed:
             return stop_line
         self._last_sent = deadline
-        self._latest_sent = max(self._latest_sent, deadline)
+        self._furthest_sent = max(self._furthest_sent, deadline)
         return messages.deadline_line(deadline) + stop_line
 
     def have_all_passed(self, now: float) -> bool:
         """Return whether the job is certainly gone, because the kernel kills it at its deadline."""
-        return now > self._latest_sent + _KILL_SECONDS
+        return now > self._furthest_sent + _KILL_SECONDS
 
 
 async def _await_answer(control: socket.socket, deadlines: _Deadlines, on_return: Callable[[], None]) -> bytes:

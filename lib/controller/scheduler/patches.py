@@ -2,7 +2,7 @@
 
 The controllers' own patches can wait until all controllers have a certain version. A job's patches never wait, because
 only one version of a job runs at a time. Here, the mark `-- needs version N` has only one effect: after the patch has
-run, an older package that lacks it is refused.
+run, a package is refused unless one of its own patches has a mark of N or higher.
 """
 
 from __future__ import annotations
@@ -40,6 +40,7 @@ async def apply(
     applied = await database.run(_read_applied_patches, read_only=True, deadline_seconds=deadline_seconds)
     if applied == {patch.number: patch.digest for patch in patches}:
         return
+    # This is the highest mark among the patches, and not the version of the wheel. So no patch waits for a higher one.
     version = max((patch.needs for patch in patches), default=0)
 
     async def run_patches(tx: Transaction) -> None:

@@ -1,7 +1,7 @@
 """The record in which the cluster stores the state of a job, and how each event changes it. Pure.
 
 Each method of `Record` returns a new record, which the caller writes in the transaction in which it has read the old
-one. Times are seconds since 1970.
+one. Times are seconds since 1970. A slot is a time for which the job is scheduled.
 
 Records are stored as JSON, so the names of the fields must not change. An older controller drops the fields that it
 does not know whenever it writes a record. So a new field must be safe to lose: `cursor` and `running` alone keep a slot
@@ -64,8 +64,8 @@ class JobId(NamedTuple):
 class Started(msgspec.Struct, frozen=True):
     """A run that has started at `time`, on `controller`, with the package that has this `digest`.
 
-    - `slot`: the time for which the run was scheduled. It is None for a job without a schedule, and after a plain
-      `run-job`.
+    - `slot`: the time for which the run was scheduled. It is None for a job without a schedule, and after a
+      `run-job` that names no slot.
     - `request`: the id of the operator's request, if that has started the run
     - `ignores_pause`: True if the run was requested during a pause, which then does not stop it
     - `has_returned`: True if the run has succeeded, but its process has not ended yet
@@ -99,7 +99,7 @@ class Move(msgspec.Struct, frozen=True):
 
 
 class RunRequest(msgspec.Struct, frozen=True):
-    """The operator's request for one run.
+    """The operator's request for one run. If it names a `slot`, the run is the next `attempt` at that slot.
 
     It is valid only in its `epoch`. Otherwise, restoring a backup could bring back a request that was long carried out.
     """
@@ -134,7 +134,7 @@ class Record(msgspec.Struct, frozen=True, rename="kebab"):
     - `cursor`: all slots up to this time have started, or were skipped. They run again only as a retry, or on request.
     - `epoch`: the cluster's epoch in which the cursor was last known to be right
     - `retry`: the retry that waits
-    - `gaps`: how many slots were skipped before each of the latest scheduled runs
+    - `gaps`: how many slots were skipped before each of the latest scheduled runs. `health` warns if they are many.
     - `early_slots`: future slots that have already run under a wrong clock, before the cursor was set back
 
     The operator's commands:
@@ -146,9 +146,9 @@ class Record(msgspec.Struct, frozen=True, rename="kebab"):
     The runs:
 
     - `running`: the run in progress
-    - `last` and `last_failure`: the last run that has ended, and the last one that has left work undone
+    - `last` and `last_failure`: the last run that has ended, and the last one that counts as a failure
     - `last_success`: when the job last succeeded
-    - `failures`: how many runs have left work undone since then
+    - `failures`: how many runs have failed since then. An interrupted run can count too: see `end` and `adopt`.
     - `events_in_hour`: an hour, counted from 1970, and how many events this job has added to the history in that hour
     """
 
@@ -231,7 +231,10 @@ class Record(msgspec.Struct, frozen=True, rename="kebab"):
         return self.cursor > now + _MAX_SKEW_SECONDS
 
     def for_new_model(self) -> Record:
-        """Return the first record for a model. Call this on the job's record without a model."""
+        """Return the first record for a new model.
+
+        A job with `per_model` also has a record whose model is "", as a template. Call this method on that record.
+        """
         return Record(is_paused=self.is_paused)
 
     def adopt(self, definition: Definition, epoch: str, now: float) -> Record:
@@ -254,8 +257,9 @@ class Record(msgspec.Struct, frozen=True, rename="kebab"):
             return self.end(definition, Ended(run=run, outcome="succeeded", time=now))
         ended = Ended(run=run, outcome="interrupted", time=now, error=LOST)
         record = self.end(definition, ended)
-        # For a job without a schedule, an interruption is normally no failure. But if this run has not recovered yet,
-        # it may itself have brought its controller down. It must not do that to one after another without a report.
+        # For a job without a schedule, an interruption is normally no failure. But a run that was lost before it had
+        # lasted `recovery_seconds` may itself have brought its controller down. It counts as a failure, so that the job
+        # cannot bring down one controller after another without a report.
         has_recovered = self.last_success is not None and self.last_success >= run.time
         if not definition.is_scheduled and not self.is_paused and not has_recovered:
             return replace(record, last_failure=ended, failures=self.failures + 1)

@@ -19,7 +19,8 @@ from dbaccessor.sql.statements import Kind, Statement
 from dbaccessor.sql.values import Value
 
 _RETRY_SECONDS: Final = 0.002
-# `statements.read` would refuse the internal function in this query. So it reads a query of the same shape instead.
+# `statements.read` would refuse the internal function in this query. So it parses a stand-in, which also has one
+# parameter and three columns.
 _TYPES_STATEMENT: Final = dataclasses.replace(statements.read("SELECT ?, 1, 2"), sql=wide_rows.TYPES_QUERY)
 
 
@@ -75,7 +76,8 @@ class LocalSession(Session):
             if result is not None:
                 return result
             state = self.reader.state
-            # The cluster may have changed since `state_at_start` was stored, so only a new attempt to attach counts.
+            # `lasting` means that waiting does not help. But `state_at_start` may be outdated, so only a later attempt
+            # to attach counts. Each attempt yields a new object.
             if state.lasting and state is not state_at_start:
                 return f"reads are not local: {state.reason}"
             if time.monotonic() >= deadline:
@@ -84,7 +86,7 @@ class LocalSession(Session):
             time.sleep(_RETRY_SECONDS)
 
     def _read_replica(self, query: LocalQuery, moment: float, leader_sql: str) -> Result | None:
-        """Return the replica's result, or None if the replica cannot answer the query now."""
+        """Return a result that includes every commit before `moment`, or None if the replica cannot answer now."""
         types: list[str] = []
         if query.statement.wants_types:
             if not self.reader.is_attached():
@@ -96,7 +98,7 @@ class LocalSession(Session):
         return self._make_result(query.statement, rows, types)
 
     def _read_fetched_copy(self, query: LocalQuery, leader_sql: str) -> Result | None:
-        """Return the result from a copy of the leader's database, or None if the cluster is too large for that."""
+        """Run the query on a copy of the leader's database. Return None if there are enough voters for replicas."""
         types: list[str] = []
         if query.statement.wants_types:
             query = self._with_types(query, leader_sql, types)

@@ -25,7 +25,7 @@ SOCKET: Final = "keeper-1.socket"  # The number is the version of this protocol.
 MAX_MESSAGE_BYTES: Final = 1 << 16
 
 # The first request asks the applier to advance the replica. It has this mark, a term, and a log index that the leader
-# of this term has applied.
+# of this term has applied. The answer is always YES: only `SharedState.position` tells how far the replica has come.
 ADVANCE_MARK: Final = b">"
 ADVANCE: Final = struct.Struct("<cQQ")
 # The second request asks whether the files of a database are intact. It has this mark, and then the database's name.
@@ -38,7 +38,8 @@ _POSITION_WORD: Final = 0
 _TERM_WORD: Final = 1  # It holds the term plus one, so that 0 can stand for a stopped node.
 _STATE_BYTES: Final = 16
 
-# The size of a file, and the time of its last change. Every write to the file changes its stamp.
+# The size of a file, and the time of its last change. Every write to the file changes its stamp. A program that
+# finds a new stamp sends the second request, because only the applier knows whether the write was its own.
 Stamp = tuple[int, int]
 
 
@@ -86,7 +87,7 @@ def new_descriptor() -> int:
 
 
 class SharedState:
-    """Two numbers in shared memory, which a program reads for each proof without a request to the member.
+    """Two numbers in shared memory, with which a program checks that the replica is fresh enough for a read.
 
     Only the member's process writes them. They need no lock, because each word is read and written as a whole.
     """

@@ -27,14 +27,14 @@ class ReaderMessage(NamedTuple):
 
 
 class OfferServer:
-    """Listens in the folder `home`, and sends one Offer to each program that connects. It serves only that Offer.
+    """Listens in the folder `home`, and sends `offer` to each program that connects. A new Offer needs a new server.
 
     `shared` is the memory that all these programs can read. The server has no thread: it works only during `receive`.
     """
 
     def __init__(self, home: Path, offer: Offer) -> None:
         self._encoded_offer = msgspec.json.encode(offer)
-        self._readable: list[socket.socket] = []
+        self._readable: list[socket.socket] = []  # The last `select` has reported these, and they still wait.
         with contextlib.ExitStack() as resources:
             self._descriptor = shared_state.new_descriptor()
             resources.callback(os.close, self._descriptor)
