@@ -17,9 +17,9 @@ from dbaccessor.dqlite.protocol.connection import Connection
 from dbaccessor.network.raft_terms import LocalTerms, RemoteTerms, TermReport
 
 # Time limits for an answer and for a new connection. A running voter answers in less than a millisecond. A voter that
-# does not answer must not make readers wait long.
+# does not answer must not make readers wait long. But a reader that gives up on a handshake makes a busy voter busier.
 _REQUEST_SECONDS = 1.0
-_DIAL_SECONDS = 1.0
+_DIAL_SECONDS = 2.0
 _DIAL_PAUSE_SECONDS = 0.1
 # How long to wait for the voters that are asked first. Normally an answer takes a tenth of this.
 _TIMEOUT_SECONDS = 0.002
