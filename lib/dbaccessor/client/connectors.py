@@ -22,6 +22,7 @@ from dbaccessor.network.handshake import Answer
 from dbaccessor.network.raft_terms import LocalTerms, RemoteTerms, Terms
 from dbaccessor.network.tls import tls_contexts
 from dbaccessor.network.tls.cert_files import BadCredentials
+from dbaccessor.state.hint_socket import Question
 from dbaccessor.state.identity import Epoch, dqlite_id_of
 from dbaccessor.support.text import spelling
 
@@ -31,8 +32,6 @@ _OTHER = "is of another cluster or epoch"
 _PAUSE_SECONDS = 0.02
 _GROWTH = 1.05
 _MAX_PAUSE_SECONDS = 1.0
-# Ask the local node this many times in each pause: it may be the first to know the leader, and asking it is cheap.
-_OWN_TIMES = 5
 # Under TLS, the connections of a search stay open this long. Every slow request begins a search, and a handshake with
 # each controller for each of them would slow the leader down further.
 _LINGER_SECONDS = 2.0
@@ -40,6 +39,8 @@ _LINGER_SECONDS = 2.0
 
 class Connector:
     """Connects to the leader and to other members. Subclasses know which addresses to ask, and which answers count."""
+
+    _OWN_TIMES = 1  # How often `_ask_own` is called in each pause.
 
     def __init__(self, dialer: Dialer) -> None:
         # The raft names of former leaders that have stopped answering. A `Pool` reuses no idle connection to them.
@@ -69,7 +70,7 @@ class Connector:
         return False
 
     async def _ask_own(self) -> str:
-        """Return the raft name of the leader that the local node follows, "" for none."""
+        """Return the leader's raft name if this machine's member knows it, or "". If so, no other member is asked."""
         return ""
 
     async def to_leader(self, *, deadline: float) -> Connection:
@@ -182,7 +183,7 @@ class Connector:
                         self._tasks[address] = loop.create_task(self._ask(address))
                 due = loop.time() + pause
                 pause = min(_GROWTH * pause, _MAX_PAUSE_SECONDS)
-            await asyncio.sleep(pause / _OWN_TIMES)
+            await asyncio.sleep(pause / self._OWN_TIMES)
 
     async def _ask(self, address: str) -> None:
         conversation = self._conversations.setdefault(address, Conversation(self._dialer, address, patient=True))
@@ -244,6 +245,8 @@ class Connector:
 
 class MemberConnector(Connector):
     """Connects a controller to the leader. `local` and `terms` return None while the controller's node does not run."""
+
+    _OWN_TIMES = 5  # The local node may be the first to know the leader, and asking it is cheap.
 
     def __init__(
         self, dialer: Dialer, local: Callable[[], LocalNode | None], terms: Callable[[], Terms | None] = lambda: None
@@ -307,6 +310,10 @@ class OutsideConnector(Connector):
         """Whether the credential opens only one database, and so cannot read the list of databases."""
         keyring = self._dialer.keyring
         return keyring is not None and keyring.is_application
+
+    async def is_confirmed_by_member(self, question: Question, *, deadline: float) -> bool:
+        """Return whether this machine's member answers yes. If not, the caller must find out by itself."""
+        return False
 
     def _explain(self, problems: str) -> str:
         if (keyring := self._dialer.keyring) is not None:

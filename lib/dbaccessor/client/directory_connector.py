@@ -7,11 +7,14 @@ from collections.abc import Callable, Iterable, Mapping
 from pathlib import Path
 
 from dbaccessor import errors
+from dbaccessor.client import retry
 from dbaccessor.client.following_connector import FollowingConnector
+from dbaccessor.client.own_member import OwnMember
 from dbaccessor.epoch import Epoch
 from dbaccessor.network import processes
 from dbaccessor.network.handshake import Answer, Program
 from dbaccessor.network.tls.tls_contexts import Keyring
+from dbaccessor.state.hint_socket import Question
 from dbaccessor.state.identity import Identity, controller_of, withdrawal
 from dbaccessor.state.reading import NewerFile, StateReader
 
@@ -20,6 +23,9 @@ class DirectoryConnector(FollowingConnector):
     """Accepts a leader only if its cluster has the directory's id, and has admitted the directory's member.
 
     The leader must be in the directory's epoch, or in a later one, which the directory's member is bound to join.
+
+    The connector asks the directory's member first, and searches only if that has no hint. A wrong hint costs only
+    time: each dial checks the certificate, the cluster and the epoch, and a node that does not lead serves no request.
     """
 
     def __init__(
@@ -34,6 +40,24 @@ class DirectoryConnector(FollowingConnector):
         self._store = StateReader(directory)
         self._identity: Identity | None = None
         self._process = processes.current()
+        self._own_member = OwnMember(directory)
+
+    async def is_confirmed_by_member(self, question: Question, *, deadline: float) -> bool:
+        if self._epoch is None:
+            await self._ask_own()
+        # Leave half of the time for the caller's own attempt.
+        hint = await self._own_member.confirm(question, retry.left(deadline) / 2)
+        return hint is not None and (hint.cluster_uuid, hint.epoch) == (self._uuid, self._epoch)
+
+    async def _ask_own(self) -> str:
+        hint = await self._own_member.leader()
+        if hint is None:
+            return ""
+        self._addresses_to_ask()  # This reads the directory's identity and the listed addresses again.
+        answer = Answer(accepted=True, cluster_uuid=hint.cluster_uuid, epoch=hint.epoch, name=hint.leader, leading=True)
+        if self._objection(answer) or not self._adopt_addresses(hint.addresses, hint.leader):
+            return ""
+        return hint.leader
 
     def _addresses_to_ask(self) -> Iterable[str]:
         # Keep the last identity while there is none: a member that rejoins under a new Dqlite id stays in its cluster.

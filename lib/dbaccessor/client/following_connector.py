@@ -75,6 +75,19 @@ class FollowingConnector(OutsideConnector):
                 self._listed = {address, answer.address, *(seen.address for seen in answer.sightings)}
         self._choose()
 
+    def _adopt_addresses(self, told: Mapping[str, str], leader: str) -> bool:
+        """Note where another member reaches the members. Return whether this program would dial the same addresses.
+
+        If not, only a search shows which addresses work from here.
+        """
+        self._told |= told
+        self._choose()
+        book = self._dialer.book
+        if not all(book.is_same(book.addresses[member], address) for member, address in told.items()):
+            return False
+        leader_address = told.get(controller_of(leader), "")
+        return any(book.is_same(leader_address, known) for known in (*self._given.values(), *self._answered.values()))
+
     def _is_outdated(self, address: str) -> bool:
         is_same = self._dialer.book.is_same
         return bool(self._listed) and not any(is_same(address, listed) for listed in self._listed)

@@ -5,6 +5,7 @@ Every message is JSON. A *line* ends with a newline, and a *reply* ends when the
     socket            the caller sends   the member sends
     status.socket     nothing            one reply
     commands.socket   one line           one reply
+    hints.socket      one line           one reply
     users.socket      lines              lines
 
 Programs and commands of released versions use these sockets too, so neither form may change.

@@ -1,7 +1,9 @@
-"""Attaches a process to the replica in a background thread, so that no query has to wait for new connections.
+"""Attaches a process to the replica in a background thread, so that queries need not wait for new connections.
 
 A process is attached while it has an open `ReplicaClient`. A query that finds none goes to the leader, and wakes the
 thread, which attaches for later queries. The thread detaches when the replica is withdrawn, or is no longer used.
+
+Only the first attempt is waited for. Until then, a query would need new connections to the leader and to the voters.
 """
 
 from __future__ import annotations
@@ -28,6 +30,7 @@ from dbaccessor.client.sync.client import Client
 from dbaccessor.client.sync.session import Limits, Session
 from dbaccessor.sql import statements
 from dbaccessor.state import status_socket
+from dbaccessor.state.hint_socket import LeaderHasBuild, Question, WhoLeads
 from dbaccessor.status import LocalReads, Status
 from dbaccessor.support import decoding
 
@@ -40,6 +43,8 @@ _MAX_PAUSE_SECONDS: Final = 1.0
 _CHECK_SECONDS: Final = 1.0
 # An idle process detaches after this time. The leader accepts a limited number of clients, and writers need them too.
 _UNUSED_SECONDS: Final = 30.0
+# On a machine where many processes start together, the first attempt can take this long.
+_FIRST_ATTEMPT_SECONDS: Final = 10.0
 _LEADER_LIMITS: Final = Limits(wait_seconds=10.0, statement_seconds=10.0, idle_seconds=10.0)
 _DETACHED: Final = LocalReads(on=False, reason="this process is not connected to the replica yet")
 _FORKED: Final = "this process was forked during a local read"
@@ -70,6 +75,10 @@ class Attachment:
         # forever if a signal handler raised an exception inside its `set`.
         self._wakeups: queue.SimpleQueue[bool] = queue.SimpleQueue()
         self._wakeups.put(True)
+        # The lock is held during the first attempt. The flag counts, because an interrupted waiter may keep the lock.
+        self._is_first_attempt = True
+        self._first_attempt = threading.Lock()
+        self._first_attempt.acquire()
         self._thread = threading.Thread(target=self._run, name="dbaccessor-reader", daemon=True)
         self._thread.start()
 
@@ -82,6 +91,13 @@ class Attachment:
             self._wakeups.put(True)
         return None
 
+    def wait_for_first_attempt(self, seconds: float) -> None:
+        """Return when the first attempt to attach has ended, or after so many seconds. Only early callers wait."""
+        if self._is_first_attempt:
+            if self._first_attempt.acquire(timeout=max(0.0, min(seconds, _FIRST_ATTEMPT_SECONDS))):
+                self._first_attempt.release()
+            self._is_first_attempt = False
+
     def close(self) -> None:
         """Detach, and wait until the thread has ended."""
         self._closed.set()
@@ -90,6 +106,7 @@ class Attachment:
 
     @background_logs.deferred()
     def _run(self) -> None:
+        self._make_first_attempt()
         pause_seconds = _MIN_PAUSE_SECONDS
         while not self._closed.is_set():
             try:
@@ -105,6 +122,16 @@ class Attachment:
                 loop_thread.stay_in(self._pid)
             pause_seconds = min(2 * pause_seconds, _MAX_PAUSE_SECONDS) if is_wanted else _MIN_PAUSE_SECONDS
         self._detach()
+
+    def _make_first_attempt(self) -> None:
+        """Attach if the member knows a leader. Otherwise, no query should wait, and `_run` makes the attempt."""
+        try:
+            with contextlib.suppress(errors.DbAccessorError):  # The client may be closed already.
+                if self._is_confirmed_by_member(WhoLeads()):
+                    self.state = self._attach()
+        finally:
+            self._is_first_attempt = False
+            self._first_attempt.release()
 
     def _should_detach(self) -> bool:
         if self._replica_client is None:
@@ -148,8 +175,14 @@ class Attachment:
         deadline = time.monotonic() + _LEADER_LIMITS.wait_seconds
         return self._client.call(lambda: self._client.connector.find_leader(deadline=deadline))
 
+    def _is_confirmed_by_member(self, question: Question) -> bool:
+        deadline = time.monotonic() + _LEADER_LIMITS.wait_seconds
+        return self._client.call(lambda: self._client.connector.is_confirmed_by_member(question, deadline=deadline))
+
     def _has_leaders_build(self) -> bool:
         """Return whether the leader has the same build of SQLite as this process, and log a warning if it has not."""
+        if self._is_confirmed_by_member(LeaderHasBuild(self._build)):
+            return True
         session = Session(self._client, CONTROLLER, _LEADER_LIMITS, foreign_keys=False)
         leaders_build = session.run(statements.read(library.BUILD_QUERY), ()).returned.rows[0]
         if leaders_build == self._build:

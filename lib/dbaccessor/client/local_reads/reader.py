@@ -62,6 +62,10 @@ class LocalReader:
         """Return whether this process is attached to the replica. If it is not, it attaches in the background."""
         return self._attachment.replica_client() is not None
 
+    def wait_for_first_attempt(self, seconds: float) -> None:
+        """In a new process, wait until it has attached to the replica, or has found that it cannot."""
+        self._attachment.wait_for_first_attempt(seconds)
+
     def read(self, database: str, query: LocalQuery, moment: float) -> Rows | None:
         """Return a result that includes every commit before `moment`, or None if the replica cannot answer the query.
 

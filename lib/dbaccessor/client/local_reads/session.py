@@ -39,6 +39,7 @@ class LocalSession(Session):
 
     def run(self, statement: Statement, values: tuple[Value, ...]) -> Result:
         if statement.kind is Kind.READ and not self.transaction.is_open:
+            self.reader.wait_for_first_attempt(self._limits.wait_seconds / 2)
             moment = max(freshness.required_moment(self._stale_seconds), self._used_leader_at)
             query = LocalQuery(statement, values, self._limits.statement_seconds)
             result = self._read_replica(query, moment, statement.sql)

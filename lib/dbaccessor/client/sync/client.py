@@ -18,7 +18,7 @@ from typing import TypeVar
 from dbaccessor import errors
 from dbaccessor.client.aio import pool
 from dbaccessor.client.aio.leader_check import AsyncLeaderCheck
-from dbaccessor.client.aio.namespaces import Databases
+from dbaccessor.client.aio.namespaces import CONTROLLER, Databases
 from dbaccessor.client.aio.transaction import PULSE_SECONDS
 from dbaccessor.client.connectors import OutsideConnector
 from dbaccessor.client.instruments import Namespace
@@ -32,6 +32,7 @@ from dbaccessor.dqlite.protocol.base_connection import BaseConnection
 from dbaccessor.dqlite.protocol.wire import Member
 from dbaccessor.dqlite.workarounds import interrupts
 from dbaccessor.network.dial import DialError
+from dbaccessor.state.hint_socket import HasDatabase
 from dbaccessor.support import blocking
 
 _ASK_SECONDS = 0.5
@@ -90,7 +91,9 @@ class Client:
 
     async def require_database(self, database: str, deadline: float) -> None:
         """Raise NoDatabase unless the database exists. For an application, the leader checks the name instead."""
-        if self.connector.is_application:
+        if self.connector.is_application or database == CONTROLLER:
+            return
+        if await self.connector.is_confirmed_by_member(HasDatabase(database), deadline=deadline):
             return
         try:
             await self.databases.require(database, deadline)

@@ -26,7 +26,7 @@ from dbaccessor.member.reporting.metrics import Metrics
 from dbaccessor.network import lookup
 from dbaccessor.standalone import messages, sockets
 from dbaccessor.standalone.messages import Ending, Hello, State
-from dbaccessor.standalone.process import bootstrap, member_conf, membership_service
+from dbaccessor.standalone.process import bootstrap, hint_service, member_conf, membership_service
 from dbaccessor.standalone.process.clients import Clients, LogSender
 from dbaccessor.standalone.process.replica_lifecycle import AccessorWithReplica
 from dbaccessor.standalone.settings import Settings, unpack
@@ -238,7 +238,9 @@ class Member:
         self._accessor = accessor = AccessorWithReplica(self._state_dir, self._settings.local_reads)
         async with asyncio.TaskGroup() as group:
             commands = membership_service.run(accessor, self._state_dir, self._settings.departed, self._save)
-            tasks = [group.create_task(part) for part in (commands, accessor.keep_replica(), self._serve(accessor))]
+            hints = hint_service.run(accessor, self._state_dir)
+            parts = (commands, hints, accessor.keep_replica(), self._serve(accessor))
+            tasks = [group.create_task(part) for part in parts]
             while not self.has_served:
                 await asyncio.sleep(_TICK_SECONDS)
                 self._adopt_cluster_name(accessor)

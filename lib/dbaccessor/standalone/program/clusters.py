@@ -19,6 +19,7 @@ from dbaccessor.standalone.program import creation, exiting, shutdown_policy
 from dbaccessor.standalone.program.supervisor import Supervisor
 from dbaccessor.standalone.settings import Settings, check_database
 from dbaccessor.standalone.wait_warnings import WaitWarnings
+from dbaccessor.state.hint_socket import HasDatabase
 from dbaccessor.status import in_member_words
 
 _PAUSE_SECONDS = 0.05
@@ -59,7 +60,7 @@ class Cluster:
                 self.client.require_open()
                 if not is_prepared:
                     raise errors.NotReady("the member does not listen yet")
-                self._create(database, min(deadline, time.monotonic() + creation.ATTEMPT_SECONDS))
+                self._create(database, deadline)
             except creation.PASSING as error:
                 reason = supervisor.waits_for() or in_member_words(str(error))
                 if time.monotonic() + _PAUSE_SECONDS >= deadline:
@@ -93,8 +94,12 @@ class Cluster:
 
     def _create(self, database: str, deadline: float) -> None:
         client = self.client
+        question = HasDatabase(database, is_complete=True)
+        if client.call(lambda: client.connector.is_confirmed_by_member(question, deadline=deadline)):
+            return
         members = self.settings.count_members()
-        client.call(lambda: creation.attempt(client.connector, client.databases, database, members, deadline))
+        ends_at = min(deadline, time.monotonic() + creation.ATTEMPT_SECONDS)
+        client.call(lambda: creation.attempt(client.connector, client.databases, database, members, ends_at))
 
 
 @dataclass

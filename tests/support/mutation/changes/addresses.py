@@ -51,6 +51,12 @@ CHANGES = (
         "::test_an_omitted_entry_stays_listed_until_a_leader_has_no_node_of_it",
     ),
     Change(
+        "a program follows its member's hint into another cluster or epoch",
+        "dbaccessor.client.directory_connector:DirectoryConnector._other_cluster",
+        "lambda self, answer, epoch: None",
+        "tests/unit/dbaccessor/client/test_own_member.py::test_hint_of_another_cluster_or_epoch_is_ignored",
+    ),
+    Change(
         "another cluster's member at a new address is taken for this cluster's",
         f"{_WATCH}._is_ours",
         "lambda self, answer: True",
