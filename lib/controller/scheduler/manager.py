@@ -284,7 +284,7 @@ class JobManager:
         return pending_move is not None and pending_move.to != self._leases.holder
 
     def _give_up(self, job: JobId, *, lets_run_finish: bool) -> None:
-        """End the job's dependency engine. If a scheduled run may finish first, a later call ends the engine."""
+        """End the job's dependency engine. If a scheduled run may finish first, a later call ends it."""
         job_engine = self._engines.get(job)
         if job_engine is None:
             return
