@@ -21,6 +21,7 @@ import os
 import runpy
 import select
 import signal
+import site
 import socket
 import struct
 import sys
@@ -172,7 +173,9 @@ def _accept(listener: socket.socket) -> Generator[socket.socket, None, None]:
 def _main() -> NoReturn:
     """Serve the hosts of a run. No trace of localjuju is left in their programs."""
     # sys.path begins with the server's working directory and PYTHONPATH.
-    standard = sys.path[1 + len(os.environ["PYTHONPATH"].split(":")) :]
+    del sys.path[: 1 + len(os.environ["PYTHONPATH"].split(":"))]
+    site.addsitepackages(None)  # A folder that is also in a .pth file, as in an editable install, was listed only once.
+    standard = sys.path.copy()
     preload(sys.argv[2].split(","))
     program = serve(_accept(socket.socket(fileno=int(sys.argv[1]))))
     _set_command_line(b"\0".join(map(os.fsencode, program.argv)))
