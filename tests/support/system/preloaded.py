@@ -24,7 +24,8 @@ from typing import TextIO
 
 _SUPPORT = Path(__file__).parents[1]
 _ROOT = _SUPPORT.parents[1]
-_OURS = os.pathsep.join(map(str, (_ROOT / "lib", _SUPPORT, _ROOT)))
+_TOOLS = _ROOT / "tools"
+_OURS = os.pathsep.join(map(str, (_ROOT / "lib", _SUPPORT, _TOOLS)))
 _MESSAGE_BYTES = 4096
 # Modules that our programs' packages import only on first use.
 _LATE = ("cffi.cparser", "cryptography.hazmat.backends.openssl.backend", "typer._adapters")
@@ -92,8 +93,8 @@ def ends(pidfd: int, seconds: float | None) -> bool:
 
 def start(module: str, words: Sequence[str], env: Mapping[str, str], files: tuple[int, int, int]) -> Process:
     """Run `python -m MODULE WORDS` with these as standard input, output and error."""
-    if str(_ROOT) not in sys.path:  # Some test programs have only lib and this folder on their path.
-        sys.path.append(str(_ROOT))
+    if str(_TOOLS) not in sys.path:  # Some test programs have only lib and this folder on their path.
+        sys.path.append(str(_TOOLS))
     from localjuju import forks
 
     with _one_at_a_time:
@@ -188,7 +189,7 @@ def _connections(control: socket.socket) -> Generator[socket.socket, None, None]
 
 
 def _main(control: int) -> int:
-    sys.path[0] = str(_ROOT)  # Each fork replaces this entry with its working directory.
+    sys.path[0] = str(_TOOLS)  # Each fork replaces this entry with its working directory.
     from localjuju import forkserver
 
     program = forkserver.serve(_connections(socket.socket(fileno=control)))
