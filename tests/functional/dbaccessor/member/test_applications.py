@@ -328,9 +328,11 @@ def test_the_size_limit_holds_until_the_grant_raises_it(shop, cluster):
 
     # This function of ours compiles its argument, and SQLite runs some pragmas while it compiles them.
     described = link.query(f"SELECT {wide_rows.FUNCTION}('PRAGMA max_page_count = 100000')")
+    refused = link.execute(insert)
 
+    assert isinstance(refused, wire.Failure)
+    assert refused.code == errors.FULL
     assert described.rows == ((None,),)
-    assert link.execute(insert).code == errors.FULL
     publish(cluster, msgspec.structs.replace(shop.grant, max_mib=2))
     assert isinstance(shop.opened().execute(insert), wire.Result)
 

@@ -114,6 +114,7 @@ async def changed(self, **options):
     return None
 """,
         "tests/functional/dbaccessor/test_sql.py::test_node_interrupts_queries_abandoned_by_a_remote_client",
+        is_unpatched=True,  # The engine itself ends the statement of a client that has left.
     ),
     Change(
         "a statement that kills nodes is let through",
