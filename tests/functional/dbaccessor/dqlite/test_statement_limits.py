@@ -107,7 +107,9 @@ def test_an_ended_read_releases_the_log_although_its_client_reads_nothing(connec
 def test_a_request_that_is_larger_than_the_limit_fails_and_keeps_the_connection(connect):
     link = connect()
 
-    assert "limit of 32 MiB" in link.query("SELECT length(?)", bytes(40 * MIB)).message
+    failure = link.query("SELECT length(?)", bytes(40 * MIB))
+
+    assert "limit of 32 MiB" in str(failure)
     assert link.query("SELECT length(?)", bytes(20 * MIB)) == [(20 * MIB,)]
 
 
