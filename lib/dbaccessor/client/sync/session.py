@@ -257,7 +257,8 @@ class Session:
         self._check_lock(lock_seconds)
         if snapshot is None and not transaction.unsent_savepoints:
             return
-        work, last_commit = finish(Writer(self._route, self.foreign_keys, lock_seconds).begin_with(LAST_COMMIT))
+        work = self._make_work()
+        last_commit = finish(Writer(self._route, self.foreign_keys, lock_seconds).begin_with(work, LAST_COMMIT))
         try:
             work.adopt(Journal())
             if snapshot is not None:
@@ -271,6 +272,10 @@ class Session:
         transaction.work = work
         self._client.lock_holders[self._database] = transaction
 
+    def _make_work(self) -> ReplayableTransaction[SyncConnection]:
+        """Return what will run the open transaction's statements, once it has the write lock."""
+        return ReplayableTransaction(self._route, replays=True, foreign_keys=self.foreign_keys)
+
     def _check_lock(self, lock_seconds: float | None) -> None:
         """Fail a write that must not wait, if this process has the lock. The leader would let it wait for a second."""
         if lock_seconds == 0 and (holder := self._client.lock_holders.get(self._database)) and holder.holds_lock():
@@ -278,7 +283,8 @@ class Session:
 
     def _run_first(self, transaction: SyncTransaction, call: Call) -> Outcome:
         """Take the write lock, and run the statement. The transaction has begun once the outcome is confirmed."""
-        work, outcome = finish(Writer(self._route, self.foreign_keys, self.lock_seconds).begin_with(call))
+        work = self._make_work()
+        outcome = finish(Writer(self._route, self.foreign_keys, self.lock_seconds).begin_with(work, call))
         transaction.failure = _INTERRUPTED
         transaction.work = work
         self._client.lock_holders[self._database] = transaction

@@ -40,11 +40,10 @@ class Writer:
         self._lock_seconds = self._wait_seconds if lock_seconds is None else lock_seconds
         self._lock_queue = route.client.lock_queues[route.database]
 
-    async def begin_with(self, call: Call) -> tuple[_Work, Outcome]:
-        """Begin a transaction with this statement. Return the transaction, and the statement's confirmed outcome."""
-        work = ReplayableTransaction(self._route, replays=True, foreign_keys=self._foreign_keys)
+    async def begin_with(self, work: _Work, call: Call) -> Outcome:
+        """Begin the transaction with this statement, and return the statement's confirmed outcome."""
         retries = _LockRetries(work, self._wait_seconds, self._lock_seconds)
-        return work, await retries.run(self._run_under_lock, work, retries, call)
+        return await retries.run(self._run_under_lock, work, retries, call)
 
     async def autocommit(self, call: Call) -> Outcome:
         """Commit one statement, if possible together with those of other threads."""
