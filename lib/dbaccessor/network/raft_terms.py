@@ -26,6 +26,7 @@ from dbaccessor.dqlite.raft.following import Following
 from dbaccessor.dqlite.raft.progress import Progress
 from dbaccessor.dqlite.raft.protocol import LogEnd, Message, Pieces, Traffic, UnknownMessage
 from dbaccessor.dqlite.raft.read_index import Indexes
+from dbaccessor.dqlite.raft.recent_entries import EntryCollector, RecentEntries
 from dbaccessor.network.tls_stream import NOT_NOW, Stream, forget_failure
 from dbaccessor.support import transports
 
@@ -74,6 +75,7 @@ class Terms:
         self.progress = Progress()
         self.following = Following()
         self.indexes = indexes or Indexes()
+        self.recent_entries = RecentEntries()
         self._on_report: Callable[[TermReport | None], None] = lambda _: None
         self._lock = threading.Lock()
         self._unparsed: str | None = None
@@ -153,6 +155,7 @@ class Listener:
         self._sender = sender
         self._terms = terms
         self._traffic = Traffic(self._record_message, self._record_stored, terms._record_candidate, self._record_any)
+        self._collector = EntryCollector(terms.recent_entries)
 
     @property
     def log_end(self) -> LogEnd | None:
@@ -162,12 +165,14 @@ class Listener:
         self.heard_at = time.monotonic()
         self.silent = False
         try:
-            return self._traffic.feed(data)
+            pieces = self._traffic.feed(data)
         except UnknownMessage as error:
             # The sender may be a later version, whose earlier messages were misread. So the records are void.
             self._terms.end()
             self._terms.record_unparsed(error)
             raise
+        self._collector.feed(pieces)
+        return pieces
 
     def end(self) -> bool:
         """Record that the connection has ended. Return whether it was the connection from the node's leader."""

@@ -21,9 +21,11 @@ from dbaccessor.client.local_reads import shared_state
 from dbaccessor.client.local_reads.shared_state import Offer
 from dbaccessor.dqlite.raft import snapshot_file
 from dbaccessor.dqlite.raft.file_format import Listing
+from dbaccessor.member.replica import waiting_requests
 from dbaccessor.member.replica.log_tail import Gap
-from dbaccessor.member.replica.offer_server import OfferServer
+from dbaccessor.member.replica.offer_server import OfferServer, ReaderMessage
 from dbaccessor.member.replica.replica import Replica
+from dbaccessor.member.replica.waiting_requests import WaitingRequests
 from dbaccessor.member.replica.wal_file import WalFile
 from dbaccessor.network.raft_terms import Terms
 from dbaccessor.state import store
@@ -39,6 +41,8 @@ _TICK_SECONDS: Final = 0.5
 MIN_FREE_BYTES: Final = 256 << 20
 # A build needs this much more, so that a nearly full disk does not lose the new replica again at once.
 _BUILD_MARGIN_BYTES: Final = MIN_FREE_BYTES // 4
+# Between two ticks, this much may be written without another look at the disk's free space.
+_UNCHECKED_BYTES: Final = 4 << 20
 # While a program keeps a cursor open, the write-ahead log cannot be emptied. If it grows beyond this size, and beyond
 # twice the size of all databases, the replica is built again. The cursor keeps the old files, which then stop growing.
 MAX_WAL_BYTES: Final = 512 << 20
@@ -71,6 +75,7 @@ class Applier:
         # These two outlast a failed replica, so that the next attempt fails before it has written much.
         self._size_bytes = 0
         self._database_count = 0
+        self._allowance_bytes = 0  # This much may still be written before the next look at the disk.
         self._stopping = threading.Event()
         self._thread = threading.Thread(target=self._run, name="dbaccessor-replica", daemon=True)
         self._thread.start()
@@ -94,8 +99,9 @@ class Applier:
         """Build a replica, and serve it until something fails. Then update `reason`, and delete the replica."""
         # Each replica gets a new folder, so a program with an old Offer cannot open a file that is still being built.
         folder = self._home / secrets.token_hex(8)
-        replica = Replica(self._raft_dir, folder, before_write=self._check_resources)
+        replica = Replica(self._raft_dir, folder, self.terms.recent_entries, before_write=self._check_write)
         try:
+            self.terms.recent_entries.is_wanted = True
             self._build(replica)
             while True:
                 self._serve_until_members_change(replica)
@@ -106,6 +112,7 @@ class Applier:
         except Exception as error:  # noqa: BLE001  # The member must go on without its replica.
             self._report_failure(error)
         finally:
+            self.terms.recent_entries.is_wanted = False
             replica.discard()
             shutil.rmtree(self._home, ignore_errors=True)
 
@@ -125,7 +132,7 @@ class Applier:
         _, _, _, snapshot_name = Listing.of(self._raft_dir).snapshot
         if snapshot_name:
             self._size_bytes = max(self._size_bytes, snapshot_file.state_bytes(self._raft_dir / snapshot_name))
-        self._check_resources(self._size_bytes + _BUILD_MARGIN_BYTES, self._database_count)
+        self._check_write(self._size_bytes + _BUILD_MARGIN_BYTES, self._database_count)
         self._home.mkdir(mode=0o700, exist_ok=True)
         replica.load_snapshot()
         while True:
@@ -136,18 +143,28 @@ class Applier:
                 return
             self._stopping.wait(_TICK_SECONDS)
 
-    def _check_resources(self, more_bytes: int, database_count: int) -> None:
+    def _check_write(self, more_bytes: int, database_count: int) -> None:
         """Raise _Obstacle if the node has stopped, or if there is no room for so many more bytes, or databases."""
         # Once the node has stopped, its directory may get the log of another epoch.
         if self._stopping.is_set() or self.terms.report is None:
             raise _Obstacle("the node has stopped, or its Raft messages cannot be read")
+        # A call with 0 bytes always asks the system. It comes from a tick, or after a snapshot's files were written.
+        if 0 < more_bytes <= self._allowance_bytes and database_count <= self._database_count:
+            self._allowance_bytes -= more_bytes
+        else:
+            self._check_resources(more_bytes, database_count)
+
+    def _check_resources(self, more_bytes: int, database_count: int) -> None:
+        """Ask the system whether there is room for so many more bytes, and databases. Raises _Obstacle."""
         # The count never falls, because the node keeps even a deleted database.
         self._database_count = max(self._database_count, database_count)
         limit, _ = resource.getrlimit(resource.RLIMIT_NOFILE)
         if self._database_count * _FILE_LIMIT_PER_DATABASE > limit:
             raise _Obstacle(f"the member's limit of {limit} open files is too low for its databases: raise `ulimit -n`")
         needed_bytes = MIN_FREE_BYTES + self._size_bytes + more_bytes
-        if shutil.disk_usage(self._raft_dir).free < needed_bytes:
+        spare_bytes = shutil.disk_usage(self._raft_dir).free - needed_bytes
+        self._allowance_bytes = min(spare_bytes, _UNCHECKED_BYTES)
+        if spare_bytes < 0:
             raise _Obstacle(f"the disk of {self._home.parent} has less than {needed_bytes >> 20} MiB free")
 
     def _serve_until_members_change(self, replica: Replica) -> None:
@@ -158,16 +175,15 @@ class Applier:
             server.shared.position = replica.position
             self.reason = ""
             next_tick_at = 0.0
+            waiting = WaitingRequests()
             while True:
-                request = server.receive(timeout_seconds=next_tick_at - time.monotonic())
-                if request is not None and request.data.startswith(shared_state.CHECK_MARK):
-                    database = request.data.removeprefix(shared_state.CHECK_MARK).decode(errors="replace")
-                    file = replica.files.get(database)
-                    server.answer(request, is_yes=file is not None and _is_intact(file))
-                    continue
-                if request is not None and len(request.data) == shared_state.ADVANCE.size:
-                    _, term, index = shared_state.ADVANCE.unpack(request.data)
-                    replica.advance(term, index)
+                target = waiting.oldest_target()
+                timeout_seconds = next_tick_at - time.monotonic() if target is None else waiting_requests.RETRY_SECONDS
+                request = server.receive(timeout_seconds)
+                if request is not None:
+                    target = _take_request(request, server=server, replica=replica, waiting=waiting) or target
+                if target is not None:
+                    replica.advance(*target)
                 if time.monotonic() >= next_tick_at:
                     self._tick(replica)
                     next_tick_at = time.monotonic() + _TICK_SECONDS
@@ -175,8 +191,8 @@ class Applier:
                 if replica.members_index != members_index:
                     return
                 server.shared.position = replica.position
-                if request is not None:
-                    server.answer(request, is_yes=True)
+                for due in waiting.take_due(replica.position, now=time.monotonic()):
+                    server.answer(due, is_yes=True)
                 replica.checkpoint()  # This comes last, so that the program does not wait for it.
 
     def _make_offer(self, replica: Replica) -> Offer:
@@ -191,6 +207,7 @@ class Applier:
     def _tick(self, replica: Replica) -> None:
         """Apply what has been committed since the last tick. Raises _Obstacle if the replica must be built again."""
         self._size_bytes = replica.size_bytes
+        self._check_write(0, self._database_count)
         term, commit_index = self.terms.indexes.committed
         replica.advance(term, commit_index)
         files = replica.files.values()
@@ -201,6 +218,23 @@ class Applier:
         max_wal_bytes = max(MAX_WAL_BYTES, 2 * self._size_bytes)
         if any(file.wal_bytes > max_wal_bytes for file in files):
             raise _Obstacle(BUILDING)
+
+
+def _take_request(
+    request: ReaderMessage, *, server: OfferServer, replica: Replica, waiting: WaitingRequests
+) -> tuple[int, int] | None:
+    """Let a request to advance wait, and return its term and index. Answer any other request at once."""
+    if request.data.startswith(shared_state.CHECK_MARK):
+        database = request.data.removeprefix(shared_state.CHECK_MARK).decode(errors="replace")
+        file = replica.files.get(database)
+        server.answer(request, is_yes=file is not None and _is_intact(file))
+        return None
+    if len(request.data) != shared_state.ADVANCE.size:
+        server.answer(request, is_yes=True)
+        return None
+    _, term, index = shared_state.ADVANCE.unpack(request.data)
+    waiting.add(request, term=term, index=index, now=time.monotonic())
+    return term, index
 
 
 def _is_intact(file: WalFile) -> bool:

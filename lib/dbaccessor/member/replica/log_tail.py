@@ -1,4 +1,6 @@
-"""Follows the Raft log of a running node on the disk, like `tail -f`, and yields only committed entries.
+"""Follows the Raft log of a running node, like `tail -f`, and yields only committed entries.
+
+An entry comes from memory if the proxy still has it, and otherwise from the disk.
 
 The node takes no notice of this reader. At any moment, it may append entries, truncate uncommitted ones, rename a full
 segment, or delete old segments after a snapshot. docs/contribute/read-proofs.md says why reading is safe nevertheless.
@@ -10,11 +12,15 @@ import contextlib
 import os
 from collections.abc import Iterator
 from pathlib import Path
-from typing import NamedTuple
+from typing import Final, NamedTuple
 
 from dbaccessor.dqlite.raft import file_format
 from dbaccessor.dqlite.raft.file_format import Listing
+from dbaccessor.dqlite.raft.recent_entries import RecentEntries
 from dbaccessor.member.replica.segment_reader import SegmentReader
+
+# After so many bytes from memory, the node has begun another segment. An open one could then not be freed on the disk.
+_SEGMENT_BYTES: Final = 8 << 20
 
 
 class Gap(Exception):
@@ -42,8 +48,10 @@ class LogTail:
     The methods raise Gap and OSError.
     """
 
-    def __init__(self, directory: Path, position: int) -> None:
+    def __init__(self, directory: Path, position: int, recent: RecentEntries) -> None:
         self.position = position
+        self._recent = recent
+        self._bytes_from_memory = 0  # These have been yielded since the disk was last read.
         self._directory = directory
         self._verified_term = 0  # The log on the disk is known to agree with the log of this term's leader.
         self._segment: SegmentReader | None = None
@@ -51,10 +59,30 @@ class LogTail:
     def read(self, term: int, last_index: int) -> Iterator[CommittedEntry]:
         """Yield the entries after `position`, up to `last_index`, which the leader of `term` must have committed.
 
-        The iteration ends early if the node has not stored all of these entries yet.
+        The iteration ends early if the node has not received or stored all of these entries yet.
         """
-        if last_index <= self.position:
-            return
+        yield from self._read_memory(term, last_index)
+        if self.position < last_index:
+            yield from self._read_disk(term, last_index)
+
+    def close(self) -> None:
+        """Close the current segment. A later `read` opens it again."""
+        segment = self._segment
+        self._segment = None
+        if segment is not None:
+            segment.close()
+
+    def _read_memory(self, term: int, last_index: int) -> Iterator[CommittedEntry]:
+        # Only entries of the leader's own term are certainly in its log.
+        while self.position < last_index and (entry := self._recent.find(term, self.position + 1)) is not None:
+            self.position += 1
+            self._bytes_from_memory += len(entry.data)
+            yield CommittedEntry(self.position, entry.kind, entry.data)
+        if self._bytes_from_memory > _SEGMENT_BYTES:
+            self.close()
+
+    def _read_disk(self, term: int, last_index: int) -> Iterator[CommittedEntry]:
+        self._bytes_from_memory = 0
         if term != self._verified_term:
             # The disk may still have entries of a deposed leader at these indexes. But if the last entry has the
             # leader's term, all earlier entries are the leader's too (Raft's Log Matching).
@@ -72,13 +100,6 @@ class LogTail:
                 return
             self.close()
             self._segment = next_segment
-
-    def close(self) -> None:
-        """Close the current segment. A later `read` opens it again."""
-        segment = self._segment
-        self._segment = None
-        if segment is not None:
-            segment.close()
 
     def _read_segment(self, segment: SegmentReader, last_index: int) -> Iterator[CommittedEntry]:
         for first_index, batch in segment.batches():

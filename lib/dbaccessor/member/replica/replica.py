@@ -14,6 +14,7 @@ from dbaccessor.backup import log_content
 from dbaccessor.client.aio.namespaces import CONTROLLER
 from dbaccessor.client.local_reads import shared_state
 from dbaccessor.dqlite.raft import file_format, membership, snapshot_file
+from dbaccessor.dqlite.raft.recent_entries import RecentEntries
 from dbaccessor.member.replica import wal_file
 from dbaccessor.member.replica.log_tail import LogTail
 from dbaccessor.member.replica.wal_file import Pages, WalFile
@@ -39,7 +40,9 @@ class Replica:
     any exception, only `discard` may be called.
     """
 
-    def __init__(self, raft_dir: Path, folder: Path, before_write: Callable[[int, int], None]) -> None:
+    def __init__(
+        self, raft_dir: Path, folder: Path, recent: RecentEntries, before_write: Callable[[int, int], None]
+    ) -> None:
         self.folder = folder
         self.position = 0
         self.voters: frozenset[str] = frozenset()
@@ -47,7 +50,7 @@ class Replica:
         self.files: dict[str, WalFile] = {}
         self._raft_dir = raft_dir
         self._before_write = before_write
-        self._log_tail = LogTail(raft_dir, position=0)
+        self._log_tail = LogTail(raft_dir, position=0, recent=recent)
 
     @property
     def size_bytes(self) -> int:
@@ -79,7 +82,7 @@ class Replica:
     def advance(self, term: int, last_index: int) -> None:
         """Apply the log up to `last_index`, which the leader of `term` must have applied.
 
-        If this member's node has not stored all of these entries yet, `position` stays below `last_index`.
+        If this member does not have all of these entries yet, `position` stays below `last_index`.
         """
         changes: _Changes = {}
         merged_pages = 0

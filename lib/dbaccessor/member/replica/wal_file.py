@@ -45,6 +45,7 @@ _FRAME_BYTES: Final = _FRAME_START.size + _SALT_BYTES + _CHECKSUM.size + PAGE_BY
 # same time. Therefore, the time is set back by this much after each of our writes.
 _BACKDATE_SECONDS: Final = 2.0
 
+_FRAMES_PER_WRITE: Final = 64  # A transaction may have hundreds of megabytes, which must not be copied at once.
 _CHECKPOINT_FRAMES: Final = 1000  # A checkpoint is due after this many new frames.
 _CHECKPOINT_WAIT_SECONDS: Final = 0.005  # A checkpoint waits this long for readers.
 
@@ -141,15 +142,17 @@ class WalFile:
         # `pages` may merge several transactions, and the last of them may have made the database smaller.
         page_numbers = [number for number in pages if number <= self.page_count]
         frame_count = previous.frame_count
-        for page_number in page_numbers:
-            is_last = page_number == page_numbers[-1]
-            start = _FRAME_START.pack(page_number, self.page_count if is_last else 0)
-            checksum = wal_checksum.extend(checksum, start)
-            checksum = wal_checksum.extend(checksum, pages[page_number])
-            frame = start + salt + _CHECKSUM.pack(*checksum) + pages[page_number]
-            self._write_to_wal(_WAL_HEADER_BYTES + frame_count * _FRAME_BYTES, frame)
-            frame_count += 1
-            self._index.add_frame(frame_count, page_number)
+        for first in range(0, len(page_numbers), _FRAMES_PER_WRITE):
+            offset = _WAL_HEADER_BYTES + frame_count * _FRAME_BYTES
+            parts: list[bytes | memoryview] = []
+            for page_number in page_numbers[first : first + _FRAMES_PER_WRITE]:
+                is_last = page_number == page_numbers[-1]
+                start = _FRAME_START.pack(page_number, self.page_count if is_last else 0)
+                checksum = wal_checksum.extend(checksum, start + pages[page_number])
+                parts += (start, salt, _CHECKSUM.pack(*checksum), pages[page_number])
+                frame_count += 1
+                self._index.add_frame(frame_count, page_number)  # Readers ignore it until the header counts it.
+            self._write_to_wal(offset, b"".join(parts))
         header = IndexHeader(
             version=wal_index.VERSION,
             commit_count=(previous.commit_count + 1) % 2**32,

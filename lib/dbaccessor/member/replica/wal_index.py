@@ -59,12 +59,20 @@ class IndexHeader(NamedTuple):
     salt: bytes
 
 
+class _Block(NamedTuple):
+    """One mapped block: as bytes, as the words that hold page numbers, and the slots of its hash table."""
+
+    memory: memoryview
+    words: memoryview
+    hash_table: memoryview
+
+
 class WalIndex:
     """The writer's access to an open WAL-index. The caller owns the file descriptor. The methods raise OSError."""
 
     def __init__(self, descriptor: int) -> None:
         self._descriptor = descriptor
-        self._blocks: list[memoryview] = []
+        self._blocks: list[_Block] = []
 
     def unmap(self) -> None:
         self._blocks.clear()
@@ -77,7 +85,7 @@ class WalIndex:
         return os.pread(self._descriptor, 2 * _HEADER_BYTES, 0)
 
     def read_header(self) -> IndexHeader:
-        return IndexHeader._make(_HEADER.unpack_from(self._map_block(0)))
+        return IndexHeader._make(_HEADER.unpack_from(self._map_block(0).memory))
 
     def publish(self, header: IndexHeader) -> None:
         """Write a new header. That is the commit: from now on, readers see the frames that it counts."""
@@ -85,21 +93,20 @@ class WalIndex:
         encoded += _HEADER_CHECKSUM.pack(*wal_checksum.extend(wal_checksum.INITIAL, encoded))
         # A reader reads the first copy and then the second, and tries again if they differ. So the writer must use the
         # opposite order. Only x86 keeps this order without a memory barrier, which Python does not have.
-        block = self._map_block(0)
+        block = self._map_block(0).memory
         block[_HEADER_BYTES : 2 * _HEADER_BYTES] = encoded
         block[:_HEADER_BYTES] = encoded
 
     def add_frame(self, frame_number: int, page_number: int) -> None:
         """Record which page a frame of the log contains. Frames are numbered from 1, and must be added in order."""
         block_number, word = divmod(_HEADER_WORDS + frame_number - 1, _WORDS_PER_BLOCK)
-        block = self._map_block(block_number)
+        memory, words, hash_table = self._map_block(block_number)
         first_word = _HEADER_WORDS if block_number == 0 else 0
         if word == first_word:  # The block may still describe frames from before the last checkpoint.
             start = first_word * _WORD_BYTES
-            block[start:] = bytes(_BLOCK_BYTES - start)
-        block.cast("I")[word] = page_number
+            memory[start:] = bytes(_BLOCK_BYTES - start)
+        words[word] = page_number
         # A slot of the hash table holds the position of a frame in this block, counted from 1. A free slot holds 0.
-        hash_table = block[_WORDS_PER_BLOCK * _WORD_BYTES :].cast("H")
         slot = page_number * _HASH_FACTOR % _HASH_SLOTS
         while hash_table[slot] != 0:
             slot = (slot + 1) % _HASH_SLOTS
@@ -125,11 +132,13 @@ class WalIndex:
         request = _FLOCK.pack(lock_type, os.SEEK_SET, _WRITE_LOCK_OFFSET, 1, 0)
         fcntl.fcntl(self._descriptor, fcntl.F_OFD_SETLK, request)
 
-    def _map_block(self, block_number: int) -> memoryview:
+    def _map_block(self, block_number: int) -> _Block:
         """Return a block as writable memory, and extend the file if necessary."""
         while len(self._blocks) <= block_number:
             offset = len(self._blocks) * _BLOCK_BYTES
             # The space is reserved first. On a full disk, a write to the mapping would end the process with SIGBUS.
             os.posix_fallocate(self._descriptor, offset, _BLOCK_BYTES)
-            self._blocks.append(memoryview(mmap.mmap(self._descriptor, _BLOCK_BYTES, offset=offset)))
+            memory = memoryview(mmap.mmap(self._descriptor, _BLOCK_BYTES, offset=offset))
+            hash_table = memory[_WORDS_PER_BLOCK * _WORD_BYTES :].cast("H")
+            self._blocks.append(_Block(memory, memory.cast("I"), hash_table))
         return self._blocks[block_number]

@@ -40,6 +40,12 @@ def changed(self, term, last):
         "tests/unit/dbaccessor/member/replica/test_log_tail.py::test_a_deposed_leaders_entries_are_never_read",
     ),
     Change(
+        "the replica for local reads takes a deposed leader's entries from memory",
+        "dbaccessor.dqlite.raft.recent_entries:RecentEntries.find",
+        "lambda self, term, index: self._by_index.get(index)",
+        "tests/unit/dbaccessor/member/replica/test_log_tail.py::test_a_deposed_leaders_entries_are_never_taken_from_memory",
+    ),
+    Change(
         "a local read at a cheaper level misses a write of its own process",
         "dbaccessor.client.last_write:note",
         "lambda: None",

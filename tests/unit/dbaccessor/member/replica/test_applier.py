@@ -3,7 +3,10 @@
 from __future__ import annotations
 
 import contextlib
+import os
 import resource
+import shutil
+import socket
 import sqlite3
 import struct
 import time
@@ -15,12 +18,12 @@ import pytest
 from dbaccessor.client.local_reads import shared_state
 from dbaccessor.dqlite.raft import file_format
 from dbaccessor.epoch import Epoch
-from dbaccessor.member.replica import applier
+from dbaccessor.member.replica import applier, waiting_requests
 from dbaccessor.member.replica.applier import Applier
-from dbaccessor.network.raft_terms import Terms
-from dbaccessor.state import store
+from dbaccessor.network.raft_terms import Listener, Terms
+from dbaccessor.state import store, unix_sockets
 from dbaccessor.state.identity import Identity
-from samples import raft_logs
+from samples import raft_logs, raft_messages
 
 
 def until(fact: Callable[[], object]) -> None:
@@ -55,6 +58,96 @@ def running(tmp_path: Path, monkeypatch):
         ending.callback(running.stop, 30)
         until(lambda: not running.reason)
         yield running
+
+
+class Program:
+    """A program's connection to the applier."""
+
+    def __init__(self, state_dir: Path) -> None:
+        self.socket = socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET)
+        unix_sockets.connect(self.socket, state_dir / shared_state.FOLDER, shared_state.SOCKET, 30)
+        self.socket.settimeout(30)
+        _, (descriptor,), _, _ = socket.recv_fds(self.socket, shared_state.MAX_MESSAGE_BYTES, maxfds=1)
+        self.shared = shared_state.SharedState(descriptor)
+        os.close(descriptor)
+
+    def close(self) -> None:
+        self.socket.close()
+
+    def ask_for(self, index: int) -> None:
+        self.socket.send(shared_state.ADVANCE.pack(shared_state.ADVANCE_MARK, 1, index))
+
+    def position_at_answer(self) -> int:
+        assert self.socket.recv(1) == shared_state.YES
+        return self.shared.position
+
+
+@pytest.fixture
+def connect(running: Applier, tmp_path: Path):
+    with contextlib.ExitStack() as programs:
+        yield lambda: programs.enter_context(contextlib.closing(Program(tmp_path)))
+
+
+def store_entry(running: Applier, state_dir: Path) -> None:
+    with (state_dir / store.DATA / "open-1").open("ab") as log:
+        log.write(creation("shop"))
+
+
+def receive_entry(running: Applier, state_dir: Path) -> None:
+    data = creation("shop")[32:]
+    header = raft_messages.words(1, 2, 1, 2, 1) + file_format.ENTRY.pack(1, 1, len(data))
+    Listener(running.terms, 2)(memoryview(raft_messages.opening(2) + raft_messages.message(1, header, data)))
+
+
+@pytest.mark.parametrize("arrive", [store_entry, receive_entry])
+def test_a_request_waits_for_its_entry_while_others_are_answered(running, connect, tmp_path, monkeypatch, arrive):
+    monkeypatch.setattr(waiting_requests, "MAX_WAIT_SECONDS", 60)
+    early = connect()
+    other = connect()
+    early.ask_for(3)
+    for _ in range(3):
+        other.ask_for(2)
+        assert other.position_at_answer() == 2
+
+    arrive(running, tmp_path)
+
+    assert early.position_at_answer() == 3
+    assert len(list((tmp_path / shared_state.FOLDER).glob("*/shop.sqlite"))) == 1
+
+
+def test_after_a_wait_in_vain_no_request_waits_until_the_entry_has_come(running, connect, tmp_path, monkeypatch):
+    program = connect()
+    program.ask_for(3)
+    assert program.position_at_answer() == 2
+    monkeypatch.setattr(waiting_requests, "MAX_WAIT_SECONDS", 60)
+
+    program.ask_for(4)
+    assert program.position_at_answer() == 2
+
+    store_entry(running, tmp_path)
+    program.ask_for(3)
+    assert program.position_at_answer() == 3
+    program.ask_for(4)
+    program.socket.settimeout(0.05)
+    with pytest.raises(TimeoutError):
+        program.position_at_answer()
+
+
+def test_a_write_beyond_the_spare_room_is_refused_between_two_ticks(running, connect, tmp_path, monkeypatch):
+    looks = []
+    monkeypatch.setattr(applier, "_TICK_SECONDS", 60)
+    usage = shutil.disk_usage(tmp_path)._replace(free=applier.MIN_FREE_BYTES + 100)
+    monkeypatch.setattr(shutil, "disk_usage", lambda path: looks.append(path) or usage)
+    program = connect()
+    program.ask_for(2)
+    assert program.position_at_answer() == 2
+    assert looks
+
+    store_entry(running, tmp_path)
+    program.ask_for(3)
+
+    assert program.socket.recv(1) == b""
+    assert program.shared.position == 0
 
 
 def test_a_full_disk_loses_the_replica_until_there_is_room(running: Applier, tmp_path: Path):

@@ -7,9 +7,11 @@ from pathlib import Path
 
 import pytest
 
+from dbaccessor.dqlite.raft.protocol import Messages
+from dbaccessor.dqlite.raft.recent_entries import EntryCollector, RecentEntries
 from dbaccessor.member.replica import log_tail
 from dbaccessor.member.replica.log_tail import Gap, LogTail
-from samples import raft_logs
+from samples import raft_logs, raft_messages
 
 
 def segment(path: Path, *entries: tuple[int, int]) -> Path:
@@ -28,9 +30,21 @@ def read(tail: LogTail, term: int, last: int) -> list[tuple[int, int]]:
     return [(entry.log_index, len(entry.data)) for entry in tail.read(term, last)]
 
 
+def receive(recent: RecentEntries, term: int, *sizes: int, after: int) -> None:
+    data = raft_messages.opening(2) + raft_messages.append_entries(term, *sizes, after=after)
+    EntryCollector(recent).feed(Messages().feed(memoryview(data)))
+
+
 @pytest.fixture
-def tail(tmp_path: Path):
-    with contextlib.closing(LogTail(tmp_path, 0)) as tail:
+def recent():
+    recent = RecentEntries()
+    recent.is_wanted = True
+    return recent
+
+
+@pytest.fixture
+def tail(tmp_path: Path, recent: RecentEntries):
+    with contextlib.closing(LogTail(tmp_path, 0, recent)) as tail:
         yield tail
 
 
@@ -55,6 +69,35 @@ def test_a_deposed_leaders_entries_are_never_read(tmp_path: Path, tail: LogTail)
     segment(tmp_path / "open-2", (2, 32), (2, 40))
 
     assert read(tail, 2, 3) == [(2, 32), (3, 40)]
+
+
+def test_received_entries_need_no_disk_and_come_only_up_to_the_committed_one(tail: LogTail, recent: RecentEntries):
+    receive(recent, 1, 8, 16, 24, after=0)
+
+    assert read(tail, 1, 2) == [(1, 8), (2, 16)]
+    assert read(tail, 1, 4) == [(3, 24)]
+
+
+def test_a_deposed_leaders_entries_are_never_taken_from_memory(tmp_path: Path, tail: LogTail, recent: RecentEntries):
+    receive(recent, 1, 8, 16, after=0)
+    assert read(tail, 1, 1) == [(1, 8)]
+
+    assert read(tail, 2, 2) == []
+    segment(tmp_path / "open-1", (1, 8), (2, 32))
+    assert read(tail, 2, 2) == [(2, 32)]
+
+
+@pytest.mark.parametrize("segment_bytes", [0, 1 << 20])
+def test_memory_and_disk_take_turns_across_segments(tmp_path: Path, tail, recent, monkeypatch, segment_bytes):
+    monkeypatch.setattr(log_tail, "_SEGMENT_BYTES", segment_bytes)
+    closed(tmp_path, 1, (1, 8), (1, 16), (1, 24), (1, 32))
+    segment(tmp_path / "open-2", (1, 40), (1, 48))
+    receive(recent, 1, 16, after=1)
+    receive(recent, 1, 32, 40, after=3)
+
+    taken = [entry for last in range(1, 7) for entry in read(tail, 1, last)]
+
+    assert taken == [(index, 8 * index) for index in range(1, 7)]
 
 
 def test_a_truncation_between_listing_and_opening_misnumbers_no_entry(tmp_path: Path, tail: LogTail, monkeypatch):
