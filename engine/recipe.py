@@ -25,6 +25,7 @@ _HERE = Path(__file__).parent
 _SQLITE_FEATURES = ("--fts3", "--fts4", "--fts5", "--rtree", "--dbstat", "--update-limit", "--column-metadata")
 _SQLITE_FLAGS = (
     "-DSQLITE_ENABLE_FTS3_PARENTHESIS",
+    "-DSQLITE_ENABLE_PREUPDATE_HOOK",
     "-DSQLITE_ENABLE_STMTVTAB",
     "-DSQLITE_LIKE_DOESNT_MATCH_BLOBS",
     "-DSQLITE_MAX_SCHEMA_RETRY=25",

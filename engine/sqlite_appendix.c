@@ -19,3 +19,117 @@ sqlite3_int64 dbaccessor_written_bytes(sqlite3 *db)
 	sqlite3_int64 page_bytes = pager->pageSize + pager->nExtra + sizeof(PgHdr) + sizeof(PgHdr1);
 	return page_bytes * sqlite3PcachePagecount(pager->pPCache);
 }
+
+/* Return the size of the main database, as its open read transaction sees it. */
+sqlite3_int64 dbaccessor_database_bytes(sqlite3 *db)
+{
+	Btree *btree = db->aDb[0].pBt;
+	return (sqlite3_int64)sqlite3BtreeLastPage(btree) * sqlite3BtreeGetPageSize(btree);
+}
+
+/* Copy bytes of the main database, as its open read transaction sees them. They must lie within one page. */
+int dbaccessor_read_database(sqlite3 *db, void *buffer, int size, sqlite3_int64 offset)
+{
+	Pager *pager = sqlite3BtreePager(db->aDb[0].pBt);
+	DbPage *page;
+	if (offset % pager->pageSize + size > pager->pageSize) {
+		return SQLITE_IOERR_READ;
+	}
+	int code = sqlite3PagerGet(pager, (Pgno)(offset / pager->pageSize + 1), &page, PAGER_GET_READONLY);
+	if (code == SQLITE_OK) {
+		memcpy(buffer, (char *)sqlite3PagerGetData(page) + offset % pager->pageSize, size);
+		sqlite3PagerUnref(page);
+	}
+	return code;
+}
+
+/* Within a pre-update hook, return whether SQLite has drawn the new rowid at random, as the largest one is taken. */
+int dbaccessor_has_random_rowid(sqlite3 *db)
+{
+	return db->pPreUpdate->op == SQLITE_INSERT && db->pPreUpdate->pCsr->useRandomRowid;
+}
+
+/* Pass `take` the numbers on which this connection bases its query plans, table by table, and in any order of tables.
+ * A connection reads the statistics only with the schema, so those of two connections can differ after an ANALYZE. */
+void dbaccessor_list_estimates(sqlite3 *db, void (*take)(void *, int root_page, int position, int value), void *context)
+{
+	Schema *schema = db->aDb[0].pSchema;
+	take(context, 0, 0, schema->schema_cookie);
+	for (HashElem *element = sqliteHashFirst(&schema->tblHash); element != 0; element = sqliteHashNext(element)) {
+		const Table *table = sqliteHashData(element);
+		int position = 0;
+		if (!IsOrdinaryTable(table)) {
+			continue;
+		}
+		take(context, table->tnum, position++, table->nRowLogEst);
+		take(context, table->tnum, position++, table->szTabRow);
+		take(context, table->tnum, position++, table->tabFlags & TF_HasStat1);
+		for (const Index *index = table->pIndex; index != 0; index = index->pNext) {
+			take(context, table->tnum, position++, index->tnum);
+			take(context, table->tnum, position++, index->szIdxRow);
+			take(context, table->tnum, position++, index->hasStat1 | index->bUnordered << 1 | index->noSkipScan << 2);
+			for (int column = 0; column <= index->nKeyCol; column++) {
+				take(context, table->tnum, position++, index->aiRowLogEst[column]);
+			}
+		}
+	}
+}
+
+/* What a statement's effect can depend on, besides the database and its values. The client's overlay.py has the same. */
+#define DEPENDS_ON_MOMENT 1
+#define DEPENDS_ON_HOST 2
+#define DEPENDS_ON_MODULE 4
+
+static int dependencies_of_function(const FuncDef *function, int must_be_pure)
+{
+	if ((function->funcFlags & SQLITE_FUNC_BUILTIN) == 0) {
+		return DEPENDS_ON_HOST;
+	}
+	/* C libraries round their last digit differently. */
+	if (function->xSFunc == math1Func || function->xSFunc == math2Func || function->xSFunc == logFunc) {
+		return DEPENDS_ON_HOST;
+	}
+	int is_constant = (function->funcFlags & (SQLITE_FUNC_CONSTANT | SQLITE_FUNC_SLOCHNG)) == SQLITE_FUNC_CONSTANT;
+	int is_aggregate = function->xFinalize != 0;
+	return is_constant || is_aggregate || must_be_pure ? 0 : DEPENDS_ON_MOMENT;
+}
+
+static int dependencies_of_collation(const CollSeq *collation)
+{
+	int is_built_in = collation == 0 || collation->xCmp == binCollFunc || collation->xCmp == nocaseCollatingFunc ||
+			  collation->xCmp == rtrimCollFunc;
+	return is_built_in ? 0 : DEPENDS_ON_HOST;
+}
+
+static int dependencies_of_program(const VdbeOp *ops, int count)
+{
+	int found = 0;
+	for (const VdbeOp *op = ops; op < ops + count; op++) {
+		if (op->opcode == OP_VUpdate) {
+			found |= DEPENDS_ON_MODULE;
+		} else if (op->p4type == P4_FUNCCTX) {
+			/* In an index, a check or a generated column, SQLite itself refuses 'now' and 'localtime'. */
+			found |= dependencies_of_function(op->p4.pCtx->pFunc, op->opcode == OP_PureFunc);
+		} else if (op->p4type == P4_FUNCDEF) {
+			found |= dependencies_of_function(op->p4.pFunc, 0);
+		} else if (op->p4type == P4_COLLSEQ) {
+			found |= dependencies_of_collation(op->p4.pColl);
+		} else if (op->p4type == P4_KEYINFO) {
+			for (int field = 0; field < op->p4.pKeyInfo->nAllField; field++) {
+				found |= dependencies_of_collation(op->p4.pKeyInfo->aColl[field]);
+			}
+		}
+	}
+	return found;
+}
+
+/* Read a statement's bytecode, which contains all defaults, views, triggers and foreign key actions that it can reach. */
+int dbaccessor_dependencies(sqlite3_stmt *statement)
+{
+	const Vdbe *machine = (const Vdbe *)statement;
+	int found = dependencies_of_program(machine->aOp, machine->nOp);
+	for (const SubProgram *trigger = machine->pProgram; trigger != 0; trigger = trigger->pNext) {
+		found |= dependencies_of_program(trigger->aOp, trigger->nOp);
+	}
+	return found;
+}

@@ -3,6 +3,7 @@
 #pragma once
 
 #include "budget.h"
+#include "digests.h"
 #include "src/gateway.h"
 
 #define EXPORT __attribute__((visibility("default")))
@@ -20,6 +21,9 @@ struct python {
 /* Statements of different lanes do not take each other's threads. */
 enum lane { LANE_ORDINARY, LANE_APPLICATION_READER, LANE_APPLICATION_WRITER };
 
+/* Where a transaction's statements have run. */
+enum path { PATH_LEADER, PATH_MOVED, PATH_REPLICA, PATH_COUNT };
+
 struct client {
 	uint64_t id;
 	struct gateway *gateway;
@@ -36,6 +40,12 @@ struct client {
 	bool forgets_rowid;
 	/* A refusal has rolled its transaction back, and it has sent no BEGIN, COMMIT, ROLLBACK or SAVEPOINT since. */
 	bool has_lost_transaction;
+
+	/* These belong to client_transactions.c. */
+	raft_term term;
+	raft_index needed_index;
+	struct changes changes;
+	enum path path;
 
 	/* These belong to the thread of the loop (client_threads.c). */
 	queue thread_queue;
@@ -60,6 +70,12 @@ int client_sql_run_own(struct client *client, sqlite3 *db, const char *sql);
 
 /* confinement.c */
 int confinement_set_up(struct client *client, sqlite3 *db);
+
+/* client_transactions.c */
+int client_transactions_set_up(struct client *client, sqlite3 *db);
+/* Call this on the thread of the loop, before each statement. */
+void client_transactions_note_position(struct client *client);
+void client_transactions_end(struct client *client, bool is_committed);
 
 /* client_threads.c */
 int client_threads_submit(struct client *client, raft_io_async_work_cb done);

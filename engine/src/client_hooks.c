@@ -122,6 +122,7 @@ static int on_submit(struct gateway *gateway, raft_io_async_work_cb done)
 		sqlite3_limit(gateway->leader->conn, SQLITE_LIMIT_LENGTH, value_bytes > INT_MAX ? INT_MAX : (int)value_bytes);
 		budget_cover_database(database_bytes);
 	}
+	client_transactions_note_position(client);
 	client->work = gateway->work.work;
 	gateway->work.work = run_within_budget;
 	return client_threads_submit(client, done);

@@ -47,7 +47,16 @@ static int before_commit(void *data)
 	}
 	/* The commit copies the changed pages, which now become the database's. */
 	budget_suspend();
-	return client->account->refusal != NOT_REFUSED || dbaccessor_written_bytes(client->db) > budget_transaction_bytes();
+	bool is_refused =
+	    client->account->refusal != NOT_REFUSED || dbaccessor_written_bytes(client->db) > budget_transaction_bytes();
+	client_transactions_end(client, !is_refused);
+	return is_refused;
+}
+
+static void after_rollback(void *client)
+{
+	forget_rowid(client);
+	client_transactions_end(client, false);
 }
 
 /* Keep all free pages, because a member of 0.5.0 or earlier overwrites its heap in the snapshot of a database that has
@@ -169,7 +178,7 @@ int client_sql_set_up(struct client *client, sqlite3 *db, int64_t max_pages)
 	client->has_lost_transaction = false;
 	sqlite3_progress_handler(db, PROGRESS_STEPS, must_end, client);
 	sqlite3_commit_hook(db, before_commit, client);
-	sqlite3_rollback_hook(db, forget_rowid, client);
+	sqlite3_rollback_hook(db, after_rollback, client);
 	sqlite3_autovacuum_pages(db, count_pages_to_vacuum, NULL, NULL);
 	sqlite3_db_config(db, SQLITE_DBCONFIG_FP_DIGITS, REAL_DIGITS, NULL);
 	snprintf(pragmas, sizeof pragmas, PRAGMAS, (long long)max_pages);
@@ -179,6 +188,9 @@ int client_sql_set_up(struct client *client, sqlite3 *db, int64_t max_pages)
 		/* With SQLITE_DIRECTONLY, no view and no trigger can call the function. */
 		code = sqlite3_create_function(db, FUNCTIONS[n].name, FUNCTIONS[n].arguments,
 					       SQLITE_UTF8 | SQLITE_DIRECTONLY, client, FUNCTIONS[n].call, NULL, NULL);
+	}
+	if (code == SQLITE_OK) {
+		code = client_transactions_set_up(client, db);
 	}
 	if (code == SQLITE_OK) {
 		code = python.define_functions(db);

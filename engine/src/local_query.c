@@ -5,9 +5,9 @@
  *
  * A connection is for one thread at a time. The functions return SQLite's extended result codes. */
 
-#include "msgpack.h"
+#include "local_query.h"
 
-#define EXPORT __attribute__((visibility("default")))
+#include "msgpack.h"
 
 #define CACHED_STATEMENTS 128
 /* A call returns after so many bytes of rows, so that a result of large values is not in memory twice. */
@@ -54,7 +54,6 @@ EXPORT int dbaccessor_query_open(struct handle *h, const char *uri, int busy_ms,
 EXPORT void dbaccessor_query_close(struct handle *h);
 EXPORT int dbaccessor_query_authorize(struct handle *h);
 EXPORT int dbaccessor_query_define(struct handle *h, int kind, const char *name, int arguments, int number);
-EXPORT int dbaccessor_query_run(struct handle *h, const unsigned char *request, int max_rows);
 EXPORT int dbaccessor_query_types(struct handle *h);
 EXPORT void dbaccessor_query_end(struct handle *h);
 EXPORT const char *dbaccessor_query_message(struct handle *h, int code);
@@ -293,6 +292,18 @@ static int start(struct connection *c, const unsigned char *request, int max_row
 static struct connection *idle(struct handle *h)
 {
 	return h->connection != NULL && !h->connection->is_running ? h->connection : NULL;
+}
+
+/* Return NULL unless the connection is open and idle. */
+sqlite3 *local_query_database(struct handle *h)
+{
+	return idle(h) == NULL ? NULL : h->connection->db;
+}
+
+/* Call this only after a query has succeeded. */
+sqlite3_stmt *local_query_last_statement(struct handle *h)
+{
+	return h->connection->cache[0].statement;
 }
 
 /* Close the connection even if this fails. */

@@ -14,13 +14,14 @@ from dbaccessor.client.aio.database import Database
 from dbaccessor.client.local_reads import freshness
 from dbaccessor.client.local_reads.database import LocalDatabase
 from dbaccessor.client.local_reads.session import LocalSession
+from dbaccessor.client.local_transactions.session import ReplicaSession
 from dbaccessor.client.sync import shield
 from dbaccessor.client.sync.session import Limits, Session
 from dbaccessor.dbapi import exceptions
 from dbaccessor.dbapi.connection import LEGACY_TRANSACTION_CONTROL, Connection
 from dbaccessor.dbapi.pragma_answers import WAIT_SECONDS
 from dbaccessor.standalone import DEFAULT_DATABASE as DEFAULT_DATABASE
-from dbaccessor.standalone import settings
+from dbaccessor.standalone import argument_values, settings
 from dbaccessor.standalone.program import clusters
 from dbaccessor.standalone.settings import Location, Members, Options
 from dbaccessor.support import blocking
@@ -42,6 +43,7 @@ def connect(
     statement_seconds: float = 300,
     idle_seconds: float = 60,
     stale_seconds: float = 0,
+    local_transactions: bool | str | None = True,
     like_sqlite3: bool = False,
     timeout: float | None = None,
     isolation_level: str | EllipsisType | None = ...,
@@ -75,12 +77,15 @@ def connect(
 
     try:
         freshness.check_staleness(stale_seconds)
+        has_local_transactions = argument_values.switch("local_transactions", local_transactions, default=True)
         cluster = shield.run(reach_cluster)
     except errors.DbAccessorError as error:
         raise exceptions.translate(error) from error
     limits = Limits(wait_seconds, statement_seconds, idle_seconds)
     if cluster.reader is None:
         session = Session(cluster.client, database, limits, foreign_keys=foreign_keys)
+    elif cluster.overlays is not None and has_local_transactions:
+        session = ReplicaSession(cluster.overlays, database, limits, stale_seconds, foreign_keys=foreign_keys)
     else:
         session = LocalSession(cluster.reader, database, limits, stale_seconds, foreign_keys=foreign_keys)
     session.lock_seconds = lock_seconds

@@ -41,8 +41,12 @@ class Functions:
             return
         self.names.add(name.upper())
         self._definitions[key] = operator.methodcaller(method, name, *count, implementation, **options)
-        if self._local is None and not any(is_replaced):
+        if any(is_replaced):
+            return
+        if self._local is None:
             _warn_once(name)
+        else:
+            self._local.has_definitions = True
 
     def callee(self, statement: Statement) -> str | None:
         """Return the name of a definition that the statement uses. Refuses one that no local read could run."""
@@ -53,11 +57,11 @@ class Functions:
 
     def run(self, callee: str, statement: Statement, values: tuple[Value, ...]) -> Result:
         """Run a query for which `callee` has returned this name."""
-        if self._transactions.is_open:
-            raise _not_local(callee, "this is a transaction")
         assert self._local is not None
         leader_sql = declared_types.without_python(statement.sql, self.names) if statement.wants_types else ""
-        outcome = self._local.run_here(statement, values, tuple(self._definitions.values()), leader_sql)
+        run = functools.partial(self._local.run_here, statement, values, tuple(self._definitions.values()), leader_sql)
+        # A function may use its connection while it runs, but not in the middle of the transaction's statement.
+        outcome = self._transactions.wait_for(run) if self._transactions.is_open else run()
         if isinstance(outcome, str):
             raise _not_local(callee, outcome)
         if isinstance(outcome, TypedResult) and len(outcome.declared_types) != len(outcome.returned.columns):

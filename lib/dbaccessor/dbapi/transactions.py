@@ -52,6 +52,8 @@ class Session(Protocol):
 class LocalQueries(Protocol):
     """A session with local reads. `dbaccessor.client.local_reads.session.LocalSession` describes the methods."""
 
+    has_definitions: bool
+
     def run_here(
         self, statement: Statement, values: tuple[Value, ...], definitions: Definitions, leader_sql: str
     ) -> Result | str: ...

@@ -27,8 +27,10 @@ void dbaccessor_end_read(uint64_t read);
 int dbaccessor_count_openings(void);
 uint64_t dbaccessor_openings(void);
 int dbaccessor_loop_clock(void);
+uint64_t dbaccessor_count_commits(unsigned path);
 """
 _INTERNAL_ERROR: Final = 2  # SQLite's result code.
+_PATHS: Final = ("leader", "moved", "replica")  # `enum path` in engine/src/client.h.
 
 
 class EngineGuards:
@@ -83,6 +85,9 @@ class EngineGuards:
     def longest_log_frames(self) -> int:
         """Only databases that a client has open count, because no other log can grow."""
         return max((client.frames for client in self.clients()), default=0)
+
+    def count_commits(self) -> dict[str, int]:
+        return {path: int(self._c.dbaccessor_count_commits(number)) for number, path in enumerate(_PATHS)}
 
     def long_reads(self, min_frames: int) -> list[Read]:
         frames = {client.read: client.frames for client in self.clients() if client.read}

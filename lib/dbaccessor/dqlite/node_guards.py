@@ -48,6 +48,9 @@ class NodeGuards(Protocol):
     def longest_log_frames(self) -> int | None:
         """Return the length of the longest write-ahead log, or None if that is unknown."""
 
+    def count_commits(self) -> dict[str, int]:
+        """Return how many transactions have ended with COMMIT here, by where they ran. Empty if that is unknown."""
+
     def long_reads(self, min_frames: int) -> list[Read]:
         """Return the reads that have lasted since the previous call, on the databases with so long a log."""
 

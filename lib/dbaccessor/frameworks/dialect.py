@@ -34,7 +34,8 @@ _ARGUMENTS: Final[dict[str, Callable[[str], object]]] = {
     **dict.fromkeys(("port", "network_latency_ms", "max_value_mib", "detect_types", "cached_statements"), int),
     **dict.fromkeys(("start_seconds", "wait_seconds", "statement_seconds", "idle_seconds", "timeout"), float),
     "stale_seconds": float,
-    **dict.fromkeys(("foreign_keys", "check_same_thread", "local_reads", "like_sqlite3"), _boolean),
+    **dict.fromkeys(("foreign_keys", "check_same_thread", "like_sqlite3"), _boolean),
+    **dict.fromkeys(("local_reads", "local_transactions"), _boolean),
 }
 
 

@@ -74,7 +74,10 @@ class Parts:
         self.disk = Disk(state_dir)
         self.departure = Departure()
         self.status_record = StatusRecord(state_dir)
-        self.metrics: Metrics = Metrics(lambda: self.database_sizes.known.values())
+        self.metrics: Metrics = Metrics(
+            database_sizes=lambda: self.database_sizes.known.values(),
+            count_commits=lambda: native.load().guards.count_commits(),
+        )
 
         self._gate: ChangeGate = ChangeGate(lambda: local_leader.connect(self.node))
         raft_guards = guard_choice.choose(self.store.data_dir, self._gate.is_changing)

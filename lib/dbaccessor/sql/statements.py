@@ -170,7 +170,14 @@ TOKEN_FUNCTION: Final = "ha_controller_token"
 WRITER_TOKEN_FUNCTION: Final = "ha_controller_writer_token"
 # The proxy calls this on the connection of an application (`member.proxy.confinement`).
 CONFINE_FUNCTION: Final = "ha_controller_confine"
-_OWN_FUNCTIONS: Final = (CONFINE_FUNCTION, TOKEN_FUNCTION, WRITER_TOKEN_FUNCTION, wide_rows.FUNCTION, counters.FUNCTION)
+# A transaction on the replica calls these on the leader (`client.local_transactions.leader_requests`).
+GRANT_FUNCTION: Final = "ha_controller_grant"
+WATCH_FUNCTION: Final = "ha_controller_watch"
+EXPECT_FUNCTION: Final = "ha_controller_expect"
+_OWN_FUNCTIONS: Final = (
+    *(CONFINE_FUNCTION, TOKEN_FUNCTION, WRITER_TOKEN_FUNCTION, wide_rows.FUNCTION, counters.FUNCTION),
+    *(GRANT_FUNCTION, WATCH_FUNCTION, EXPECT_FUNCTION),
+)
 # FTS3's optimize() writes, and fts3_tokenizer() takes an address in the node's memory.
 _FUNCTIONS: Final = frozenset(map(str.upper, ("optimize", "fts3_tokenizer", *_OWN_FUNCTIONS)))
 _AFTER_WITH = frozenset({"SELECT", "VALUES", "INSERT", "REPLACE", "UPDATE", "DELETE"})

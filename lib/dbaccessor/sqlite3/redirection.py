@@ -36,6 +36,7 @@ _MIN_ASK_SECONDS: Final = 0.5
 # The arguments of `dbaccessor.connect` that describe neither the cluster nor something that the library chooses.
 _CONNECTION_OPTIONS: Final = frozenset(
     {"foreign_keys", "start_seconds", "wait_seconds", "statement_seconds", "idle_seconds", "stale_seconds"}
+    | {"local_transactions"}
 )
 
 _lock: Final = threading.RLock()

@@ -48,6 +48,9 @@ class UnpatchedGuards:
     def longest_log_frames(self) -> int | None:
         return self._indexes.frames()
 
+    def count_commits(self) -> dict[str, int]:
+        return {}
+
     def long_reads(self, min_frames: int) -> list[Read]:
         return CONNECTIONS.long_reads(min_frames)
 

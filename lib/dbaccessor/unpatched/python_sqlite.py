@@ -129,7 +129,7 @@ class _Callbacks:
 
     def call(self, function: Callable[..., Any], *arguments: Any) -> Any:
         try:
-            self._guard.check_time()
+            self._guard.before_call()
             try:
                 return function(*arguments)
             except Exception as error:

@@ -50,9 +50,11 @@ async def read_anchor(route: Route[Any], connection: BaseConnection, deadline: f
                 connection.anchor = Anchor(*row) if all(type(value) is int for value in row) else None
 
 
-async def commit_with(connection: BaseConnection, sql: str, deadline_seconds: float) -> None:
+async def commit_with(
+    connection: BaseConnection, sql: str, deadline_seconds: float, values: wire.Parameters = ()
+) -> None:
     """Run `sql`, and commit the open transaction unless that fails."""
-    request = Request(RequestType.EXEC_SQL, (0, f"{sql}; COMMIT"), mark=wire.UNLOCKS)
+    request = Request(RequestType.EXEC_SQL, (0, f"{sql}; COMMIT"), values, mark=wire.UNLOCKS)
     await connection.ask(request, wire.Result, deadline_seconds, changes=True)
 
 

@@ -202,7 +202,7 @@ class ReplayableTransaction(Generic[_C]):
             if self.read_only:
                 await connection.execute("BEGIN", deadline_seconds=self._leader_check.left(deadline))
             else:
-                await marking.lock(self._route, connection, deadline)
+                await self._lock(connection, deadline)
         except BaseException as error:
             if not (isinstance(error, errors.NotReady) and error.code & 0xFF == errors.BUSY):
                 connection.close()
@@ -215,6 +215,9 @@ class ReplayableTransaction(Generic[_C]):
         self.connection = connection
         self._route.hold(connection)
         return connection
+
+    async def _lock(self, connection: _C, deadline: float) -> None:
+        await marking.lock(self._route, connection, deadline)
 
     async def _run(self, connection: _C, call: Call) -> Outcome:
         try:
@@ -243,7 +246,7 @@ class ReplayableTransaction(Generic[_C]):
             if mark is not None:
                 self._sent_mark = mark
                 try:
-                    await marking.commit_with(connection, mark.insert(), self._leader_check.left(deadline))
+                    await self._commit_with(connection, mark.insert(), self._leader_check.left(deadline))
                     return
                 except errors.Refused as error:
                     # The transaction may have dropped our table, or filled the database.
@@ -263,6 +266,9 @@ class ReplayableTransaction(Generic[_C]):
                 raise doubt from error
             if mark is None or await self._resolve(connection, mark, doubt) is None:
                 raise errors.NotReady(f"nothing was committed: {doubt}", code=error.code) from error
+
+    async def _commit_with(self, connection: _C, mark_sql: str, deadline_seconds: float) -> None:
+        await marking.commit_with(connection, mark_sql, deadline_seconds)
 
     async def _resolve(self, lost: _C, mark: Mark, doubt: errors.Indefinite) -> wire.Result | None:
         self.release(close=True)

@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 import threading
-from typing import Final, NamedTuple
+from collections.abc import Callable
+from pathlib import Path
+from typing import Final, Generic, NamedTuple, TypeVar
 
-from dbaccessor.client.local_reads import forks, library, shared_state
+from dbaccessor.client.local_reads import forks, shared_state
 from dbaccessor.client.local_reads.queries import Definitions
 from dbaccessor.client.local_reads.replica_client import ReplicaClient
-from dbaccessor.client.local_reads.replica_connection import ReplicaConnection
 from dbaccessor.client.local_reads.shared_state import Stamp
 from dbaccessor.dqlite import udf_loader
 from dbaccessor.support import interruptions
@@ -18,15 +19,16 @@ _MAX_IDLE: Final = 16
 # A query can reuse a connection only if all of these are equal: the client, which stands for one offered replica, the
 # database, the program's own functions, and the frameworks whose functions are loaded.
 _Key = tuple[ReplicaClient, str, Definitions, tuple[str, ...]]
+_C = TypeVar("_C", bound=forks.Connection)
 
 
-class PooledConnection(NamedTuple):
+class PooledConnection(NamedTuple, Generic[_C]):
     """A connection, with what the pool must know to reuse it.
 
     `verified_stamp` is the stamp that the file had when the applier last confirmed it, and None before the first time.
     """
 
-    connection: ReplicaConnection
+    connection: _C
     key: _Key
     replica_client: ReplicaClient
     database: str
@@ -34,18 +36,19 @@ class PooledConnection(NamedTuple):
     verified_stamp: Stamp | None = None
 
 
-class ConnectionPool:
-    """The idle connections of one reader. Thread-safe. A query never waits: the pool opens another connection."""
+class ConnectionPool(Generic[_C]):
+    """The idle connections of one kind. Thread-safe. A query never waits: the pool calls `open_connection` instead."""
 
-    def __init__(self) -> None:
-        self._idle: list[PooledConnection] = []  # The most recently used comes first.
+    def __init__(self, open_connection: Callable[[Path, Definitions], _C]) -> None:
+        self._open_connection = open_connection
+        self._idle: list[PooledConnection[_C]] = []  # The most recently used comes first.
         # The lock is reentrant, because the garbage collector may end a result, and so call `release`, at any moment.
         self._lock = threading.RLock()
         forks.WATCH.pools.add(self)
 
     def acquire(
         self, replica_client: ReplicaClient, database: str, definitions: Definitions
-    ) -> PooledConnection | None:
+    ) -> PooledConnection[_C] | None:
         """Return a connection for one query, or None if the files cannot be trusted. Raises sqlite3.Error."""
         key = (replica_client, database, definitions, udf_loader.wanted())
         with self._lock:
@@ -53,7 +56,7 @@ class ConnectionPool:
             if pooled is not None:
                 self._idle.remove(pooled)
         if pooled is None:
-            pooled = _open(key)
+            pooled = self._open(key)
         verified = None
         try:
             verified = _verify_files(pooled)
@@ -62,7 +65,7 @@ class ConnectionPool:
             if verified is None:
                 pooled.connection.close()
 
-    def release(self, pooled: PooledConnection) -> None:
+    def release(self, pooled: PooledConnection[_C]) -> None:
         """Take a connection back after its query has ended."""
         with self._lock:
             if pooled.replica_client.is_closed:  # No later query can have this connection's key.
@@ -77,25 +80,24 @@ class ConnectionPool:
             while self._idle:
                 self._idle.pop().connection.close()
 
-    def _find_idle(self, key: _Key) -> PooledConnection | None:
+    def _find_idle(self, key: _Key) -> PooledConnection[_C] | None:
         for pooled in self._idle:
             if pooled.key == key:
                 return pooled
         return None
 
+    def _open(self, key: _Key) -> PooledConnection[_C]:
+        replica_client, database, definitions, _ = key
+        path = shared_state.file_of(replica_client.folder, database)
+        with forks.WATCH.opening_connection():
+            connection = self._open_connection(path, definitions)
+            forks.WATCH.connections.add(connection)
+        return PooledConnection(
+            connection=connection, key=key, replica_client=replica_client, database=database, path=str(path)
+        )
 
-def _open(key: _Key) -> PooledConnection:
-    replica_client, database, definitions, _ = key
-    path = shared_state.file_of(replica_client.folder, database)
-    with forks.WATCH.opening_connection():
-        connection = ReplicaConnection(library.chosen(), path, definitions)
-        forks.WATCH.connections.add(connection)
-    return PooledConnection(
-        connection=connection, key=key, replica_client=replica_client, database=database, path=str(path)
-    )
 
-
-def _verify_files(pooled: PooledConnection) -> PooledConnection | None:
+def _verify_files(pooled: PooledConnection[_C]) -> PooledConnection[_C] | None:
     """Return the connection with its current stamp, or None if another program may have changed its files.
 
     A checkpoint changes the stamp too. Only the applier knows whether it has made a change itself, so it is asked.

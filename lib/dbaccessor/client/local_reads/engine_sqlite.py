@@ -209,7 +209,7 @@ class _Callbacks:
         if topic == _PROGRESS:
             self._guard.note_progress()
             return encode(None)
-        self._guard.check_time()
+        self._guard.before_call()
         implementation = self.implementations[number]
         if topic == _CALL:
             try:

@@ -13,7 +13,13 @@ import weakref
 from collections.abc import Iterator
 from typing import Protocol
 
-from dbaccessor.client.local_reads.replica_connection import ReplicaConnection
+
+class Connection(Protocol):
+    """What a fork and a pool need of a connection to the replica."""
+
+    is_open: bool
+
+    def close(self) -> None: ...
 
 
 class Pool(Protocol):
@@ -28,7 +34,7 @@ class ForkWatch:
     def __init__(self) -> None:
         self.has_inherited_connection = False
         self.pools: weakref.WeakSet[Pool] = weakref.WeakSet()
-        self.connections: weakref.WeakSet[ReplicaConnection] = weakref.WeakSet()
+        self.connections: weakref.WeakSet[Connection] = weakref.WeakSet()
         # This list has one item for each connection that is being opened. Unlike `+= 1`, `append` needs no lock.
         self._being_opened: list[None] = []
         os.register_at_fork(before=self._close_idle_connections, after_in_child=self._check_inheritance)

@@ -49,8 +49,12 @@ class Guard:
         self.has_compiled = True
         return self.allows_all or self._allows(action, first, second)
 
+    def before_call(self) -> None:
+        """Call this before each SQL function in Python, because those may be slow. Raises what `check_time` raises."""
+        self.check_time()
+
     def check_time(self) -> None:
-        """Raise NotReady if the query must end. Call this before each SQL function, because those may be slow."""
+        """Raise NotReady if the query must end."""
         if time.monotonic() >= self.deadline or (self.is_cancelled is not None and self.is_cancelled()):
             raise errors.NotReady("the query did not end in time")
 

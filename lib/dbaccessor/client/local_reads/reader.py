@@ -10,15 +10,18 @@ import functools
 import logging
 import sqlite3
 import time
+from collections.abc import Callable
 from pathlib import Path
-from typing import Final
+from typing import Final, TypeVar
 
 from dbaccessor import errors
 from dbaccessor.client.aio.namespaces import CONTROLLER
-from dbaccessor.client.local_reads import library, sqlite_errors
+from dbaccessor.client.local_reads import forks, library, sqlite_errors
 from dbaccessor.client.local_reads.attachment import Attachment, warn_once
 from dbaccessor.client.local_reads.connection_pool import ConnectionPool
-from dbaccessor.client.local_reads.queries import LocalQuery, OpenResults, SchemaMismatch
+from dbaccessor.client.local_reads.queries import Definitions, LocalQuery, OpenResults, SchemaMismatch
+from dbaccessor.client.local_reads.replica_client import ReplicaClient
+from dbaccessor.client.local_reads.replica_connection import ReplicaConnection
 from dbaccessor.client.sync.client import Client
 from dbaccessor.sql.rows import Rows
 from dbaccessor.status import LocalReads
@@ -40,6 +43,8 @@ _FILE_ERRORS: Final = (
 _RESOURCE_ERRORS: Final = (sqlite3.SQLITE_TOOBIG, sqlite3.SQLITE_FULL)
 _PRIMARY_CODE_MASK: Final = 0xFF  # An extended result code has its primary code in the lowest byte.
 
+_C = TypeVar("_C", bound=forks.Connection)
+
 
 class LocalReader:
     """Runs the queries of one process on the replica of the member in `state_dir`. Thread-safe.
@@ -49,9 +54,10 @@ class LocalReader:
 
     def __init__(self, state_dir: Path, client: Client) -> None:
         self.client = client
-        self._pool = ConnectionPool()
+        self._pools: list[forks.Pool] = []
+        self._pool = self.add_pool(lambda path, definitions: ReplicaConnection(library.chosen(), path, definitions))
         self._open_results = OpenResults()
-        self._attachment = Attachment(state_dir, client, on_detach=self._pool.close_idle)
+        self._attachment = Attachment(state_dir, client, on_detach=self.close_idle)
 
     @property
     def state(self) -> LocalReads:
@@ -61,6 +67,21 @@ class LocalReader:
     def is_attached(self) -> bool:
         """Return whether this process is attached to the replica. If it is not, it attaches in the background."""
         return self._attachment.replica_client() is not None
+
+    def has_failed_to_attach(self) -> bool:
+        """Return whether the last attempt has failed. If not, a process that is not attached soon will be."""
+        return self._attachment.has_failed()
+
+    def use_replica(self) -> ReplicaClient | None:
+        """Return the client of the replica, and keep the process attached. Without one, attach in the background."""
+        self._attachment.used_at = time.monotonic()
+        return self._attachment.replica_client()
+
+    def add_pool(self, open_connection: Callable[[Path, Definitions], _C]) -> ConnectionPool[_C]:
+        """Return a new pool, whose idle connections close when this process detaches."""
+        pool = ConnectionPool(open_connection)
+        self._pools.append(pool)
+        return pool
 
     def wait_for_first_attempt(self, seconds: float) -> None:
         """In a new process, wait until it has attached to the replica, or has found that it cannot."""
@@ -103,7 +124,8 @@ class LocalReader:
 
     def close_idle(self) -> None:
         """Close the SQLite connections that run no query."""
-        self._pool.close_idle()
+        for pool in self._pools:
+            pool.close_idle()
 
     def close(self) -> None:
         """Detach from the replica, and end the queries whose rows are not all fetched."""

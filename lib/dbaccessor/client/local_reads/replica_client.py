@@ -23,6 +23,7 @@ import msgspec
 from dbaccessor.client.local_reads import freshness, proof, shared_state
 from dbaccessor.client.local_reads.shared_state import Offer, SharedState
 from dbaccessor.client.sync import dialing
+from dbaccessor.client.sync.connection import SyncConnection
 from dbaccessor.client.sync.stream import Disconnected, Stream
 from dbaccessor.dqlite.raft import read_index
 from dbaccessor.dqlite.raft.read_index import ReadIndex
@@ -114,6 +115,34 @@ class ReplicaClient:
             self._caller = caller  # The next query then needs only the quick comparison with `is`.
         return self._fresh_at > moment
 
+    def ask_witnesses(self, newest_terms: dict[str, int]) -> None:
+        """Add the newest term that each witness knows. If one does not answer, this client closes."""
+
+        def ask() -> bool:
+            self._send_to_witnesses()
+            newest_terms.update(self._receive_from_witnesses())
+            return True
+
+        if self._witnesses:
+            self._exchange(ask)
+
+    def has_leaders_state(self, leader: SyncConnection, term: int, index: int, witness_terms: dict[str, int]) -> bool:
+        """Return whether the replica has reached `index`, and a majority confirms the node that leads in `term`.
+
+        The leader must have committed `index`, and no change of members after it. The confirmation holds for any moment
+        before `ask_witnesses` gave `witness_terms`, and before the leader was asked.
+        """
+
+        def ask() -> bool:
+            newest_terms = {leader.name: term, **witness_terms, self._offer.name: self._read_local_term()}
+            if leader.dialled_as != self._caller or not proof.is_confirmed(term, newest_terms, self._offer.voters):
+                raise Disconnected("this client cannot confirm that leader")
+            if 0 < self._shared.position < index:
+                self._ask_applier(shared_state.ADVANCE.pack(shared_state.ADVANCE_MARK, term, index))
+            return self._shared.position >= index
+
+        return self._exchange(ask)
+
     def has_intact_files(self, database: str) -> bool:
         """Return whether the applier confirms that no other program has deleted, replaced or changed these files."""
         return self._exchange(lambda: self._ask_applier(shared_state.CHECK_MARK + database.encode()))
@@ -157,22 +186,34 @@ class ReplicaClient:
     def _ask_leader_and_witnesses(self, deadline: float) -> ReadIndex:
         """Return the leader's answer if a majority confirms that it still leads. Raises Disconnected otherwise."""
         self._leader.send_at_once(raft_terms.QUESTION)
-        for witness in self._witnesses.values():
-            witness.send_at_once(raft_terms.QUESTION)
+        self._send_to_witnesses()
+        local_term = self._read_local_term()
+        answer = self._receive_read_index(deadline, local_term)
+        newest_terms = {self._leader_name: answer.term, self._offer.name: local_term, **self._receive_from_witnesses()}
+        # A member answers with the term 0 if it knows that it no longer leads.
+        if answer.term == 0 or not proof.is_confirmed(answer.term, newest_terms, self._offer.voters):
+            raise Disconnected("there is a newer leader")
+        return answer
+
+    def _read_local_term(self) -> int:
+        """Return the newest term that this machine's member knows. Raises Disconnected."""
         # The order of these two checks matters. A term in shared memory is current only if the member's process was
         # still running after it was read, because the next process of the member would not update that memory.
         local_term = self._shared.newest_term
         if local_term < 0 or not self._is_applier_connected():
             raise Disconnected(_WITHDRAWN)
-        answer = self._receive_read_index(deadline, local_term)
-        newest_terms = {self._leader_name: answer.term, self._offer.name: local_term}
+        return local_term
+
+    def _send_to_witnesses(self) -> None:
+        for witness in self._witnesses.values():
+            witness.send_at_once(raft_terms.QUESTION)
+
+    def _receive_from_witnesses(self) -> dict[str, int]:
+        newest_terms = {}
         for name, witness in self._witnesses.items():
             report = witness.receive_exactly(raft_terms.ANSWER.size, self._dialer.timing.ask_seconds)
             newest_terms[name] = raft_terms.ANSWER.unpack(report)[0]
-        # A member answers with the term 0 if it knows that it no longer leads.
-        if answer.term == 0 or not proof.is_confirmed(answer.term, newest_terms, self._offer.voters):
-            raise Disconnected("there is a newer leader")
-        return answer
+        return newest_terms
 
     def _receive_read_index(self, deadline: float, local_term: int) -> ReadIndex:
         data = b""

@@ -35,7 +35,7 @@ from dbaccessor.support import interruptions
 
 _BUSY_SECONDS: Final = 0.1
 # libdqlite converts the values of columns of these types, and SQLite does not (`dbaccessor.sql.column_types`).
-_FIND_CONVERTED_COLUMNS: Final = (
+FIND_CONVERTED_COLUMNS: Final = (
     "SELECT 1 FROM sqlite_schema AS s, pragma_table_xinfo(s.name) AS c"
     " WHERE s.type = 'table' AND s.rootpage AND upper(c.type) IN ('BOOLEAN', 'DATE', 'DATETIME', 'TIMESTAMP')"
 )
@@ -180,7 +180,7 @@ class ReplicaConnection:
         try:
             version = self._sqlite.query("PRAGMA schema_version")[0][0]
             if version != self._schema_version:
-                self._has_converted_columns = bool(self._sqlite.query(_FIND_CONVERTED_COLUMNS))
+                self._has_converted_columns = bool(self._sqlite.query(FIND_CONVERTED_COLUMNS))
                 self._has_views = bool(self._sqlite.query(_FIND_VIEW))
                 # This also discards the cached statements that open no table, which SQLite itself would keep.
                 self._sqlite.authorize()

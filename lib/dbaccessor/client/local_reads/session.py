@@ -32,6 +32,8 @@ class LocalSession(Session):
     ) -> None:
         super().__init__(reader.client, database, limits, foreign_keys=foreign_keys)
         self.reader = reader
+        self.has_definitions = False
+        """Whether the program has defined functions, aggregates or collations, which the leader lacks."""
         self._stale_seconds = stale_seconds
         self._open_results = OpenResults()
         # When this session's last statement on the leader ended. A later read must not see older data than that did.
@@ -66,6 +68,8 @@ class LocalSession(Session):
         """
         if statement.verb not in LOCAL_VERBS:
             return f"{statement.verb} runs on the leader"
+        if self.transaction.is_open:
+            return "this is a transaction, and `local_transactions` is off"
         query = LocalQuery(statement, values, timeout_seconds=self._limits.statement_seconds, definitions=definitions)
         moment = max(freshness.required_moment(self._stale_seconds), self._used_leader_at)
         deadline = time.monotonic() + self._limits.wait_seconds

@@ -42,6 +42,7 @@ class BaseConnection(WireConnection):
         self.name = name
         self.dialled_as = dialled_as
         self.begins_apart = False  # libdqlite 1.18.1 refuses parameters in a request with several statements.
+        self.lacks_grants = False  # Whether the node cannot serve a transaction that runs on the replica.
         self.foreign_keys = True
         self.has_settings = False  # Whether a caller's pragma may have outlasted its transaction.
         self.anchor: Anchor | None = None  # The newest mark at the time `anchored_at`.
@@ -135,6 +136,30 @@ class BaseConnection(WireConnection):
             counts = self.expect(answer, wire.Result, changes=True)
             self._knows_schema |= locks
             return Result.of(statement, counts)
+
+    async def lock_and_query(
+        self, query: bytes, *, sent: Callable[[], None], deadline_seconds: float
+    ) -> Rows | errors.Refused:
+        """Take the write lock, and run one of our own short queries in the same round trip. Return its outcome.
+
+        `sent` is called as soon as the requests are sent.
+        """
+        self._knows_schema = False
+        async with self.conversation(True, deadline_seconds):
+            self.send(pipeline.LOCK + query)
+            sent()
+            locked = await self.receive()
+            if isinstance(locked, wire.Failure):
+                await self.receive()
+            self.expect(locked, wire.Result, changes=True)
+            self._knows_schema = True
+            try:
+                return await self.read_rows()
+            except errors.Refused as error:
+                return error
+            except errors.DbAccessorError:
+                self.close()  # The caller would otherwise keep a connection that may have the lock.
+                raise
 
     async def run(self, call: Call, *, deadline_seconds: float | None = None) -> Result:
         """Run a statement in the transaction that `execute` has begun. The rows are in `Result.returned`."""

@@ -47,6 +47,7 @@ class PendingResponses:
         self.holds_lock = False
         self.busy_limit_seconds = _BUSY_LIMIT_SECONDS
         self.has_just_begun = False  # Whether the latest bytes of the node have completed the answer to a BEGIN.
+        self.asks_for_grant = False  # Whether a query with the mark ASKS_FOR_GRANT has followed the latest BEGIN.
         self._held_lock = False  # Before the latest COMMIT or ROLLBACK.
         self._asked_at = self._moved
         self._transaction = Activity.IDLE
@@ -81,6 +82,7 @@ class PendingResponses:
             if not mark:
                 if len(data) == len(_BEGIN) and data == _BEGIN and self._transaction is Activity.IDLE:
                     self._beginning = Activity.READING
+                    self.asks_for_grant = False
             elif mark == wire.UNLOCKS:
                 self._locks_since = None
                 self._held_lock = self.holds_lock
@@ -89,8 +91,11 @@ class PendingResponses:
                 self._transaction = Activity.ENDING
             elif mark == wire.LOCKS:
                 self._beginning = Activity.WRITING
+                self.asks_for_grant = False
                 if self._locks_since is None:
                     self._locks_since = self._moved
+            elif mark == wire.ASKS_FOR_GRANT:
+                self.asks_for_grant = True
             elif mark & wire.BUSY_LIMIT:
                 self.busy_limit_seconds = mark - wire.BUSY_LIMIT
 
@@ -101,7 +106,8 @@ class PendingResponses:
             self._count -= kind != _ROWS or last != _MORE
             if self._beginning is not None:
                 if kind != _FAILURE:
-                    self.has_just_begun = self._transaction is Activity.IDLE and not self._count
+                    is_waiting = not self._count or self.asks_for_grant
+                    self.has_just_begun = self._transaction is Activity.IDLE and is_waiting
                     self.holds_lock = self._beginning is Activity.WRITING
                     self._transaction = self._beginning
                 self._beginning = None

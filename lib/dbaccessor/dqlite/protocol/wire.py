@@ -40,6 +40,8 @@ _MAX_SHORT_PARAMETERS = 255
 # lock of its database, or releases this lock.
 LOCKS: Final = 1
 UNLOCKS: Final = 2
+# This marks the query behind LOCKS with which a client learns the leader's state, to run a transaction on its replica.
+ASKS_FOR_GRANT: Final = 3
 # With this bit, the lower bits say for how many seconds a busy program may be silent in its transactions.
 BUSY_LIMIT: Final = 0x8000
 

@@ -82,14 +82,24 @@ class Pump:
         return bool(self._held_answer)
 
     def resume(self) -> None:
-        """Send the client the answer to its BEGIN, if that is held back."""
-        if self._held_answer and self.owed is not None:
-            self.owed.restart_idle_clock()
-            self._ways[1].send_held(memoryview(self._held_answer))
-            self._held_answer = b""
+        """Send the client the answer to its BEGIN, if that is held back.
+
+        A client that has asked for a grant would go on without another request, and so would not notice that the node
+        no longer leads. Its connection ends instead, and it begins again.
+        """
+        if not self._held_answer or self.owed is None:
+            return
+        if self.owed.asks_for_grant:
+            self._end(inside=False)
+            return
+        self.owed.restart_idle_clock()
+        self._ways[1].send_held(memoryview(self._held_answer))
+        self._held_answer = b""
 
     def _pass_answer(self, data: memoryview) -> memoryview:
         assert self.owed is not None
+        if self._held_answer and self.owed.asks_for_grant:
+            return data[:0]
         if self._held_answer:  # The client has gone on without waiting for it.
             data = memoryview(self._held_answer + data)
             self._held_answer = b""

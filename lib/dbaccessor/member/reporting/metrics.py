@@ -49,8 +49,13 @@ Values = Mapping[Any, float] | float
 class Metrics:
     """The counts of one worker. The proxy's thread calls `refused`. Call the other methods on the worker's loop."""
 
-    def __init__(self, database_sizes: Callable[[], Collection[DatabaseSize]] = tuple) -> None:
+    def __init__(
+        self,
+        database_sizes: Callable[[], Collection[DatabaseSize]] = tuple,
+        count_commits: Callable[[], Mapping[str, int]] = dict,
+    ) -> None:
         self._database_sizes = database_sizes
+        self._count_commits = count_commits
         self.databases: defaultdict[str, Namespace] = defaultdict(Namespace)
         self._actions = Counter({(action, "done"): 0 for action in _ACTIONS})
         self._refused: Counter[str] = Counter()
@@ -81,6 +86,7 @@ class Metrics:
         refused = dict(self._refused)  # A copy, because the proxy's thread may add a reason.
         relieved = "What was done when a write-ahead log had become too long."
         confirmed = "Rounds in which other voters were asked to confirm reads."
+        committed = "Transactions that this node has committed as the leader, by where their statements ran."
         counted = (
             *_database_families(dict(self.databases)),
             *_sizes(self._database_sizes()),
@@ -88,6 +94,7 @@ class Metrics:
             counter("db_connections_refused", "Connections that were refused or closed.", refused, "reason"),
             counter("db_log_relieved", relieved, self._relieved, "how"),
             counter("db_confirm_rounds", confirmed, self._confirms, "result"),
+            counter("db_commits", committed, self._count_commits(), "path"),
         )
         return generate_latest(_Page(lambda: _tidy((*counted, *state_of(status), *more))))
 

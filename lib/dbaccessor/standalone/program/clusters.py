@@ -11,6 +11,7 @@ from dataclasses import dataclass, field
 
 from dbaccessor import errors
 from dbaccessor.client.local_reads.reader import LocalReader
+from dbaccessor.client.local_transactions.overlays import Overlays
 from dbaccessor.client.sync import background_logs
 from dbaccessor.client.sync.client import Client
 from dbaccessor.standalone import member_client
@@ -38,6 +39,7 @@ class Cluster:
         self.client = Client(connector, lambda: supervisor.trouble if supervisor else "", self._is_being_created)
         directory = settings.directory if settings.local_reads else None
         self.reader = None if directory is None else LocalReader(directory, self.client)
+        self.overlays = None if self.reader is None else Overlays(self.reader)
         self._created: set[str] = set()
 
     def prepare(self, database: str, wait_seconds: float) -> None:

@@ -12,10 +12,12 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 import dbaccessor
+from clusters import replica_writer
 from clusters.embedded_members import Members
 from dbaccessor import dbapi
 from dbaccessor.client.core import group_commit
 from injection.interrupter import Anything, Exit, Interrupter
+from plugins import library_version
 
 pytestmark = [
     # An exception can come between making a socket or a coroutine, and its first use.
@@ -252,6 +254,52 @@ class Block(Story):
             self.insert("b")
 
 
+class BlockOnReplica(Block):
+    def connect(self, members):
+        return replica_writer.connect(members.directory)
+
+    def prepare(self):
+        replica_writer.wait_for_replica(self.db)
+
+    def call(self):
+        with self.db.transaction():
+            self.insert("a")
+            self.go_on_in_block()
+
+    def go_on_in_block(self):
+        self.insert("b")
+
+
+class BlockThatMoves(BlockOnReplica):
+    def go_on_in_block(self):
+        self.db.execute("INSERT INTO entry SELECT ?, 'b' WHERE random() NOTNULL", [self.key])
+
+
+class BlockWithFunction(BlockOnReplica):
+    """The function also makes each transaction open a new overlay."""
+
+    def go_on_in_block(self):
+        with contextlib.suppress(dbapi.NotSupportedError):  # The replica may be withdrawn after the last exception.
+            assert self.db.execute("SELECT twice(part) FROM entry WHERE key = ?", [self.key]).scalar() == "aa"
+        self.insert("b")
+
+
+class WriteOnReplica(BlockOnReplica, WriteInTransaction):
+    """The program commits after the exception, so a write that it was told of must not be lost."""
+
+    outcomes = WriteInTransaction.outcomes
+
+    def prepare(self):
+        super().prepare()
+        WriteInTransaction.prepare(self)
+
+    call = WriteInTransaction.call
+
+
+class MoveAfterWrite(WriteOnReplica):
+    call = BlockThatMoves.go_on_in_block
+
+
 class FailingBlock(Story):
     def call(self):
         with contextlib.suppress(ZeroDivisionError), self.db.transaction():
@@ -416,6 +464,24 @@ def test_an_exception_at_each_point(interrupt, story, kind):
 def test_an_exception_at_each_point_of_a_deferred_transaction(interrupt, file):
     """The other files have their turn in shorter stories."""
     interrupt(ReadThenWrite, lambda points: [point for point in points if point.file.endswith(file)])
+
+
+def on_replica(points):
+    """Return the points that other stories do not pass in the same way."""
+    places = ("/local_transactions/", "/local_reads/", "core/replay.py", "sync/session.py", "base_connection.py")
+    return [point for point in points if any(place in point.file for place in places)]
+
+
+@library_version.patched
+def test_an_exception_at_a_sample_of_points_on_the_replica(interrupt):
+    interrupt(BlockThatMoves, lambda points: random.Random(SEED).sample(on_replica(points), SAMPLE))
+
+
+@library_version.patched
+@pytest.mark.long
+@pytest.mark.parametrize("story", [BlockOnReplica, BlockWithFunction, WriteOnReplica, MoveAfterWrite])
+def test_an_exception_at_each_point_on_the_replica(interrupt, story):
+    interrupt(story, on_replica)
 
 
 @pytest.mark.long

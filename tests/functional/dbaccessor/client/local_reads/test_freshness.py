@@ -45,7 +45,7 @@ def test_a_process_that_reads_no_more_gives_its_place_on_the_leader_back(three, 
     assert pair.until_local(pair.value) == 0
 
 
-def test_a_transaction_reads_on_the_leader(pair, answers):
+def test_a_transaction_sees_its_writes_unlike_a_local_read(pair, answers):
     answers.clear()
     with pair.local.transaction():
         pair.local.execute("UPDATE t SET a = 1")

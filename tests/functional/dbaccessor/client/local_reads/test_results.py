@@ -254,8 +254,6 @@ def test_a_query_calls_the_programs_functions_outside_a_transaction(pair):
         db.execute("SELECT inverse(a) FROM t")
     with pytest.raises(dbapi.NotSupportedError):
         db.execute("UPDATE t SET a = inverse(2)")
-    with pytest.raises(dbapi.NotSupportedError, match="this is a transaction"), db.transaction():
-        db.execute("SELECT inverse(2)")
     with pytest.raises(dbapi.OperationalError, match="no such function"):
         pair.connect().execute("SELECT inverse(2)")
 

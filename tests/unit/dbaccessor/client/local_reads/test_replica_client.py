@@ -7,6 +7,7 @@ import os
 import signal
 import socket
 import threading
+import types
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -62,6 +63,16 @@ class Machine:
             stream.send(answer.encode() if name == LEADER else raft_terms.ANSWER.pack(*TermReport(witness_term)))
         return self.replica.is_fresh(freshness.now())
 
+    def has_leaders_state(self, index: int = 10, witness_term: int = 7, epoch: Epoch = EPOCH) -> bool:
+        """Do what a transaction does after the leader of term 7 has granted it the write lock."""
+        if not self.others:
+            self.replica.dial(LEADER)
+        for name in self.others.keys() - {LEADER}:
+            self.others[name].send(raft_terms.ANSWER.pack(*TermReport(witness_term)))
+        self.replica.ask_witnesses(terms := {})
+        connection = types.SimpleNamespace(name=LEADER, dialled_as=Caller("u", epoch))
+        return self.replica.has_leaders_state(connection, 7, index, terms)
+
 
 @pytest.fixture
 def machine(request, tmp_path: Path, monkeypatch) -> Iterator[Machine]:
@@ -102,6 +113,35 @@ def test_the_shared_words_count_only_while_they_are_kept(machine: Machine, event
     }[event]()
 
     assert not machine.is_fresh()
+
+
+def test_a_transaction_needs_a_replica_that_has_reached_the_grants_index(machine: Machine):
+    assert machine.has_leaders_state(index=9)
+    assert not machine.has_leaders_state(index=11)
+    assert machine.has_leaders_state(index=10)
+
+
+@pytest.mark.parametrize("machine", [LEADER, STAND_BY], indirect=True)
+def test_a_witness_in_a_newer_term_forbids_the_transaction(machine: Machine):
+    assert machine.has_leaders_state()
+    assert not machine.has_leaders_state(witness_term=8)
+
+
+@pytest.mark.parametrize("event", ["a newer term", "the node stops", "the process dies", "the offer is withdrawn"])
+def test_a_transaction_needs_the_members_own_confirmation(machine: Machine, event: str):
+    assert machine.has_leaders_state()
+    {
+        "a newer term": lambda: machine.terms._record_term(3, 8, leads=True),
+        "the node stops": machine.terms.end,
+        "the process dies": machine.callers[-1].close,
+        "the offer is withdrawn": lambda: setattr(machine.server.shared, "position", 0),
+    }[event]()
+
+    assert not machine.has_leaders_state()
+
+
+def test_a_grant_from_another_epoch_forbids_the_transaction(machine: Machine):
+    assert not machine.has_leaders_state(epoch=Epoch(2, "a-b"))
 
 
 def test_a_replica_of_another_epoch_than_the_leaders_is_not_used(machine: Machine):

@@ -1,0 +1,93 @@
+/* The leader's part in a transaction that a program runs on its replica.
+ * lib/dbaccessor/client/local_transactions/leader_requests.py has the requests that call these functions. */
+
+#include "client.h"
+#include "src/lib/byte.h"
+
+static _Atomic uint64_t commits[PATH_COUNT];
+
+/* A replica that has reached `needed_index` has the database's last commit, and the present voters. */
+void client_transactions_note_position(struct client *client)
+{
+	const struct raft *raft = client->gateway->raft;
+	raft_index last_commit = client->gateway->leader->db->read_index;
+	raft_index last_change = raft->configuration_committed_index;
+	raft_index needed = last_commit > last_change ? last_commit : last_change;
+	bool is_certain = last_commit != 0 && raft->configuration_uncommitted_index == 0 && needed <= raft->last_applied;
+
+	client->term = raft->current_term;
+	client->needed_index = is_certain ? needed : 0;
+}
+
+/* Describe the state for which the client has got the write lock. The result is NULL if a replica cannot have it.
+ *
+ * The term is one in which this node leads. If it steps down, it closes the connection, and this statement fails. */
+static void describe_grant(sqlite3_context *context, int count, sqlite3_value **arguments)
+{
+	(void)count, (void)arguments;
+	struct client *client = sqlite3_user_data(context);
+
+	if (client->needed_index == 0 || sqlite3_txn_state(client->db, "main") != SQLITE_TXN_WRITE) {
+		return;
+	}
+	uint64_t words[] = {
+		ByteFlipLe64(client->term),
+		ByteFlipLe64(client->needed_index),
+		ByteFlipLe64((uint64_t)client->max_pages),
+		ByteFlipLe64((uint64_t)digests_of_build()),
+		ByteFlipLe64((uint64_t)digests_of_estimates(client->db)),
+	};
+	sqlite3_result_blob(context, words, sizeof words, SQLITE_TRANSIENT);
+}
+
+static void watch_changes(sqlite3_context *context, int count, sqlite3_value **arguments)
+{
+	(void)count, (void)arguments;
+	struct client *client = sqlite3_user_data(context);
+
+	if (sqlite3_txn_state(client->db, "main") != SQLITE_TXN_WRITE) { /* Each write would commit by itself. */
+		sqlite3_result_error(context, "the transaction has ended", -1);
+		return;
+	}
+	digests_watch(client->db, &client->changes);
+}
+
+/* Fail unless the changes since `watch_changes` have the given digest. The second argument says whether COMMIT follows. */
+static void expect_changes(sqlite3_context *context, int count, sqlite3_value **arguments)
+{
+	(void)count;
+	struct client *client = sqlite3_user_data(context);
+
+	digests_watch(client->db, NULL);
+	client->path = sqlite3_value_int(arguments[1]) ? PATH_REPLICA : PATH_MOVED;
+	if (client->changes.digest != sqlite3_value_int64(arguments[0])) {
+		sqlite3_result_error(context, "the writes have changed other rows or values than on the replica", -1);
+	}
+}
+
+int client_transactions_set_up(struct client *client, sqlite3 *db)
+{
+	int flags = SQLITE_UTF8 | SQLITE_DIRECTONLY;
+
+	client->path = PATH_LEADER;
+	int code = sqlite3_create_function(db, "ha_controller_grant", 0, flags, client, describe_grant, NULL, NULL);
+	if (code == SQLITE_OK) {
+		code = sqlite3_create_function(db, "ha_controller_watch", 0, flags, client, watch_changes, NULL, NULL);
+	}
+	if (code == SQLITE_OK) {
+		code = sqlite3_create_function(db, "ha_controller_expect", 2, flags, client, expect_changes, NULL, NULL);
+	}
+	return code;
+}
+
+void client_transactions_end(struct client *client, bool is_committed)
+{
+	commits[client->path] += is_committed;
+	client->path = PATH_LEADER;
+}
+
+/* Return how many transactions with this `enum path` the nodes of this process have accepted for commit. */
+EXPORT uint64_t dbaccessor_count_commits(unsigned path)
+{
+	return path < PATH_COUNT ? commits[path] : 0;
+}

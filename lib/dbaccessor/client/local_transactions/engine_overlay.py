@@ -1,0 +1,84 @@
+"""A SQLite connection to an overlay of the replica. It calls overlay.c and local_transaction.c in engine/src."""
+
+from __future__ import annotations
+
+import ctypes
+import functools
+import sqlite3
+from ctypes import c_bool, c_int, c_int64
+from pathlib import Path
+from typing import Final
+
+from dbaccessor.client.local_reads import engine_messages, engine_sqlite
+from dbaccessor.client.local_reads.engine_sqlite import EngineSqlite
+from dbaccessor.client.local_reads.guard import Guard
+from dbaccessor.client.local_reads.queries import Part
+from dbaccessor.dqlite import library_file
+from dbaccessor.sql.values import Value
+
+# The bits of `State.dependencies`, which engine/sqlite_appendix.c finds in a statement's bytecode.
+DEPENDS_ON_MOMENT: Final = 1  # The time, chance, or a counter of the connection.
+DEPENDS_ON_HOST: Final = 2  # A function or collation that SQLite itself does not implement.
+DEPENDS_ON_MODULE: Final = 4  # It writes to a virtual table.
+
+
+class Changes(ctypes.Structure):
+    """`struct changes` in engine/src/digests.h."""
+
+    _fields_ = (("digest", c_int64), ("has_random_rowid", c_bool))
+
+
+class State(ctypes.Structure):
+    """`struct transaction` in the C file, which describes the fields."""
+
+    _fields_ = (
+        ("max_value_bytes", c_int),
+        ("max_expression_depth", c_int),
+        ("max_trigger_depth", c_int),
+        ("build", c_int64),
+        ("estimates", c_int64),
+        ("changes", Changes),
+        ("last_rowid", c_int64),
+        ("changed_rows", c_int64),
+        ("dependencies", c_int),
+        ("violates_deferred_keys", c_bool),
+        ("is_open", c_bool),
+    )
+
+
+@functools.cache
+def load() -> ctypes.CDLL | None:
+    """Return the engine, or None if this process has a distribution's libdqlite, or an earlier version's engine."""
+    path = library_file.path()
+    engine = None if path == library_file.SONAME else engine_sqlite.load(path)
+    if engine is None or not hasattr(engine, "dbaccessor_register_overlay"):
+        return None
+    engine.dbaccessor_register_overlay()
+    return engine
+
+
+class EngineOverlay(EngineSqlite):
+    """A connection that reads the database in `path`, and whose changes never leave its memory."""
+
+    def __init__(self, path: Path, guard: Guard) -> None:
+        engine = load()
+        assert engine is not None
+        self.state = State()
+        self._state_pointer = ctypes.byref(self.state)
+        super().__init__(engine, f"{path.as_uri()}?vfs=dbaccessor-overlay", busy_seconds=0, guard=guard)
+
+    def note_begin(self) -> None:
+        """Reset `state`. Call this after BEGIN, and after a query that has loaded the present schema."""
+        self._check(self._engine.dbaccessor_transaction_begin(self._pointer, self._state_pointer))
+
+    def run_whole(self, sql: str, values: tuple[Value, ...], max_rows: int) -> tuple[Part, tuple[str, ...]]:
+        """Run a statement to its end, and update `state`. Return its rows, and the names of their columns.
+
+        Unless `max_rows` is 0, a result with so many rows, or with some hundred KiB, raises NotSupportedError.
+        """
+        request = engine_messages.encode_query(sql, values)
+        code = self._engine.dbaccessor_transaction_run(self._pointer, self._state_pointer, request, max_rows)
+        self._check(code)
+        if code == sqlite3.SQLITE_ROW:
+            raise sqlite3.NotSupportedError("a statement has a large result")
+        return engine_messages.decode_result(self._handle.output[: self._handle.output_size])

@@ -1,0 +1,237 @@
+"""Runs the statements of one transaction after another on one database of the replica, without changing its files.
+
+If the leader might give another outcome for a statement, that statement raises sqlite3.Error, as if it had failed. The
+overlay may then contain any part of its changes, so the caller must end the transaction here, and go on at the leader.
+"""
+
+from __future__ import annotations
+
+import math
+import sqlite3
+import time
+from collections.abc import Callable
+from pathlib import Path
+from typing import Final
+
+from dbaccessor.client.local_reads import replica_connection
+from dbaccessor.client.local_reads.guard import Guard
+from dbaccessor.client.local_reads.queries import Definitions, Part, PartWithInvalidText, RowsWithValidText
+from dbaccessor.client.local_transactions import engine_overlay
+from dbaccessor.client.local_transactions.engine_overlay import EngineOverlay
+from dbaccessor.client.local_transactions.leader_requests import Grant
+from dbaccessor.dqlite import udf_loader
+from dbaccessor.dqlite.protocol import pipeline, wire
+from dbaccessor.dqlite.protocol.calls import Call
+from dbaccessor.dqlite.protocol.results import NO_ROWS, Result, TypedResult
+from dbaccessor.sql import wide_rows
+from dbaccessor.sql.rows import Rows
+from dbaccessor.sql.statements import Kind, Statement
+
+# These limits lie far below any that a leader can have. So what succeeds here also succeeds there, and a statement that
+# comes near a limit runs on the leader, which reports the error at once, and not at COMMIT.
+MAX_CHANGED_PAGES: Final = 1000  # `PRAGMA cache_spill` would read a multiple of 256 as OFF.
+MAX_CPU_SECONDS: Final = 0.1  # For each query, and for all writes together.
+_MAX_VALUE_BYTES: Final = 1 << 20
+_MAX_EXPRESSION_DEPTH: Final = 200
+_MAX_TRIGGER_DEPTH: Final = 32
+_MAX_ROWS: Final = 10_000
+_MARK_PAGES: Final = 16  # So many pages must stay free for the commit's mark.
+_SQLITES_LIMIT: Final = -1
+
+_SETTINGS: Final = (
+    "PRAGMA journal_mode = MEMORY",
+    f"PRAGMA cache_spill = {MAX_CHANGED_PAGES}",  # The overlay refuses to spill.
+    "PRAGMA secure_delete = FAST",  # Otherwise, each freed page would count as changed.
+)
+_CALLS_HOST: Final = "a statement uses a function or a collation that SQLite itself does not implement"
+_OBSTACLES: Final = {
+    engine_overlay.DEPENDS_ON_MOMENT: "a statement uses the time, chance or a date function, or its schema does",
+    engine_overlay.DEPENDS_ON_HOST: _CALLS_HOST,
+    engine_overlay.DEPENDS_ON_MODULE: "a statement writes to a virtual table",
+}
+
+
+class OtherEstimates(sqlite3.NotSupportedError):
+    """The overlay and the leader's connection have loaded different statistics, and might choose different plans."""
+
+
+def obstacle_in(statement: Statement) -> str | None:
+    """Return why the statement must run on the leader, as far as its text tells."""
+    is_query = statement.verb in ("SELECT", "VALUES")
+    if not is_query and not statement.counts_rows and statement.kind is not Kind.SAVEPOINT:
+        return f"{statement.verb} runs on the leader"
+    if statement.may_yield_nul or statement.width is wide_rows.Width.EXCEEDS:
+        return "the leader may refuse a statement's result"
+    return None
+
+
+class _TransactionGuard(Guard):
+    """A Guard that also permits transactions, and that ends a statement which belongs on the leader."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        self.cpu_deadline = math.inf
+        self.may_call_python = True
+
+    def before_call(self) -> None:
+        if not self.may_call_python:
+            raise sqlite3.NotSupportedError(_CALLS_HOST)
+        super().before_call()
+
+    def check_time(self) -> None:
+        if time.thread_time() > self.cpu_deadline:
+            raise sqlite3.NotSupportedError(f"its statements take more than {MAX_CPU_SECONDS:g} s")
+        super().check_time()
+
+    def _allows(self, action: int, first: str | None, second: str | None) -> bool:
+        is_control = action in (sqlite3.SQLITE_TRANSACTION, sqlite3.SQLITE_SAVEPOINT)
+        return is_control or super()._allows(action, first, second)
+
+
+class Overlay:
+    """A connection for the transactions on one database of the replica. Its methods raise sqlite3.Error.
+
+    After an exception of another class than that or DbAccessorError, only `close` may be called.
+    """
+
+    def __init__(self, path: Path) -> None:
+        self.is_open = True
+        self._guard = _TransactionGuard()
+        self._definitions: Definitions = ()
+        self._settings: tuple[bool, int] | None = None
+        self._estimates: int | None = None
+        self._has_converted_columns = True
+        self._cpu_seconds_left = 0.0
+        self._sqlite = EngineOverlay(path, self._guard)
+        self._state = self._sqlite.state
+        try:
+            for setting in _SETTINGS:
+                self._sqlite.query(setting)
+            udf_loader.define_on(self._sqlite)
+        except BaseException:
+            self.close()
+            raise
+
+    @property
+    def digest(self) -> int:
+        """The digest of all rows that the transaction has changed."""
+        digest: int = self._state.changes.digest
+        return digest
+
+    @property
+    def violates_deferred_keys(self) -> bool:
+        return bool(self._state.violates_deferred_keys)
+
+    @property
+    def is_in_transaction(self) -> bool:
+        """False if an error of the last statement has ended the transaction."""
+        return bool(self._state.is_open)
+
+    def close(self) -> None:
+        self._sqlite.close()
+        self.is_open = False
+
+    def begin(self, grant: Grant, *, foreign_keys: bool) -> None:
+        """Begin a transaction on the replica's present state, which must be that of `grant`."""
+        self._guard.allows_all = True
+        if self._settings != (foreign_keys, grant.max_pages):
+            self._sqlite.query(f"PRAGMA foreign_keys = {foreign_keys:d}")
+            self._limit_size(grant.max_pages - _MARK_PAGES)
+            self._settings = (foreign_keys, grant.max_pages)
+        self._sqlite.query("BEGIN IMMEDIATE")
+        self._sqlite.query(pipeline.REFRESH_SQL)
+        self._sqlite.note_begin()
+        if self._state.estimates != self._estimates:  # They include the schema's version.
+            self._has_converted_columns = bool(self._sqlite.query(replica_connection.FIND_CONVERTED_COLUMNS))
+            self._sqlite.authorize()  # This also discards the cached statements that open no table.
+            self._estimates = self._state.estimates
+        self._guard.allows_all = False
+        self._cpu_seconds_left = MAX_CPU_SECONDS
+        if self._has_converted_columns:
+            raise sqlite3.NotSupportedError("the leader converts the values of a column")
+        if self._state.build != grant.build:
+            raise sqlite3.NotSupportedError("the leader has another version of the engine")
+        if self._state.estimates != grant.estimates:
+            raise OtherEstimates("the leader's query planner has other statistics")
+
+    def run(self, call: Call) -> Result:
+        """Return the result that the leader would give. Call `obstacle_in` first. Also raises DbAccessorError."""
+        is_query = call.statement.kind is Kind.READ
+        # A query may use the functions of frameworks, as a local read does. But the leader lacks the program's own.
+        may_call_python = is_query and not self._definitions
+        began_at = time.thread_time()
+        self._guard.cpu_deadline = began_at + (MAX_CPU_SECONDS if is_query else self._cpu_seconds_left)
+        self._guard.may_call_python = may_call_python
+        self._set_limits(_MAX_VALUE_BYTES, _MAX_EXPRESSION_DEPTH, _MAX_TRIGGER_DEPTH)
+        try:
+            rows, columns = self._sqlite.run_whole(call.sql, call.params, _MAX_ROWS)
+            if not is_query:
+                self._guard.check_time()
+                self._cpu_seconds_left -= time.thread_time() - began_at
+        finally:
+            self._guard.cpu_deadline = math.inf
+        if self._state.dependencies:
+            self._check_dependencies(may_call_python=may_call_python)
+        if self._state.changes.has_random_rowid:
+            raise sqlite3.NotSupportedError("a table has used its largest rowid, so SQLite draws new ones at random")
+        if isinstance(rows, PartWithInvalidText) or len(columns) > wide_rows.MAX_COLUMNS:
+            raise sqlite3.NotSupportedError("only the leader gives this statement's result")
+        return self._make_result(call.statement, rows, columns)
+
+    def run_with(
+        self, definitions: Definitions, query: Call, timeout_seconds: float, is_cancelled: Callable[[], bool]
+    ) -> Result:
+        """Run a query that uses the program's definitions, and so cannot go to the leader. Also raises DbAccessorError.
+
+        After an error, the transaction goes on if `is_in_transaction`. SQLite calls `is_cancelled` from time to time.
+        """
+        for define in definitions:
+            if define not in self._definitions:
+                self._definitions += (define,)
+                define(self._sqlite)
+        self._guard.may_call_python = True
+        self._guard.deadline = time.monotonic() + timeout_seconds
+        self._guard.is_cancelled = is_cancelled
+        self._set_limits(_SQLITES_LIMIT, _SQLITES_LIMIT, _SQLITES_LIMIT)
+        try:
+            rows, columns = self._sqlite.run_whole(query.sql, query.params, max_rows=0)
+        finally:
+            self._guard.deadline = math.inf
+            self._guard.is_cancelled = None
+            self._sqlite.end()
+        return self._make_result(query.statement, rows, columns)
+
+    def end(self) -> bool:
+        """Discard the transaction. Return whether another connection of the program can use this overlay."""
+        if self._definitions:
+            return False
+        self._sqlite.end()
+        self._sqlite.query("ROLLBACK")
+        return True
+
+    def _limit_size(self, max_pages: int) -> None:
+        # SQLite raises a limit that lies below the database's present size.
+        if self._sqlite.query(f"PRAGMA max_page_count = {max(1, max_pages)}")[0][0] > max_pages:
+            raise sqlite3.NotSupportedError("the database is nearly full")
+
+    def _set_limits(self, value_bytes: int, expression_depth: int, trigger_depth: int) -> None:
+        self._state.max_value_bytes = value_bytes
+        self._state.max_expression_depth = expression_depth
+        self._state.max_trigger_depth = trigger_depth
+
+    def _check_dependencies(self, *, may_call_python: bool) -> None:
+        for dependency, obstacle in _OBSTACLES.items():
+            is_permitted = may_call_python and dependency == engine_overlay.DEPENDS_ON_HOST
+            if self._state.dependencies & dependency and not is_permitted:
+                raise sqlite3.NotSupportedError(obstacle)
+
+    def _make_result(self, statement: Statement, rows: Part, columns: tuple[str, ...]) -> Result:
+        returned = NO_ROWS
+        if columns:
+            rows_class = Rows if isinstance(rows, PartWithInvalidText) else RowsWithValidText
+            returned = rows_class(columns, tuple(rows))
+        result = Result.of(statement, wire.Result(self._state.last_rowid, self._state.changed_rows), returned)
+        if statement.wants_types:
+            types = self._sqlite.declared_types() or ()
+            return TypedResult(result.last_insert_id, result.rows_affected, returned, types)
+        return result

@@ -1,0 +1,101 @@
+"""Lends the transactions of one process their overlays, once the replica provably has the leader's state."""
+
+from __future__ import annotations
+
+import logging
+import math
+import sqlite3
+import time
+from typing import Final
+
+from dbaccessor.client.aio.namespaces import CONTROLLER
+from dbaccessor.client.local_reads.connection_pool import PooledConnection
+from dbaccessor.client.local_reads.reader import LocalReader
+from dbaccessor.client.local_reads.replica_client import ReplicaClient
+from dbaccessor.client.local_transactions import engine_overlay
+from dbaccessor.client.local_transactions.leader_requests import Grant
+from dbaccessor.client.local_transactions.overlay import Overlay
+from dbaccessor.client.sync.connection import SyncConnection
+from dbaccessor.support import interruptions
+
+log = logging.getLogger("dbaccessor.localtransactions")  # The manual names this logger.
+
+# If a program has its own SQL functions, the leader may be unable to run its transaction. That then waits so long for
+# the replica, at first without the write lock, and then with it. Any other transaction goes to the leader at once.
+_PATIENCE_SECONDS: Final = 1.0
+_RETRY_SECONDS: Final = 0.002
+PAUSE_SECONDS: Final = 60.0
+
+PooledOverlay = PooledConnection[Overlay]
+
+
+class Overlays:
+    """The overlays of one process, on the replica that `reader` is attached to. Thread-safe.
+
+    Where the replica cannot be used, the methods raise sqlite3.Error with the reason.
+    """
+
+    def __init__(self, reader: LocalReader) -> None:
+        self.reader = reader
+        self._pool = reader.add_pool(lambda path, _definitions: Overlay(path))
+        self._paused_until = -math.inf
+
+    def find_replica(self, database: str, wait_seconds: float, *, is_patient: bool) -> ReplicaClient:
+        """Return the client of the replica. Call this before taking the write lock, because it may wait."""
+        if engine_overlay.load() is None or database == CONTROLLER:
+            raise sqlite3.NotSupportedError("this libdqlite runs the transactions of this database only on the leader")
+        if time.monotonic() < self._paused_until:
+            raise sqlite3.NotSupportedError("the leader and the replica have recently disagreed")
+        self.reader.wait_for_first_attempt(wait_seconds / 2)
+        deadline = time.monotonic() + min(_PATIENCE_SECONDS, wait_seconds / 2)
+        while (replica_client := self.reader.use_replica()) is None:
+            if not is_patient or self.reader.has_failed_to_attach() or time.monotonic() >= deadline:
+                raise sqlite3.NotSupportedError(self.reader.state.reason or "the replica is withdrawn")
+            time.sleep(_RETRY_SECONDS)
+        return replica_client
+
+    def catch_up(
+        self,
+        replica_client: ReplicaClient,
+        connection: SyncConnection,
+        grant: Grant,
+        witness_terms: dict[str, int],
+        *,
+        is_patient: bool,
+    ) -> None:
+        """Return once the replica has the state of `grant`, and a majority has confirmed the leader that gave it."""
+        deadline = time.monotonic() + _PATIENCE_SECONDS
+        while not replica_client.has_leaders_state(connection, grant.term, grant.log_index, witness_terms):
+            if replica_client.is_closed:
+                raise sqlite3.NotSupportedError("the leader or the members have changed")
+            if not is_patient or time.monotonic() >= deadline:
+                raise sqlite3.NotSupportedError("the replica is behind")
+            time.sleep(_RETRY_SECONDS)
+
+    def acquire(self, replica_client: ReplicaClient, database: str) -> PooledOverlay:
+        pooled = self._pool.acquire(replica_client, database, definitions=())
+        if pooled is None:
+            raise sqlite3.NotSupportedError("the member has not confirmed the replica's files")
+        return pooled
+
+    def release(self, pooled: PooledOverlay) -> None:
+        """Discard the overlay's transaction, and keep the overlay for the next one if that is possible. Never fails."""
+        try:
+            is_reusable = pooled.connection.end()
+        except sqlite3.Error as error:  # An earlier error has ended the transaction.
+            interruptions.pass_on(error)
+            is_reusable = False
+        if is_reusable:
+            self._pool.release(pooled)
+        else:
+            pooled.connection.close()
+
+    def close_idle(self) -> None:
+        self._pool.close_idle()
+
+    def pause(self, problem: str) -> None:
+        """Leave all transactions to the leader for a while, so that one that the program repeats can succeed."""
+        self._paused_until = time.monotonic() + PAUSE_SECONDS
+        log.warning(
+            "transactions run on the leader for %g s, because it and the replica disagree: %s", PAUSE_SECONDS, problem
+        )

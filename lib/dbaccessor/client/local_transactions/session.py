@@ -1,0 +1,64 @@
+"""Local transactions for the DB-API: a session whose transactions begin on the replica."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from dbaccessor import errors
+from dbaccessor.client.local_reads.queries import Definitions
+from dbaccessor.client.local_reads.reader import LOCAL_VERBS
+from dbaccessor.client.local_reads.session import LocalSession
+from dbaccessor.client.local_transactions.overlays import Overlays
+from dbaccessor.client.local_transactions.transaction import QueryWithDefinitions, ReplicaTransaction
+from dbaccessor.client.sync.session import Limits
+from dbaccessor.dqlite.protocol.results import Result
+from dbaccessor.sql import statements
+from dbaccessor.sql.statements import Statement
+from dbaccessor.sql.values import Value
+
+_TAKE_LOCK: Final = statements.read("SELECT 1")
+
+
+class ReplicaSession(LocalSession):
+    """A session that tries its queries and its transactions on the replica first."""
+
+    def __init__(
+        self, overlays: Overlays, database: str, limits: Limits, stale_seconds: float, *, foreign_keys: bool
+    ) -> None:
+        super().__init__(overlays.reader, database, limits, stale_seconds, foreign_keys=foreign_keys)
+        self._overlays = overlays
+        # It is noted here before it gets an overlay. So `_clean_up` finds that, wherever an exception has ended a call.
+        self._last_work: ReplicaTransaction | None = None
+
+    def run_here(
+        self, statement: Statement, values: tuple[Value, ...], definitions: Definitions, leader_sql: str
+    ) -> Result | str:
+        transaction = self.transaction
+        if not transaction.is_open or statement.verb not in LOCAL_VERBS:
+            return super().run_here(statement, values, definitions, leader_sql)
+        transaction.check_alive()
+        if transaction.work is None:
+            if transaction.is_deferred:
+                return "a deferred transaction reads on the leader until its first write"
+            self.run(_TAKE_LOCK, ())
+        work = transaction.work
+        assert isinstance(work, ReplicaTransaction)
+        if not work.is_on_replica:
+            return f"this transaction runs on the leader, because {work.obstacle}"
+        query = QueryWithDefinitions(statement, values, definitions)
+        outcome = self._guarded(self._run_in_transaction, transaction, query)
+        if isinstance(outcome, errors.Refused):
+            raise outcome
+        return outcome
+
+    def _make_work(self) -> ReplicaTransaction:
+        self._last_work = ReplicaTransaction(
+            self._route, self._overlays, foreign_keys=self.foreign_keys, is_patient=self.has_definitions
+        )
+        return self._last_work
+
+    def _clean_up(self) -> None:
+        super()._clean_up()
+        if self._last_work is not None and self.transaction.work is None:
+            self._last_work.close_overlay()
+            self._last_work = None

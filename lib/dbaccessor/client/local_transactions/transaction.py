@@ -1,0 +1,288 @@
+"""A transaction that holds the leader's write lock, and runs its statements on the replica for as long as it can.
+
+It keeps the same journal as any other transaction. So after a failover, the next leader replays it in the usual way.
+The coroutines here wait only by blocking.
+"""
+
+from __future__ import annotations
+
+import sqlite3
+import time
+from collections.abc import Sequence
+from typing import Final, NamedTuple
+
+from dbaccessor import errors
+from dbaccessor.client.core import marking
+from dbaccessor.client.core.journal import Outcome
+from dbaccessor.client.core.replay import ReplayableTransaction
+from dbaccessor.client.local_reads import sqlite_errors
+from dbaccessor.client.local_reads.queries import Definitions
+from dbaccessor.client.local_reads.replica_client import ReplicaClient
+from dbaccessor.client.local_transactions import leader_requests, overlay
+from dbaccessor.client.local_transactions.leader_requests import Grant, UnsentWrites
+from dbaccessor.client.local_transactions.overlays import Overlays, PooledOverlay, log
+from dbaccessor.client.sync.connection import SyncConnection
+from dbaccessor.client.sync.route import SessionRoute
+from dbaccessor.dqlite.protocol import wire
+from dbaccessor.dqlite.protocol.calls import Call
+from dbaccessor.dqlite.protocol.results import Result
+from dbaccessor.sql.statements import GRANT_FUNCTION, Kind, Statement
+from dbaccessor.sql.values import Value
+from dbaccessor.support import interruptions
+
+_OLD_LEADER: Final = "the leader has an earlier version, or a distribution's libdqlite"
+
+
+class QueryWithDefinitions(Call):
+    """A query that uses the program's own functions, aggregates or collations."""
+
+    def __init__(self, statement: Statement, values: tuple[Value, ...], definitions: Definitions) -> None:
+        super().__init__(statement, values)
+        self.definitions = definitions
+
+
+class _Lock(NamedTuple):
+    """What has come with the write lock. `witness_terms` are the newest terms that other voters knew."""
+
+    replica_client: ReplicaClient
+    grant: Grant
+    witness_terms: dict[str, int]
+
+
+class ReplicaTransaction(ReplayableTransaction[SyncConnection]):
+    """A transaction that begins on the replica, and moves to the leader at most once, and for good.
+
+    With `is_patient`, it waits a little for a replica that is not ready. `obstacle` says why it is not on the replica.
+    """
+
+    def __init__(self, route: SessionRoute, overlays: Overlays, *, foreign_keys: bool, is_patient: bool) -> None:
+        super().__init__(route, replays=True, foreign_keys=foreign_keys)
+        self.obstacle = ""
+        self._session_route = route
+        self._overlays = overlays
+        self._is_patient = is_patient
+        self._replica_client: ReplicaClient | None = None
+        self._lock_for_replica: _Lock | None = None
+        self._overlay: PooledOverlay | None = None
+        self._unsent = UnsentWrites()
+        self._has_used_definitions = False
+        self._has_reloaded_estimates = False
+
+    @property
+    def is_on_replica(self) -> bool:
+        return self._overlay is not None
+
+    async def begin(self, deadline: float) -> SyncConnection:
+        route = self._session_route
+        self._replica_client = None
+        try:
+            self._replica_client = self._overlays.find_replica(
+                route.database, route.limits.wait_seconds, is_patient=self._is_patient
+            )
+        except sqlite3.Error as error:
+            self._leave_replica_after(error)
+        return await super().begin(deadline)
+
+    async def run_first(self, connection: SyncConnection, call: Call, wait_seconds: float) -> Outcome:
+        if (lock := self._lock_for_replica) is not None:
+            self._enter_replica(connection, lock, call.statement)
+        if (results := self._run_on_replica(connection, [call])) is None:
+            return await super().run_first(connection, call, wait_seconds)
+        self._note(call)
+        self._journal.add(call, results[0])
+        return results[0]
+
+    def release(self, *, close: bool = False) -> None:
+        super().release(close=close)  # This comes first, because other writers may wait for the connection to close.
+        self._unsent = UnsentWrites()
+        self._release_overlay()
+
+    def close_overlay(self) -> None:
+        """Call this after an exception, which may have left the overlay in any state."""
+        if (pooled := self._overlay) is not None:
+            pooled.connection.close()
+            self._overlay = None
+
+    async def _lock(self, connection: SyncConnection, deadline: float) -> None:
+        """Take the write lock. Meanwhile, ask the leader for its state, and the witnesses for their terms."""
+        replica_client = self._replica_client
+        self._lock_for_replica = None
+        if replica_client is not None and connection.lacks_grants:
+            self._leave_replica(_OLD_LEADER)
+        if replica_client is None or connection.lacks_grants:
+            await super()._lock(connection, deadline)
+            return
+        await marking.read_anchor(self._route, connection, deadline)
+        if connection.anchor is None:
+            await marking.lock(self._route, connection, deadline)  # This creates the table of marks.
+            await connection.execute("ROLLBACK", deadline_seconds=self._leader_check.left(deadline))
+        witness_terms: dict[str, int] = {}
+        answer = await connection.lock_and_query(
+            leader_requests.ASK_FOR_GRANT,
+            sent=lambda: replica_client.ask_witnesses(witness_terms),
+            deadline_seconds=self._leader_check.left(deadline),
+        )
+        if isinstance(answer, errors.Refused):
+            if GRANT_FUNCTION not in str(answer):  # The error may have ended the transaction.
+                raise errors.NotReady(str(answer))
+            connection.lacks_grants = True
+            self._leave_replica(_OLD_LEADER)
+        elif (grant := Grant.decode(answer.scalar())) is None or connection.anchor is None:
+            self._leave_replica("the members are changing, or the database is full")
+        else:
+            self._lock_for_replica = _Lock(replica_client, grant, witness_terms)
+
+    def _enter_replica(self, connection: SyncConnection, lock: _Lock, first: Statement) -> None:
+        """Begin the transaction on an overlay too, if that is possible."""
+        if obstacle := overlay.obstacle_in(first):
+            self._leave_replica(obstacle)
+            return
+        replica_client, grant, witness_terms = lock
+        try:
+            self._overlays.catch_up(replica_client, connection, grant, witness_terms, is_patient=self._is_patient)
+            self._overlay = self._overlays.acquire(replica_client, self._session_route.database)
+            self._overlay.connection.begin(grant, foreign_keys=self.foreign_keys)
+        except sqlite3.Error as error:
+            self.close_overlay()
+            self._leave_replica_after(error)
+            if isinstance(error, overlay.OtherEstimates):
+                self._reload_estimates(connection)
+
+    def _reload_estimates(self, connection: SyncConnection) -> None:
+        """Have the transaction begin again on new connections, which load the present statistics, but only once."""
+        if self._has_reloaded_estimates:
+            self._temporary = True
+            return
+        self._has_reloaded_estimates = True
+        self._overlays.close_idle()
+        self._session_route.client.distrust(connection.name)
+        raise errors.NotReady(self.obstacle)
+
+    def _run_on_replica(self, connection: SyncConnection, series: Sequence[Call]) -> list[Result] | None:
+        """Run calls that have one statement. Return None if the transaction must go on at the leader, without them."""
+        if (pooled := self._overlay) is None:
+            return None
+        statement = series[0].statement
+        obstacle = overlay.obstacle_in(statement)
+        if obstacle is None and statement.kind is not Kind.READ:
+            obstacle = self._unsent.obstacle(series)
+        if obstacle is None and not connection.usable:
+            obstacle = "its connection to the leader was lost"
+        if obstacle is not None:
+            self._leave_replica(obstacle)
+            return None
+        connection.used_at = time.monotonic()  # The transaction is not idle.
+        try:
+            results = [pooled.connection.run(call) for call in series]
+        except (sqlite3.Error, errors.DbAccessorError) as error:
+            self._leave_replica_after(error)
+            return None
+        if statement.kind is not Kind.READ:
+            self._unsent.add(series, pooled.connection.digest)
+        return results
+
+    def _run_with_definitions(self, connection: SyncConnection, query: QueryWithDefinitions) -> Outcome:
+        def note_activity() -> bool:
+            connection.used_at = time.monotonic()
+            return False
+
+        assert self._overlay is not None
+        pooled = self._overlay
+        self._has_used_definitions = True
+        seconds = self._session_route.limits.statement_seconds
+        outcome: Result | errors.DbAccessorError
+        note_activity()
+        try:
+            outcome = pooled.connection.run_with(query.definitions, query, seconds, is_cancelled=note_activity)
+        except sqlite3.Error as error:
+            interruptions.pass_on(error)
+            outcome = sqlite_errors.to_client_error(error)
+        except errors.Refused as error:
+            outcome = error
+        if not isinstance(outcome, Result | errors.Refused):
+            raise errors.NotReady(f"nothing was committed: {outcome}", code=errors.NOT_RESENT)
+        if not pooled.connection.is_in_transaction:
+            self._leave_replica(f"a query has failed: {outcome}")
+        return outcome
+
+    def _leave_replica_after(self, error: Exception) -> None:
+        interruptions.pass_on(error)
+        is_obstacle = isinstance(error, sqlite3.NotSupportedError)
+        self._leave_replica(str(error) if is_obstacle else f"a statement has failed on the replica: {error}")
+
+    def _leave_replica(self, obstacle: str) -> None:
+        self.obstacle = obstacle
+        log.debug("the leader runs a transaction, because %s", obstacle)
+        self._release_overlay()
+
+    def _release_overlay(self) -> None:
+        pooled = self._overlay
+        self._overlay = None
+        if pooled is not None:
+            self._overlays.release(pooled)
+
+    async def _run(self, connection: SyncConnection, call: Call) -> Outcome:
+        if isinstance(call, QueryWithDefinitions):
+            return self._run_with_definitions(connection, call)
+        if (results := self._run_on_replica(connection, [call])) is not None:
+            return results[0]
+        await self._send_writes(connection)
+        return await super()._run(connection, call)
+
+    async def _run_series(self, connection: SyncConnection, calls: Sequence[Call]) -> list[Result] | None:
+        if (results := self._run_on_replica(connection, calls)) is not None:
+            return results
+        await self._send_writes(connection)
+        return await super()._run_series(connection, calls)
+
+    async def _send_writes(self, connection: SyncConnection) -> None:
+        """Let the leader catch up with a transaction that has left the replica."""
+        if self._unsent:
+            sql, values = self._unsent.encode(commits=False)
+            request = wire.Request(wire.RequestType.EXEC_SQL, (0, sql), values)
+            try:
+                await connection.ask(request, wire.Result, self._leader_check.left(self._route.wait_deadline()))
+            except errors.Refused as error:
+                raise self._disagreement(connection, error) from error
+            self._unsent = UnsentWrites()
+
+    async def _commit(self, connection: SyncConnection) -> None:
+        if self._overlay is not None and not self._wrote:
+            await self._end_reading(connection)
+            return
+        if self._overlay is not None and self._overlay.connection.violates_deferred_keys:
+            self._leave_replica("a deferred foreign key is violated")
+        if self._overlay is None:
+            await self._send_writes(connection)
+        await super()._commit(connection)
+
+    async def _end_reading(self, connection: SyncConnection) -> None:
+        """Free the write lock. The queries have read one confirmed state, so they hold even if the lock was lost."""
+        sql, values = UnsentWrites().encode(commits=True)
+        try:
+            await marking.commit_with(connection, sql, self._leader_check.left(self._route.wait_deadline()), values)
+        except errors.DbAccessorError:
+            connection.close()
+
+    async def _commit_with(self, connection: SyncConnection, mark_sql: str, deadline_seconds: float) -> None:
+        if self._overlay is None:
+            await super()._commit_with(connection, mark_sql, deadline_seconds)
+            return
+        sql, values = self._unsent.encode(commits=True)
+        try:
+            await marking.commit_with(connection, f"{sql}; {mark_sql}", deadline_seconds, values)
+        except errors.Refused as error:
+            raise self._disagreement(connection, error) from error
+
+    def _disagreement(self, connection: SyncConnection, error: errors.Refused) -> errors.NotReady:
+        """Give up the connection after the leader has refused the writes. The error leads to a replay."""
+        connection.close()
+        self._overlays.pause(str(error))
+        return errors.NotReady(f"the leader has refused writes that the replica had accepted: {error}")
+
+    async def _replay_once(self, deadline: float) -> None:
+        if self._has_used_definitions:
+            raise errors.Refused("the leader lacks the functions of the program that one of its queries has used")
+        self._replica_client = None
+        self.obstacle = "it was replayed on a new connection to the leader"
+        await super()._replay_once(deadline)

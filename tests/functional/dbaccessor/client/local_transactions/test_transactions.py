@@ -1,0 +1,367 @@
+"""Transactions on the replica of one of three members under TLS. tests/cluster has the fault runs."""
+
+import logging
+import sqlite3
+import time
+from concurrent.futures import ThreadPoolExecutor
+
+import pytest
+
+import dbaccessor
+from clusters import replica_writer
+from clusters.embedded_members import Members
+from clusters.replica_writer import obstacle
+from dbaccessor import dbapi
+from dbaccessor.client import last_write
+from dbaccessor.client.local_transactions import leader_requests, overlay, overlays
+from dbaccessor.client.sync.connection import SyncConnection
+from message_facts import has_facts, with_facts
+from plugins import library_version
+
+pytestmark = library_version.patched
+
+SCHEMA = """
+CREATE TABLE page (id INTEGER PRIMARY KEY, title TEXT UNIQUE, views DEFAULT 0, shout AS (upper(title)));
+CREATE TABLE tag (page REFERENCES page ON DELETE CASCADE, name, weight REAL, PRIMARY KEY (name, page)) WITHOUT ROWID;
+CREATE TABLE link (target REFERENCES page DEFERRABLE INITIALLY DEFERRED);
+CREATE TABLE history (page, title);
+CREATE TRIGGER remember AFTER UPDATE OF title ON page BEGIN INSERT INTO history VALUES (old.id, old.title); END;
+CREATE TABLE made_up (id INTEGER PRIMARY KEY, at DEFAULT CURRENT_TIMESTAMP, token DEFAULT (random()));
+CREATE TABLE raffle (name);
+CREATE TRIGGER draw AFTER INSERT ON raffle BEGIN INSERT INTO history VALUES (0, hex(randomblob(8))); END;
+CREATE VIEW lucky AS SELECT random() AS number;
+CREATE TABLE crowded (id INTEGER PRIMARY KEY);
+INSERT INTO crowded VALUES (9223372036854775807);
+CREATE VIRTUAL TABLE search USING fts5(body);
+INSERT INTO page (title) VALUES ('home');
+"""
+TABLES = ("page", "tag", "link", "history", "made_up", "raffle", "crowded", "search")
+ADD = "INSERT INTO page (title) VALUES (?)"
+COUNT_TO = "WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n LIMIT {})"
+
+
+@pytest.fixture(scope="module")
+def three(tmp_path_factory):
+    with Members(tmp_path_factory.mktemp("three"), block=113) as members:
+        members.form(local_reads=True)
+        yield members
+
+
+class Site:
+    """A database, with a connection `db` on a follower's machine, and `remote` on none."""
+
+    def __init__(self, members):
+        self.leader = members.leader()
+        self.directory = members.root / str((self.leader + 1) % 3)
+        self.name, self.remote = replica_writer.new_database(members, SCHEMA)
+        self.db = self.connect(foreign_keys=True)
+
+    def connect(self, **options):
+        return replica_writer.connect(self.directory, self.name, **options)
+
+    def titles(self):
+        return [title for (title,) in self.remote.execute("SELECT title FROM page ORDER BY id")]
+
+
+@pytest.fixture
+def site(three, caplog):
+    yield Site(three)
+    warnings = [record for record in caplog.get_records("call") if record.levelno >= logging.WARNING]
+    assert not [record.getMessage() for record in warnings if record.name == overlays.log.name]
+
+
+@pytest.fixture
+def round_trips(monkeypatch):
+    sent, send = [], SyncConnection.send
+    monkeypatch.setattr(SyncConnection, "send", lambda self, data: (sent.append(data), send(self, data)))
+    monkeypatch.setattr("dbaccessor.client.core.marking._ANCHOR_SECONDS", 3600)
+    return sent
+
+
+def content(db):
+    return {table: db.execute(f"SELECT * FROM {table}").fetchall() for table in TABLES}
+
+
+def save_pages(db):
+    seen = []
+    for n in range(10):
+        cursor = db.execute(f"{ADD} RETURNING id, shout -- a comment", (f"page {n}",))
+        seen.append((cursor.fetchall(), cursor.lastrowid, cursor.rowcount, cursor.description))
+        db.execute("INSERT INTO tag VALUES (?, 'new', 1);", (cursor.lastrowid,))
+        db.execute("SAVEPOINT edit")
+        seen.append(db.execute("UPDATE page SET title = title || '!', views = ? WHERE id > ?", (n / 2, n + 1)).rowcount)
+        db.execute("ROLLBACK TO edit" if n % 3 else "RELEASE edit")
+        db.executemany("UPDATE tag SET weight = weight + :by WHERE page = :id", [{"by": 1, "id": n}] * 3)
+        db.execute("INSERT INTO page (title) VALUES ('home') ON CONFLICT DO UPDATE SET views = x'00'")
+        seen.append(db.execute("SELECT * FROM page JOIN tag ON page = id").fetchall())
+    seen.append(db.execute("DELETE FROM page WHERE id % 4 = 0").rowcount)
+    return seen
+
+
+@pytest.mark.parametrize("machine", ["follower", "leader"])
+def test_a_long_transaction_sends_two_requests_and_does_what_sqlite_does(three, site, round_trips, machine):
+    directory = site.directory if machine == "follower" else three.root / str(site.leader)
+    db = replica_writer.connect(directory, site.name, foreign_keys=True)
+    plain = sqlite3.connect(":memory:", isolation_level=None)
+    plain.executescript(f"PRAGMA foreign_keys = ON; {SCHEMA}")
+    round_trips.clear()
+
+    with db.transaction():
+        seen = save_pages(db)
+
+    assert len(round_trips) == 2
+    assert seen == save_pages(plain)
+    assert content(site.remote) == content(plain)
+    plain.close()
+
+
+def test_a_transaction_sees_each_earlier_commit_of_another_machine(site, monkeypatch):
+    monkeypatch.setattr(last_write, "note", lambda: None)
+    for n in range(10):
+        site.remote.execute("UPDATE page SET views = ?", (n,))
+        with site.db.transaction():
+            assert site.db.execute("SELECT views FROM page").scalar() == n
+            assert obstacle(site.db) is None
+
+
+def test_a_rollback_leaves_nothing_for_others_or_for_the_next_transaction(site):
+    site.db.execute("BEGIN")
+    site.db.execute(ADD, ("draft",))
+    assert site.remote.execute("SELECT count(*) FROM page").scalar() == 1
+    site.db.rollback()
+
+    with site.db.transaction():
+        assert site.db.execute(ADD, ("news",)).lastrowid == 2
+    assert site.titles() == ["home", "news"]
+
+
+def test_concurrent_transactions_lose_no_update(site):
+    def add_views(db):
+        for _ in range(10):
+            with db.transaction():
+                db.execute("UPDATE page SET views = ?", (db.execute("SELECT views FROM page").scalar() + 1,))
+
+    with ThreadPoolExecutor(3) as threads:
+        list(threads.map(add_views, [site.db, site.connect(), site.remote]))
+
+    assert site.remote.execute("SELECT views FROM page").scalar() == 30
+
+
+MOVES = {
+    "INSERT INTO made_up DEFAULT VALUES": "chance",
+    "INSERT INTO raffle VALUES ('a')": "chance",
+    "INSERT INTO history SELECT 1, number FROM lucky": "chance",
+    "UPDATE page SET views = julianday('now', 'subsec')": "the time",
+    "SELECT datetime('now')": "the time",
+    "UPDATE page SET views = sin(id)": "function",
+    "INSERT INTO crowded DEFAULT VALUES": "largest rowid",
+    "INSERT INTO search VALUES ('some words')": "virtual table",
+    "CREATE INDEX IF NOT EXISTS by_views ON page (views)": "CREATE",
+    "PRAGMA table_info(page)": "PRAGMA",
+    "UPDATE page SET views = 7 /* without an end": "comment",
+    "INSERT INTO history VALUES (1, zeroblob(2000000))": "too big",
+    f"{COUNT_TO.format(6)} INSERT INTO history SELECT i, zeroblob(900000) FROM n": "full",
+    f"{COUNT_TO.format(20000)} SELECT i FROM n": "large result",
+}
+
+
+def test_a_statement_that_the_leader_could_run_differently_moves_the_transaction(site):
+    for number, (sql, reason) in enumerate(MOVES.items()):
+        with site.db.transaction():
+            site.db.execute(ADD, (f"before {number}",))
+            assert obstacle(site.db) is None
+            site.db.execute(sql).fetchall()
+            assert has_facts(obstacle(site.db) or "", reason), sql
+            site.db.execute(ADD, (f"after {number}",))
+            seen = content(site.db)
+        assert content(site.remote) == seen, sql
+        site.remote.execute("DELETE FROM history")
+
+    assert len(site.titles()) == 1 + 2 * len(MOVES)
+
+
+def test_a_transaction_moves_when_it_grows_large_or_slow(site, monkeypatch):
+    monkeypatch.setattr(leader_requests, "MAX_WRITES", 5)
+    with site.db.transaction():
+        site.db.executemany("UPDATE page SET views = views + ?", [(1,)] * 8)
+        assert has_facts(obstacle(site.db), "5 writes")
+    monkeypatch.setattr(overlay, "MAX_CPU_SECONDS", 0.001)
+    with site.db.transaction():
+        site.db.execute(f"{COUNT_TO.format(300_000)} UPDATE page SET views = views + (SELECT max(i) FROM n)")
+        assert has_facts(obstacle(site.db), "0.001 s")
+
+    assert site.remote.execute("SELECT views FROM page").scalar() == 300_008
+
+
+def test_an_error_comes_at_its_statement_and_the_transaction_goes_on(site):
+    with site.db.transaction():
+        site.db.execute(ADD, ("news",))
+        with pytest.raises(dbapi.IntegrityError, match="page.title"):
+            site.db.execute("INSERT OR FAIL INTO page (title) VALUES ('kept'), ('news')")
+        site.db.execute(ADD, ("shop",))
+
+    assert site.titles() == ["home", "news", "kept", "shop"]
+
+
+def test_a_deferred_foreign_key_fails_the_commit_which_can_be_repeated(site):
+    db = site.connect(foreign_keys=True, like_sqlite3=True)
+    db.execute("BEGIN")
+    db.execute("INSERT INTO link VALUES (2)")
+    assert obstacle(db) is None
+    with pytest.raises(sqlite3.IntegrityError, match="FOREIGN KEY"):
+        db.execute("COMMIT")
+    db.execute(ADD, ("news",))
+    db.execute("COMMIT")
+
+    assert site.remote.execute("SELECT title FROM link JOIN page ON id = target").fetchall() == [("news",)]
+
+
+def test_each_connection_has_its_own_foreign_keys(site):
+    lax = site.connect(foreign_keys=False)
+    with lax.transaction():
+        lax.execute("INSERT INTO tag VALUES (7, 'orphan', 1)")
+        assert obstacle(lax) is None
+    with pytest.raises(dbapi.IntegrityError), site.db.transaction():
+        site.db.execute("INSERT INTO tag VALUES (8, 'orphan', 1)")
+
+
+def test_a_transaction_follows_a_migration_and_new_statistics(site):
+    def read():
+        with site.db.transaction():
+            rows = site.db.execute("SELECT * FROM version").fetchall()
+            assert obstacle(site.db) is None
+            return rows
+
+    site.remote.execute("CREATE VIEW version AS SELECT 1")
+    assert read() == [(1,)]
+    site.remote.executescript("DROP VIEW version; CREATE VIEW version AS SELECT 2, 0; ANALYZE")
+    assert read() == [(2, 0)]
+
+    # The order of an index decides which rowids the rows get. Only the statistics decide which index is used.
+    site.remote.executescript(
+        "CREATE TABLE pair (a, b); CREATE INDEX by_a ON pair (a); CREATE INDEX by_b ON pair (b);"
+        "INSERT INTO pair VALUES (1, 2), (2, 1); ANALYZE"
+    )
+    orders = set()
+    for narrow in "by_a", "by_b":
+        site.remote.execute(
+            "UPDATE sqlite_stat1 SET stat = '1000000 1 sz=' || iif(idx = ?, 2, 900) WHERE tbl = 'pair'", (narrow,)
+        )
+        site.db._session._client._close_idle(lambda _: True)  # The overlay keeps its old statistics.
+        with site.db.transaction():
+            site.db.execute("DELETE FROM history")
+            site.db.execute("INSERT INTO history SELECT a, b FROM pair WHERE a BETWEEN 0 AND 9 AND b BETWEEN 0 AND 9")
+            seen = site.db.execute("SELECT * FROM history").fetchall()
+            assert obstacle(site.db) is None
+        assert site.remote.execute("SELECT * FROM history").fetchall() == seen
+        orders.add(tuple(seen))
+    assert len(orders) == 2
+
+
+def test_a_python_function_reads_the_writes_of_its_transaction(site):
+    site.db.create_function("fail", 0, lambda: 1 / 0)
+    with site.db.transaction():
+        assert site.db.execute("SELECT twice(title) FROM page").fetchall() == [("homehome",)]
+        site.db.execute(ADD, ("news",))
+        with pytest.raises(dbapi.OperationalError, match="user-defined function"):
+            site.db.execute("SELECT fail()")
+        assert site.db.execute("SELECT twice(title), random() NOTNULL FROM page WHERE id = 2").fetchone() == (
+            "newsnews",
+            1,
+        )
+        site.db.execute("INSERT INTO made_up DEFAULT VALUES")
+        with pytest.raises(dbapi.NotSupportedError, match=with_facts("twice", "leader", "chance")):
+            site.db.execute("SELECT twice(1)")
+
+    assert site.titles() == ["home", "news"]
+
+
+def test_a_python_function_never_takes_the_place_of_sqlites_in_a_write(site):
+    called = []
+    site.db.create_function("upper", 1, called.append, deterministic=True)
+    with site.db.transaction():
+        site.db.execute("SELECT upper(1)")
+        assert site.db.execute(f"{ADD} RETURNING shout", ("news",)).scalar() == "NEWS"
+
+    assert called == [1]
+
+
+def test_the_option_leaves_transactions_to_the_leader(site, round_trips):
+    db = dbaccessor.connect(site.directory, database=site.name, local_transactions=False)
+    db.create_function("twice", 1, lambda value: 2 * value)
+    db.execute(ADD, ("news",))
+    with pytest.raises(dbapi.NotSupportedError, match="local_transactions"):
+        db.execute("SELECT twice(1)")
+
+    assert any(b"news" in request for request in round_trips)
+    db.rollback()
+
+
+def test_local_statements_keep_a_transaction_from_counting_as_idle(site):
+    db = site.connect(idle_seconds=0.5)
+    with db.transaction():
+        db.execute(ADD, ("news",))
+        ends_at = time.monotonic() + 1.5
+        while time.monotonic() < ends_at:
+            db.execute("SELECT 1")
+        assert obstacle(db) is None
+
+
+def test_a_transaction_that_has_lost_its_lock_commits_only_if_its_reads_still_hold(site):
+    for other_title, outcome in (None, ["home", "news"]), ("shop", ["home", "news", "shop"]):
+        site.db.execute("BEGIN")
+        count = site.db.execute("SELECT count(*) FROM page").scalar()
+        site.db.execute("INSERT INTO page (id, title) VALUES (?, ?)", (10 * count, "news" if count == 1 else "stale"))
+        site.db._session.transaction.work.connection.close()
+        if other_title is None:
+            site.db.commit()
+        else:
+            site.remote.execute(ADD, (other_title,))
+            with pytest.raises(dbapi.Unavailable, match="another result"):
+                site.db.commit()
+            site.db.rollback()
+        assert site.titles() == outcome
+
+
+def test_a_transaction_that_has_used_a_python_function_is_not_replayed(site):
+    site.db.execute("BEGIN")
+    site.db.execute(ADD, (site.db.execute("SELECT twice(title) FROM page").scalar(),))
+    site.db._session.transaction.work.connection.close()
+    with pytest.raises(dbapi.Unavailable, match=with_facts("repeat", "functions")):
+        site.db.commit()
+
+    assert site.titles() == ["home"]
+
+
+@pytest.mark.parametrize("end", ["COMMIT", "SELECT random()"])
+@pytest.mark.parametrize(
+    "write", ["UPDATE page SET views = random()", "INSERT INTO tag VALUES (1, hex(randomblob(8)), 0)"]
+)
+def test_the_leader_refuses_writes_that_change_other_values_than_on_the_replica(three, monkeypatch, caplog, write, end):
+    site = Site(three)
+    before = content(site.remote)
+    monkeypatch.setattr(site.db._session._overlays, "_paused_until", 0)  # This ends the pause after the test.
+    site.db.execute("BEGIN")
+    with monkeypatch.context() as patch:
+        patch.setattr(overlay.Overlay, "_check_dependencies", lambda *_, **__: None)
+        site.db.execute(f"{write} RETURNING *")
+    with pytest.raises(dbapi.Unavailable, match="nothing was committed"):
+        site.db.execute(end)
+    site.db.rollback()
+
+    assert content(site.remote) == before
+    assert has_facts(caplog.text, "disagree", "other rows or values")
+    with site.db.transaction():
+        site.db.execute(write)
+        assert has_facts(obstacle(site.db), "disagreed")
+
+
+def test_the_next_leader_replays_an_open_transaction(three, site):
+    site.db.execute("BEGIN")
+    seen = site.db.execute(f"{ADD} RETURNING id", ("news",)).scalar()
+    assert obstacle(site.db) is None
+    three.kill(site.leader)
+    site.db.commit()
+
+    assert site.remote.execute("SELECT id FROM page WHERE title = 'news'").fetchall() == [(seen,)]
+    replica_writer.wait_for_replica(site.db)

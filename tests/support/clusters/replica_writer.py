@@ -1,0 +1,42 @@
+"""A connection whose transactions run on the replica, beside one whose transactions run on the leader."""
+
+import secrets
+import time
+
+import dbaccessor
+
+
+def connect(directory, database="main", **options):
+    """Return a connection once a transaction has run on the replica. Its function makes it wait for a slow replica."""
+    db = dbaccessor.connect(directory, database=database, **{"autocommit": True, "wait_seconds": 30, **options})
+    db.create_function("twice", 1, lambda value: 2 * value)
+    wait_for_replica(db)
+    return db
+
+
+def wait_for_replica(db):
+    deadline = time.monotonic() + 60
+    while True:
+        db.execute("BEGIN IMMEDIATE")
+        reason = obstacle(db)
+        db.execute("ROLLBACK")
+        if reason is None:
+            return
+        assert time.monotonic() < deadline, reason
+        time.sleep(0.02)
+
+
+def obstacle(db):
+    """Return why the open transaction runs on the leader, or None while it runs on the replica."""
+    work = db._session.transaction.work
+    return None if work.is_on_replica else work.obstacle
+
+
+def new_database(members, schema):
+    """Return the name of a new database with this schema, and a connection that uses only the leader."""
+    name = f"db-{secrets.token_hex(4)}"
+    remote = members.connect(database=name, autocommit=True)
+    client = remote._session._client
+    client.call(lambda: client.databases.create(name))
+    remote.executescript(schema)
+    return name, remote

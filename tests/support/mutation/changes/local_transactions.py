@@ -1,0 +1,87 @@
+"""Deliberate bugs in what makes a transaction on the replica equal to one on the leader."""
+
+from mutation.change import Change
+
+_CODE = "dbaccessor.client.local_transactions"
+_TEST = "tests/functional/dbaccessor/client/local_transactions/test_transactions.py"
+_PROOF = "tests/unit/dbaccessor/client/local_reads/test_replica_client.py"
+_MOVES = f"{_TEST}::test_a_statement_that_the_leader_could_run_differently_moves_the_transaction"
+
+CHANGES = (
+    Change(
+        "a transaction runs on a replica that lacks the last commit",
+        f"{_CODE}.overlays:Overlays.catch_up",
+        "lambda *_, **__: None",
+        f"{_TEST}::test_a_transaction_sees_each_earlier_commit_of_another_machine",
+    ),
+    Change(
+        "a transaction on the replica believes a deposed leader",
+        "dbaccessor.client.local_reads.replica_client:ReplicaClient.has_leaders_state",
+        "lambda self, leader, term, index, terms: original(self, leader, term, index, dict.fromkeys(terms, 0))",
+        f"{_PROOF}::test_a_witness_in_a_newer_term_forbids_the_transaction",
+    ),
+    Change(
+        "a write that uses the time or chance runs on the replica",
+        f"{_CODE}.overlay:Overlay._check_dependencies",
+        "lambda *_, **__: None",
+        _MOVES,
+    ),
+    Change(
+        "a statement's open comment hides the rest of the commit",
+        f"{_CODE}.leader_requests:UnsentWrites.obstacle",
+        "lambda self, calls: None",
+        _MOVES,
+    ),
+    Change(
+        "the leader does not check what the replica's writes change",
+        f"{_CODE}.leader_requests:UnsentWrites.encode",
+        """
+def changed(self, *, commits):
+    sql, values = original(self, commits=commits)
+    return sql.replace(f"WHERE {EXPECT_FUNCTION}", f"WHERE 0 AND {EXPECT_FUNCTION}"), values
+""",
+        f"{_TEST}::test_the_leader_refuses_writes_that_change_other_values_than_on_the_replica",
+    ),
+    Change(
+        "a transaction moves to the leader without its earlier writes",
+        f"{_CODE}.transaction:ReplicaTransaction._send_writes",
+        """
+async def changed(self, connection):
+    pass
+""",
+        f"{_TEST}::test_an_error_comes_at_its_statement_and_the_transaction_goes_on",
+    ),
+    Change(
+        "the replica plans a write with other statistics than the leader",
+        f"{_CODE}.overlay:Overlay.begin",
+        """
+def changed(self, grant, *, foreign_keys):
+    try:
+        original(self, grant, foreign_keys=foreign_keys)
+    except OtherEstimates:
+        pass
+""",
+        f"{_TEST}::test_a_transaction_follows_a_migration_and_new_statistics",
+    ),
+    Change(
+        "a replay skips the queries that have used the program's functions",
+        f"{_CODE}.transaction:ReplicaTransaction._replay_once",
+        """
+def changed(self, deadline):
+    self._has_used_definitions = False
+    self._journal.entries = [entry for entry in self._journal.entries if type(entry.call) is Call]
+    return original(self, deadline)
+""",
+        f"{_TEST}::test_a_transaction_that_has_used_a_python_function_is_not_replayed",
+    ),
+    Change(
+        "a client gets a write lock that was granted before a transfer of leadership",
+        "dbaccessor.member.proxy.pump:Pump.resume",
+        """
+def changed(self):
+    self.owed.asks_for_grant = False
+    original(self)
+""",
+        "tests/unit/dbaccessor/member/proxy/test_held_answers.py::test_a_grant_from_before_the_end_of_the_drain_is_never_sent",
+    ),
+)
