@@ -22,7 +22,10 @@ from dataclasses import dataclass
 from pathlib import Path
 from xml.etree import ElementTree
 
+from engine.errors import BuildError
+
 from dbaccessor.dqlite import library_file
+from mutation import changed_engine
 from mutation.change import Change
 from mutation.changes import CHANGES
 from samples.releases import ENGINE
@@ -113,12 +116,13 @@ def run_tests(
 def attempt(tree: Path, change: Change) -> Verdict:
     """Make the change in this copy, run its test, and take the change back."""
     try:
-        file = module_file(tree, change.where)
-    except FileNotFoundError as error:
+        file = tree / ENGINE if change.is_in_c else module_file(tree, change.where)
+        before = file.read_bytes()
+        changed = changed_engine.build(change) if change.is_in_c else before + changed_end(change).encode()
+    except (FileNotFoundError, BuildError) as error:
         return Verdict("BROKEN", str(error))
-    before = file.read_bytes()
     try:
-        file.write_bytes(before + changed_end(change).encode())
+        file.write_bytes(changed)
         ended, report = run_tests(tree, [change.test], "-x", is_unpatched=change.is_unpatched)
     finally:
         file.write_bytes(before)

@@ -3,6 +3,9 @@
 A change replaces one function, method or constant. `instead` is a Python expression, or, where that is too short, lines
 that define `changed`; `original` is what stood there before. All names of the module can be used.
 
+A change of our own C has a file of engine/src as `where`. It replaces the text `old`, which stands there once, by
+`instead`. Only that file is compiled again.
+
 With `is_unpatched`, the test runs on a distribution's libdqlite, because the engine does not need the changed code.
 
 Choose a test of the rule itself in tests/unit: it is fast, and it keeps its name longest.
@@ -20,3 +23,8 @@ class Change:
     instead: str
     test: str
     is_unpatched: bool = False
+    old: str = ""
+
+    @property
+    def is_in_c(self) -> bool:
+        return self.where.endswith(".c")

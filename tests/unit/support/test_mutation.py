@@ -24,15 +24,17 @@ def test_a_known_bad_change_names_what_exists(change: Change):
     file, _, test = change.test.partition("::")
     name = re.escape(change.where.rpartition(":")[2].rpartition(".")[2])
 
-    assert re.search(
-        rf"(def|class) {name}\b|^(    )?{name}\b.* = ", mutation.module_file(ROOT, change.where).read_text(), re.M
-    )
+    if change.is_in_c:
+        assert (ROOT / change.where).read_text().count(change.old) == 1
+    else:
+        code = mutation.module_file(ROOT, change.where).read_text()
+        assert re.search(rf"(def|class) {name}\b|^(    )?{name}\b.* = ", code, re.M)
     assert f"def {test}(" in (ROOT / file).read_text()
 
 
 def test_a_known_bad_change_uses_only_names_of_its_module():
     """A NameError in another process would fail the test, and so count as a caught bug."""
-    for change in CHANGES:
+    for change in (change for change in CHANGES if not change.is_in_c):
         code = mutation.module_file(ROOT, change.where).read_text() + mutation.changed_end(change)
         table = symtable.symtable(code, change.where, "exec")
         defined = {symbol.get_name() for symbol in table.get_symbols() if symbol.is_local()}
