@@ -24,6 +24,24 @@ enum lane { LANE_ORDINARY, LANE_APPLICATION_READER, LANE_APPLICATION_WRITER };
 /* Where a transaction's statements have run. */
 enum path { PATH_LEADER, PATH_MOVED, PATH_REPLICA, PATH_COUNT };
 
+#define MAX_GUESTS 63
+
+/* A client's part in a shared commit, until its request is answered. It belongs to shared_commit.c. */
+struct share {
+	bool runs_alone;
+	bool is_included; /* The transaction contains its write, which has these counts. */
+	uint64_t last_insert_id;
+	uint64_t rows_affected;
+
+	/* Only the host has these. */
+	int error;
+	uint64_t began_at;
+	uint64_t limit_milliseconds;
+	raft_io_async_work_cb done;
+	unsigned guest_count;
+	struct client *guests[MAX_GUESTS];
+};
+
 struct client {
 	uint64_t id;
 	struct gateway *gateway;
@@ -36,6 +54,8 @@ struct client {
 	bool is_confined;
 	bool may_vacuum;
 	bool runs_own_sql;
+	bool runs_shared_sql;
+	bool has_own_settings; /* A pragma or a temporary object may change what a statement does. */
 	bool is_declared_writer;
 	bool forgets_rowid;
 	/* A refusal has rolled its transaction back, and it has sent no BEGIN, COMMIT, ROLLBACK or SAVEPOINT since. */
@@ -46,6 +66,8 @@ struct client {
 	raft_index needed_index;
 	struct changes changes;
 	enum path path;
+
+	struct share share;
 
 	/* These belong to the thread of the loop (client_threads.c). */
 	queue thread_queue;
@@ -76,6 +98,15 @@ int client_transactions_set_up(struct client *client, sqlite3 *db);
 /* Call this on the thread of the loop, before each statement. */
 void client_transactions_note_position(struct client *client);
 void client_transactions_end(struct client *client, bool is_committed);
+
+/* shared_commit.c. Call these on the thread of the loop. */
+bool shared_commit_is_asked(const struct client *client);
+/* Set `host->work` for a request that has got the write lock. Return what to call after that work, instead of `done`. */
+raft_io_async_work_cb shared_commit_prepare(struct client *host, raft_io_async_work_cb done);
+void shared_commit_check_time(struct client *client);
+/* One of these two completes the answer to each request. */
+void shared_commit_count(struct client *client, uint64_t *last_insert_id, uint64_t *rows_affected);
+void shared_commit_explain(struct client *client, int *code, const char **message);
 
 /* client_threads.c */
 int client_threads_submit(struct client *client, raft_io_async_work_cb done);

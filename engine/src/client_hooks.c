@@ -124,13 +124,22 @@ static int on_submit(struct gateway *gateway, raft_io_async_work_cb done)
 	}
 	client_transactions_note_position(client);
 	client->work = gateway->work.work;
+	if (shared_commit_is_asked(client)) {
+		done = shared_commit_prepare(client, done);
+	}
 	gateway->work.work = run_within_budget;
 	return client_threads_submit(client, done);
 }
 
 static void on_tick(struct gateway *gateway)
 {
+	shared_commit_check_time(gateway->host);
 	client_reads_end_if_asked(gateway->host);
+}
+
+static void on_count(struct gateway *gateway, uint64_t *last_insert_id, uint64_t *rows_affected)
+{
+	shared_commit_count(gateway->host, last_insert_id, rows_affected);
 }
 
 /* The messages are complete, because clients of earlier versions show them as they are. */
@@ -180,6 +189,7 @@ static void on_explain(struct gateway *gateway, int *code, const char **message)
 {
 	struct client *client = gateway->host;
 
+	shared_commit_explain(client, code, message);
 	if (*code == SQLITE_NOMEM) {
 		explain_refusal(client, code, message);
 	}
@@ -212,6 +222,7 @@ EXPORT void dbaccessor_guard_node(dqlite_node *node, const struct python *callba
 		.submit = on_submit,
 		.tick = on_tick,
 		.explain = on_explain,
+		.count = on_count,
 	};
 	python = *callbacks;
 	budget_start();

@@ -41,6 +41,7 @@ static int before_commit(void *data)
 	struct client *client = data;
 
 	forget_rowid(client);
+	client->has_own_settings |= sqlite3_txn_state(client->db, "temp") == SQLITE_TXN_WRITE;
 	if (client->has_lost_transaction) {
 		/* The client has sent this statement as a part of that transaction, before it knew. */
 		client->account->refusal = REFUSED_AFTER_ROLLBACK;
@@ -109,7 +110,13 @@ static void describe_columns(sqlite3_context *context, int count, sqlite3_value 
 	sqlite3_free(sqlite3_str_finish(texts));
 }
 
-/* See lib/dbaccessor/dqlite/protocol/batch.py. */
+/* A client learns from the mere existence of this function that the node has shared_commit.c. */
+static void offer_shared_commits(sqlite3_context *context, int count, sqlite3_value **arguments)
+{
+	(void)context, (void)count, (void)arguments;
+}
+
+/* Clients of 0.4.0 and 0.5.0 call this between the statements of their threads, which they commit together. */
 static void check_deferred(sqlite3_context *context, int count, sqlite3_value **arguments)
 {
 	(void)count, (void)arguments;
@@ -154,6 +161,7 @@ static const struct {
 	{ "ha_controller_columns", 1, describe_columns },
 	{ "ha_controller_columns", 2, describe_columns },
 	{ "ha_controller_check_deferred", 0, check_deferred },
+	{ "ha_controller_shares_commits", 0, offer_shared_commits },
 	{ "ha_controller_set_rowid", 1, set_rowid },
 	{ "ha_controller_admit_reader", 0, admit_reader },
 };
@@ -175,6 +183,7 @@ int client_sql_set_up(struct client *client, sqlite3 *db, int64_t max_pages)
 	client->max_pages = max_pages;
 	client->is_declared_writer = false;
 	client->forgets_rowid = false;
+	client->has_own_settings = false;
 	client->has_lost_transaction = false;
 	sqlite3_progress_handler(db, PROGRESS_STEPS, must_end, client);
 	sqlite3_commit_hook(db, before_commit, client);

@@ -21,6 +21,10 @@ static const char *const PRAGMAS_WITHOUT_VALUE[] = {
 	"collation_list", "compile_options", "data_version", "database_list", "encoding", "freelist_count",
 	"function_list", "module_list", "page_count", "page_size", "pragma_list", "schema_version", NULL,
 };
+/* With a value, these change what later statements do. Shared commits compare `foreign_keys` themselves. */
+static const char *const SETTINGS[] = {
+	"defer_foreign_keys", "legacy_alter_table", "recursive_triggers", "secure_delete", NULL,
+};
 /* fts3_tokenizer() takes an address in memory. optimize() writes within a query, which is not replicated. */
 static const char *const DENIED_FUNCTIONS[] = { "fts3_tokenizer", "load_extension", "optimize", NULL };
 
@@ -49,6 +53,26 @@ static bool is_allowed(const struct client *client, int action, const char *firs
 	}
 }
 
+/* A write in a shared commit may run on another client's connection. So it may change rows, and nothing else. */
+static bool is_shareable(int action, const char *first, const char *second)
+{
+	switch (action) {
+	case SQLITE_INSERT:
+	case SQLITE_UPDATE:
+	case SQLITE_DELETE:
+	case SQLITE_SELECT:
+	case SQLITE_READ:
+	case SQLITE_RECURSIVE:
+		return true;
+	case SQLITE_PRAGMA: /* Full-text indexes send these. */
+		return second == NULL && is_among(first, PRAGMAS_WITHOUT_VALUE);
+	case SQLITE_FUNCTION:
+		return sqlite3_strlike("ha_controller_%", second, 0) != 0;
+	default:
+		return false;
+	}
+}
+
 static int authorize(void *data, int action, const char *first, const char *second, const char *schema, const char *view)
 {
 	(void)schema, (void)view;
@@ -57,6 +81,10 @@ static int authorize(void *data, int action, const char *first, const char *seco
 	if (client->runs_own_sql) {
 		return SQLITE_OK;
 	}
+	if (client->runs_shared_sql && !is_shareable(action, first, second)) {
+		return SQLITE_DENY;
+	}
+	client->has_own_settings |= action == SQLITE_PRAGMA && second != NULL && is_among(first, SETTINGS);
 	/* VACUUM attaches a temporary file, whose name is empty. */
 	if (action == SQLITE_ATTACH && client->may_vacuum && first != NULL && *first == '\0') {
 		client->may_vacuum = false;

@@ -1,7 +1,7 @@
 """Keeps `last_insert_rowid()` and `changes()` of one caller from the next caller on the same pooled connection.
 
 Once a client has called FUNCTION on a connection, the node sets its rowid to 0 at the end of each transaction, and
-between the statements of a shared commit. That costs no request, and also covers triggers, and the rowid that the node
+before each write of a shared commit. That costs no request, and also covers triggers, and the rowid that the node
 reports after an insert into a WITHOUT ROWID table. A node before 0.5.0 lacks the function.
 """
 

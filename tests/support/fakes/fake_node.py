@@ -15,7 +15,7 @@ from dataclasses import dataclass
 
 from dbaccessor import errors
 from dbaccessor.client.aio.database import Database
-from dbaccessor.dqlite.protocol import pipeline
+from dbaccessor.dqlite.protocol import base_connection, pipeline
 from dbaccessor.dqlite.protocol.connection import Connection
 from dbaccessor.network.raft_terms import TermReport
 from dbaccessor.sql import counters, marks
@@ -190,6 +190,9 @@ class FakeNode:
                 asked = Request(kind, _text_of(kind, body).replace(f"; {pipeline.REFRESH_SQL}", ""))
                 if asked.text in _ROUTINE:
                     writer.write(result())
+                    continue
+                if base_connection.SHARING_FUNCTION in asked.text:
+                    writer.write(failure(errors.ERROR, f"no such function: {base_connection.SHARING_FUNCTION}"))
                     continue
                 if asked.text == counters.SET_ROWID:
                     writer.write(rows())

@@ -20,9 +20,8 @@ from typing import Any, Literal, TypeVar
 
 from dbaccessor import errors
 from dbaccessor.client import last_write, retry
-from dbaccessor.client.aio import pool
+from dbaccessor.client.aio import pool, shared_write
 from dbaccessor.client.aio.batch_writer import Batch, GroupCommit
-from dbaccessor.client.aio.commit_queue import CommitQueue
 from dbaccessor.client.aio.leader_check import AsyncLeaderCheck
 from dbaccessor.client.aio.pool import ConnectionBudget
 from dbaccessor.client.aio.task_counters import TaskCounters
@@ -79,7 +78,6 @@ class Database:
         self._gate = gate
         self._budget = budget
         self._committers: list[GroupCommit] = []
-        self._commit_queue = CommitQueue()
         self._counters = TaskCounters()
         self._measured = self._writers.measured
         self.waiting_patches: dict[int, str] = {}
@@ -141,8 +139,6 @@ class Database:
             await work.begin(route.deadline)
             request.answered()
 
-        if not read_only:
-            self._commit_queue.groups.cut()
         await route.pool.enter(route.deadline)
         try:
             with local_writers.writing() as route.writer:
@@ -214,16 +210,15 @@ class Database:
         """Run and commit one statement that writes. Calls that wait at the same time share their commit."""
         deadline = self._writers.deadline(deadline_seconds)
         with Request(self._measured) as request:
-            if self._writers.is_busy and not (statement := statements.read(sql)).called_counters:
+            statement = statements.read(sql)
+            if statement.embeddable and not statement.called_counters:
                 statement = statement.with_rowid if statement.is_upsert else statement
                 call = Call(statement, statement.bind(params))
                 try:
-                    result = await self._commit_queue.commit(call, self._route(False, deadline))
+                    result = await shared_write.commit(call, self._route(False, deadline), request)
                 finally:
                     last_write.note()
                 if result:
-                    request.attempt()
-                    request.answered()
                     counters = self._counters.begin()
                     result = counters.note(statement, result)
                     self._counters.keep(counters)

@@ -5,13 +5,13 @@ from __future__ import annotations
 import contextlib
 import logging
 from collections.abc import Awaitable, Callable, Sequence
-from typing import Any, Concatenate, Final, Generic, ParamSpec, TypeVar
+from typing import Concatenate, Final, Generic, ParamSpec, TypeVar
 
 from dbaccessor import errors
 from dbaccessor.client.core import journal, marking
 from dbaccessor.client.core.journal import Journal, Outcome
 from dbaccessor.client.core.route import Route
-from dbaccessor.dqlite.protocol import batch, series, wire
+from dbaccessor.dqlite.protocol import series, wire
 from dbaccessor.dqlite.protocol.base_connection import BaseConnection
 from dbaccessor.dqlite.protocol.calls import Call
 from dbaccessor.dqlite.protocol.results import Result
@@ -55,10 +55,7 @@ class ReplayableTransaction(Generic[_C]):
         self._dialled_as: object = None
         self._wrote = False
         self._temporary = False
-        self._must_confirm = False
         self._lost_commits = 0
-        self._sent_mark: Mark | None = None
-        self._has_sent_unmarked_commit = False
 
     @property
     def retries_exhausted(self) -> bool:
@@ -99,13 +96,6 @@ class ReplayableTransaction(Generic[_C]):
         self._journal.add(call, outcome)
         return outcome
 
-    async def run_all(self, calls: Sequence[Call], deadline: float) -> list[Result | errors.DbAccessorError]:
-        """Do what `batch.run_all` does, without a replay. Only the commit confirms the outcomes."""
-        assert self.connection is not None and not self.replays
-        self._wrote = True
-        self._must_confirm = True
-        return await batch.run_all(self.connection, calls, self._leader_check.left(deadline))
-
     async def roll_back(self, seconds: float | None = None) -> None:
         """End the transaction, and release it. Never fails: the node also rolls back when the connection closes."""
         if self.connection is None:
@@ -123,20 +113,47 @@ class ReplayableTransaction(Generic[_C]):
         """Only Indefinite leaves it open whether the transaction is committed."""
         await self.persist(self._commit)
 
-    async def has_committed(self, route: Route[Any]) -> bool:
-        """Find out over another caller's route what an interrupted `commit` has done. Raises Indefinite."""
-        doubt = errors.Indefinite("the thread that was committing this statement was interrupted")
-        if self._has_sent_unmarked_commit:
-            raise doubt
-        if self._sent_mark is None:
-            return False
-        return await marking.resolve(route, self._sent_mark, self._dialled_as, doubt) is not None
+    async def commit_shared(
+        self, connection: _C, call: Call, *, deadline: float, is_recent: bool, limit_seconds: float = 0
+    ) -> Result | None:
+        """Try to commit an `embeddable` statement on a node that `shares_commits`, and release the connection.
+
+        None means that nothing was done, and that the statement must run in a transaction, which can confirm its error.
+        A success needs no confirmation: the mark changes a page, so the commit needs a majority. Unless the connection
+        `is_recent`, a query goes first. That notices a dead leader without leaving the write in doubt.
+        """
+        self.connection = connection
+        if not is_recent:
+            connection.anchor = None
+        try:
+            await self._apply_settings(connection, deadline)
+            await marking.read_anchor(self._route, connection, deadline)
+        except (*_LOST, errors.Indefinite) as error:
+            self.release(close=True)
+            raise self._route.lock_error(f"{NO_LOCK}: {error}", code=error.code) from error
+        counts = None
+        if connection.anchor is not None:
+            counts = await self._commit_shared(connection, call, Mark(connection.anchor), limit_seconds)
+        self.release()
+        return None if counts is None else Result.of(call.statement, counts)
+
+    async def _commit_shared(self, connection: _C, call: Call, mark: Mark, limit_seconds: float) -> wire.Result | None:
+        seconds = self._leader_check.left(self._route.statement_deadline())
+        try:
+            return await marking.commit_shared(connection, call, mark, seconds, limit_seconds)
+        except errors.Indefinite as error:
+            if (counts := await self._resolve(connection, mark, error)) is None:
+                code = errors.NOT_RESENT if connection.is_late else error.code
+                raise errors.NotReady(f"nothing was committed: {error}", code=code) from error
+            return counts
+        except errors.DbAccessorError as error:
+            if isinstance(error, errors.Refused) or error.code == errors.INTERRUPT:
+                return None
+            self.release(close=error.code & 0xFF != errors.BUSY)
+            raise self._route.lock_error(f"{NO_LOCK}: {error}", code=error.code) from error
 
     async def commit_at_once(self, connection: _C, call: Call) -> Result | None:
-        """Try to commit an `embeddable` statement in one round trip. None means that nothing was done.
-
-        This needs no confirmation: the mark changes a page, so the commit needs a majority.
-        """
+        """Do what `commit_shared` does, on an older node, and without releasing the connection."""
         self.connection = connection
         deadline = self._route.statement_deadline()
         if connection.begins_apart or connection.has_settings or connection.foreign_keys != self.foreign_keys:
@@ -154,7 +171,7 @@ class ReplayableTransaction(Generic[_C]):
         except errors.Indefinite as error:
             counts = await self._resolve(connection, mark, error)
             if counts is None and (connection.is_late or error.code == errors.NOT_RESENT):
-                raise errors.NotReady(f"nothing was committed: {error}", code=error.code) from error
+                raise errors.NotReady(f"nothing was committed: {error}", code=errors.NOT_RESENT) from error
         except errors.DbAccessorError as error:
             connection.begins_apart = error.code == errors.RANGE
             with contextlib.suppress(errors.DbAccessorError):
@@ -197,8 +214,7 @@ class ReplayableTransaction(Generic[_C]):
     async def _begin(self, deadline: float) -> _C:
         connection = await self._route.acquire(deadline)
         try:
-            await connection.reset_settings(deadline_seconds=self._leader_check.left(deadline))
-            await connection.set_foreign_keys(self.foreign_keys, deadline_seconds=self._leader_check.left(deadline))
+            await self._apply_settings(connection, deadline)
             if self.read_only:
                 await connection.execute("BEGIN", deadline_seconds=self._leader_check.left(deadline))
             else:
@@ -218,6 +234,10 @@ class ReplayableTransaction(Generic[_C]):
 
     async def _lock(self, connection: _C, deadline: float) -> None:
         await marking.lock(self._route, connection, deadline)
+
+    async def _apply_settings(self, connection: _C, deadline: float) -> None:
+        await connection.reset_settings(deadline_seconds=self._leader_check.left(deadline))
+        await connection.set_foreign_keys(self.foreign_keys, deadline_seconds=self._leader_check.left(deadline))
 
     async def _run(self, connection: _C, call: Call) -> Outcome:
         try:
@@ -244,7 +264,6 @@ class ReplayableTransaction(Generic[_C]):
         mark = Mark(connection.anchor) if self._wrote and connection.anchor is not None else None
         try:
             if mark is not None:
-                self._sent_mark = mark
                 try:
                     await self._commit_with(connection, mark.insert(), self._leader_check.left(deadline))
                     return
@@ -254,9 +273,6 @@ class ReplayableTransaction(Generic[_C]):
                         raise
                     mark = None
                     connection.anchor = None
-            if self._must_confirm:  # Without a mark, the commit may change no page, and then needs no majority.
-                await self._leader_check.confirm(connection, deadline=deadline)
-            self._has_sent_unmarked_commit = True
             # If COMMIT succeeds, the node has led since BEGIN: a node that loses leadership closes the database.
             await connection.execute("COMMIT", deadline_seconds=self._leader_check.left(deadline))
         except errors.Indefinite as error:

@@ -11,7 +11,7 @@ import os
 import threading
 import time
 from collections import defaultdict
-from collections.abc import Awaitable, Callable, Hashable
+from collections.abc import Awaitable, Callable
 from concurrent.futures import CancelledError, Future
 from typing import TypeVar
 
@@ -23,7 +23,6 @@ from dbaccessor.client.aio.transaction import PULSE_SECONDS
 from dbaccessor.client.connectors import OutsideConnector
 from dbaccessor.client.instruments import Namespace
 from dbaccessor.client.sync import dialing, loop_thread, shield
-from dbaccessor.client.sync.commit_queue import CommitQueue
 from dbaccessor.client.sync.connection import SyncConnection, finish
 from dbaccessor.client.sync.leader_check import SyncLeaderCheck, Voters
 from dbaccessor.client.sync.transaction import SyncTransaction
@@ -67,7 +66,8 @@ class Client:
         self._pid = os.getpid()
         self._leader_check = AsyncLeaderCheck(connector)
         self.databases = Databases(connector, self._leader_check, defaultdict(Namespace))
-        self.commit_queues: defaultdict[Hashable, CommitQueue] = defaultdict(CommitQueue)
+        # For each database, the threads whose write needs a connection for one round trip.
+        self.autocommit_queues: defaultdict[str, WaitQueue] = defaultdict(lambda: WaitQueue(pool.MAX_SHARED_WRITES))
         # For each database, the threads that wait for its write lock.
         self.lock_queues: defaultdict[str, WaitQueue] = defaultdict(WaitQueue)
         # For each database, the transaction that has last got its write lock.
@@ -140,18 +140,6 @@ class Client:
         connection = shield.run(lambda: self._dial(database, deadline))
         finish(connection.prepare(database, writes=writes, deadline_seconds=deadline - time.monotonic()))
         return connection
-
-    def acquire_recent(self, database: str, seconds: float) -> SyncConnection | None:
-        """Return an idle connection that may write, if its node has answered within so many seconds."""
-        with self._lock:
-            idle = self._idle[database, True]
-            if (
-                idle
-                and time.monotonic() - idle[-1].used_at < seconds
-                and idle[-1].dialled_as == self.connector.identity
-            ):
-                return idle.pop()
-        return None
 
     def release(self, connection: SyncConnection, database: str, writes: bool) -> None:
         """Keep a connection that has no open transaction for the next caller."""

@@ -8,7 +8,6 @@ from dataclasses import dataclass
 from dbaccessor import errors
 from dbaccessor.client import retry
 from dbaccessor.client.sync.client import Client
-from dbaccessor.client.sync.commit_queue import CommitQueue
 from dbaccessor.client.sync.connection import SyncConnection
 
 
@@ -60,10 +59,6 @@ class SessionRoute:
     def retries(self) -> BlockingRetries:
         return BlockingRetries(self.wait_deadline(), after=errors.LATER)  # A closed client raises Refused.
 
-    def commit_queue(self, foreign_keys: bool) -> CommitQueue:
-        """Return the queue of the sessions with which this one can share a commit."""
-        return self.client.commit_queues[self.database, foreign_keys, self.limits]
-
     def is_claimed(self, connection: SyncConnection) -> bool:
         """Return whether a lost transaction of this process must get the write lock first, for its replay."""
         holder = self.client.lock_holders.get(self.database)
@@ -75,12 +70,6 @@ class SessionRoute:
     def borrow(self, deadline: float, *, writes: bool) -> SyncConnection:
         connection = self.client.acquire(self.database, writes, deadline)
         self._borrowed[connection] = writes
-        return connection
-
-    def borrow_recent(self, seconds: float) -> SyncConnection | None:
-        """Return an idle connection that may write, if its node has answered within so many seconds."""
-        if (connection := self.client.acquire_recent(self.database, seconds)) is not None:
-            self._borrowed[connection] = True
         return connection
 
     def hold(self, connection: SyncConnection) -> None:

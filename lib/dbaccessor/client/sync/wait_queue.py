@@ -18,7 +18,6 @@ from __future__ import annotations
 
 import threading
 import time
-from collections.abc import Callable
 from typing import Final
 
 # A waiting thread also looks by itself, because the one before it may be interrupted before it rings the bell.
@@ -35,9 +34,13 @@ class Place:
 
 
 class WaitQueue:
-    """The places of the waiting threads. It needs no lock, because each call on a dictionary is atomic."""
+    """The places of the waiting threads. The first `width` of them have their turn together.
 
-    def __init__(self) -> None:
+    It needs no lock, because each call on a dictionary is atomic.
+    """
+
+    def __init__(self, width: int = 1) -> None:
+        self._width = width
         self._places: dict[Place, None] = {}
         self._sleepers: dict[Place, bool] = {}
 
@@ -48,25 +51,30 @@ class WaitQueue:
 
     def wake_first(self) -> None:
         """Tell the next thread that the caller has left its place."""
-        if (first := self._first()) is not None and self._sleepers.pop(first, False):
-            first.bell.release()
+        for place in self._front():
+            if self._sleepers.pop(place, False):
+                place.bell.release()
 
-    def wait(self, place: Place, seconds: float, is_over: Callable[[], bool] = lambda: False) -> bool:
-        """Wait until `place` is the first one. Return False after `seconds`, or once `is_over`."""
+    def wait(self, place: Place, seconds: float) -> bool:
+        """Wait until `place` has its turn. Return False after `seconds`."""
         deadline = time.monotonic() + seconds
-        while self._first() is not place:
-            if (left := deadline - time.monotonic()) <= 0 or is_over():
+        while place not in self._front():
+            if (left := deadline - time.monotonic()) <= 0:
                 return False
             place.bell.acquire(timeout=min(left, _LOOK_SECONDS))
         return True
 
     def is_empty(self) -> bool:
-        return self._first() is None
+        return not self._front()
 
-    def _first(self) -> Place | None:
+    def _front(self) -> list[Place]:
+        front = []
         for place in self._places.copy():
-            if place.occupied.locked():
-                return place
-            self._sleepers.pop(place, None)
-            self._places.pop(place, None)
-        return None
+            if not place.occupied.locked():
+                self._sleepers.pop(place, None)
+                self._places.pop(place, None)
+                continue
+            front.append(place)
+            if len(front) == self._width:
+                break
+        return front

@@ -8,10 +8,8 @@ from __future__ import annotations
 import time
 
 from dbaccessor import errors
-from dbaccessor.client.core.group_commit import Share
 from dbaccessor.client.core.journal import Outcome
 from dbaccessor.client.core.replay import NO_LOCK, ReplayableTransaction
-from dbaccessor.client.sync.commit_queue import CommitQueue, Duty
 from dbaccessor.client.sync.connection import SyncConnection
 from dbaccessor.client.sync.route import BlockingRetries, LockNotGranted, SessionRoute
 from dbaccessor.client.sync.wait_queue import Place
@@ -19,11 +17,9 @@ from dbaccessor.dqlite.protocol.calls import Call
 from dbaccessor.dqlite.protocol.results import Result
 
 ROLLBACK_SECONDS = 1.0
-# A write takes one round trip only if the leader has just answered. Otherwise the leader may have died unnoticed, and a
-# BEGIN of its own finds that out without leaving the write in doubt.
+# A write is sent at once only if the leader has just answered. Otherwise the leader may have died unnoticed, and
+# another request must find that out first, so that the write is not left in doubt.
 _RECENT_SECONDS = 0.1
-# A statement waits this long in the commit queue. It then asks for the write lock by itself, and learns what is wrong.
-_QUEUE_SECONDS = 1.0
 # A thread leaves the queue for the write lock this long before its deadline, so that the leader can say what is wrong.
 _LAST_ATTEMPT_SECONDS = 1.5
 
@@ -46,50 +42,38 @@ class Writer:
         return await retries.run(self._run_under_lock, work, retries, call)
 
     async def autocommit(self, call: Call) -> Outcome:
-        """Commit one statement, if possible together with those of other threads."""
-        queue = self._route.commit_queue(self._foreign_keys)
-        place = Place()
-        try:
-            with place.occupied:
-                outcome = await self._commit_in_order(queue, place, call)
-        finally:
-            queue.threads.wake_first()
-        if isinstance(outcome, Share):
-            await outcome.settle(self._route)
-            outcome = outcome.result()
-        return outcome or await self._commit_alone(call)
-
-    async def _commit_in_order(self, queue: CommitQueue, place: Place, call: Call) -> Share | Outcome | None:
-        """Return the statement's share of a group, or its outcome if it has run alone. None if it fits no group."""
-        share = queue.join(place, call)
-        if share is None:
-            return None
-        duty = queue.wait(place, share, min(_QUEUE_SECONDS, self._wait_seconds, self._lock_seconds))
-        if duty is Duty.COMMIT_ALONE:
-            return await self._commit_alone(call)
-        if duty is Duty.COMMIT_GROUP:
-            work = ReplayableTransaction(self._route, replays=False, foreign_keys=self._foreign_keys)
-            await self._lock(work, _LockRetries(work, self._wait_seconds, self._lock_seconds))
-            await queue.commit(share.group, work)
-        return share
-
-    async def _commit_alone(self, call: Call) -> Outcome:
+        """Commit one statement, if possible in one round trip."""
         # The caller has seen nothing yet, so a lost statement is not replayed, but simply run again.
         work = ReplayableTransaction(self._route, replays=False, foreign_keys=self._foreign_keys)
-        if result := await self._commit_at_once(work, call):
+        if call.statement.embeddable and (result := await self._commit_in_turn(work, call)):
             return result
         retries = _LockRetries(work, self._wait_seconds, self._lock_seconds)
         return await retries.run(self._commit_in_steps, work, retries, call)
 
-    async def _commit_at_once(self, work: _Work, call: Call) -> Result | None:
+    async def _commit_in_turn(self, work: _Work, call: Call) -> Result | None:
+        """Wait until few other threads have a write on its way, because each such write needs a connection."""
+        queue = self._route.client.autocommit_queues[self._route.database]
+        retries = _LockRetries(work, self._wait_seconds, self._lock_seconds)
+        place = Place()
+        try:
+            with place.occupied:
+                queue.join(place)
+                queue.wait(place, retries.last_attempt_at - time.monotonic())
+                retries.resume()
+                return await retries.run(self._commit_at_once, work, retries, call)
+        finally:
+            queue.wake_first()
+
+    async def _commit_at_once(self, work: _Work, retries: _LockRetries, call: Call) -> Result | None:
         """Try to commit in one round trip. None means that nothing was done."""
-        if not call.statement.embeddable or not self._lock_queue.is_empty():
-            return None
-        if (connection := self._route.borrow_recent(_RECENT_SECONDS)) is None:
-            return None
-        if self._route.is_claimed(connection):
+        connection = await self._route.acquire(retries.deadline)
+        is_recent = time.monotonic() - connection.used_at < _RECENT_SECONDS
+        is_possible = connection.shares_commits or (is_recent and self._lock_queue.is_empty())
+        if not is_possible or self._route.is_claimed(connection):
             self._route.release(connection)
             return None
+        if connection.shares_commits:
+            return await work.commit_shared(connection, call, deadline=retries.deadline, is_recent=is_recent)
         result = await work.commit_at_once(connection, call)
         work.release()
         return result

@@ -29,6 +29,8 @@ KEEP_PAGES = wire.Request(RequestType.EXEC_SQL, (0, "PRAGMA cache_spill = OFF"))
 # The protocol does not say whether a transaction is open. But if one is, BEGIN fails with these words.
 PROBE_TRANSACTION = wire.Request(RequestType.EXEC_SQL, (0, "BEGIN"))
 IN_TRANSACTION = "within a transaction"
+# Only a node that can share a commit has this function (engine/src/shared_commit.c).
+SHARING_FUNCTION = "ha_controller_shares_commits"
 
 
 class BaseConnection(WireConnection):
@@ -43,6 +45,7 @@ class BaseConnection(WireConnection):
         self.dialled_as = dialled_as
         self.begins_apart = False  # libdqlite 1.18.1 refuses parameters in a request with several statements.
         self.lacks_grants = False  # Whether the node cannot serve a transaction that runs on the replica.
+        self.shares_commits = False
         self.foreign_keys = True
         self.has_settings = False  # Whether a caller's pragma may have outlasted its transaction.
         self.anchor: Anchor | None = None  # The newest mark at the time `anchored_at`.
@@ -56,12 +59,23 @@ class BaseConnection(WireConnection):
         try:
             await self.open_database(database, deadline_seconds=deadline_seconds)
             if writes:
-                await self.allow_partial_rollback(deadline_seconds=deadline_seconds)
+                self.shares_commits = await self._offers_shared_commits(deadline_seconds)
+                if not self.shares_commits:  # Otherwise the node is our engine, which always keeps the pages.
+                    await self.allow_partial_rollback(deadline_seconds=deadline_seconds)
                 await self._separate_rowids(deadline_seconds)
             await self.allow_interrupts(writes=writes, deadline_seconds=deadline_seconds)
         except BaseException:
             self.close()
             raise
+
+    async def _offers_shared_commits(self, seconds: float) -> bool:
+        try:
+            await self.ask_rows(encode_query(f"SELECT {SHARING_FUNCTION}()", ()), seconds)
+        except errors.Refused as error:
+            if SHARING_FUNCTION not in str(error):
+                raise
+            return False
+        return True
 
     async def _separate_rowids(self, seconds: float) -> None:
         try:

@@ -1,30 +1,19 @@
-"""Sends several requests of one transaction at once, so that they take one round trip.
+"""Sends a whole transaction of one write and one query in one round trip (`client.aio.batch_writer`).
 
-- `run_all` sends the writes of many callers, who share one commit (`client.core.group_commit`).
-- `commit` sends a whole transaction of one write and one query (`client.aio.batch_writer`).
-
-The node runs every request that was sent, also after an earlier one has failed. So each function has to find out from
-the responses which statements ran inside the transaction.
+The node runs every request that was sent, also after an earlier one has failed. So `commit` has to find out from the
+responses which statements ran inside the transaction.
 """
 
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Sequence
 from typing import Final
 
 from dbaccessor import errors
 from dbaccessor.dqlite.protocol import pipeline, wire
 from dbaccessor.dqlite.protocol.base_connection import BaseConnection
-from dbaccessor.dqlite.protocol.calls import Call
 from dbaccessor.dqlite.protocol.results import Result, Rows
 from dbaccessor.dqlite.protocol.wire import RequestType
-
-Outcome = Result | errors.DbAccessorError
-
-# The node's function that fails with the message VIOLATED while a deferred foreign key is violated.
-CHECK_FUNCTION: Final = "ha_controller_check_deferred"
-VIOLATED: Final = "FOREIGN KEY constraint failed"
 
 
 def _encode(sql: str) -> bytes:
@@ -34,64 +23,6 @@ def _encode(sql: str) -> bytes:
 _BEGIN: Final = _encode(pipeline.LOCK_SQL)
 _COMMIT: Final = _encode("COMMIT")
 _ROLLBACK: Final = _encode("ROLLBACK")
-# This request follows each write of `run_all`. If the write has ended the transaction, the savepoint begins another, so
-# that the next write cannot commit by itself. The check keeps a later write from hiding a violated foreign key.
-_GUARD = _encode(f"SAVEPOINT shared; SELECT 1 WHERE {CHECK_FUNCTION}()")
-
-
-async def run_all(connection: BaseConnection, calls: Sequence[Call], seconds: float) -> list[Outcome]:
-    """Run writes in the open transaction, and return their outcomes. The caller must roll back if one is an error.
-
-    Raises Refused if the node is too old. Nothing is committed, except perhaps a statement whose outcome is Indefinite.
-    """
-    responses: list[tuple[Outcome, wire.Response]] = []
-    async with connection.conversation(changes=False, deadline_seconds=seconds):
-        connection.queries_behind = True
-        connection.send(b"".join(call.request + _GUARD for call in calls))
-        for call in calls:
-            outcome = await _read_outcome(connection, call)
-            guard = await connection.receive()
-            responses.append((outcome, guard))
-        connection.queries_behind = False
-    return _apply_guards(responses)
-
-
-async def _read_outcome(connection: BaseConnection, call: Call) -> Outcome:
-    """Return the statement's result or its error. Raise an error that has closed the connection."""
-    try:
-        return await connection.read_result(call.statement)
-    except errors.DbAccessorError as error:
-        if not connection.usable:
-            raise
-        return error
-
-
-def _apply_guards(responses: Sequence[tuple[Outcome, wire.Response]]) -> list[Outcome]:
-    """Return each write's outcome. A success becomes an error if the guard before or behind the write has failed."""
-    outcomes = []
-    is_violation_reported = False
-    is_in_transaction = True
-    for reported, guard in responses:
-        failure = guard if isinstance(guard, wire.Failure) else None
-        if failure is not None and CHECK_FUNCTION in failure.message:
-            raise errors.Refused(failure.message, code=failure.code)  # The node lacks the function.
-
-        outcome = reported
-        if isinstance(reported, Result):
-            if not is_in_transaction:
-                outcome = errors.Indefinite("the statement may have run outside its transaction")
-            elif failure is not None and failure.message != VIOLATED:
-                outcome = errors.NotReady(failure.message, code=failure.code)
-            elif failure is not None and not is_violation_reported:  # The later guards report the same violation.
-                outcome = errors.ConstraintFailed(VIOLATED)
-                is_violation_reported = True
-        outcomes.append(outcome)
-
-        if failure is None:
-            is_in_transaction = True
-        elif failure.message != VIOLATED:
-            is_in_transaction = False  # The guard's own failure may have ended the transaction.
-    return outcomes
 
 
 async def commit(

@@ -44,6 +44,7 @@ class PendingResponses:
         self._answers = _Messages(0)
         # The time at which the client asked for the write lock. None if it has not asked, or has released the lock.
         self._locks_since: float | None = None
+        self._shares_since: float | None = None  # The same for a write that shares a commit.
         self.holds_lock = False
         self.busy_limit_seconds = _BUSY_LIMIT_SECONDS
         self.has_just_begun = False  # Whether the latest bytes of the node have completed the answer to a BEGIN.
@@ -71,6 +72,8 @@ class PendingResponses:
     @property
     def lock_wait_seconds(self) -> float:
         """Return how long the client has been waiting for the write lock of its database, 0 if it does not wait."""
+        if self._shares_since is not None:
+            return self._clock() - self._shares_since
         return 0.0 if self._locks_since is None or self.holds_lock else self._clock() - self._locks_since
 
     def asked(self, data: memoryview) -> None:
@@ -96,6 +99,8 @@ class PendingResponses:
                     self._locks_since = self._moved
             elif mark == wire.ASKS_FOR_GRANT:
                 self.asks_for_grant = True
+            elif mark == wire.SHARES:
+                self._shares_since = self._moved
             elif mark & wire.BUSY_LIMIT:
                 self.busy_limit_seconds = mark - wire.BUSY_LIMIT
 
@@ -104,6 +109,8 @@ class PendingResponses:
         self.has_just_begun = False
         for kind, last, _ in self._answers.feed(data):
             self._count -= kind != _ROWS or last != _MORE
+            if not self._count:
+                self._shares_since = None
             if self._beginning is not None:
                 if kind != _FAILURE:
                     is_waiting = not self._count or self.asks_for_grant

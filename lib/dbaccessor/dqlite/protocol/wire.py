@@ -42,6 +42,7 @@ LOCKS: Final = 1
 UNLOCKS: Final = 2
 # This marks the query behind LOCKS with which a client learns the leader's state, to run a transaction on its replica.
 ASKS_FOR_GRANT: Final = 3
+SHARES: Final = 4  # The request waits for the lock, and has released it when it is answered.
 # With this bit, the lower bits say for how many seconds a busy program may be silent in its transactions.
 BUSY_LIMIT: Final = 0x8000
 

@@ -15,7 +15,6 @@ import dbaccessor
 from clusters import replica_writer
 from clusters.embedded_members import Members
 from dbaccessor import dbapi
-from dbaccessor.client.core import group_commit
 from injection.interrupter import Anything, Exit, Interrupter
 from plugins import library_version
 
@@ -316,53 +315,28 @@ class ConnectionAsBlock(Write):
             self.insert("a")
 
 
-class SharedCommit(Story):
-    """Three statements queue up behind a transaction. The first one's thread commits all of them."""
+class SharedCommit(Write):
+    """The statement and those of two other threads wait on the leader, behind a transaction."""
 
     whole = "axy"
     outcomes = ("xy", "axy")
-    position = 0
 
     def prepare(self):
         self.has_ended = False
-        self.queue = self.db._session._route.commit_queue(self.db._session.foreign_keys)
-        self.queue._expects_others = True
-        self.queue._groups.cut()
         self.others[0].execute("BEGIN IMMEDIATE")
-        self.writes = []
-        self.joined = 0
-        for _ in range(self.position):
-            self.start_write()
-        self.rest = self.threads.submit(self.start_the_rest)
+        self.writes = [self.threads.submit(self.insert, *pair) for pair in zip("xy", self.others[1:], strict=True)]
+        self.unlocking = self.threads.submit(self.unlock)
 
-    def start_write(self):
-        number = len(self.writes)
-        self.writes.append(self.threads.submit(self.insert, "xy"[number], self.others[1 + number]))
-        self.wait_for_one_more()
-
-    def wait_for_one_more(self):
-        self.joined += 1
-        groups = self.queue._groups
-        wait_until(lambda: self.has_ended or (groups._open and len(groups._open.shares) >= self.joined))
-
-    def start_the_rest(self):
-        self.wait_for_one_more()
-        while len(self.writes) < 2:
-            self.start_write()
+    def unlock(self):
+        routes = [db._session._route for db in (self.db, *self.others[1:])]
+        wait_until(lambda: self.has_ended or all(route._borrowed for route in routes))
+        self.others[0].execute("SELECT 1")
         self.others[0].rollback()
-
-    def call(self):
-        self.insert("a")
 
     def go_on(self):
         self.has_ended = True
-        self.rest.result(60)
-        for write in self.writes:
-            write.result(60)
-
-
-class WaitForSharedCommit(SharedCommit):
-    position = 1
+        for future in (self.unlocking, *self.writes):
+            future.result(60)
 
 
 STORIES = [
@@ -384,7 +358,6 @@ STORIES = [
     FailingBlock,
     ConnectionAsBlock,
     SharedCommit,
-    WaitForSharedCommit,
 ]
 
 
@@ -399,8 +372,6 @@ def wait_until(fact):
 def interrupt(three, monkeypatch):
     """Play a story once for each point that `choose` takes from the list of all. Returns the points that it reached."""
     monkeypatch.setattr("dbaccessor.client.sync.writer._RECENT_SECONDS", 60)
-    monkeypatch.setattr("dbaccessor.client.sync.writer._QUEUE_SECONDS", 60)
-    monkeypatch.setattr(group_commit, "REST_SECONDS", 0)
     monkeypatch.setattr("dbaccessor.client.local_reads.attachment._MIN_PAUSE_SECONDS", 0)
     monkeypatch.setattr("dbaccessor.client.sync.leader_check._DIAL_PAUSE_SECONDS", 0)
 

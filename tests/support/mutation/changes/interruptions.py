@@ -21,15 +21,6 @@ CHANGES = (
         _LAST_POINTS,
     ),
     Change(
-        "the statements of other threads run again after their committer was interrupted",
-        "dbaccessor.client.core.replay:ReplayableTransaction.has_committed",
-        """
-async def changed(self, route):
-    return False
-""",
-        _LAST_POINTS,
-    ),
-    Change(
         "a second commit reports success for a lost transaction",
         "dbaccessor.dbapi.transactions:Transactions.commit",
         "lambda self: self.accept_failed_commit() or original(self)",
@@ -37,8 +28,8 @@ async def changed(self, route):
     ),
     Change(
         "the thread that has asked last gets the write lock first",
-        "dbaccessor.client.sync.wait_queue:WaitQueue._first",
-        "lambda self: next((place for place in reversed(self._places.copy()) if place.occupied.locked()), None)",
+        "dbaccessor.client.sync.wait_queue:WaitQueue._front",
+        "lambda self: [place for place in self._places.copy() if place.occupied.locked()][-1:]",
         f"{_CONNECTION}::test_threads_get_the_write_lock_in_the_order_in_which_they_ask",
     ),
 )

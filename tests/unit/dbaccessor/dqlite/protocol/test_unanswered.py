@@ -113,6 +113,15 @@ def test_write_lock_is_awaited_until_begin_and_held_until_commit(step: int):
     assert (talk.owed.lock_wait_seconds, talk.owed.holds_lock) == (0, False)
 
 
+def test_shared_write_waits_for_the_lock_and_never_holds_it():
+    talk = Talk()
+    talk.ask(wire.encode(wire.Request(wire.RequestType.EXEC_SQL, (0, "SHARE"), mark=wire.SHARES)))
+    talk.clock.now += 1
+    assert talk.owed.lock_wait_seconds == 1
+    talk.answer(fake_node.result())
+    assert (talk.owed.lock_wait_seconds, talk.owed.holds_lock, talk.owed.has_just_begun) == (0, False, False)
+
+
 def test_query_between_two_attempts_does_not_end_the_wait_for_the_lock():
     talk = Talk()
     talk.ask(BEGIN)

@@ -1,0 +1,316 @@
+/* Commits the waiting writes of several clients as one transaction. docs/contribute/client-internals.md has the rules.
+ *
+ * Such a write is an EXEC_SQL request with the text "BEGIN IMMEDIATE; SHARE <milliseconds> <statement>; <its mark>".
+ * It waits for the write lock like any other. The one that gets the lock is the *host*. It takes the others out of the
+ * queue as its *guests*, and runs their statements on its own connection, behind its own.
+ *
+ * A guest is answered only with raft's answer to a commit that contains its write. In every other case it goes back into
+ * the queue. So a client gets a statement's error only from a transaction in which no other write has run. */
+
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+#include <uv.h>
+
+#include "client.h"
+#include "src/bind.h"
+#include "src/protocol.h"
+
+#define PREFIX "BEGIN IMMEDIATE; SHARE "
+/* A transaction takes no further guest once it has run so long, or has changed so much. */
+#define FULL_MILLISECONDS 20
+#define FULL_BYTES (4 << 20)
+/* Beyond these limits it is rolled back, because one write would delay the others, or endanger their replication. */
+#define MAX_MILLISECONDS 250
+#define MAX_BYTES (16 << 20)
+
+static uint64_t now_milliseconds(void)
+{
+	return uv_hrtime() / 1000000;
+}
+
+static struct exec *exec_of(const struct client *client)
+{
+	return client->gateway->leader->exec;
+}
+
+static struct client *client_of(const struct exec *exec)
+{
+	return ((struct gateway *)exec->data)->host;
+}
+
+bool shared_commit_is_asked(const struct client *client)
+{
+	const struct exec *exec = exec_of(client);
+	return client->gateway->req->type == DQLITE_REQUEST_EXEC_SQL && exec->sql != NULL && exec->stmt != NULL &&
+	       strncmp(exec->sql, PREFIX, strlen(PREFIX)) == 0;
+}
+
+/* Return the request's statements. The number before them limits how long they may run, unless it is 0. */
+static const char *parse(const struct client *client, uint64_t *limit_milliseconds)
+{
+	char *statements;
+	*limit_milliseconds = strtoull(exec_of(client)->sql + strlen(PREFIX), &statements, 10);
+	return statements;
+}
+
+/* The following functions run in the thread pool. */
+
+/* Return SQLite's result code. The request stays as it is, because it may have to run again. */
+static int run_statements(struct client *host, struct client *client)
+{
+	struct tuple_decoder values = client->gateway->req->decoder;
+	struct cursor cursor = *values.cursor;
+	uint64_t limit_milliseconds;
+	const char *sql = parse(client, &limit_milliseconds);
+	int code = SQLITE_DONE;
+
+	values.cursor = &cursor;
+	sqlite3_set_last_insert_rowid(host->db, 0);
+	host->runs_shared_sql = true;
+	for (bool is_first = true; code == SQLITE_DONE && *sql != '\0'; is_first = false) {
+		sqlite3_stmt *statement;
+		code = sqlite3_prepare_v2(host->db, sql, -1, &statement, &sql);
+		if (code == SQLITE_OK && statement == NULL) {
+			code = SQLITE_DONE;
+		} else if (code == SQLITE_OK) {
+			code = bind__params(statement, &values) == DQLITE_OK ? sqlite3_step(statement) : SQLITE_RANGE;
+		}
+		sqlite3_finalize(statement);
+		if (is_first) {
+			client->share.last_insert_id = (uint64_t)sqlite3_last_insert_rowid(host->db);
+			client->share.rows_affected = (uint64_t)sqlite3_changes(host->db);
+		}
+	}
+	host->runs_shared_sql = false;
+	if (code == SQLITE_ROW) {
+		return SQLITE_MISUSE;
+	}
+	return code == SQLITE_DONE ? SQLITE_OK : code;
+}
+
+/* Without this check after each write, a later write could hide the violation, or be blamed for it. */
+static bool violates_deferred_key(sqlite3 *db)
+{
+	int is_violated;
+	int highest;
+
+	sqlite3_db_status(db, SQLITE_DBSTATUS_DEFERRED_FKS, &is_violated, &highest, false);
+	return is_violated;
+}
+
+static bool can_go_on(const struct client *host)
+{
+	return !sqlite3_get_autocommit(host->db) && host->account->refusal == NOT_REFUSED &&
+	       !host->gateway->leader->aborting && dbaccessor_written_bytes(host->db) <= MAX_BYTES;
+}
+
+/* Add the guest's write to the transaction, or else nothing. Return false if the transaction must be given up. */
+static bool run_guest(struct client *host, struct client *guest)
+{
+	if (client_sql_run_own(host, host->db, "SAVEPOINT guest") != SQLITE_OK) {
+		return false;
+	}
+	bool has_succeeded = run_statements(host, guest) == SQLITE_OK && !violates_deferred_key(host->db);
+	const char *end = has_succeeded ? "RELEASE guest" : "ROLLBACK TO guest; RELEASE guest";
+	bool goes_on = can_go_on(host) && client_sql_run_own(host, host->db, end) == SQLITE_OK;
+
+	guest->share.is_included = has_succeeded && goes_on;
+	guest->share.runs_alone = !guest->share.is_included;
+	return goes_on;
+}
+
+static bool is_full(const struct client *host)
+{
+	return now_milliseconds() - host->share.began_at > FULL_MILLISECONDS ||
+	       dbaccessor_written_bytes(host->db) > FULL_BYTES;
+}
+
+/* Return false if the transaction must be given up. */
+static bool run_guests(struct client *host)
+{
+	if (violates_deferred_key(host->db) || !can_go_on(host)) {
+		return false;
+	}
+	for (unsigned n = 0; n < host->share.guest_count && !is_full(host); n++) {
+		struct client *guest = host->share.guests[n];
+		if (!guest->gateway->leader->aborting && !run_guest(host, guest)) {
+			return false;
+		}
+	}
+	return true;
+}
+
+/* Keep the error for `shared_commit_explain`, because the rollback overwrites SQLite's message. */
+static void note_failure(struct client *host, int code)
+{
+	bool has_message = sqlite3_extended_errcode(host->db) == code;
+
+	host->share.error = code;
+	snprintf(host->message, sizeof host->message, "%s", has_message ? sqlite3_errmsg(host->db) : sqlite3_errstr(code));
+	leader_exec_result(exec_of(host), RAFT_ERROR);
+}
+
+/* Run the transaction up to its end. The write lock never stays with a client that has failed. */
+static int run_transaction(struct raft_io_async_work *work)
+{
+	struct exec *exec = work->data;
+	struct client *host = client_of(exec);
+
+	exec->tail = NULL;
+	int code = sqlite3_step(exec->stmt);
+	sqlite3_reset(exec->stmt);
+	if (code != SQLITE_DONE) {
+		note_failure(host, code);
+		return code;
+	}
+	code = run_statements(host, host);
+	if (code == SQLITE_OK && host->share.guest_count > 0 && !run_guests(host)) {
+		code = SQLITE_ABORT;
+	}
+	if (code == SQLITE_OK) {
+		code = client_sql_run_own(host, host->db, "COMMIT");
+	}
+	host->share.is_included = code == SQLITE_OK;
+	if (code != SQLITE_OK) {
+		note_failure(host, code);
+		budget_suspend();
+		client_sql_run_own(host, host->db, "ROLLBACK");
+	}
+	return code;
+}
+
+/* The following functions run on the thread of the loop. */
+
+static bool may_share(const struct client *client)
+{
+	return !client->share.runs_alone && !client->has_own_settings && !client->gateway->leader->aborting &&
+	       sqlite3_get_autocommit(client->db);
+}
+
+static int checks_foreign_keys(const struct client *client)
+{
+	int is_on = 0;
+	sqlite3_db_config(client->db, SQLITE_DBCONFIG_ENABLE_FKEY, -1, &is_on);
+	return is_on;
+}
+
+/* Return whether a statement does the same on both connections, and meets the same limits. */
+static bool are_alike(const struct client *host, const struct client *guest)
+{
+	return host->is_confined == guest->is_confined && host->max_pages == guest->max_pages &&
+	       checks_foreign_keys(host) == checks_foreign_keys(guest);
+}
+
+static void take_guests(struct client *host)
+{
+	queue *waiting = &host->gateway->leader->db->pending_queue;
+	struct share *share = &host->share;
+
+	for (queue *item = queue_head(waiting); item != waiting && share->guest_count < MAX_GUESTS;) {
+		struct exec *exec = QUEUE_DATA(item, struct exec, queue);
+		struct client *guest = client_of(exec);
+		item = queue_next(item);
+		if (leader_exec_is_waiting(exec) && shared_commit_is_asked(guest) && may_share(guest) &&
+		    are_alike(host, guest)) {
+			leader_exec_take(exec);
+			share->guests[share->guest_count++] = guest;
+		}
+	}
+}
+
+/* Put the guests back in their order. With `is_proposed`, those that the transaction includes stay. */
+static void put_guests_back(struct client *host, bool is_proposed)
+{
+	struct share *share = &host->share;
+
+	for (unsigned n = share->guest_count; n-- > 0;) {
+		struct client *guest = share->guests[n];
+		if (!(is_proposed && guest->share.is_included)) {
+			guest->share.is_included = false;
+			share->guests[n] = NULL;
+			leader_exec_put_back(exec_of(guest));
+		}
+	}
+}
+
+/* The host's own status does not count here: its client may have left while raft committed the transaction. */
+static void on_outcome(struct exec *exec)
+{
+	struct client *host = client_of(exec);
+	struct share *share = &host->share;
+
+	put_guests_back(host, exec->proposed);
+	for (unsigned n = 0; n < share->guest_count; n++) {
+		if (share->guests[n] != NULL) {
+			leader_exec_finish(exec_of(share->guests[n]), exec->proposal_status);
+		}
+	}
+	share->guest_count = 0;
+}
+
+static void on_transaction_ended(struct raft_io_async_work *work, int result)
+{
+	struct exec *exec = work->data;
+	struct client *host = client_of(exec);
+	struct share *share = &host->share;
+	struct leader *leader = exec->leader;
+
+	/* This takes back an abort by `shared_commit_check_time`. */
+	leader->aborting = leader->close_cb != NULL || host->gateway->req->cancellation_requested;
+	if (exec->status == RAFT_OK || share->guest_count == 0 || leader->aborting) {
+		share->done(work, result);
+		return;
+	}
+	/* The failure may be a guest's, so the host gets a transaction of its own. */
+	put_guests_back(host, false);
+	*share = (struct share){ .runs_alone = true };
+	exec->status = RAFT_OK;
+	exec->work_cb(exec);
+}
+
+raft_io_async_work_cb shared_commit_prepare(struct client *host, raft_io_async_work_cb done)
+{
+	struct share *share = &host->share;
+
+	share->done = done;
+	share->began_at = now_milliseconds();
+	parse(host, &share->limit_milliseconds);
+	if (may_share(host)) {
+		take_guests(host);
+	}
+	if (share->guest_count > 0) {
+		share->limit_milliseconds = MAX_MILLISECONDS;
+	}
+	exec_of(host)->outcome_cb = on_outcome;
+	host->work = run_transaction;
+	return on_transaction_ended;
+}
+
+void shared_commit_check_time(struct client *client)
+{
+	const struct share *share = &client->share;
+
+	if (client->is_running && share->limit_milliseconds > 0 &&
+	    now_milliseconds() - share->began_at > share->limit_milliseconds) {
+		client->gateway->leader->aborting = true;
+	}
+}
+
+void shared_commit_count(struct client *client, uint64_t *last_insert_id, uint64_t *rows_affected)
+{
+	if (client->share.is_included) {
+		*last_insert_id = client->share.last_insert_id;
+		*rows_affected = client->share.rows_affected;
+	}
+	client->share = (struct share){ 0 };
+}
+
+void shared_commit_explain(struct client *client, int *code, const char **message)
+{
+	if (client->share.error != SQLITE_OK && client->account->refusal == NOT_REFUSED) {
+		*code = client->share.error;
+		*message = client->message;
+	}
+	client->share = (struct share){ 0 };
+}

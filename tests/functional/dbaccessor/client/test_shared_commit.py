@@ -1,0 +1,204 @@
+"""Statements that commit by themselves and wait at the same time, from threads and from tasks, on a real member.
+
+tests/functional/dbaccessor/dqlite/test_sharing_leader.py has the leader's rules.
+"""
+
+import asyncio
+import contextlib
+import time
+from concurrent.futures import ThreadPoolExecutor
+
+import pytest
+
+import dbaccessor
+from dbaccessor import dbapi, errors
+from dbaccessor.client.aio import pool, shared_write
+from dbaccessor.client.core import marking
+from dbaccessor.client.sync.connection import SyncConnection
+from dbaccessor.dqlite.protocol import base_connection
+from dbaccessor.dqlite.protocol.connection import Connection
+from injection.lost_requests import MARK
+from injection.lost_requests import lose as lose
+from plugins import library_version
+
+pytestmark = library_version.patched
+
+ADD = "UPDATE counter SET n = n + 1"
+ENDLESS = "UPDATE counter SET n = (WITH RECURSIVE r(x) AS (VALUES (1) UNION ALL SELECT x FROM r) SELECT max(x) FROM r)"
+BROKEN = (errors.ConstraintFailed, dbapi.IntegrityError)
+
+
+@pytest.fixture
+def db(empty):
+    with contextlib.closing(dbaccessor.connect(**empty, autocommit=True)) as made:
+        made.executescript("CREATE TABLE counter (n); INSERT INTO counter VALUES (0); CREATE TABLE t (x UNIQUE)")
+        yield made
+
+
+@pytest.fixture
+def senders(monkeypatch):
+    """The connection of each request for a shared commit."""
+    connections = []
+    for driver in (SyncConnection, Connection):
+
+        def send(connection, data, send=driver.send):
+            send(connection, data)
+            if b"SHARE" in data:
+                connections.append(connection)
+
+        monkeypatch.setattr(driver, "send", send)
+    return connections
+
+
+def wait_until(fact):
+    deadline = time.monotonic() + 30
+    while not fact():
+        assert time.monotonic() < deadline
+        time.sleep(0.002)
+
+
+@contextlib.contextmanager
+def in_threads(arguments):
+    def run(sql):
+        with contextlib.closing(dbaccessor.connect(**arguments, autocommit=True, foreign_keys=True)) as own:
+            cursor = own.execute(sql)
+            return cursor.rowcount, cursor.lastrowid or None, cursor.fetchall()
+
+    with ThreadPoolExecutor(4 * pool.MAX_SHARED_WRITES) as threads:
+        yield lambda sql: threads.submit(run, sql)
+
+
+@contextlib.contextmanager
+def in_tasks(arguments):
+    async def run(sql):
+        result = await database.execute(sql)
+        return result.rows_affected, result.last_insert_id, list(result.returned.rows)
+
+    async def close():
+        database.close()
+
+    with contextlib.closing(asyncio.new_event_loop()) as loop, ThreadPoolExecutor(1) as thread:
+        thread.submit(loop.run_forever)
+        try:
+            database = asyncio.run_coroutine_threadsafe(dbaccessor.connect_async(**arguments), loop).result(30)
+            yield lambda sql: asyncio.run_coroutine_threadsafe(run(sql), loop)
+            asyncio.run_coroutine_threadsafe(close(), loop).result(30)
+            asyncio.run_coroutine_threadsafe(asyncio.sleep(0.01), loop).result(30)
+        finally:
+            loop.call_soon_threadsafe(loop.stop)
+
+
+@pytest.fixture(params=[in_threads, in_tasks])
+def start(request, empty, db):
+    """Start a statement, and return the future of its count, rowid and rows."""
+    with request.param(empty) as starter:
+        yield starter
+
+
+@pytest.fixture
+def together(db, start, senders):
+    """Let the statements wait for the write lock in this order. Returns each one's error or result."""
+
+    def run(*script):
+        calls = []
+        with db.transaction():
+            db.execute("SELECT 1")
+            for sql in script:
+                calls.append(start(sql))
+                wait_until(lambda: len(set(senders)) >= min(len(calls), pool.MAX_SHARED_WRITES))
+                db.execute("SELECT 1")  # The leader reads the earlier request before it answers this one.
+        return [call.exception(30) or call.result() for call in calls]
+
+    return run
+
+
+def content(db):
+    return db.execute("SELECT n FROM counter").scalar(), [x for (x,) in db.execute("SELECT x FROM t ORDER BY x")]
+
+
+def test_waiting_statements_get_their_own_results(db, together):
+    outcomes = together("INSERT INTO t VALUES ('a'), ('b')", "INSERT INTO t VALUES ('c')", ADD, "DELETE FROM t WHERE 0")
+
+    assert outcomes == [(2, 2, []), (1, 3, []), (1, None, []), (0, None, [])]
+
+
+def test_a_failing_statement_changes_nothing_and_the_others_commit_once(db, together):
+    first, failed, *others = together(ADD, "INSERT OR ROLLBACK INTO t VALUES (1), (1)", ADD, ADD)
+
+    assert isinstance(failed, BROKEN) and [first, *others] == [(1, None, [])] * 3
+    assert content(db) == (3, [])
+
+
+def test_many_callers_use_few_connections(db, together, senders):
+    count = 3 * pool.MAX_SHARED_WRITES
+
+    assert together(*[ADD] * count) == [(1, None, [])] * count
+    assert content(db) == (count, [])
+    assert len(set(senders)) <= pool.MAX_SHARED_WRITES + 1  # The last one has held the write lock.
+
+
+@pytest.mark.parametrize("arrives", [True, False])
+def test_a_statement_whose_request_or_answer_is_lost_commits_once(db, start, lose, arrives):
+    lost = lose(MARK, arrives=arrives)
+
+    assert start("INSERT INTO t VALUES (random()), (random())").result(30) == (2, 2, [])
+    assert b"SHARE" in lost[0] and len(content(db)[1]) == 2
+
+
+def test_a_statement_in_doubt_does_not_run_again(db, start, lose):
+    lose(MARK, arrives=False, then=lambda connection: setattr(connection, "dialled_as", "an earlier epoch"))
+
+    assert isinstance(start(ADD).exception(30), errors.Indefinite | dbapi.CommitInDoubt)
+    assert content(db) == (0, [])
+
+
+def test_a_first_write_takes_no_lock_in_steps(db, start, monkeypatch):
+    db._session._client._close_idle(lambda _: True)
+    monkeypatch.delattr(marking, "lock")
+
+    assert start(ADD).result(30) == (1, None, [])
+
+
+def test_statements_run_alone_on_an_older_leader(db, start, senders, monkeypatch):
+    monkeypatch.setattr(base_connection, "SHARING_FUNCTION", "no_such_function")
+    db._session._client._close_idle(lambda _: True)
+
+    calls = [start(ADD) for _ in range(4)]
+
+    assert [call.result(30) for call in calls] == [(1, None, [])] * 4
+    assert content(db) == (4, []) and not senders
+    db._session._client._close_idle(lambda _: True)
+
+
+@pytest.mark.parametrize("obstacle", ["BEGIN IMMEDIATE", ""])
+def test_a_statement_that_misses_its_deadline_is_not_in_doubt(empty, db, senders, obstacle):
+    """It waits for another process's transaction, or else runs for ever."""
+
+    async def story():
+        async with await dbaccessor.connect_async(**empty) as database:
+            await database.execute(ADD)
+            db.executescript(obstacle)
+            await database.execute(ENDLESS, deadline_seconds=shared_write._RESERVE_SECONDS + 0.3)
+
+    with pytest.raises(errors.NotReady):
+        asyncio.run(story())
+
+    db.rollback()
+    assert len(senders) == 2 and content(db) == (1, [])
+
+
+def test_a_statement_waits_for_an_earlier_transaction_of_its_process(empty, db):
+    """The transaction could otherwise not be replayed."""
+
+    async def story():
+        async with await dbaccessor.connect_async(**empty) as database:
+            async with database.transaction() as tx:
+                await tx.execute("INSERT INTO t VALUES (?)", [(await tx.query("SELECT n FROM counter")).scalar()])
+                tx._work.connection.close()
+                later = asyncio.create_task(database.execute(ADD))
+                await asyncio.wait([later], timeout=0.3)
+            await later
+
+    asyncio.run(story())
+
+    assert content(db) == (1, [0])

@@ -1,0 +1,287 @@
+"""The leader commits the waiting writes of several connections together (engine/src/shared_commit.c)."""
+
+import contextlib
+import time
+
+import pytest
+
+import dbaccessor
+from clusters.embedded_members import Members
+from dbaccessor import errors
+from dbaccessor.client.core import marking
+from dbaccessor.client.sync.connection import finish
+from dbaccessor.dqlite.protocol import wire
+from dbaccessor.sql.marks import Mark
+from plugins import library_version
+
+pytestmark = library_version.patched
+
+ADD = "UPDATE counter SET n = n + 1"
+# This changes a row only on a connection on which another write has run before.
+ADD_AS_GUEST = f"{ADD} WHERE total_changes() > 0"
+ENDLESS = "WITH RECURSIVE r(x) AS (VALUES (1) UNION ALL SELECT x FROM r)"
+RUNAWAY = f"UPDATE counter SET n = ({ENDLESS} SELECT max(x) FROM r)"
+ONE_ROW = wire.Result(0, 1)
+NO_ROW = wire.Result(0, 0)
+SCHEMA = """
+    CREATE TABLE counter (n); INSERT INTO counter VALUES (0); CREATE TABLE t (x UNIQUE);
+    CREATE TABLE child (x REFERENCES t (x) DEFERRABLE INITIALLY DEFERRED);
+    CREATE TABLE guarded (x); CREATE TRIGGER guard AFTER INSERT ON guarded BEGIN SELECT RAISE(ROLLBACK, 'no'); END;
+"""
+SQLITE_NOMEM = 7
+SQLITE_AUTH = 23
+
+
+class Leader(contextlib.ExitStack):
+    """Sends requests on new connections, without the client's checks and retries."""
+
+    def __init__(self, arguments):
+        super().__init__()
+        self.db = self.enter_context(contextlib.closing(dbaccessor.connect(**arguments, autocommit=True)))
+        self.db.executescript(SCHEMA)
+        self._route = self.enter_context(contextlib.closing(dbaccessor.connect(**arguments)))._session._route
+        self.callback(self._route.close_borrowed)
+
+    def connect(self, *setup):
+        self._route.client._close_idle(lambda _: True)
+        connection = finish(self._route.acquire(self._route.wait_deadline()))
+        for sql in setup:
+            has_rows = sql.startswith(("SELECT", "PRAGMA secure_delete"))
+            kind = wire.RequestType.QUERY_SQL if has_rows else wire.RequestType.EXEC_SQL
+            assert not isinstance(ask(connection, wire.Request(kind, (0, sql))), wire.Failure)
+        finish(marking.read_anchor(self._route, connection, self._route.wait_deadline()))
+        return connection
+
+    @contextlib.contextmanager
+    def queue(self, writes):
+        """Let each connection's write wait for the write lock, in this order, until the block ends."""
+        self.db.execute("BEGIN IMMEDIATE")
+        for connection, sql in writes:
+            text = f"BEGIN IMMEDIATE; SHARE 1000 {sql}; {Mark(connection.anchor).insert()}"
+            send(connection, wire.Request(wire.RequestType.EXEC_SQL, (0, text)))
+            self.db.execute("SELECT 1")  # The leader reads the earlier request before it answers this one.
+        yield
+        self.db.rollback()
+
+    def together(self, *script):
+        """Return the answers to statements, or to pairs of a connection and a statement."""
+        writes = [(self.connect(), write) if isinstance(write, str) else write for write in script]
+        with self.queue(writes):
+            pass
+        return [answer(connection) for connection, _ in writes]
+
+    def content(self):
+        return self.db.execute("SELECT n FROM counter").scalar(), [x for (x,) in self.db.execute("SELECT x FROM t")]
+
+
+def send(connection, request):
+    finish(connection.reserve(True, 30))
+    connection.send(wire.encode(request))
+
+
+def answer(connection):
+    response = finish(connection.receive())
+    connection.release()
+    return response
+
+
+def ask(connection, request):
+    send(connection, request)
+    return answer(connection)
+
+
+@pytest.fixture
+def leader(empty):
+    with Leader(empty) as made:
+        yield made
+
+
+def test_waiting_writes_run_in_one_transaction_with_their_own_counts_and_marks(leader):
+    answers = leader.together("INSERT INTO t VALUES ('a'), ('b')", "INSERT INTO t VALUES ('c')", ADD_AS_GUEST)
+
+    assert answers == [wire.Result(2, 2), wire.Result(3, 1), ONE_ROW]
+    marks = leader.db.execute("SELECT inserted, changed FROM schema_commit_mark ORDER BY mark_number DESC LIMIT 3")
+    assert marks.fetchall() == [(0, 1), (3, 1), (2, 2)]
+
+
+def test_a_write_does_not_see_the_rowid_of_another(leader):
+    leader.together("INSERT INTO t VALUES ('a')", "INSERT INTO t VALUES (last_insert_rowid())")
+
+    assert set(leader.content()[1]) == {"a", 0}
+
+
+def test_a_full_text_index_takes_part(leader):
+    leader.db.execute("CREATE VIRTUAL TABLE words USING fts5 (text)")
+
+    answers = leader.together(ADD, "INSERT INTO words SELECT 'one' WHERE total_changes() > 0")
+
+    assert answers == [ONE_ROW, wire.Result(1, 1)]
+    assert leader.db.execute("SELECT rowid FROM words ('one')").fetchall() == [(1,)]
+    leader.db.execute("DROP TABLE words")
+
+
+FAILURES = {
+    "abort": ("INSERT INTO t VALUES (1), (1)", errors.CONSTRAINT),
+    "fail": ("INSERT OR FAIL INTO t VALUES (1), (1)", errors.CONSTRAINT),
+    "rollback": ("INSERT OR ROLLBACK INTO t VALUES (1), (1)", errors.CONSTRAINT),
+    "raise": ("INSERT INTO guarded VALUES (1)", errors.CONSTRAINT),
+    "syntax": ("INSERT INTO", errors.ERROR),
+    "memory": ("INSERT INTO t VALUES (randomblob(999999999))", SQLITE_NOMEM),
+}
+
+
+@pytest.mark.parametrize("position", [0, 1])
+@pytest.mark.parametrize("name", FAILURES)
+def test_a_failing_write_changes_nothing_and_the_others_commit_once(leader, name, position):
+    sql, code = FAILURES[name]
+    script = [ADD, ADD]
+    script.insert(position, sql)
+
+    answers = leader.together(*script)
+
+    assert answers.pop(position).code & 0xFF == code
+    assert answers == [ONE_ROW] * 2 and leader.content() == (2, [])
+
+
+@pytest.mark.parametrize("position", [0, 1])
+def test_a_later_write_does_not_hide_the_violation_of_a_deferred_key(leader, position):
+    answers = leader.together(*[ADD] * position, "INSERT INTO child VALUES (1)", "DELETE FROM child")
+
+    assert answers[-2].code == errors.FOREIGN_KEY and answers[-1] == NO_ROW
+
+
+def test_a_write_does_not_fail_for_a_row_that_is_never_committed(leader):
+    """The second insert meets the first one's row, before the last write rolls all back."""
+    first = "INSERT INTO t SELECT 1 WHERE total_changes() > 0"
+
+    answers = leader.together(ADD, first, "INSERT INTO t VALUES (1)", "INSERT INTO guarded VALUES (1)")
+
+    assert answers[1:3] == [NO_ROW, wire.Result(1, 1)] and leader.content() == (1, [1])
+
+
+def test_a_runaway_write_delays_no_earlier_one(leader):
+    runaway = leader.connect()
+    host = leader.connect()
+
+    with leader.queue([(host, ADD), (runaway, RUNAWAY)]):
+        pass
+
+    assert answer(host) == ONE_ROW
+    assert answer(runaway).code == errors.INTERRUPT and leader.content() == (1, [])
+
+
+def test_a_large_write_gets_a_transaction_of_its_own(leader):
+    large = "INSERT INTO t VALUES (iif(total_changes() > 0, zeroblob(17 << 20), 'alone'))"
+
+    assert leader.together(ADD, large) == [ONE_ROW, wire.Result(1, 1)]
+    assert leader.content() == (1, ["alone"])
+
+
+def confine(pages):
+    return f"SELECT ha_controller_confine({pages})"
+
+
+def test_a_full_database_fails_only_the_write_that_needs_room(leader):
+    limit = confine(leader.db.execute("PRAGMA page_count").scalar() + 5)
+    free_bytes = (leader.db.execute("PRAGMA freelist_count").scalar() + 10) * 4096
+    script = [ADD, f"INSERT INTO t VALUES (zeroblob({free_bytes}))", ADD]
+
+    first, failed, last = leader.together(*[(leader.connect(limit), sql) for sql in script])
+
+    assert failed.code == errors.FULL and [first, last] == [ONE_ROW] * 2
+
+
+@pytest.mark.parametrize("is_host", [False, True])
+@pytest.mark.parametrize(
+    ("one", "other"),
+    [
+        ([confine(1_000_000)], [confine(1_000_001)]),
+        ([confine(5 << 18)], []),
+        (["PRAGMA foreign_keys = OFF"], []),
+        (["PRAGMA recursive_triggers = ON"], []),
+        (["PRAGMA secure_delete = ON"], []),
+        (["CREATE TRIGGER temp.spy AFTER UPDATE ON main.counter BEGIN SELECT 1; END"], []),
+    ],
+)
+def test_connections_with_other_limits_or_settings_share_nothing(leader, one, other, is_host):
+    host, guest = (one, other) if is_host else (other, one)
+
+    answers = leader.together((leader.connect(*host), ADD), (leader.connect(*guest), ADD_AS_GUEST))
+
+    assert answers == [ONE_ROW, NO_ROW]
+
+
+def test_applications_with_the_same_limits_share(leader):
+    writes = [(leader.connect(confine(1_000_000)), sql) for sql in (ADD, ADD_AS_GUEST)]
+
+    assert leader.together(*writes) == [ONE_ROW] * 2
+
+
+@pytest.mark.parametrize(
+    "sql",
+    [
+        "COMMIT",
+        "RELEASE guest",
+        "PRAGMA recursive_triggers = ON",
+        "CREATE TEMP TABLE counter (n)",
+        "DROP TABLE child",
+        "UPDATE counter SET n = ha_controller_set_rowid(7)",
+    ],
+)
+def test_a_shared_write_may_only_change_rows(leader, sql):
+    first, refused, last = leader.together(ADD, f"{ADD}; {sql}", ADD_AS_GUEST)
+
+    assert refused.code in (SQLITE_AUTH, errors.ERROR) and "authorized" in refused.message
+    assert [first, last] == [ONE_ROW] * 2 and leader.content() == (2, [])
+
+
+def test_a_failure_leaves_no_write_lock(leader):
+    (failed,) = leader.together("INSERT INTO t VALUES (1), (1)")
+
+    assert "t.x" in failed.message
+    assert leader.together(ADD) == [ONE_ROW]
+
+
+def test_a_request_within_a_transaction_is_refused_and_commits_nothing(leader):
+    host, refused = leader.together(ADD, (leader.connect("BEGIN"), ADD))
+
+    assert host == ONE_ROW and isinstance(refused, wire.Failure)
+    assert leader.content() == (1, [])
+
+
+@pytest.mark.parametrize("position", [0, 1])
+def test_a_client_that_leaves_during_the_transaction_fails_no_other(leader, position):
+    connections = [leader.connect() for _ in range(3)]
+    script = [ADD, ADD]
+    script.insert(position, RUNAWAY)
+
+    with leader.queue(zip(connections, script, strict=True)):
+        pass
+    connections.pop(position).close()
+
+    assert [answer(connection) for connection in connections] == [ONE_ROW] * 2
+    assert leader.content() == (2, [])
+
+
+@pytest.mark.parametrize("has_quorum", [True, False])
+def test_a_guest_gets_the_answer_of_raft(tmp_path, has_quorum):
+    """Both followers are frozen during the commit. Either they come back after the host has left, or not at all."""
+    with Members(tmp_path, block=113) as members:
+        members.form(network_latency_ms=100)
+        followers = {0, 1, 2} - {members.leader()}
+        with Leader(members.outside) as leader:
+            host = leader.connect()
+            guest = leader.connect()
+            witness = leader.connect()
+            with leader.queue([(host, ADD), (guest, ADD_AS_GUEST)]):
+                for follower in followers:
+                    members.freeze(follower)
+            if has_quorum:
+                ask(witness, wire.Request(wire.RequestType.EXEC_SQL, (0, "SELECT 1 WHERE 0")))
+                host.close()
+                time.sleep(0.3)  # The leader looks for clients that have left every 0.1 s, and does not report them.
+                for follower in followers:
+                    members.thaw(follower)
+                assert answer(guest) == ONE_ROW and leader.content() == (2, [])
+            else:
+                assert answer(guest).code == errors.LEADERSHIP_LOST
