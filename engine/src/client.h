@@ -22,7 +22,7 @@ struct python {
 enum lane { LANE_ORDINARY, LANE_APPLICATION_READER, LANE_APPLICATION_WRITER };
 
 /* Where a transaction's statements have run. */
-enum path { PATH_LEADER, PATH_MOVED, PATH_REPLICA, PATH_COUNT };
+enum path { PATH_LEADER, PATH_MOVED, PATH_REPLICA, PATH_SHARED, PATH_COUNT };
 
 #define MAX_GUESTS 63
 
@@ -39,6 +39,7 @@ struct share {
 	uint64_t limit_milliseconds;
 	raft_io_async_work_cb done;
 	unsigned guest_count;
+	unsigned included_guests;
 	struct client *guests[MAX_GUESTS];
 };
 

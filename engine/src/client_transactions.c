@@ -82,7 +82,11 @@ int client_transactions_set_up(struct client *client, sqlite3 *db)
 
 void client_transactions_end(struct client *client, bool is_committed)
 {
-	commits[client->path] += is_committed;
+	unsigned guests = client->share.included_guests;
+
+	if (is_committed) {
+		commits[guests > 0 ? PATH_SHARED : client->path] += 1 + guests;
+	}
 	client->path = PATH_LEADER;
 }
 

@@ -117,6 +117,7 @@ static bool run_guest(struct client *host, struct client *guest)
 
 	guest->share.is_included = has_succeeded && goes_on;
 	guest->share.runs_alone = !guest->share.is_included;
+	host->share.included_guests += guest->share.is_included;
 	return goes_on;
 }
 

@@ -30,7 +30,7 @@ int dbaccessor_loop_clock(void);
 uint64_t dbaccessor_count_commits(unsigned path);
 """
 _INTERNAL_ERROR: Final = 2  # SQLite's result code.
-_PATHS: Final = ("leader", "moved", "replica")  # `enum path` in engine/src/client.h.
+_PATHS: Final = ("leader", "moved", "replica", "shared")  # `enum path` in engine/src/client.h.
 
 
 class EngineGuards:
