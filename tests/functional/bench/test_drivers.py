@@ -33,6 +33,7 @@ def test_each_workload_is_timed_on_both_sides(tmp_path):
     results, drivers = measure(tmp_path, plan)
 
     assert all(results[application.name(work, 0, driver)] > 0 for work in plan.works for driver in drivers)
+    assert all(results[application.name(work, 0, "sqlite3")] > 0 for work in workloads.ON_FILE)
 
 
 @pytest.mark.long

@@ -1,4 +1,4 @@
-"""Times `workloads` on three members, and directly before or afterwards on PostgreSQL, with each round trip."""
+"""Times `workloads` on three members, and directly before or afterwards on PostgreSQL and on a plain file."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from bench.cluster import BenchError
 from bench.drivers import network, servers, workloads
 from bench.drivers.network import Network
 from bench.drivers.side import Side
-from bench.drivers.worker import OURS, THEIRS, Target
+from bench.drivers.worker import FILE, OURS, THEIRS, Target
 from bench.drivers.workloads import WORKLOADS
 from bench.numbers import paired_ratio
 
@@ -67,20 +67,23 @@ def _measure_on(machines: Network, round_trip_ms: float, *, note: Note, folder: 
         local = Side(stack, Target(OURS, str(running.follower)), running.follower_machine)
         remote = Side(stack, Target(OURS, str(running.credentials), is_remote=True), machines.client)
         theirs = [Side(stack, Target(THEIRS, running.url), machines.client)] if running.url else []
-        for side in local, *theirs:
+        file = Side(stack, Target(FILE, str(folder)), machines.client)
+        for side in local, file, *theirs:
             _fill(side.target, databases)
         for number in range(plan.rounds):
             note(round_trip_name(round_trip_ms), round(machines.measure_round_trip_ms(), 3))
             for label in plan.works:
                 work = WORKLOADS[label]
                 sides = [remote if work.is_remote else local, *theirs]
+                if label in workloads.ON_FILE:
+                    sides.insert(0, file)
                 for side in reversed(sides) if number % 2 else sides:
                     side.rate(work, plan.seconds / 4)  # This connects, and warms up.
                     rate = side.rate(work, plan.seconds)
                     running.check_follower()
                     note(name(label, round_trip_ms, side.target.driver), round(rate, 2))
         _check_visits(local.target, local.visits + remote.visits)
-        for side in theirs:
+        for side in file, *theirs:
             _check_visits(side.target, side.visits)
     return running.skipped
 
@@ -109,26 +112,32 @@ def ratios(values: Values, round_trips_ms: Sequence[float]) -> dict[str, dict[st
     }
 
 
-def _multiple(values: Values, work: str, round_trip_ms: float) -> dict[str, float] | None:
-    ours, theirs = (values.get(name(work, round_trip_ms, driver)) for driver in DRIVERS)
-    return paired_ratio(ours, theirs) if ours and theirs else None
+def _multiple(
+    values: Values, work: str, round_trip_ms: float, drivers: Sequence[str] = DRIVERS
+) -> dict[str, float] | None:
+    """Return the first driver's rate as a multiple of the second one's."""
+    first, second = (values.get(name(work, round_trip_ms, driver)) for driver in drivers)
+    return paired_ratio(first, second) if first and second else None
 
 
 def markdown(values: Values, round_trip_ms: float) -> Iterator[str]:
-    """Yield the lines of one round trip's table in docs/contribute/benchmark.md, if it was measured."""
+    """Yield the lines of one round trip's table, if it was measured."""
     if not (achieved := values.get(round_trip_name(round_trip_ms))):
         return
     yield f"With {round_trip_ms:g} ms added, a round trip took {statistics.median(achieved):.2f} ms:"
     yield ""
-    yield f"| work | {OURS}, per s | {THEIRS}, per s | multiple of {THEIRS} | lowest and highest round |"
-    yield "|---|---|---|---|---|"
+    headings = "work", f"{OURS}, per s", f"{THEIRS}, per s", f"multiple of {THEIRS}", "lowest and highest round"
+    yield f"| {' | '.join(headings)} | a file is faster by |"
+    yield "|---|---|---|---|---|---|"
     for work in WORKLOADS:
         ours, theirs = (_median_rate(values.get(name(work, round_trip_ms, driver))) for driver in DRIVERS)
+        cells = ["", ""]
         if multiple := _multiple(values, work, round_trip_ms):
-            spread = f"{multiple['min']:.2f} to {multiple['max']:.2f}"
-            yield f"| {work} | {ours} | {theirs} | {multiple['median']:.2f} | {spread} |"
-        elif ours:
-            yield f"| {work} | {ours} | | | |"
+            cells = [f"{multiple['median']:.2f}", f"{multiple['min']:.2f} to {multiple['max']:.2f}"]
+        of_file = _multiple(values, work, round_trip_ms, drivers=(FILE, OURS))
+        cells.append(f"{of_file['median']:.1f}" if of_file else "")
+        if ours:
+            yield f"| {work} | {ours} | {theirs} | {' | '.join(cells)} |"
     yield ""
 
 

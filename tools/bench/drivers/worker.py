@@ -8,9 +8,10 @@ from __future__ import annotations
 import contextlib
 import functools
 import json
+import sqlite3
 import sys
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any, Final, NamedTuple
@@ -23,10 +24,24 @@ from bench.drivers.workloads import THREADS, Operations, Workload
 
 OURS: Final = "dbaccessor"
 THEIRS: Final = "psycopg"
+FILE: Final = "sqlite3"
+
+
+class _FileConnection(sqlite3.Connection):
+    """A connection to a plain file, with the method `transaction` of the other two drivers."""
+
+    @contextlib.contextmanager
+    def transaction(self) -> Iterator[None]:
+        with self:
+            self.execute("BEGIN IMMEDIATE")
+            yield
 
 
 class Target(NamedTuple):
-    """`place` is the primary's URL for psycopg. For ours, it is a member's directory, or the folder of credentials."""
+    """`place` is the primary's URL for psycopg, and a folder for sqlite3.
+
+    For our driver, it is a member's directory, or the folder of credentials.
+    """
 
     driver: str
     place: str
@@ -41,7 +56,14 @@ class Target(NamedTuple):
         return {"directory": self.place, "database": database}
 
     def connect(self, database: str, *, on_leader: bool = False, named_rows: bool = False) -> contextlib.closing[Any]:
-        """Return a connection with autocommit. Both drivers return tuples, or both return tuples with names."""
+        """Return a connection with autocommit. All drivers return tuples, or all return tuples with names."""
+        if self.driver == FILE:
+            file = sqlite3.connect(
+                Path(self.place, f"{database}.sqlite"), isolation_level=None, factory=_FileConnection
+            )
+            file.executescript("PRAGMA journal_mode = WAL; PRAGMA synchronous = FULL")
+            file.row_factory = sqlite3.Row if named_rows else None
+            return contextlib.closing(file)
         arguments = self.arguments(database)
         if self.driver == THEIRS:
             row_factory: Any = psycopg.rows.namedtuple_row if named_rows else psycopg.rows.tuple_row

@@ -78,6 +78,15 @@ WORKLOADS: Final = {
     "remote 10,000 tuples": Workload("read_rows", is_remote=True),
     "remote 10,000 named rows": Workload("read_rows", named_rows=True, is_remote=True),
 }
+# These also run on a plain file.
+ON_FILE: Final = (
+    "autocommit, 1 table",
+    "transaction, 1 table",
+    "transaction of 50 statements",
+    "executemany of 500 rows",
+    "point read",
+    "10,000 tuples",
+)
 BACKGROUND_WRITER: Final = Workload("update_author", pause_seconds=0.01)
 
 
@@ -90,7 +99,7 @@ def choose(texts: Sequence[str]) -> list[str]:
 
 
 def fill(db: Any, database: str) -> None:
-    """Create the tables and rows of a database, on a connection of either driver."""
+    """Create the tables and rows of a database, on a connection of any driver."""
     key = "BIGSERIAL" if isinstance(db, psycopg.Connection) else "INTEGER"
     with db.transaction():
         for statement in _BLOG_SCHEMA if database == BLOG else _item_schema(TABLES[database], key):
