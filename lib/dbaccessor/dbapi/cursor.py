@@ -6,22 +6,32 @@ import functools
 import itertools
 import sqlite3
 from collections.abc import Callable, Iterable, Iterator
-from typing import Any, Protocol
+from typing import Any, Final, Protocol
 
 from dbaccessor import errors
 from dbaccessor.client.local_reads.queries import PartWithInvalidText, RowsWithValidText, Streamed
-from dbaccessor.dbapi import conversion
+from dbaccessor.dbapi import conversion, iteration
 from dbaccessor.dbapi.exceptions import OperationalError, ProgrammingError
 from dbaccessor.dbapi.transactions import Transactions
 from dbaccessor.dqlite.protocol.large_result import LargeRows
 from dbaccessor.dqlite.protocol.results import Result, TypedResult
 from dbaccessor.sql.parameters import Parameters
-from dbaccessor.sql.rows import Row, all_named, named
+from dbaccessor.sql.rows import Row, all_named, each_named
 from dbaccessor.sql.values import InvalidText
 
 Description = tuple[tuple[str, None, None, None, None, None, None], ...]
 
 _NO_INSERT = Result(None, 0)
+# An iteration gets a shortcut after this many rows. For fewer, building one would take longer than it saves.
+_ROWS_BEFORE_SHORTCUT: Final = 8
+# A shortcut is valid while these attributes of its cursor keep their values.
+_SHORTCUT_DEPENDS_ON: Final = (
+    "_rows",
+    "row_factory",
+    "_connection._closed",
+    "_connection.named_rows",
+    "_connection.text_factory",
+)
 
 
 class _Connection(Protocol):
@@ -29,6 +39,7 @@ class _Connection(Protocol):
 
     named_rows: bool
     text_factory: Callable[[bytes], object]
+    _closed: bool
     _detect_types: int
     _transactions: Transactions
 
@@ -47,6 +58,7 @@ class Cursor:
     """
 
     _streams = True
+    _rows_iterated = 0  # `_next_row` has returned so many since the last statement or shortcut.
 
     def __init__(self, connection: _Connection) -> None:
         if not hasattr(connection, "_run"):
@@ -93,8 +105,10 @@ class Cursor:
         return self
 
     def fetchone(self) -> Any:
-        self._check_open()
-        return next(self._apply_factory(self._values()), None)
+        try:
+            return self._next_row()
+        except StopIteration:
+            return None
 
     def fetchmany(self, size: int | None = None) -> list[Any]:
         return self._fetch_list(self.arraysize if size is None else size)
@@ -112,6 +126,7 @@ class Cursor:
         self._connection._check_thread()
         self._closed = True
         self._rows = iter(())
+        self._drop_shortcut()
 
     def setinputsizes(self, sizes: object) -> None:
         """Do nothing, as PEP 249 allows."""
@@ -122,9 +137,7 @@ class Cursor:
     def __iter__(self) -> Cursor:
         return self
 
-    def __next__(self) -> Any:
-        self._check_open()
-        return next(self._apply_factory(self._values()))
+    __next__ = iteration.method_calling("_next_row")
 
     def __enter__(self) -> Cursor:
         return self
@@ -137,8 +150,35 @@ class Cursor:
             raise ProgrammingError("Cannot operate on a closed cursor.")
         self._connection._check_open()
 
+    def _next_row(self) -> Any:
+        """Return the next row, or raise StopIteration. In a long result, an attribute with a shortcut hides this."""
+        self._check_open()
+        self._rows_iterated += 1
+        if self._rows_iterated == _ROWS_BEFORE_SHORTCUT:
+            self._build_shortcut()
+        return next(self._apply_factory(self._values()))
+
+    def _build_shortcut(self) -> None:
+        guard = iteration.while_unchanged(self, *_SHORTCUT_DEPENDS_ON)
+        self._check_open()  # Another thread may have closed the connection before the guard saw it.
+        factory: Any = self.row_factory
+        # Converters and other factories refer to the cursor, which would then not end its query when it is dropped.
+        if self._values() is self._rows and (factory is None or factory is Row or factory is sqlite3.Row):
+            rows = self._apply_factory(self._rows)
+            vars(self)["_next_row"] = iteration.guarded(rows, guard=guard, owner=self, fallback="_leave_shortcut")
+
+    def _leave_shortcut(self) -> Any:
+        self._drop_shortcut()
+        return self._next_row()
+
+    def _drop_shortcut(self) -> None:
+        if self._rows_iterated >= _ROWS_BEFORE_SHORTCUT:
+            vars(self).pop("_next_row", None)
+        self._rows_iterated = 0
+
     def _clear(self) -> None:
         self._check_open()
+        self._drop_shortcut()
         # One line, so that an exception cannot leave a part of the last result.
         self.description, self.rowcount, self._rows = None, -1, iter(())
 
@@ -182,7 +222,7 @@ class Cursor:
     def _apply_factory(self, rows: Iterator[tuple[Any, ...]]) -> Iterator[Any]:
         factory: Any = self.row_factory
         if factory is None or factory is Row:
-            return map(named(self._columns), rows) if factory or self._connection.named_rows else rows
+            return each_named(self._columns, rows) if factory or self._connection.named_rows else rows
         if isinstance(factory, type) and issubclass(factory, sqlite3.Row) and self._columns:
             return map(functools.partial(factory, conversion.native_cursor(self._columns)), rows)
         return map(functools.partial(factory, self), rows)

@@ -5,6 +5,7 @@ from __future__ import annotations
 import collections
 import functools
 import itertools
+import operator
 from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass
 from typing import Any, Final, SupportsIndex
@@ -29,6 +30,7 @@ class Row(_WithAttributes):
 
     __module__ = "dbaccessor"  # Pickles store this path, which programs of earlier releases can import too.
     _columns: tuple[str, ...]
+    _set_attribute = object.__setattr__  # Unlike our `__setattr__`, this is no call of Python.
 
     @classmethod
     def of(cls, columns: tuple[str, ...], values: tuple[Any, ...]) -> Row:
@@ -87,6 +89,12 @@ def named(columns: tuple[str, ...]) -> Callable[[tuple[Any, ...]], Row]:
     A subclass for each result would be faster, but serializers such as PyYAML go by a row's exact type.
     """
     return functools.partial(Row.of, columns)
+
+
+def each_named(columns: tuple[str, ...], values: Iterable[tuple[Any, ...]]) -> Iterator[Row]:
+    """Return an iterator of rows with these columns, which takes no values in advance, and calls no Python."""
+    set_columns = operator.methodcaller("_set_attribute", "_columns", columns)
+    return itertools.filterfalse(set_columns, map(Row, values))  # Each row passes, because the call returns None.
 
 
 def all_named(columns: tuple[str, ...], values: Iterable[tuple[Any, ...]]) -> list[Row]:
