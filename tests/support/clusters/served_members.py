@@ -1,5 +1,6 @@
 """Three `dbaccessor serve` processes under TLS. Unlike `embedded_members`, this needs no pidfd, which conda lacks."""
 
+import collections
 import json
 import os
 import subprocess
@@ -7,6 +8,7 @@ import sys
 import time
 from pathlib import Path
 
+from clusters import commit_paths
 from dbaccessor import authority
 from dbaccessor.standalone.program import supervisor
 from dbaccessor.state import status_socket
@@ -15,13 +17,17 @@ LIBRARY = str(Path(__file__).parents[3] / "lib")
 
 
 class Served:
-    """A context manager that starts the members, waits until they are healthy, and ends them."""
+    """A context manager that starts the members, waits until they are healthy, and ends them.
 
-    def __init__(self, root, databases=("main",), packages=()):
+    `variables` are added to the members' environment. `commit_paths` needs `has_metrics`.
+    """
+
+    def __init__(self, root, databases=("main",), packages=(), *, variables=(), has_metrics=False):
         self.root = root
         self.addresses = [f"127.81.{os.getpid() % 250}.{10 + n}" for n in range(3)]
         self._databases = ",".join(databases)
-        self._path = os.pathsep.join([*map(str, packages), LIBRARY])
+        self._variables = {**dict(variables), "PYTHONPATH": os.pathsep.join([*map(str, packages), LIBRARY])}
+        self._has_metrics = has_metrics
         self._processes = {}
         authority.found(root / "authority")
         authority.sign_client(root / "authority", root / "client")
@@ -49,9 +55,11 @@ class Served:
 
     def start(self, n):
         given = {**self.arguments(n), "database": self._databases}
+        if self._has_metrics:
+            given["metrics_listen"] = self.addresses[n]
         variables = {f"DBACCESSOR_{name.upper()}": value for name, value in given.items()}
         line = [sys.executable, "-m", "dbaccessor", "serve", "--log-level", "error"]
-        self._processes[n] = subprocess.Popen(line, env={**os.environ, **variables, "PYTHONPATH": self._path})
+        self._processes[n] = subprocess.Popen(line, env={**os.environ, **variables, **self._variables})
 
     def stop(self, n):
         self._processes[n].terminate()
@@ -69,6 +77,10 @@ class Served:
             assert time.monotonic() < deadline, leaders
             time.sleep(0.2)
         return self.addresses.index(leaders.pop())
+
+    def commit_paths(self):
+        """Return how many commits the running members have led, by path."""
+        return sum((commit_paths.read(self.addresses[n]) for n in self._processes), collections.Counter())
 
     def _leader_of(self, n):
         assert self._processes[n].poll() is None, f"member {n} has ended"

@@ -1,10 +1,14 @@
-"""Drives sqlite3 and the stand-in with the same random calls on two connections. Only the manual's table may differ.
+"""Drives sqlite3 and a cluster of three with the same random calls. Only the manual's table may differ.
+
+One machine makes any call of sqlite3 on two connections of the stand-in. The other runs whole transactions, also by the
+ordinary rules, on a schema that makes values up. Both run on a follower's replica as far as they can.
 
 HA_CONTROLLER_SQLITE3_SECONDS sets how long the `long` form runs. Its seeds are fresh, so its sqlite3 has the engine's
 SQLite. `autocommit` is compared from Python 3.12 on.
 """
 
 import collections
+import contextlib
 import os
 import random
 import re
@@ -17,9 +21,14 @@ import pytest
 from hypothesis import stateful
 from hypothesis import strategies as st
 
+import dbaccessor
+from clusters import commit_paths
+from clusters.served_members import Served
+from dbaccessor.dqlite import native
 from models import sqlite3_calls as calls
 from models.sqlite3_differences import DIFFERENCES
 from models.sqlite3_twins import Twins
+from models.transaction_twins import MEMBERS_ZONE, TransactionTwins
 from plugins import library_version
 from system import engine_sqlite3
 
@@ -83,37 +92,107 @@ class Machine(stateful.RuleBasedStateMachine):
             self.twins.close()
 
 
+@pytest.fixture(scope="module")
+def members(tmp_path_factory):
+    folder = tmp_path_factory.mktemp("members")
+    with Served(folder, databases=("main", "transactions"), variables={"TZ": MEMBERS_ZONE}, has_metrics=True) as served:
+        yield served
+        dbaccessor.close_all()
+
+
+@pytest.fixture(scope="module")
+def follower(members):
+    """The arguments of a program on a follower's machine."""
+    return {"directory": members.arguments((members.leader() + 1) % 3)["directory"]}
+
+
 @pytest.fixture
-def explore(tmp_path, empty):
-    counts = collections.Counter()
+def tally(members):
+    """Counts what the machines have done, and by which path the leader has committed."""
 
-    def run(seed, examples, reference):
-        settings = hypothesis.settings(
-            max_examples=examples,
-            stateful_step_count=25,
-            deadline=None,
-            database=None,
-            report_multiple_bugs=False,
-            suppress_health_check=list(hypothesis.HealthCheck),
-            phases=[hypothesis.Phase.generate],  # Shrinking would take minutes, and the last few calls tell enough.
-        )
-        make = hypothesis.seed(seed)(lambda: Machine(tmp_path / "plain.db", empty, counts, reference))
-        stateful.run_state_machine_as_test(make, settings=settings)
+    @contextlib.contextmanager
+    def count(counts):
+        before = members.commit_paths()
+        with commit_paths.Log() as log:
+            yield
+        counts.update(members.commit_paths() - before)
+        assert log.refusals == []
 
-    yield run
+    return count
+
+
+def explore_calls(file, cluster, counts, *, seed, examples, reference):
+    settings = hypothesis.settings(
+        max_examples=examples,
+        stateful_step_count=25,
+        deadline=None,
+        database=None,
+        report_multiple_bugs=False,
+        suppress_health_check=list(hypothesis.HealthCheck),
+        phases=[hypothesis.Phase.generate],  # Shrinking would take minutes, and the last few calls tell enough.
+    )
+    make = hypothesis.seed(seed)(lambda: Machine(file, cluster, counts, reference))
+    stateful.run_state_machine_as_test(make, settings=settings)
+
+
+def explore_transactions(members, follower, counts, *, seed, transactions, reference):
+    local = {**follower, "database": "transactions"}
+    remote = {**members.outside, "database": "transactions"}
+    for like_sqlite3 in (True, False):
+        with TransactionTwins(reference, local, remote, like_sqlite3=like_sqlite3, seed=seed + like_sqlite3) as twins:
+            for _ in range(transactions):
+                twins.play()
+        counts.update(twins.counts)
+
+
+def require_paths(counts, **min_shares):
+    """Require more than these shares of all commits, which include those that prepare a database."""
     print(dict(counts))
+    commits = counts["replica"] + counts["moved"] + counts["leader"]
+    if native.load().pinned:  # A distribution's libdqlite runs every transaction on the leader.
+        for path, min_share in min_shares.items():
+            assert counts[path] > min_share * commits, path
 
 
-def test_seeded_calls_behave_as_in_sqlite3(explore):
-    explore(seed=1, examples=15, reference=sqlite3)
+def test_seeded_calls_behave_as_in_sqlite3(tmp_path, members, follower, tally):
+    counts = collections.Counter()
+    explore_calls(tmp_path / "plain.db", members.outside, counts, seed=2, examples=4, reference=sqlite3)
+    with tally(counts):
+        explore_calls(tmp_path / "plain.db", follower, counts, seed=1, examples=6, reference=sqlite3)
+
+    require_paths(counts, replica=0)
+
+
+def test_seeded_transactions_behave_as_in_sqlite3_and_store_what_they_saw(members, follower, tally):
+    counts = collections.Counter()
+    with tally(counts):
+        explore_transactions(members, follower, counts, seed=1, transactions=20, reference=engine_sqlite3.load())
+
+    require_paths(counts, replica=0.2, moved=0.1)
 
 
 @pytest.mark.long
 @pytest.mark.timeout(SECONDS + 300)
-def test_random_calls_behave_as_in_sqlite3(explore):
+def test_random_calls_and_transactions_behave_as_in_sqlite3(tmp_path, members, follower, tally):
+    reference = engine_sqlite3.load()
+    file = tmp_path / "plain.db"
+    of_calls = collections.Counter()
+    of_transactions = collections.Counter()
     deadline = time.monotonic() + SECONDS
     while time.monotonic() < deadline:
-        explore(seed=random.getrandbits(32), examples=50, reference=engine_sqlite3.load())
+        seed = random.getrandbits(32)
+        print("seed", seed)
+        explore_calls(file, members.outside, collections.Counter(), seed=seed + 1, examples=5, reference=reference)
+        with tally(of_calls):
+            explore_calls(file, follower, of_calls, seed=seed, examples=25, reference=reference)
+        with tally(of_transactions):
+            for each in range(seed, seed + 8, 2):
+                explore_transactions(
+                    members, follower, of_transactions, seed=each, transactions=50, reference=reference
+                )
+
+    require_paths(of_calls, replica=0.15, moved=0)
+    require_paths(of_transactions, replica=0.25, moved=0.1)
 
 
 def test_the_exceptions_are_the_rows_of_the_manual():
@@ -124,9 +203,9 @@ def test_the_exceptions_are_the_rows_of_the_manual():
 
 
 @pytest.mark.parametrize("name", DIFFERENCES)
-def test_each_exception_is_a_real_difference(tmp_path, empty, name):
+def test_each_exception_is_a_real_difference(tmp_path, members, name):
     *preparation, last = DIFFERENCES[name].example
-    with Twins(tmp_path / "plain.db", empty) as twins:
+    with Twins(tmp_path / "plain.db", members.outside) as twins:
         for call in preparation:
             assert twins.call(0, call) == []
         mismatches = twins.call(0, last)
