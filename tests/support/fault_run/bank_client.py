@@ -1,6 +1,7 @@
 """The program of one machine in a fault run of local reads: it moves money, and reads at every level.
 
-It also runs the workloads of `fault_run.migrations` and `fault_run.orders`, on the same database.
+It also runs the workloads of `fault_run.migrations` and `fault_run.orders` on the same database, and that of
+`fault_run.chain` on another.
 
 Arguments: the member's directory, the file for the history, and a seed. `fault_run.on_local_reads` starts it.
 """
@@ -8,6 +9,7 @@ Arguments: the member's directory, the file for the history, and a seed. `fault_
 from __future__ import annotations
 
 import asyncio
+import collections
 import contextlib
 import json
 import os
@@ -21,13 +23,18 @@ from collections.abc import Callable
 from typing import Any
 
 import dbaccessor
+from clusters import commit_paths
 from dbaccessor import dbapi
 from dbaccessor.client.local_reads.reader import LocalReader
-from fault_run import migrations, orders
+from fault_run import chain, migrations, orders
 
 ACCOUNTS = 2500  # A cursor takes them in three parts.
 STALE_SECONDS = 0.3
+METRICS_HOST = "127.0.0.1"  # Each machine has its own network namespace.
 _ORDER_SECONDS = 3.0
+_BURST_SECONDS = 0.5
+_BURST_THREADS = 4
+_REPORT_SECONDS = 1.0
 SCHEMA = f"""
     CREATE TABLE account (id INTEGER PRIMARY KEY, balance INTEGER NOT NULL, filler TEXT);
     CREATE INDEX account_balance ON account (balance);
@@ -75,6 +82,7 @@ class Bank:
 
     def run(self) -> None:
         migrations.register_converters()
+        autocommit = {"database": chain.DATABASE, "autocommit": True, "foreign_keys": True}
         for work, options in (
             (self._linearizable, {}),
             (self._on_the_leader, {}),
@@ -87,10 +95,14 @@ class Bank:
             (self._shape_on_the_leader, {}),
             (self._shape_with_types, {"detect_types": sqlite3.PARSE_DECLTYPES}),
             *[(self._order, {})] * orders.THREADS,
+            (self._link_in_transaction, {"database": chain.DATABASE}),
+            (self._link_in_transaction, {"database": chain.DATABASE, "like_sqlite3": True, "timeout": 10}),
+            *[(self._write_in_bursts, autocommit)] * _BURST_THREADS,
         ):
             threading.Thread(target=self._repeat, args=(work, options), daemon=True).start()
         if self._directory.endswith("0"):  # It searches for the leader by itself, which takes a crowded machine's time.
             threading.Thread(target=asyncio.run, args=(self._read_async(),), daemon=True).start()
+        threading.Thread(target=self._report_paths, daemon=True).start()
         sys.stdin.read()
 
     def _repeat(self, work: Callable[[dbapi.Connection, list[int]], None], options: dict[str, Any]) -> None:
@@ -168,6 +180,33 @@ class Bank:
         orders.order(db, self._random, self._record)
         # The threads of a machine wake together, so that they compete without keeping the write lock busy for good.
         time.sleep(_ORDER_SECONDS - (time.monotonic() + self._order_phase) % _ORDER_SECONDS)
+
+    def _link_in_transaction(self, db: dbapi.Connection, floor: list[int]) -> None:
+        chain.transact(db, self._random, self._record)
+        self._pause(self._random.choice((0, 0.5)))
+
+    def _write_in_bursts(self, db: dbapi.Connection, floor: list[int]) -> None:
+        """The threads of all machines wake together, so that the leader has writes that can share a commit."""
+        time.sleep(_BURST_SECONDS - time.monotonic() % _BURST_SECONDS)
+        chain.claim_seat(db, int(time.monotonic() / _BURST_SECONDS), self._record)
+        for _ in range(2):
+            chain.write_alone(db, self._random, self._record)
+
+    def _report_paths(self) -> None:
+        """Record what this process logs about its transactions, and the commits that its member has led."""
+        counted = collections.Counter[str]()
+        with commit_paths.Log() as log:
+            while True:
+                time.sleep(_REPORT_SECONDS)
+                while log.refusals:
+                    self._record(kind="error", text=log.refusals.pop())
+                try:
+                    counts = commit_paths.read(METRICS_HOST)
+                except OSError:
+                    continue
+                # A member that has started again counts from zero.
+                self._record(kind="commits", paths=counts - counted if counts >= counted else counts)
+                counted = counts
 
     async def _read_async(self) -> None:
         db, sql = await dbaccessor.connect_async(self._directory, local_reads=True), f"{_STATE} -- async"

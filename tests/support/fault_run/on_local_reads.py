@@ -27,13 +27,13 @@ from dbaccessor import authority
 from dbaccessor.client.local_reads import shared_state
 from dbaccessor.standalone.program import supervisor
 from dbaccessor.state import status_socket
-from fault_run import bank_client, bank_verdict, migrations, orders
+from fault_run import bank_client, bank_verdict, chain, chain_verdict, migrations, orders
 
 _WAIT_SECONDS = 180
 _SETTLE_SECONDS = 60
 _ASK = """
 import json, sys, dbaccessor
-db = dbaccessor.connect(sys.argv[1], local_reads=False, wait_seconds=60)
+db = dbaccessor.connect(sys.argv[1], database=sys.argv[3], local_reads=False, wait_seconds=60)
 with db.transaction():
     print(json.dumps([db.execute(sql).fetchall() for sql in sys.argv[2].split(";")][-1]))
 """
@@ -61,16 +61,18 @@ class Stage:
         options = "--secret", self.root / "secret" / authority.FILE_NAME, "--local-reads", "true", "--log-level", "info"
         self._starts[n] += 1
         is_released = n == 0 or (n > 1 and self._starts[n] % 2 == 0)
-        words = "dbaccessor", "serve", self._directory(n), *place, *options
+        words = "dbaccessor", "serve", self._directory(n), *place, *options, "--database", f"main,{chain.DATABASE}"
+        if not is_released or self._release is None:
+            words += "--metrics-listen", bank_client.METRICS_HOST
         self._members[n] = self._run(n, f"member-{n}", *words, packages=self._release if is_released else None)
 
     def start_client(self, n: int) -> None:
         words = self._directory(n), self.root / f"history-{n}.jsonl", self.random.randrange(10**9)
         self.clients[n] = self._run(n, f"client-{n}", "fault_run.bank_client", *words)
 
-    def ask(self, script: str) -> Any:
+    def ask(self, script: str, database: str = "main") -> Any:
         """Run statements in one transaction on the leader, and return the last one's rows."""
-        words = [*self._hosts.enter(0), sys.executable, "-c", _ASK, str(self._directory(0)), script]
+        words = [*self._hosts.enter(0), sys.executable, "-c", _ASK, str(self._directory(0)), script, database]
         return json.loads(subprocess.run(words, stdout=subprocess.PIPE, check=True, timeout=_WAIT_SECONDS).stdout)
 
     def settle(self, seconds: float) -> bool:
@@ -193,6 +195,7 @@ def run(root: Path, count: int, seconds: float, seed: int, release: str | None =
             stage.start(n)
         assert stage.settle(_WAIT_SECONDS), "the cluster does not form"
         stage.ask(bank_client.SCHEMA + orders.SCHEMA + ";".join(migrations.script(0)))
+        stage.ask(chain.SCHEMA.strip("; \n"), chain.DATABASE)
         for n in stage.numbers:
             stage.start_client(n)
         faults = _disturb(stage, seconds)
@@ -205,6 +208,8 @@ def run(root: Path, count: int, seconds: float, seed: int, release: str | None =
         generation = stage.ask("SELECT * FROM shape")[0][0]
         purchases = stage.ask(orders.PURCHASES)
         items = stage.ask(orders.ITEMS)
+        links = stage.ask(chain.LINKS, chain.DATABASE)
+        seats = dict(stage.ask(chain.SEATS, chain.DATABASE))
     history = [json.loads(line) for path in root.glob("history-*.jsonl") for line in path.read_text().splitlines()]
     counts = bank_verdict.counts(history)
     print(
@@ -218,7 +223,20 @@ def run(root: Path, count: int, seconds: float, seed: int, release: str | None =
     found += bank_verdict.problems(history, tokens)
     found += migrations.problems(history, generation)
     found += orders.problems(history, purchases, items)
-    return found
+    found += chain_verdict.problems(history, links, seats)
+    return found + _untaken_paths(history)
+
+
+def _untaken_paths(history: list[bank_verdict.Line]) -> list[str]:
+    """Print how the leaders of this version have committed, and return what the run has failed to exercise."""
+    paths = collections.Counter[str]()
+    for line in history:
+        paths.update(line.get("paths", {}))
+    print(f"commits by path: {dict(paths)}")
+    counts = bank_verdict.counts(history)
+    found = [f"no commit took the path {path}" for path in ("replica", "moved", "leader") if not paths[path]]
+    found += [f"no {kind} ran on a replica" for kind in chain.TRANSACTIONS if not counts.get(kind, (0, 0))[1]]
+    return found + [f"the history has no {kind}" for kind in chain.WRITES_ALONE if kind not in counts]
 
 
 if __name__ == "__main__":
