@@ -33,11 +33,12 @@ urlpatterns = []
 counts = collections.Counter()
 
 
-def set_up(options):
+def set_up(options, apps=(), **more_settings):
+    contrib = "admin", "auth", "contenttypes", "sessions", "messages"
     processors = "contrib.auth.context_processors.auth", "template.context_processors.request"
     settings.configure(
         DATABASES={"default": {"ENGINE": "dbaccessor.frameworks.django", "NAME": "main", "OPTIONS": options}},
-        INSTALLED_APPS=[f"django.contrib.{app}" for app in ("admin", "auth", "contenttypes", "sessions", "messages")],
+        INSTALLED_APPS=[*(f"django.contrib.{app}" for app in contrib), *apps],
         MIDDLEWARE=[
             "django.contrib.sessions.middleware.SessionMiddleware",
             "django.contrib.auth.middleware.AuthenticationMiddleware",
@@ -54,6 +55,7 @@ def set_up(options):
         ROOT_URLCONF=__name__,
         SECRET_KEY="only for this test",
         STATIC_URL="/static/",
+        **more_settings,
     )
     django.setup()
 

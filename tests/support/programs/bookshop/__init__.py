@@ -1,0 +1,1 @@
+"""A Django app for `programs.admin_editing`."""
