@@ -9,6 +9,10 @@ from plugins.member_processes import no_member_outlives_its_test as no_member_ou
 
 @pytest.fixture
 def follower(tmp_path):
-    """The arguments of a member that does not lead."""
-    with Served(tmp_path) as members:
-        yield members.arguments((members.leader() + 1) % 3)
+    """The arguments of a member that does not lead. Some of the test's transactions must run on its replica."""
+    with Served(tmp_path, has_metrics=True) as members:
+        arguments = members.arguments((members.leader() + 1) % 3)
+        yield arguments
+        paths = members.commit_paths()
+    print(f"commits by path: {dict(paths)}")
+    assert paths["replica"] > 0 or arguments.get("local_reads") == "false"

@@ -103,13 +103,11 @@ def test_peewee(follower, tmp_path):
     assert run_suite("peewee", "3.17.7", words, follower, tmp_path) == 0
 
 
-def test_diskcache(tmp_path):
-    # The suite commits very often, which costs least with one member.
-    member = {"directory": str(tmp_path / "data"), "address": f"127.81.{os.getpid() % 250}.9"}
+def test_diskcache(follower, tmp_path):
     # The source package lacks the Django project and the tutorial that these tests read.
     words = ["tests", "--ignore=tests/test_djangocache.py", "--deselect=tests/test_doctest.py::test_tutorial"]
 
-    assert run_suite("diskcache", "5.6.4", words, member, tmp_path) == 0
+    assert run_suite("diskcache", "5.6.4", words, follower, tmp_path) == 0
 
 
 def test_sqlite_utils(follower, tmp_path):
