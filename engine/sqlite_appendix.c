@@ -20,6 +20,13 @@ sqlite3_int64 dbaccessor_written_bytes(sqlite3 *db)
 	return page_bytes * sqlite3PcachePagecount(pager->pPCache);
 }
 
+/* Return whether COMMIT would fail on a deferred foreign key. SQLITE_DBSTATUS_DEFERRED_FKS misses a negative count,
+ * which arises when the transaction gives a parent to rows that had none before it. */
+int dbaccessor_violates_deferred_keys(sqlite3 *db)
+{
+	return db->nDeferredCons + db->nDeferredImmCons != 0;
+}
+
 /* Return the size of the main database, as its open read transaction sees it. */
 sqlite3_int64 dbaccessor_database_bytes(sqlite3 *db)
 {
@@ -101,11 +108,26 @@ static int dependencies_of_collation(const CollSeq *collation)
 	return is_built_in ? 0 : DEPENDS_ON_HOST;
 }
 
-static int dependencies_of_program(const VdbeOp *ops, int count)
+/* A module runs statements of its own, which the bytecode does not show. Those for JSON have none. */
+static int opens_module(const VdbeOp *op)
+{
+	static const char *const json[] = { "json_each", "json_tree", "jsonb_each", "jsonb_tree" };
+	if (op->opcode != OP_VOpen) {
+		return 0;
+	}
+	for (int n = 0; n < ArraySize(json); n++) {
+		if (sqlite3StrICmp(op->p4.pVtab->pMod->zName, json[n]) == 0) {
+			return 0;
+		}
+	}
+	return 1;
+}
+
+static int dependencies_of_program(const VdbeOp *ops, int count, int is_write)
 {
 	int found = 0;
 	for (const VdbeOp *op = ops; op < ops + count; op++) {
-		if (op->opcode == OP_VUpdate) {
+		if (op->opcode == OP_VUpdate || (is_write && opens_module(op))) {
 			found |= DEPENDS_ON_MODULE;
 		} else if (op->p4type == P4_FUNCCTX) {
 			/* In an index, a check or a generated column, SQLite itself refuses 'now' and 'localtime'. */
@@ -127,9 +149,9 @@ static int dependencies_of_program(const VdbeOp *ops, int count)
 int dbaccessor_dependencies(sqlite3_stmt *statement)
 {
 	const Vdbe *machine = (const Vdbe *)statement;
-	int found = dependencies_of_program(machine->aOp, machine->nOp);
+	int found = dependencies_of_program(machine->aOp, machine->nOp, !machine->readOnly);
 	for (const SubProgram *trigger = machine->pProgram; trigger != 0; trigger = trigger->pNext) {
-		found |= dependencies_of_program(trigger->aOp, trigger->nOp);
+		found |= dependencies_of_program(trigger->aOp, trigger->nOp, !machine->readOnly);
 	}
 	return found;
 }

@@ -87,6 +87,9 @@ struct client {
 
 extern struct python python;
 
+/* engine/sqlite_appendix.c */
+int dbaccessor_violates_deferred_keys(sqlite3 *db);
+
 /* client_sql.c */
 int client_sql_set_up(struct client *client, sqlite3 *db, int64_t max_pages);
 int client_sql_run_own(struct client *client, sqlite3 *db, const char *sql);

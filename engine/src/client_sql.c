@@ -120,12 +120,8 @@ static void offer_shared_commits(sqlite3_context *context, int count, sqlite3_va
 static void check_deferred(sqlite3_context *context, int count, sqlite3_value **arguments)
 {
 	(void)count, (void)arguments;
-	int is_violated;
-	int highest;
-
 	forget_rowid(sqlite3_user_data(context)); /* The next statement is another caller's. */
-	sqlite3_db_status(sqlite3_context_db_handle(context), SQLITE_DBSTATUS_DEFERRED_FKS, &is_violated, &highest, false);
-	if (is_violated) {
+	if (dbaccessor_violates_deferred_keys(sqlite3_context_db_handle(context))) {
 		sqlite3_result_error(context, "FOREIGN KEY constraint failed", -1);
 	}
 }

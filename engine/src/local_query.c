@@ -7,6 +7,8 @@
 
 #include "local_query.h"
 
+#include <time.h>
+
 #include "msgpack.h"
 
 #define CACHED_STATEMENTS 128
@@ -14,6 +16,9 @@
 #define OUTPUT_BYTES (MP_MAX_KEPT_BYTES / 4)
 /* The digits of a real as text, as on the leader (client_sql.c). */
 #define REAL_DIGITS 15
+/* One instruction can take milliseconds. So the clock is read after this many, and Python is asked at this interval. */
+#define CLOCK_STEPS 64
+#define PROGRESS_NANOSECONDS 10000000
 
 enum topic { PROGRESS, AUTHORIZE, COMPARE, CALL, STEP, INVERSE, VALUE, FINALIZE };
 enum kind { FUNCTION, DETERMINISTIC_FUNCTION, AGGREGATE, WINDOW_FUNCTION, COLLATION };
@@ -41,6 +46,9 @@ struct connection {
 	sqlite3_stmt *unfinished;
 	struct mp_writer rows;
 	struct mp_writer question;
+	int progress_steps; /* Python is also asked after so many instructions. */
+	int steps_left;
+	int64_t progress_due_at;
 	bool is_running;
 	bool may_ask; /* True while a query runs, until Python fails to answer. */
 };
@@ -81,10 +89,30 @@ static struct mp_value ask(struct connection *c)
 	return c->may_ask ? mp_take_value(&h->answer) : (struct mp_value){ 0 };
 }
 
+static int64_t now_nanoseconds(void)
+{
+	struct timespec now;
+	clock_gettime(CLOCK_MONOTONIC, &now);
+	return now.tv_sec * INT64_C(1000000000) + now.tv_nsec;
+}
+
+static void restart_progress(struct connection *c)
+{
+	c->steps_left = c->progress_steps;
+	c->progress_due_at = now_nanoseconds() + PROGRESS_NANOSECONDS;
+}
+
 static int on_progress(void *connection)
 {
-	begin_question(connection, PROGRESS, 0, NULL, 0);
-	return ask(connection).type == 0;
+	struct connection *c = connection;
+	c->steps_left -= CLOCK_STEPS;
+	if (c->may_ask && c->steps_left > 0 && now_nanoseconds() < c->progress_due_at) {
+		return false;
+	}
+	begin_question(c, PROGRESS, 0, NULL, 0);
+	bool must_end = ask(c).type == 0;
+	restart_progress(c);
+	return must_end;
 }
 
 static int on_authorize(void *connection, int action, const char *first, const char *second, const char *database,
@@ -322,7 +350,8 @@ int dbaccessor_query_open(struct handle *h, const char *uri, int busy_ms, int pr
 	}
 	sqlite3_busy_timeout(c->db, busy_ms);
 	sqlite3_limit(c->db, SQLITE_LIMIT_ATTACHED, 0);
-	sqlite3_progress_handler(c->db, progress_steps, on_progress, c);
+	c->progress_steps = progress_steps;
+	sqlite3_progress_handler(c->db, CLOCK_STEPS, on_progress, c);
 	return sqlite3_db_config(c->db, SQLITE_DBCONFIG_FP_DIGITS, REAL_DIGITS, NULL);
 }
 
@@ -390,6 +419,7 @@ int dbaccessor_query_run(struct handle *h, const unsigned char *request, int max
 		return SQLITE_MISUSE;
 	}
 	mp_clear(&c->rows);
+	restart_progress(c);
 	c->is_running = true;
 	c->may_ask = true;
 	int code = request != NULL ? start(c, request, max_rows) : fetch(c, c->unfinished, max_rows);

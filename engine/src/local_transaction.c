@@ -6,6 +6,7 @@
 
 /* engine/sqlite_appendix.c */
 int dbaccessor_dependencies(sqlite3_stmt *statement);
+int dbaccessor_violates_deferred_keys(sqlite3 *db);
 
 /* Python owns this memory. */
 struct transaction {
@@ -46,9 +47,6 @@ EXPORT int dbaccessor_transaction_begin(struct handle *h, struct transaction *t)
 EXPORT int dbaccessor_transaction_run(struct handle *h, struct transaction *t, const unsigned char *request, int max_rows)
 {
 	sqlite3 *db = local_query_database(h);
-	int is_violated;
-	int highest;
-
 	if (db == NULL) {
 		return SQLITE_MISUSE;
 	}
@@ -66,8 +64,7 @@ EXPORT int dbaccessor_transaction_run(struct handle *h, struct transaction *t, c
 		t->dependencies = dbaccessor_dependencies(local_query_last_statement(h));
 		t->last_rowid = sqlite3_last_insert_rowid(db);
 		t->changed_rows = sqlite3_changes(db);
-		sqlite3_db_status(db, SQLITE_DBSTATUS_DEFERRED_FKS, &is_violated, &highest, false);
-		t->violates_deferred_keys = is_violated;
+		t->violates_deferred_keys = dbaccessor_violates_deferred_keys(db);
 	}
 	return code;
 }

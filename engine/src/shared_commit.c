@@ -92,11 +92,7 @@ static int run_statements(struct client *host, struct client *client)
 /* Without this check after each write, a later write could hide the violation, or be blamed for it. */
 static bool violates_deferred_key(sqlite3 *db)
 {
-	int is_violated;
-	int highest;
-
-	sqlite3_db_status(db, SQLITE_DBSTATUS_DEFERRED_FKS, &is_violated, &highest, false);
-	return is_violated;
+	return dbaccessor_violates_deferred_keys(db);
 }
 
 static bool can_go_on(const struct client *host)

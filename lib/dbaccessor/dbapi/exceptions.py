@@ -8,7 +8,7 @@ from dbaccessor import errors
 from dbaccessor.support.wording import in_member_words
 
 # The reason of most NotSupportedErrors.
-REMOTE = "the leader runs every statement, in another process"
+REMOTE = "the leader must be able to run every statement, in another process"
 
 _TOO_BIG = 18
 _MISMATCH = 20

@@ -51,7 +51,11 @@ class Functions:
     def callee(self, statement: Statement) -> str | None:
         """Return the name of a definition that the statement uses. Refuses one that no local read could run."""
         name = rewriting.called(statement.sql, self.names)
-        if name and (self._local is None or statement.kind is not Kind.READ):
+        if name and statement.kind is not Kind.READ:
+            raise NotSupportedError(
+                f"{name} is defined in Python, but the leader runs every write: pass its result instead"
+            )
+        if name and self._local is None:
             raise NotSupportedError(f"{name} is defined in Python, but {REMOTE}: compute it in the program")
         return name
 

@@ -91,11 +91,6 @@ class Attachment:
             self._wakeups.put(True)
         return None
 
-    def has_failed(self) -> bool:
-        """Return whether the last attempt to attach has failed."""
-        state = self.state
-        return not state.on and state is not _DETACHED
-
     def wait_for_first_attempt(self, seconds: float) -> None:
         """Return when the first attempt to attach has ended, or after so many seconds. Only early callers wait."""
         if self._is_first_attempt:

@@ -2,7 +2,8 @@
 
 A child process does not inherit its parent's POSIX locks. But SQLite keeps one record of the locks for each file, and
 the child does inherit that. All its connections to the file, even new ones, would then rely on locks that it does not
-hold. So idle connections are closed before a fork. If a connection was in use, the child never reads locally.
+hold. So idle connections are closed before a fork, and the child closes those of open transactions. If a connection was
+in the middle of a statement, the child never reads locally.
 """
 
 from __future__ import annotations
@@ -18,6 +19,10 @@ class Connection(Protocol):
     """What a fork and a pool need of a connection to the replica."""
 
     is_open: bool
+
+    @property
+    def is_between_statements(self) -> bool:
+        """Whether it is certain that no thread is using the connection at this moment."""
 
     def close(self) -> None: ...
 
@@ -53,8 +58,12 @@ class ForkWatch:
             pool.close_idle()
 
     def _check_inheritance(self) -> None:
-        if self._being_opened or any(connection.is_open for connection in self.connections):
+        inherited = [connection for connection in self.connections if connection.is_open]
+        if self._being_opened or not all(connection.is_between_statements for connection in inherited):
             self.has_inherited_connection = True
+        else:
+            for connection in inherited:
+                connection.close()  # The parent keeps its locks, and these connections write no file.
         self.pools.clear()  # They belong to the parent, and one of its threads may have held a pool's lock.
 
 

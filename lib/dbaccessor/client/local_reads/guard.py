@@ -17,6 +17,7 @@ from typing import Final
 from dbaccessor import errors
 
 # SQLite calls the progress handler after this many steps of its virtual machine, which take about a millisecond.
+# The engine also calls it every 10 ms, because a step can take far longer.
 PROGRESS_STEPS: Final = 50_000
 # Connections are shared. An attached database or an open transaction would stay, and affect later queries.
 _FORBIDDEN_ACTIONS: Final = (sqlite3.SQLITE_ATTACH, sqlite3.SQLITE_TRANSACTION, sqlite3.SQLITE_SAVEPOINT)

@@ -68,10 +68,6 @@ class LocalReader:
         """Return whether this process is attached to the replica. If it is not, it attaches in the background."""
         return self._attachment.replica_client() is not None
 
-    def has_failed_to_attach(self) -> bool:
-        """Return whether the last attempt has failed. If not, a process that is not attached soon will be."""
-        return self._attachment.has_failed()
-
     def use_replica(self) -> ReplicaClient | None:
         """Return the client of the replica, and keep the process attached. Without one, attach in the background."""
         self._attachment.used_at = time.monotonic()

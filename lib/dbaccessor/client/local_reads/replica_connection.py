@@ -52,6 +52,8 @@ class ReplicaConnection:
     `connect` is the SQLite library to use. The constructor raises sqlite3.Error.
     """
 
+    is_between_statements = False  # Outside its pool, it has a query.
+
     def __init__(self, connect: Connect, path: Path, definitions: Definitions = ()) -> None:
         self.is_open = True
         self._guard = Guard()

@@ -19,7 +19,7 @@ from dbaccessor.sql.values import Value
 # The bits of `State.dependencies`, which engine/sqlite_appendix.c finds in a statement's bytecode.
 DEPENDS_ON_MOMENT: Final = 1  # The time, chance, or a counter of the connection.
 DEPENDS_ON_HOST: Final = 2  # A function or collation that SQLite itself does not implement.
-DEPENDS_ON_MODULE: Final = 4  # It writes to a virtual table.
+DEPENDS_ON_MODULE: Final = 4  # It is a write, and uses a virtual table.
 
 
 class Changes(ctypes.Structure):

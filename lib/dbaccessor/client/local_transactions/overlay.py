@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import math
 import sqlite3
+import threading
 import time
 from collections.abc import Callable
 from pathlib import Path
@@ -47,7 +48,7 @@ _CALLS_HOST: Final = "a statement uses a function or a collation that SQLite its
 _OBSTACLES: Final = {
     engine_overlay.DEPENDS_ON_MOMENT: "a statement uses the time, chance or a date function, or its schema does",
     engine_overlay.DEPENDS_ON_HOST: _CALLS_HOST,
-    engine_overlay.DEPENDS_ON_MODULE: "a statement writes to a virtual table",
+    engine_overlay.DEPENDS_ON_MODULE: "a write uses a virtual table",
 }
 
 
@@ -91,11 +92,13 @@ class _TransactionGuard(Guard):
 class Overlay:
     """A connection for the transactions on one database of the replica. Its methods raise sqlite3.Error.
 
-    After an exception of another class than that or DbAccessorError, only `close` may be called.
+    After an exception of another class than that or DbAccessorError, only `close` may be called. One thread at a time
+    uses an overlay, but another one may call `close_unless_busy`.
     """
 
     def __init__(self, path: Path) -> None:
         self.is_open = True
+        self._busy = threading.Lock()
         self._guard = _TransactionGuard()
         self._definitions: Definitions = ()
         self._settings: tuple[bool, int] | None = None
@@ -127,12 +130,72 @@ class Overlay:
         """False if an error of the last statement has ended the transaction."""
         return bool(self._state.is_open)
 
+    @property
+    def is_between_statements(self) -> bool:
+        return not self._busy.locked()
+
     def close(self) -> None:
-        self._sqlite.close()
-        self.is_open = False
+        with self._busy:
+            self._sqlite.close()
+            self.is_open = False
+
+    def close_unless_busy(self) -> None:
+        """End a transaction that its program has left open. It would keep the replica's log from being emptied."""
+        if self._busy.acquire(blocking=False):  # The heartbeat thread calls this, and no signal interrupts that.
+            self._sqlite.close()
+            self.is_open = False
+            self._busy.release()
 
     def begin(self, grant: Grant, *, foreign_keys: bool) -> None:
         """Begin a transaction on the replica's present state, which must be that of `grant`."""
+        with self._busy:
+            self._begin(grant, foreign_keys=foreign_keys)
+        if self._has_converted_columns:
+            raise sqlite3.NotSupportedError("the leader converts the values of a column")
+        if self._state.build != grant.build:
+            raise sqlite3.NotSupportedError("the leader has another version of the engine")
+        if self._state.estimates != grant.estimates:
+            raise OtherEstimates("the leader's query planner has other statistics")
+
+    def run(self, call: Call) -> Result:
+        """Return the result that the leader would give. Call `obstacle_in` first. Also raises DbAccessorError."""
+        with self._busy:
+            return self._run(call)
+
+    def run_with(
+        self, definitions: Definitions, query: Call, timeout_seconds: float, is_cancelled: Callable[[], bool]
+    ) -> Result:
+        """Run a query that uses the program's definitions, and so cannot go to the leader. Also raises DbAccessorError.
+
+        After an error, the transaction goes on if `is_in_transaction`. SQLite calls `is_cancelled` from time to time.
+        """
+        with self._busy:
+            for define in definitions:
+                if define not in self._definitions:
+                    self._definitions += (define,)
+                    define(self._sqlite)
+            self._guard.may_call_python = True
+            self._guard.deadline = time.monotonic() + timeout_seconds
+            self._guard.is_cancelled = is_cancelled
+            self._set_limits(_SQLITES_LIMIT, _SQLITES_LIMIT, _SQLITES_LIMIT)
+            try:
+                rows, columns = self._sqlite.run_whole(query.sql, query.params, max_rows=0)
+            finally:
+                self._guard.deadline = math.inf
+                self._guard.is_cancelled = None
+                self._sqlite.end()
+            return self._make_result(query.statement, rows, columns)
+
+    def end(self) -> bool:
+        """Discard the transaction. Return whether another connection of the program can use this overlay."""
+        if self._definitions:
+            return False
+        with self._busy:
+            self._sqlite.end()
+            self._sqlite.query("ROLLBACK")
+        return True
+
+    def _begin(self, grant: Grant, *, foreign_keys: bool) -> None:
         self._guard.allows_all = True
         if self._settings != (foreign_keys, grant.max_pages):
             self._sqlite.query(f"PRAGMA foreign_keys = {foreign_keys:d}")
@@ -147,15 +210,8 @@ class Overlay:
             self._estimates = self._state.estimates
         self._guard.allows_all = False
         self._cpu_seconds_left = MAX_CPU_SECONDS
-        if self._has_converted_columns:
-            raise sqlite3.NotSupportedError("the leader converts the values of a column")
-        if self._state.build != grant.build:
-            raise sqlite3.NotSupportedError("the leader has another version of the engine")
-        if self._state.estimates != grant.estimates:
-            raise OtherEstimates("the leader's query planner has other statistics")
 
-    def run(self, call: Call) -> Result:
-        """Return the result that the leader would give. Call `obstacle_in` first. Also raises DbAccessorError."""
+    def _run(self, call: Call) -> Result:
         is_query = call.statement.kind is Kind.READ
         # A query may use the functions of frameworks, as a local read does. But the leader lacks the program's own.
         may_call_python = is_query and not self._definitions
@@ -177,37 +233,6 @@ class Overlay:
         if isinstance(rows, PartWithInvalidText) or len(columns) > wide_rows.MAX_COLUMNS:
             raise sqlite3.NotSupportedError("only the leader gives this statement's result")
         return self._make_result(call.statement, rows, columns)
-
-    def run_with(
-        self, definitions: Definitions, query: Call, timeout_seconds: float, is_cancelled: Callable[[], bool]
-    ) -> Result:
-        """Run a query that uses the program's definitions, and so cannot go to the leader. Also raises DbAccessorError.
-
-        After an error, the transaction goes on if `is_in_transaction`. SQLite calls `is_cancelled` from time to time.
-        """
-        for define in definitions:
-            if define not in self._definitions:
-                self._definitions += (define,)
-                define(self._sqlite)
-        self._guard.may_call_python = True
-        self._guard.deadline = time.monotonic() + timeout_seconds
-        self._guard.is_cancelled = is_cancelled
-        self._set_limits(_SQLITES_LIMIT, _SQLITES_LIMIT, _SQLITES_LIMIT)
-        try:
-            rows, columns = self._sqlite.run_whole(query.sql, query.params, max_rows=0)
-        finally:
-            self._guard.deadline = math.inf
-            self._guard.is_cancelled = None
-            self._sqlite.end()
-        return self._make_result(query.statement, rows, columns)
-
-    def end(self) -> bool:
-        """Discard the transaction. Return whether another connection of the program can use this overlay."""
-        if self._definitions:
-            return False
-        self._sqlite.end()
-        self._sqlite.query("ROLLBACK")
-        return True
 
     def _limit_size(self, max_pages: int) -> None:
         # SQLite raises a limit that lies below the database's present size.

@@ -20,13 +20,17 @@ from dbaccessor.support import interruptions
 
 log = logging.getLogger("dbaccessor.localtransactions")  # The manual names this logger.
 
-# If a program has its own SQL functions, the leader may be unable to run its transaction. That then waits so long for
-# the replica, at first without the write lock, and then with it. Any other transaction goes to the leader at once.
-_PATIENCE_SECONDS: Final = 1.0
+# If a program has its own SQL functions, the leader may be unable to run its transaction. That then waits for the
+# replica, but only until so long after the replica was first missed. Any other transaction goes to the leader at once.
+_PATIENCE_SECONDS: Final = 2.0
 _RETRY_SECONDS: Final = 0.002
 PAUSE_SECONDS: Final = 60.0
 
 PooledOverlay = PooledConnection[Overlay]
+
+
+class NotYet(sqlite3.NotSupportedError):
+    """The replica cannot be used at the moment, but a later transaction may find it ready."""
 
 
 class Overlays:
@@ -39,19 +43,22 @@ class Overlays:
         self.reader = reader
         self._pool = reader.add_pool(lambda path, _definitions: Overlay(path))
         self._paused_until = -math.inf
+        self._missed_at = math.inf  # Since then, no transaction has found the replica ready.
 
     def find_replica(self, database: str, wait_seconds: float, *, is_patient: bool) -> ReplicaClient:
         """Return the client of the replica. Call this before taking the write lock, because it may wait."""
         if engine_overlay.load() is None or database == CONTROLLER:
             raise sqlite3.NotSupportedError("this libdqlite runs the transactions of this database only on the leader")
         if time.monotonic() < self._paused_until:
-            raise sqlite3.NotSupportedError("the leader and the replica have recently disagreed")
+            raise NotYet("the leader and the replica have recently disagreed")
         self.reader.wait_for_first_attempt(wait_seconds / 2)
-        deadline = time.monotonic() + min(_PATIENCE_SECONDS, wait_seconds / 2)
+        deadline = time.monotonic() + wait_seconds / 2
         while (replica_client := self.reader.use_replica()) is None:
-            if not is_patient or self.reader.has_failed_to_attach() or time.monotonic() >= deadline:
-                raise sqlite3.NotSupportedError(self.reader.state.reason or "the replica is withdrawn")
-            time.sleep(_RETRY_SECONDS)
+            state = self.reader.state
+            if state.lasting:
+                raise sqlite3.NotSupportedError(state.reason)
+            if time.monotonic() >= deadline or not self._wait(is_patient=is_patient):
+                raise NotYet(state.reason or "the replica is withdrawn")
         return replica_client
 
     def catch_up(
@@ -64,18 +71,17 @@ class Overlays:
         is_patient: bool,
     ) -> None:
         """Return once the replica has the state of `grant`, and a majority has confirmed the leader that gave it."""
-        deadline = time.monotonic() + _PATIENCE_SECONDS
         while not replica_client.has_leaders_state(connection, grant.term, grant.log_index, witness_terms):
             if replica_client.is_closed:
-                raise sqlite3.NotSupportedError("the leader or the members have changed")
-            if not is_patient or time.monotonic() >= deadline:
-                raise sqlite3.NotSupportedError("the replica is behind")
-            time.sleep(_RETRY_SECONDS)
+                raise NotYet("the leader or the members have changed")
+            if not self._wait(is_patient=is_patient):
+                raise NotYet("the replica is behind")
+        self._missed_at = math.inf
 
     def acquire(self, replica_client: ReplicaClient, database: str) -> PooledOverlay:
         pooled = self._pool.acquire(replica_client, database, definitions=())
         if pooled is None:
-            raise sqlite3.NotSupportedError("the member has not confirmed the replica's files")
+            raise NotYet("the member has not confirmed the replica's files")
         return pooled
 
     def release(self, pooled: PooledOverlay) -> None:
@@ -99,3 +105,14 @@ class Overlays:
         log.warning(
             "transactions run on the leader for %g s, because it and the replica disagree: %s", PAUSE_SECONDS, problem
         )
+
+    def _wait(self, *, is_patient: bool) -> bool:
+        """Pause for a moment, or return False if the transaction must wait no longer."""
+        if not is_patient:
+            return False
+        now = time.monotonic()
+        self._missed_at = min(self._missed_at, now)
+        if now >= self._missed_at + _PATIENCE_SECONDS:
+            return False
+        time.sleep(_RETRY_SECONDS)
+        return True

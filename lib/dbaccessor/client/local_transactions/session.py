@@ -44,7 +44,10 @@ class ReplicaSession(LocalSession):
         work = transaction.work
         assert isinstance(work, ReplicaTransaction)
         if not work.is_on_replica:
-            return f"this transaction runs on the leader, because {work.obstacle}"
+            reason = f"this transaction runs on the leader, because {work.obstacle}"
+            if work.is_obstacle_passing:
+                raise errors.NotReady(f"this query needs the replica, so call rollback() and repeat: {reason}")
+            return reason
         query = QueryWithDefinitions(statement, values, definitions)
         outcome = self._guarded(self._run_in_transaction, transaction, query)
         if isinstance(outcome, errors.Refused):

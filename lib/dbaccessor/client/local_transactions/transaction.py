@@ -20,7 +20,7 @@ from dbaccessor.client.local_reads.queries import Definitions
 from dbaccessor.client.local_reads.replica_client import ReplicaClient
 from dbaccessor.client.local_transactions import leader_requests, overlay
 from dbaccessor.client.local_transactions.leader_requests import Grant, UnsentWrites
-from dbaccessor.client.local_transactions.overlays import Overlays, PooledOverlay, log
+from dbaccessor.client.local_transactions.overlays import NotYet, Overlays, PooledOverlay, log
 from dbaccessor.client.sync.connection import SyncConnection
 from dbaccessor.client.sync.route import SessionRoute
 from dbaccessor.dqlite.protocol import wire
@@ -31,6 +31,7 @@ from dbaccessor.sql.values import Value
 from dbaccessor.support import interruptions
 
 _OLD_LEADER: Final = "the leader has an earlier version, or a distribution's libdqlite"
+_LOST: Final = "it has lost its first connection to the leader"
 
 
 class QueryWithDefinitions(Call):
@@ -52,12 +53,14 @@ class _Lock(NamedTuple):
 class ReplicaTransaction(ReplayableTransaction[SyncConnection]):
     """A transaction that begins on the replica, and moves to the leader at most once, and for good.
 
-    With `is_patient`, it waits a little for a replica that is not ready. `obstacle` says why it is not on the replica.
+    With `is_patient`, it waits a little for a replica that is not ready. `obstacle` says why it is not on the replica,
+    and `is_obstacle_passing` whether it might run there if the program repeated it.
     """
 
     def __init__(self, route: SessionRoute, overlays: Overlays, *, foreign_keys: bool, is_patient: bool) -> None:
         super().__init__(route, replays=True, foreign_keys=foreign_keys)
         self.obstacle = ""
+        self.is_obstacle_passing = False
         self._session_route = route
         self._overlays = overlays
         self._is_patient = is_patient
@@ -66,7 +69,7 @@ class ReplicaTransaction(ReplayableTransaction[SyncConnection]):
         self._overlay: PooledOverlay | None = None
         self._unsent = UnsentWrites()
         self._has_used_definitions = False
-        self._has_reloaded_estimates = False
+        self._has_begun_again = False
 
     @property
     def is_on_replica(self) -> bool:
@@ -93,9 +96,9 @@ class ReplicaTransaction(ReplayableTransaction[SyncConnection]):
         return results[0]
 
     def release(self, *, close: bool = False) -> None:
-        super().release(close=close)  # This comes first, because other writers may wait for the connection to close.
-        self._unsent = UnsentWrites()
         self._release_overlay()
+        self._unsent = UnsentWrites()
+        super().release(close=close)
 
     def close_overlay(self) -> None:
         """Call this after an exception, which may have left the overlay in any state."""
@@ -128,7 +131,7 @@ class ReplicaTransaction(ReplayableTransaction[SyncConnection]):
             connection.lacks_grants = True
             self._leave_replica(_OLD_LEADER)
         elif (grant := Grant.decode(answer.scalar())) is None or connection.anchor is None:
-            self._leave_replica("the members are changing, or the database is full")
+            self._leave_replica("the members are changing, or the database is full", is_passing=True)
         else:
             self._lock_for_replica = _Lock(replica_client, grant, witness_terms)
 
@@ -142,21 +145,25 @@ class ReplicaTransaction(ReplayableTransaction[SyncConnection]):
             self._overlays.catch_up(replica_client, connection, grant, witness_terms, is_patient=self._is_patient)
             self._overlay = self._overlays.acquire(replica_client, self._session_route.database)
             self._overlay.connection.begin(grant, foreign_keys=self.foreign_keys)
+            connection.on_lost = self._overlay.connection.close_unless_busy
+        except overlay.OtherEstimates as error:
+            self.close_overlay()
+            self._leave_replica(str(error), is_passing=True)
+            self._overlays.close_idle()
+            self._session_route.client.distrust(connection.name)  # New connections load the present statistics.
+            self._begin_again()
+            self._temporary = True
         except sqlite3.Error as error:
             self.close_overlay()
             self._leave_replica_after(error)
-            if isinstance(error, overlay.OtherEstimates):
-                self._reload_estimates(connection)
+            if self._is_patient and replica_client.is_closed:  # The process attaches again, as after a failover.
+                self._begin_again()
 
-    def _reload_estimates(self, connection: SyncConnection) -> None:
-        """Have the transaction begin again on new connections, which load the present statistics, but only once."""
-        if self._has_reloaded_estimates:
-            self._temporary = True
-            return
-        self._has_reloaded_estimates = True
-        self._overlays.close_idle()
-        self._session_route.client.distrust(connection.name)
-        raise errors.NotReady(self.obstacle)
+    def _begin_again(self) -> None:
+        """Have the caller give up the lock, and make another attempt, but only once. No statement has run yet."""
+        if not self._has_begun_again:
+            self._has_begun_again = True
+            raise errors.NotReady(self.obstacle)
 
     def _run_on_replica(self, connection: SyncConnection, series: Sequence[Call]) -> list[Result] | None:
         """Run calls that have one statement. Return None if the transaction must go on at the leader, without them."""
@@ -167,7 +174,7 @@ class ReplicaTransaction(ReplayableTransaction[SyncConnection]):
         if obstacle is None and statement.kind is not Kind.READ:
             obstacle = self._unsent.obstacle(series)
         if obstacle is None and not connection.usable:
-            obstacle = "its connection to the leader was lost"
+            obstacle = _LOST
         if obstacle is not None:
             self._leave_replica(obstacle)
             return None
@@ -188,6 +195,8 @@ class ReplicaTransaction(ReplayableTransaction[SyncConnection]):
 
         assert self._overlay is not None
         pooled = self._overlay
+        if not connection.usable:
+            raise errors.NotReady(f"nothing was committed, so repeat the transaction: {_LOST}", code=errors.NOT_RESENT)
         self._has_used_definitions = True
         seconds = self._session_route.limits.statement_seconds
         outcome: Result | errors.DbAccessorError
@@ -208,10 +217,12 @@ class ReplicaTransaction(ReplayableTransaction[SyncConnection]):
     def _leave_replica_after(self, error: Exception) -> None:
         interruptions.pass_on(error)
         is_obstacle = isinstance(error, sqlite3.NotSupportedError)
-        self._leave_replica(str(error) if is_obstacle else f"a statement has failed on the replica: {error}")
+        obstacle = str(error) if is_obstacle else f"a statement has failed on the replica: {error}"
+        self._leave_replica(obstacle, is_passing=isinstance(error, NotYet))
 
-    def _leave_replica(self, obstacle: str) -> None:
+    def _leave_replica(self, obstacle: str, *, is_passing: bool = False) -> None:
         self.obstacle = obstacle
+        self.is_obstacle_passing = is_passing
         log.debug("the leader runs a transaction, because %s", obstacle)
         self._release_overlay()
 
@@ -219,6 +230,8 @@ class ReplicaTransaction(ReplayableTransaction[SyncConnection]):
         pooled = self._overlay
         self._overlay = None
         if pooled is not None:
+            if self.connection is not None:
+                self.connection.on_lost = None
             self._overlays.release(pooled)
 
     async def _run(self, connection: SyncConnection, call: Call) -> Outcome:
@@ -284,5 +297,5 @@ class ReplicaTransaction(ReplayableTransaction[SyncConnection]):
         if self._has_used_definitions:
             raise errors.Refused("the leader lacks the functions of the program that one of its queries has used")
         self._replica_client = None
-        self.obstacle = "it was replayed on a new connection to the leader"
+        self._leave_replica(_LOST, is_passing=True)
         await super()._replay_once(deadline)

@@ -224,6 +224,8 @@ class Client:
                 connection.beat(idle_limit_seconds)
                 if not connection.usable:
                     self._writing.pop(connection, None)
+                    if (on_lost := connection.on_lost) is not None:
+                        on_lost()
             self._close_idle(lambda connection: time.monotonic() - connection.used_at > pool.IDLE_SECONDS)
 
     def _close_idle(self, is_meant: Callable[[SyncConnection], bool]) -> None:

@@ -67,6 +67,7 @@ class SyncConnection(BaseConnection):
         self.has_failed = False  # Whether the node has ended the connection, or has stopped answering.
         self.is_reserved = False  # It stays set if an exception cuts a request short.
         self.announced_limit_seconds: float | None = None  # The limit that the latest heartbeat has named.
+        self.on_lost: Callable[[], None] | None = None  # The heartbeat thread calls this if the transaction is lost.
         self._stream = Stream(stream)
         self._find_leader = find_leader
         self._decoder = wire.Decoder()

@@ -1,6 +1,7 @@
 """Transactions on the replica of one of three members under TLS. tests/cluster has the fault runs."""
 
 import logging
+import os
 import sqlite3
 import time
 from concurrent.futures import ThreadPoolExecutor
@@ -13,6 +14,7 @@ from clusters.embedded_members import Members
 from clusters.replica_writer import obstacle
 from dbaccessor import dbapi
 from dbaccessor.client import last_write
+from dbaccessor.client.local_reads.replica_client import ReplicaClient
 from dbaccessor.client.local_transactions import leader_requests, overlay, overlays
 from dbaccessor.client.sync.connection import SyncConnection
 from message_facts import has_facts, with_facts
@@ -156,6 +158,7 @@ MOVES = {
     "UPDATE page SET views = sin(id)": "function",
     "INSERT INTO crowded DEFAULT VALUES": "largest rowid",
     "INSERT INTO search VALUES ('some words')": "virtual table",
+    "INSERT INTO history SELECT rowid, body FROM search": "virtual table",
     "CREATE INDEX IF NOT EXISTS by_views ON page (views)": "CREATE",
     "PRAGMA table_info(page)": "PRAGMA",
     "UPDATE page SET views = 7 /* without an end": "comment",
@@ -193,6 +196,15 @@ def test_a_transaction_moves_when_it_grows_large_or_slow(site, monkeypatch):
     assert site.remote.execute("SELECT views FROM page").scalar() == 300_008
 
 
+def test_a_statement_with_few_but_slow_steps_ends_at_its_deadline(site):
+    db = site.connect(statement_seconds=0.3)
+    db.create_function("twice", 1, lambda value: 2 * value, deterministic=True)  # SQLite calls it only once.
+    db.execute("BEGIN")
+    with pytest.raises(dbapi.Unavailable, match="in time"):
+        db.execute(f"{COUNT_TO.format(1500)} SELECT sum(length(hex(zeroblob(twice(1) * 2000000 + i)))) FROM n")
+    db.rollback()
+
+
 def test_an_error_comes_at_its_statement_and_the_transaction_goes_on(site):
     with site.db.transaction():
         site.db.execute(ADD, ("news",))
@@ -214,6 +226,13 @@ def test_a_deferred_foreign_key_fails_the_commit_which_can_be_repeated(site):
     db.execute("COMMIT")
 
     assert site.remote.execute("SELECT title FROM link JOIN page ON id = target").fetchall() == [("news",)]
+
+
+def test_giving_old_orphans_a_parent_fails_the_commit_as_in_sqlite(site):
+    site.remote.execute("INSERT INTO link VALUES (5), (5)")
+    with pytest.raises(dbapi.IntegrityError), site.db.transaction():
+        site.db.execute("INSERT INTO link VALUES (5)")
+        site.db.execute("INSERT INTO page (id) VALUES (5)")
 
 
 def test_each_connection_has_its_own_foreign_keys(site):
@@ -305,6 +324,50 @@ def test_local_statements_keep_a_transaction_from_counting_as_idle(site):
         while time.monotonic() < ends_at:
             db.execute("SELECT 1")
         assert obstacle(db) is None
+
+
+def test_a_forgotten_transaction_lets_go_of_the_replica(three, site):
+    db = site.connect(idle_seconds=0.1)
+    db.execute("BEGIN IMMEDIATE")
+    connection = db._session.transaction.work._overlay.connection
+
+    three.wait_for_status(site.leader, lambda _: not connection.is_open)
+
+
+@pytest.mark.filterwarnings("ignore:.*use of fork")
+def test_a_child_that_is_forked_within_a_transaction_reads_locally(site):
+    with site.db.transaction():
+        site.db.execute(ADD, ("news",))
+        if not (child := os.fork()):
+            try:
+                db = dbaccessor.connect(site.directory, database=site.name)
+                db.create_function("twice", 1, lambda value: 2 * value)
+                os._exit(db.execute("SELECT twice(count(*)) FROM page").scalar())
+            finally:
+                os._exit(1)
+        assert os.waitstatus_to_exitcode(os.waitpid(child, 0)[1]) == 2
+        assert site.db.execute("SELECT twice(count(*)) FROM page").scalar() == 4
+
+    assert site.titles() == ["home", "news"]
+
+
+def test_a_python_function_waits_for_the_replica_or_asks_for_a_repetition(site, monkeypatch):
+    has_leaders_state = ReplicaClient.has_leaders_state
+
+    def close_once(replica_client, *arguments):
+        """A member that has just become the leader lacks a witness, which has this effect."""
+        monkeypatch.setattr(ReplicaClient, "has_leaders_state", has_leaders_state)
+        replica_client.close()
+        return False
+
+    monkeypatch.setattr(ReplicaClient, "has_leaders_state", close_once)
+    with site.db.transaction():
+        assert site.db.execute("SELECT twice(1)").scalar() == 2
+
+    monkeypatch.setattr(overlays, "_PATIENCE_SECONDS", 0.01)
+    monkeypatch.setattr(ReplicaClient, "has_leaders_state", lambda *_: False)
+    with pytest.raises(dbapi.Unavailable, match=with_facts("repeat", "behind")), site.db.transaction():
+        site.db.execute("SELECT twice(1)")
 
 
 def test_a_transaction_that_has_lost_its_lock_commits_only_if_its_reads_still_hold(site):
