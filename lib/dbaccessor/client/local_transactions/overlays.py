@@ -22,7 +22,8 @@ log = logging.getLogger("dbaccessor.localtransactions")  # The manual names this
 
 # If a program has its own SQL functions, the leader may be unable to run its transaction. That then waits for the
 # replica, but only until so long after the replica was first missed. Any other transaction goes to the leader at once.
-_PATIENCE_SECONDS: Final = 2.0
+_PATIENCE_SECONDS: Final = 5.0
+_PATIENCE_UNDER_LOCK_SECONDS: Final = 1.0
 _RETRY_SECONDS: Final = 0.002
 PAUSE_SECONDS: Final = 60.0
 
@@ -55,10 +56,11 @@ class Overlays:
         deadline = time.monotonic() + wait_seconds / 2
         while (replica_client := self.reader.use_replica()) is None:
             state = self.reader.state
+            reason = f"reads are not local: {state.reason or 'the replica is withdrawn'}"
             if state.lasting:
-                raise sqlite3.NotSupportedError(state.reason)
-            if time.monotonic() >= deadline or not self._wait(is_patient=is_patient):
-                raise NotYet(state.reason or "the replica is withdrawn")
+                raise sqlite3.NotSupportedError(reason)
+            if not is_patient or time.monotonic() >= deadline or not self._wait():
+                raise NotYet(reason)
         return replica_client
 
     def catch_up(
@@ -71,10 +73,11 @@ class Overlays:
         is_patient: bool,
     ) -> None:
         """Return once the replica has the state of `grant`, and a majority has confirmed the leader that gave it."""
+        deadline = time.monotonic() + _PATIENCE_UNDER_LOCK_SECONDS
         while not replica_client.has_leaders_state(connection, grant.term, grant.log_index, witness_terms):
             if replica_client.is_closed:
                 raise NotYet("the leader or the members have changed")
-            if not self._wait(is_patient=is_patient):
+            if not is_patient or time.monotonic() >= deadline or not self._wait():
                 raise NotYet("the replica is behind")
         self._missed_at = math.inf
 
@@ -106,10 +109,8 @@ class Overlays:
             "transactions run on the leader for %g s, because it and the replica disagree: %s", PAUSE_SECONDS, problem
         )
 
-    def _wait(self, *, is_patient: bool) -> bool:
+    def _wait(self) -> bool:
         """Pause for a moment, or return False if the transaction must wait no longer."""
-        if not is_patient:
-            return False
         now = time.monotonic()
         self._missed_at = min(self._missed_at, now)
         if now >= self._missed_at + _PATIENCE_SECONDS:

@@ -206,6 +206,7 @@ class ReplicaTransaction(ReplayableTransaction[SyncConnection]):
         except sqlite3.Error as error:
             interruptions.pass_on(error)
             outcome = sqlite_errors.to_client_error(error)
+            outcome.__cause__ = error  # That leads to the function's own exception.
         except errors.Refused as error:
             outcome = error
         if not isinstance(outcome, Result | errors.Refused):

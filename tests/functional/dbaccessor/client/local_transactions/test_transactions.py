@@ -4,6 +4,7 @@ import logging
 import os
 import sqlite3
 import time
+import traceback
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
@@ -282,8 +283,9 @@ def test_a_python_function_reads_the_writes_of_its_transaction(site):
     with site.db.transaction():
         assert site.db.execute("SELECT twice(title) FROM page").fetchall() == [("homehome",)]
         site.db.execute(ADD, ("news",))
-        with pytest.raises(dbapi.OperationalError, match="user-defined function"):
+        with pytest.raises(dbapi.OperationalError, match="user-defined function") as failure:
             site.db.execute("SELECT fail()")
+        assert "ZeroDivisionError" in "".join(traceback.format_exception(failure.value))
         assert site.db.execute("SELECT twice(title), random() NOTNULL FROM page WHERE id = 2").fetchone() == (
             "newsnews",
             1,
