@@ -38,6 +38,7 @@ _MAX_TRIGGER_DEPTH: Final = 32
 _MAX_ROWS: Final = 10_000
 _MARK_PAGES: Final = 16  # So many pages must stay free for the commit's mark.
 _SQLITES_LIMIT: Final = -1
+_YIELD_SECONDS: Final = 0.01
 
 _SETTINGS: Final = (
     "PRAGMA journal_mode = MEMORY",
@@ -101,7 +102,8 @@ class Overlay:
         self._busy = threading.Lock()
         self._guard = _TransactionGuard()
         self._definitions: Definitions = ()
-        self._settings: tuple[bool, int] | None = None
+        self._foreign_keys: bool | None = None
+        self._yield_at = 0.0
         self._estimates: int | None = None
         self._has_converted_columns = True
         self._cpu_seconds_left = 0.0
@@ -159,6 +161,7 @@ class Overlay:
 
     def run(self, call: Call) -> Result:
         """Return the result that the leader would give. Call `obstacle_in` first. Also raises DbAccessorError."""
+        self._let_others_run()
         with self._busy:
             return self._run(call)
 
@@ -169,6 +172,7 @@ class Overlay:
 
         After an error, the transaction goes on if `is_in_transaction`. SQLite calls `is_cancelled` from time to time.
         """
+        self._let_others_run()
         with self._busy:
             for define in definitions:
                 if define not in self._definitions:
@@ -197,12 +201,12 @@ class Overlay:
 
     def _begin(self, grant: Grant, *, foreign_keys: bool) -> None:
         self._guard.allows_all = True
-        if self._settings != (foreign_keys, grant.max_pages):
+        if self._foreign_keys != foreign_keys:
             self._sqlite.query(f"PRAGMA foreign_keys = {foreign_keys:d}")
-            self._limit_size(grant.max_pages - _MARK_PAGES)
-            self._settings = (foreign_keys, grant.max_pages)
+            self._foreign_keys = foreign_keys
         self._sqlite.query("BEGIN IMMEDIATE")
         self._sqlite.query(pipeline.REFRESH_SQL)
+        self._limit_size(grant.max_pages - _MARK_PAGES)
         self._sqlite.note_begin()
         if self._state.estimates != self._estimates:  # They include the schema's version.
             self._has_converted_columns = bool(self._sqlite.query(replica_connection.FIND_CONVERTED_COLUMNS))
@@ -233,6 +237,12 @@ class Overlay:
         if isinstance(rows, PartWithInvalidText) or len(columns) > wide_rows.MAX_COLUMNS:
             raise sqlite3.NotSupportedError("only the leader gives this statement's result")
         return self._make_result(call.statement, rows, columns)
+
+    def _let_others_run(self) -> None:
+        """Under gevent, quick statements would never yield, and the heartbeat that keeps the write lock would stop."""
+        if time.monotonic() >= self._yield_at:
+            self._guard.note_progress()
+            self._yield_at = time.monotonic() + _YIELD_SECONDS
 
     def _limit_size(self, max_pages: int) -> None:
         # SQLite raises a limit that lies below the database's present size.

@@ -207,7 +207,7 @@ class ReplicaTransaction(ReplayableTransaction[SyncConnection]):
             interruptions.pass_on(error)
             outcome = sqlite_errors.to_client_error(error)
             outcome.__cause__ = error  # That leads to the function's own exception.
-        except errors.Refused as error:
+        except errors.DbAccessorError as error:
             outcome = error
         if not isinstance(outcome, Result | errors.Refused):
             raise errors.NotReady(f"nothing was committed: {outcome}", code=errors.NOT_RESENT)

@@ -3,6 +3,8 @@
 import logging
 import os
 import sqlite3
+import subprocess
+import sys
 import time
 import traceback
 from concurrent.futures import ThreadPoolExecutor
@@ -201,7 +203,7 @@ def test_a_statement_with_few_but_slow_steps_ends_at_its_deadline(site):
     db = site.connect(statement_seconds=0.3)
     db.create_function("twice", 1, lambda value: 2 * value, deterministic=True)  # SQLite calls it only once.
     db.execute("BEGIN")
-    with pytest.raises(dbapi.Unavailable, match="in time"):
+    with pytest.raises(dbapi.Unavailable, match="committed: the query did not end in time"):
         db.execute(f"{COUNT_TO.format(1500)} SELECT sum(length(hex(zeroblob(twice(1) * 2000000 + i)))) FROM n")
     db.rollback()
 
@@ -326,6 +328,30 @@ def test_local_statements_keep_a_transaction_from_counting_as_idle(site):
         while time.monotonic() < ends_at:
             db.execute("SELECT 1")
         assert obstacle(db) is None
+
+
+GEVENT_PROGRAM = """
+from gevent import monkey
+monkey.patch_all()
+import sys, time, gevent
+from clusters import replica_writer
+
+db = replica_writer.connect(*sys.argv[1:])
+with db.transaction():
+    db.execute("SELECT 1")
+    other = gevent.spawn(lambda: None)
+    deadline = time.monotonic() + 10
+    while not other.dead and time.monotonic() < deadline:
+        db.execute("SELECT 1")
+    print(other.dead, replica_writer.obstacle(db))
+"""
+
+
+def test_under_gevent_local_statements_let_other_greenlets_run(site):
+    line = [sys.executable, "-c", GEVENT_PROGRAM, site.directory, site.name]
+    environment = {**os.environ, "PYTHONPATH": os.pathsep.join(sys.path)}
+
+    assert subprocess.check_output(line, env=environment, text=True, timeout=60) == "True None\n"
 
 
 def test_a_forgotten_transaction_lets_go_of_the_replica(three, site):
