@@ -8,6 +8,7 @@ from typing import Final, NamedTuple
 
 from dbaccessor.dqlite.protocol import wire
 from dbaccessor.dqlite.protocol.calls import Call
+from dbaccessor.sql.internal_tables import MARKS
 from dbaccessor.sql.statements import EXPECT_FUNCTION, GRANT_FUNCTION, WATCH_FUNCTION
 from dbaccessor.sql.values import Value
 
@@ -62,6 +63,8 @@ class UnsentWrites:
             return f"it has more than {MAX_WRITES} writes"
         if self._bytes + sum(len(call.request) for call in calls) > MAX_WRITE_BYTES:
             return f"its writes and their values have more than {MAX_WRITE_BYTES >> 20} MiB"
+        if MARKS in calls[0].sql.lower():  # The commit's own mark may then fail, which only the leader can tell.
+            return "a statement changes the table of commit marks"
         _, opening, rest = calls[0].sql.rpartition("/*")
         if opening and "*/" not in rest:  # It would hide the rest of the request, with the check and COMMIT.
             return "a statement may end within a comment"

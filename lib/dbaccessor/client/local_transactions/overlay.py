@@ -87,7 +87,9 @@ class _TransactionGuard(Guard):
 
     def _allows(self, action: int, first: str | None, second: str | None) -> bool:
         is_control = action in (sqlite3.SQLITE_TRANSACTION, sqlite3.SQLITE_SAVEPOINT)
-        return is_control or super()._allows(action, first, second)
+        if not is_control and not super()._allows(action, first, second):
+            raise sqlite3.NotSupportedError("a statement asks about its connection, or about the database's file")
+        return True
 
 
 class Overlay:

@@ -164,6 +164,8 @@ MOVES = {
     "INSERT INTO history SELECT rowid, body FROM search": "virtual table",
     "CREATE INDEX IF NOT EXISTS by_views ON page (views)": "CREATE",
     "PRAGMA table_info(page)": "PRAGMA",
+    "SELECT sqlite_version()": "asks about",
+    "DELETE FROM schema_commit_mark WHERE changed IS NULL": "commit marks",
     "UPDATE page SET views = 7 /* without an end": "comment",
     "INSERT INTO history VALUES (1, zeroblob(2000000))": "too big",
     f"{COUNT_TO.format(6)} INSERT INTO history SELECT i, zeroblob(900000) FROM n": "full",
