@@ -234,7 +234,7 @@ def _untaken_paths(history: list[bank_verdict.Line]) -> list[str]:
         paths.update(line.get("paths", {}))
     print(f"commits by path: {dict(paths)}")
     counts = bank_verdict.counts(history)
-    found = [f"no commit took the path {path}" for path in ("replica", "moved", "leader") if not paths[path]]
+    found = [f"no commit took the path {path}" for path in ("replica", "moved", "shared", "leader") if not paths[path]]
     found += [f"no {kind} ran on a replica" for kind in chain.TRANSACTIONS if not counts.get(kind, (0, 0))[1]]
     return found + [f"the history has no {kind}" for kind in chain.WRITES_ALONE if kind not in counts]
 
