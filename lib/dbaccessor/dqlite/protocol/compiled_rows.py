@@ -14,7 +14,7 @@ from typing import Any, Final
 from dbaccessor.dqlite import library_file
 from dbaccessor.support import interruptions
 
-# Python is as fast for fewer bytes. A response with more has few rows, because a node ends it after 4 KiB.
+# Python is as fast for fewer bytes. A response with more has a large row, because a node ends it after 4 or 32 KiB.
 MIN_BYTES = 512
 _MAX_BYTES: Final = 64 << 10
 

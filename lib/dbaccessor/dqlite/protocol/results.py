@@ -1,4 +1,4 @@
-"""The results of a node: what a statement changed, and the rows of a query, which come in parts of 4 KiB."""
+"""The results of a node: what a statement changed, and the rows of a query, which come in parts."""
 
 from __future__ import annotations
 

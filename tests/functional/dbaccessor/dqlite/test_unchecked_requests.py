@@ -2,6 +2,7 @@
 
 import asyncio
 import contextlib
+import mmap
 import struct
 import time
 
@@ -56,6 +57,19 @@ def test_wide_rows_arrive_wherever_they_begin_in_a_page(connect):
 
 def test_a_result_ends_although_its_names_fill_a_page(connect):
     assert connect().query(f"{NUMBERS} SELECT i AS {'n' * 5000} FROM c LIMIT 2") == [(1,), (2,)]
+
+
+def test_each_long_result_begins_with_small_parts_and_goes_on_with_large_ones(connect):
+    link = connect()
+    for _ in range(2):
+        link.start_query(f"{NUMBERS} SELECT i FROM c LIMIT 20000")
+        parts = [link.receive()]
+        while not parts[-1].done:
+            parts.append(link.receive())
+
+        assert [row for part in parts for row in part.rows] == [(i,) for i in range(1, 20001)]
+        assert len(parts) < 20
+        assert len(parts[0].rows) * 16 <= mmap.PAGESIZE
 
 
 def test_a_value_that_does_not_fit_its_column_arrives_as_it_is(connect):
