@@ -25,6 +25,8 @@ enum lane { LANE_ORDINARY, LANE_APPLICATION_READER, LANE_APPLICATION_WRITER };
 enum path { PATH_LEADER, PATH_MOVED, PATH_REPLICA, PATH_SHARED, PATH_COUNT };
 
 #define MAX_GUESTS 63
+#define MAX_OUTCOME_BYTES 200
+#define OUTCOME_FUNCTION "ha_controller_shared_outcome"
 
 /* A client's part in a shared commit, until its request is answered. It belongs to shared_commit.c. */
 struct share {
@@ -38,6 +40,8 @@ struct share {
 	uint64_t began_at;
 	uint64_t limit_milliseconds;
 	raft_io_async_work_cb done;
+	char outcome[MAX_OUTCOME_BYTES]; /* That of the write that runs, if it has RETURNING. */
+	int outcome_bytes;
 	unsigned guest_count;
 	unsigned included_guests;
 	struct client *guests[MAX_GUESTS];
@@ -103,7 +107,9 @@ int client_transactions_set_up(struct client *client, sqlite3 *db);
 void client_transactions_note_position(struct client *client);
 void client_transactions_end(struct client *client, bool is_committed);
 
-/* shared_commit.c. Call these on the thread of the loop. */
+/* shared_commit.c. This is OUTCOME_FUNCTION. A client also learns from its existence that the node shares commits. */
+void shared_commit_report_outcome(sqlite3_context *context, int count, sqlite3_value **arguments);
+/* Call the others on the thread of the loop. */
 bool shared_commit_is_asked(const struct client *client);
 /* Set `host->work` for a request that has got the write lock. Return what to call after that work, instead of `done`. */
 raft_io_async_work_cb shared_commit_prepare(struct client *host, raft_io_async_work_cb done);

@@ -110,12 +110,6 @@ static void describe_columns(sqlite3_context *context, int count, sqlite3_value 
 	sqlite3_free(sqlite3_str_finish(texts));
 }
 
-/* A client learns from the mere existence of this function that the node has shared_commit.c. */
-static void offer_shared_commits(sqlite3_context *context, int count, sqlite3_value **arguments)
-{
-	(void)context, (void)count, (void)arguments;
-}
-
 /* Clients of 0.4.0 and 0.5.0 call this between the statements of their threads, which they commit together. */
 static void check_deferred(sqlite3_context *context, int count, sqlite3_value **arguments)
 {
@@ -157,7 +151,7 @@ static const struct {
 	{ "ha_controller_columns", 1, describe_columns },
 	{ "ha_controller_columns", 2, describe_columns },
 	{ "ha_controller_check_deferred", 0, check_deferred },
-	{ "ha_controller_shares_commits", 0, offer_shared_commits },
+	{ OUTCOME_FUNCTION, 0, shared_commit_report_outcome },
 	{ "ha_controller_set_rowid", 1, set_rowid },
 	{ "ha_controller_admit_reader", 0, admit_reader },
 };

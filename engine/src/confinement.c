@@ -67,7 +67,7 @@ static bool is_shareable(int action, const char *first, const char *second)
 	case SQLITE_PRAGMA: /* Full-text indexes send these. */
 		return second == NULL && is_among(first, PRAGMAS_WITHOUT_VALUE);
 	case SQLITE_FUNCTION:
-		return sqlite3_strlike("ha_controller_%", second, 0) != 0;
+		return sqlite3_strlike("ha_controller_%", second, 0) != 0 || sqlite3_stricmp(second, OUTCOME_FUNCTION) == 0;
 	default:
 		return false;
 	}

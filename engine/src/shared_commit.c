@@ -56,6 +56,62 @@ static const char *parse(const struct client *client, uint64_t *limit_millisecon
 
 /* The following functions run in the thread pool. */
 
+static void append_text(sqlite3_str *outcome, const char *text)
+{
+	sqlite3_str_appendchar(outcome, 1, '\0');
+	sqlite3_str_appendall(outcome, text == NULL ? "" : text);
+}
+
+/* Run a write with RETURNING, and describe its outcome for the mark. lib/dbaccessor/client/core/sharing.py reads that.
+ *
+ * Marks outlive deleted rows, so they take only a few integers. Other results are refused with SQLITE_FORMAT. */
+static int run_returning(struct client *host, sqlite3_stmt *statement)
+{
+	sqlite3_str *outcome = sqlite3_str_new(host->db);
+	bool fits = true;
+	int code = SQLITE_ROW;
+
+	while (fits && (code = sqlite3_step(statement)) == SQLITE_ROW) {
+		for (int column = 0; column < sqlite3_column_count(statement) && fits; column++) {
+			fits = sqlite3_column_type(statement, column) == SQLITE_INTEGER &&
+			       sqlite3_str_length(outcome) <= MAX_OUTCOME_BYTES;
+			sqlite3_str_appendf(outcome, "%lld ", sqlite3_column_int64(statement, column));
+		}
+	}
+	sqlite3_str_appendf(outcome, "%lld", sqlite3_last_insert_rowid(host->db));
+	for (int column = 0; column < sqlite3_column_count(statement); column++) {
+		append_text(outcome, sqlite3_column_name(statement, column));
+		append_text(outcome, sqlite3_column_decltype(statement, column));
+	}
+	int size = sqlite3_str_length(outcome);
+	if (code == SQLITE_DONE && sqlite3_str_errcode(outcome) == SQLITE_OK && size <= MAX_OUTCOME_BYTES) {
+		memcpy(host->share.outcome, sqlite3_str_value(outcome), (size_t)size);
+		host->share.outcome_bytes = size;
+	} else if (code == SQLITE_DONE || code == SQLITE_ROW) {
+		code = SQLITE_FORMAT;
+	}
+	sqlite3_free(sqlite3_str_finish(outcome));
+	return code;
+}
+
+void shared_commit_report_outcome(sqlite3_context *context, int count, sqlite3_value **arguments)
+{
+	(void)count, (void)arguments;
+	const struct client *host = sqlite3_user_data(context);
+	sqlite3_result_blob(context, host->share.outcome, host->share.outcome_bytes, SQLITE_TRANSIENT);
+}
+
+static int run_statement(struct client *host, sqlite3_stmt *statement, struct tuple_decoder *values)
+{
+	if (statement == NULL) {
+		return SQLITE_DONE;
+	}
+	if (bind__params(statement, values) != DQLITE_OK) {
+		return SQLITE_RANGE;
+	}
+	return sqlite3_column_count(statement) > 0 ? run_returning(host, statement) : sqlite3_step(statement);
+}
+
 /* Return SQLite's result code. The request stays as it is, because it may have to run again. */
 static int run_statements(struct client *host, struct client *client)
 {
@@ -67,14 +123,13 @@ static int run_statements(struct client *host, struct client *client)
 
 	values.cursor = &cursor;
 	sqlite3_set_last_insert_rowid(host->db, 0);
+	host->share.outcome_bytes = 0;
 	host->runs_shared_sql = true;
 	for (bool is_first = true; code == SQLITE_DONE && *sql != '\0'; is_first = false) {
 		sqlite3_stmt *statement;
 		code = sqlite3_prepare_v2(host->db, sql, -1, &statement, &sql);
-		if (code == SQLITE_OK && statement == NULL) {
-			code = SQLITE_DONE;
-		} else if (code == SQLITE_OK) {
-			code = bind__params(statement, &values) == DQLITE_OK ? sqlite3_step(statement) : SQLITE_RANGE;
+		if (code == SQLITE_OK) {
+			code = run_statement(host, statement, &values);
 		}
 		sqlite3_finalize(statement);
 		if (is_first) {
@@ -83,9 +138,6 @@ static int run_statements(struct client *host, struct client *client)
 		}
 	}
 	host->runs_shared_sql = false;
-	if (code == SQLITE_ROW) {
-		return SQLITE_MISUSE;
-	}
 	return code == SQLITE_DONE ? SQLITE_OK : code;
 }
 

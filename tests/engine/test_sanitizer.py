@@ -15,6 +15,8 @@ TESTS = {
     "local_reads": "tests/functional/dbaccessor/client/local_reads",
     "wal_checksum": "tests/unit/dbaccessor/member/replica/test_wal_checksum.py",
     "wire_rows": "tests/unit/dbaccessor/dqlite/protocol/test_compiled_rows.py",
+    "shared_commit": "tests/functional/dbaccessor/dqlite/test_sharing_leader.py",
+    "shared_outcomes": "tests/functional/dbaccessor/client/test_shared_commit.py",
     "confinement": "tests/functional/dbaccessor/member/test_applications.py",
 }
 # Each Python gets the sanitizer from its script. Other programs must not inherit it, because dd fails under it.

@@ -62,12 +62,12 @@ class Mark:
         """The values for FIND."""
         return self.anchor.number, self.anchor.id, self.id
 
-    def insert(self, *, void: bool = False) -> str:
+    def insert(self, *, void: bool = False, inserted: str = "last_insert_rowid()") -> str:
         """Return the statements that insert the mark, with the counts of the statement before them."""
         number, anchor_id, oldest = self.anchor
         is_anchored = f"max(mark_number = {number} AND mark_id = {anchor_id})"
         is_free = f"{is_anchored} AND NOT max(mark_id = {self.id})"
-        counts = "NULL, NULL" if void else "changes(), last_insert_rowid()"
+        counts = "NULL, NULL" if void else f"changes(), {inserted}"
         # INSERT … SELECT would open a savepoint. A full-text index then writes its pages, which overwrites changes().
         sql = (
             f"INSERT INTO {MARKS} VALUES ((SELECT max(mark_number) + 1 FROM {MARKS}),"

@@ -50,6 +50,32 @@ def returning_in_a_query(r: random.Random) -> Steps:
     yield execute(_NEXT_WRITE)
 
 
+def shared_writes(r: random.Random) -> Steps:
+    """Several connections play this at once, so their requests meet in one transaction."""
+    yield execute(f"{_PLAIN}; {_NEXT_WRITE}")
+    statements = (*_STATEMENTS, *[_NEXT_WRITE] * 6, "", "ROLLBACK", "RELEASE guest", "SAVEPOINT guest", "VACUUM")
+    statements += (
+        "INSERT OR ROLLBACK INTO plain VALUES (1, 1)",
+        "INSERT OR FAIL INTO plain VALUES (NULL, 1), (1, 1)",
+        "REPLACE INTO plain VALUES (2, ?) RETURNING b, ha_controller_shared_outcome()",
+        f"UPDATE plain SET b = 1 RETURNING {listed('a', r.choice((1, 20, 100)))}",
+        f"{numbers()} UPDATE plain SET b = (SELECT max(i) FROM n)",
+        "CREATE TEMP TABLE plain (a)",
+        f"EXPLAIN {_NEXT_WRITE}",
+    )
+    for _ in range(8):
+        body = "; ".join(r.choices(statements, k=r.randrange(3)))
+        limit = r.choice(("1", "300") if "max(i)" in body else ("0", "1", "-1", "", "x", "9" * 30))
+        before = r.choice(("", "", "", "", "BEGIN;", "SAVEPOINT s;", f"{_NEXT_WRITE};"))
+        sql = f"{before}BEGIN IMMEDIATE; SHARE {limit} {body}"
+        if r.random() < 0.1:
+            yield execute(sql, answers=0)
+            yield Leave(after_seconds=r.choice((0, 0.01)))
+            return
+        yield r.choice((execute, execute, execute, query))(sql, *r.choices(VALUES, k=r.randrange(3)))
+        yield execute("ROLLBACK")
+
+
 def wrong_request_for_the_statement(r: random.Random) -> Steps:
     yield execute(_PLAIN)
     statements = (_NEXT_WRITE, "SELECT * FROM plain", "BEGIN", "COMMIT", "", ";", "-- only", "EXPLAIN " + _NEXT_WRITE)
@@ -235,6 +261,7 @@ def random_statements(r: random.Random) -> Steps:
 STORIES: tuple[Story, ...] = (
     returning_in_an_exec_request,
     returning_in_a_query,
+    shared_writes,
     wrong_request_for_the_statement,
     conflicts,
     explained_deletion_of_the_database,

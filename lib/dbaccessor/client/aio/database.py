@@ -211,7 +211,7 @@ class Database:
         deadline = self._writers.deadline(deadline_seconds)
         with Request(self._measured) as request:
             statement = statements.read(sql)
-            if statement.embeddable and not statement.called_counters:
+            if statement.counts_rows and not statement.called_counters:
                 statement = statement.with_rowid if statement.is_upsert else statement
                 call = Call(statement, statement.bind(params))
                 try:

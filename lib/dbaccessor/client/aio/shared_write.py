@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from dbaccessor.client import retry
 from dbaccessor.client.aio.transaction import PoolRoute
+from dbaccessor.client.core import sharing
 from dbaccessor.client.core.replay import ReplayableTransaction
 from dbaccessor.client.instruments import Request
 from dbaccessor.dqlite.protocol.calls import Call
@@ -19,7 +20,7 @@ _RECENT_SECONDS = 0.1
 
 
 async def commit(call: Call, route: PoolRoute, request: Request) -> Result | None:
-    """Return None if nothing was done, and the caller must run the `embeddable` statement in a transaction."""
+    """Return None if nothing was done, and the caller must run the statement in a transaction."""
     work = ReplayableTransaction(route, replays=False)
     retries = retry.Retries(route.deadline, lambda: route.pool.closed or work.retries_exhausted)
     async with route.pool.shared_write(route.deadline):
@@ -38,7 +39,7 @@ async def _attempt(
         request.attempt()
         connection = await route.acquire(route.deadline)
         limit_seconds = retry.left(route.deadline) - _RESERVE_SECONDS
-        if not connection.shares_commits or limit_seconds <= 0:
+        if not sharing.is_possible(connection, call.statement) or limit_seconds <= 0:
             route.release(connection)
             return None
         is_recent = connection.now() - connection.asked_at < _RECENT_SECONDS

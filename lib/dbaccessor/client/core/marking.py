@@ -7,14 +7,13 @@ from __future__ import annotations
 
 import contextlib
 import logging
-import math
 from typing import Any
 
 from dbaccessor import errors
 from dbaccessor.client.core.route import Route
 from dbaccessor.dqlite.protocol import wire
 from dbaccessor.dqlite.protocol.base_connection import BaseConnection
-from dbaccessor.dqlite.protocol.calls import Call, encode
+from dbaccessor.dqlite.protocol.calls import Call
 from dbaccessor.dqlite.protocol.wire import Request, RequestType
 from dbaccessor.sql import marks
 from dbaccessor.sql.marks import Anchor, Mark
@@ -63,26 +62,19 @@ async def commit_alone(connection: BaseConnection, call: Call, mark: Mark, deadl
     """Commit an `embeddable` statement in one round trip. After an error, the transaction may still be open."""
     # The node stops a request at its first error. It reports the counts of the last insert, so the mark keeps ours.
     request = Request(RequestType.EXEC_SQL, (0, f"BEGIN IMMEDIATE; {call.sql}; {mark.insert()}; COMMIT"), call.params)
+    return await commit_and_find(connection, request, mark, deadline_seconds)
+
+
+async def commit_and_find(
+    connection: BaseConnection, request: Request, mark: Mark, deadline_seconds: float
+) -> wire.Result:
+    """Send a request that commits `mark`, and return what that mark holds."""
     for found, changed, inserted in (
         await connection.commit_and_query(request, marks.FIND, mark.key, deadline_seconds)
     ).rows:
         if found == mark.id:
             return wire.Result(inserted, changed)
     raise errors.Indefinite("the statement's mark is missing")
-
-
-async def commit_shared(
-    connection: BaseConnection, call: Call, mark: Mark, deadline_seconds: float, limit_seconds: float
-) -> wire.Result:
-    """Commit an `embeddable` statement in one round trip, together with the other writes that wait on the leader.
-
-    The node ends a statement that runs for `limit_seconds`, unless that is 0. No transaction stays open after an error.
-    """
-    sql = f"BEGIN IMMEDIATE; SHARE {math.ceil(limit_seconds * 1000)} {call.sql}; {mark.insert()}"
-    data = encode(Request(RequestType.EXEC_SQL, (0, sql), call.params, wire.SHARES))
-    async with connection.conversation(True, deadline_seconds, is_statement=True):
-        connection.send(data)
-        return connection.expect(await connection.receive(), wire.Result, changes=True)
 
 
 async def commit_nothing(route: Route[Any], deadline: float) -> None:

@@ -8,7 +8,7 @@ from collections.abc import Awaitable, Callable, Sequence
 from typing import Concatenate, Final, Generic, ParamSpec, TypeVar
 
 from dbaccessor import errors
-from dbaccessor.client.core import journal, marking
+from dbaccessor.client.core import journal, marking, sharing
 from dbaccessor.client.core.journal import Journal, Outcome
 from dbaccessor.client.core.route import Route
 from dbaccessor.dqlite.protocol import series, wire
@@ -116,7 +116,7 @@ class ReplayableTransaction(Generic[_C]):
     async def commit_shared(
         self, connection: _C, call: Call, *, deadline: float, is_recent: bool, limit_seconds: float = 0
     ) -> Result | None:
-        """Try to commit an `embeddable` statement on a node that `shares_commits`, and release the connection.
+        """Try to commit a statement for which `sharing.is_possible`, and release the connection.
 
         None means that nothing was done, and that the statement must run in a transaction, which can confirm its error.
         A success needs no confirmation: the mark changes a page, so the commit needs a majority. Unless the connection
@@ -135,12 +135,12 @@ class ReplayableTransaction(Generic[_C]):
         if connection.anchor is not None:
             counts = await self._commit_shared(connection, call, Mark(connection.anchor), limit_seconds)
         self.release()
-        return None if counts is None else Result.of(call.statement, counts)
+        return None if counts is None else sharing.read_result(call.statement, counts)
 
     async def _commit_shared(self, connection: _C, call: Call, mark: Mark, limit_seconds: float) -> wire.Result | None:
         seconds = self._leader_check.left(self._route.statement_deadline())
         try:
-            return await marking.commit_shared(connection, call, mark, seconds, limit_seconds)
+            return await sharing.commit(connection, call, mark, seconds, limit_seconds)
         except errors.Indefinite as error:
             if (counts := await self._resolve(connection, mark, error)) is None:
                 code = errors.NOT_RESENT if connection.is_late else error.code
@@ -153,7 +153,7 @@ class ReplayableTransaction(Generic[_C]):
             raise self._route.lock_error(f"{NO_LOCK}: {error}", code=error.code) from error
 
     async def commit_at_once(self, connection: _C, call: Call) -> Result | None:
-        """Do what `commit_shared` does, on an older node, and without releasing the connection."""
+        """Do what `commit_shared` does, for an `embeddable` statement on an older node. Keep the connection."""
         self.connection = connection
         deadline = self._route.statement_deadline()
         if connection.begins_apart or connection.has_settings or connection.foreign_keys != self.foreign_keys:

@@ -8,6 +8,7 @@ from __future__ import annotations
 import time
 
 from dbaccessor import errors
+from dbaccessor.client.core import sharing
 from dbaccessor.client.core.journal import Outcome
 from dbaccessor.client.core.replay import NO_LOCK, ReplayableTransaction
 from dbaccessor.client.sync.connection import SyncConnection
@@ -45,7 +46,7 @@ class Writer:
         """Commit one statement, if possible in one round trip."""
         # The caller has seen nothing yet, so a lost statement is not replayed, but simply run again.
         work = ReplayableTransaction(self._route, replays=False, foreign_keys=self._foreign_keys)
-        if call.statement.embeddable and (result := await self._commit_in_turn(work, call)):
+        if call.statement.counts_rows and (result := await self._commit_in_turn(work, call)):
             return result
         retries = _LockRetries(work, self._wait_seconds, self._lock_seconds)
         return await retries.run(self._commit_in_steps, work, retries, call)
@@ -68,14 +69,16 @@ class Writer:
         """Try to commit in one round trip. None means that nothing was done."""
         connection = await self._route.acquire(retries.deadline)
         is_recent = time.monotonic() - connection.used_at < _RECENT_SECONDS
-        is_possible = connection.shares_commits or (is_recent and self._lock_queue.is_empty())
-        if not is_possible or self._route.is_claimed(connection):
+        result = None
+        if self._route.is_claimed(connection):
             self._route.release(connection)
-            return None
-        if connection.shares_commits:
-            return await work.commit_shared(connection, call, deadline=retries.deadline, is_recent=is_recent)
-        result = await work.commit_at_once(connection, call)
-        work.release()
+        elif sharing.is_possible(connection, call.statement):
+            result = await work.commit_shared(connection, call, deadline=retries.deadline, is_recent=is_recent)
+        elif call.statement.embeddable and is_recent and self._lock_queue.is_empty():
+            result = await work.commit_at_once(connection, call)
+            work.release()
+        else:
+            self._route.release(connection)
         return result
 
     async def _commit_in_steps(self, work: _Work, retries: _LockRetries, call: Call) -> Outcome:

@@ -30,7 +30,7 @@ KEEP_PAGES = wire.Request(RequestType.EXEC_SQL, (0, "PRAGMA cache_spill = OFF"))
 PROBE_TRANSACTION = wire.Request(RequestType.EXEC_SQL, (0, "BEGIN"))
 IN_TRANSACTION = "within a transaction"
 # Only a node that can share a commit has this function (engine/src/shared_commit.c).
-SHARING_FUNCTION = "ha_controller_shares_commits"
+SHARING_FUNCTION = "ha_controller_shared_outcome"
 
 
 class BaseConnection(WireConnection):
@@ -46,6 +46,7 @@ class BaseConnection(WireConnection):
         self.begins_apart = False  # libdqlite 1.18.1 refuses parameters in a request with several statements.
         self.lacks_grants = False  # Whether the node cannot serve a transaction that runs on the replica.
         self.shares_commits = False
+        self.unshared: set[int] = set()  # The hashes of statements whose RETURNING has not fitted into a mark.
         self.foreign_keys = True
         self.has_settings = False  # Whether a caller's pragma may have outlasted its transaction.
         self.anchor: Anchor | None = None  # The newest mark at the time `anchored_at`.

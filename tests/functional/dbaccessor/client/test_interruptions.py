@@ -155,7 +155,13 @@ class Write(Story):
 
 class WriteInSteps(Write):
     def call(self):
-        self.db.execute(f"{INSERT} -- A statement with a comment gets a request of its own.", [self.key, "a"])
+        """A text fits into no mark, so this statement needs a transaction."""
+        self.db.execute(f"{INSERT} RETURNING part", [self.key, "a"])
+
+
+class WriteReturning(Write):
+    def call(self):
+        assert self.db.execute(f"{INSERT} RETURNING key", [self.key, "a"]).fetchall() == [(self.key,)]
 
 
 class FailingWrite(Story):
@@ -347,6 +353,7 @@ STORIES = [
     LocalReadOnNewConnection,
     Write,
     WriteInSteps,
+    WriteReturning,
     FailingWrite,
     WriteMany,
     WriteSeries,

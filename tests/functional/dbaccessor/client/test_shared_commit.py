@@ -5,6 +5,7 @@ tests/functional/dbaccessor/dqlite/test_sharing_leader.py has the leader's rules
 
 import asyncio
 import contextlib
+import sqlite3
 import time
 from concurrent.futures import ThreadPoolExecutor
 
@@ -138,11 +139,52 @@ def test_many_callers_use_few_connections(db, together, senders):
 
 
 @pytest.mark.parametrize("arrives", [True, False])
-def test_a_statement_whose_request_or_answer_is_lost_commits_once(db, start, lose, arrives):
+@pytest.mark.parametrize("end", ["", ";", " -- note", "; /* note", " RETURNING rowid, -rowid"])
+def test_a_statement_whose_request_or_answer_is_lost_commits_once(db, start, lose, arrives, end):
     lost = lose(MARK, arrives=arrives)
 
-    assert start("INSERT INTO t VALUES (random()), (random())").result(30) == (2, 2, [])
+    outcome = start(f"INSERT INTO t VALUES (random()), (random()){end}").result(30)
+
+    assert outcome == (2, 2, [(1, -1), (2, -2)] if "RETURNING" in end else [])
     assert b"SHARE" in lost[0] and len(content(db)[1]) == 2
+
+
+def test_waiting_statements_get_their_own_rows(db, together):
+    returning = f"{ADD} RETURNING n"
+
+    outcomes = together(returning, ADD, "DELETE FROM t RETURNING x", returning)
+
+    assert outcomes == [(1, None, [(1,)]), (1, None, []), (0, None, []), (1, None, [(3,)])]
+
+
+@pytest.mark.parametrize("value", ["7 up", 0.5, None, b"7"])
+def test_rows_that_fit_into_no_mark_come_from_a_transaction(db, senders, value):
+    db._session._client._close_idle(lambda _: True)
+
+    for count in (1, 2):
+        assert db.execute(f"{ADD} RETURNING n, ?", [value]).fetchall() == [(count, value)]
+
+    assert len(senders) == 1
+
+
+def test_many_rows_come_from_a_transaction(db):
+    rows = [(number,) for number in range(500)]
+
+    cursor = db.execute("INSERT INTO t SELECT value FROM json_each(?) RETURNING x", [str([*range(500)])])
+
+    assert cursor.fetchall() == rows == db.execute("SELECT x FROM t").fetchall()
+
+
+def test_returned_columns_have_their_names_and_declared_types(empty, db, senders, monkeypatch):
+    db.execute("CREATE TABLE typed (id INTEGER PRIMARY KEY, price cents)")
+    monkeypatch.setitem(sqlite3.converters, "CENTS", lambda raw: int(raw) / 100)
+    monkeypatch.delattr(marking, "lock")
+
+    with contextlib.closing(dbaccessor.connect(**empty, autocommit=True, detect_types=sqlite3.PARSE_DECLTYPES)) as own:
+        cursor = own.execute('INSERT INTO typed (price) VALUES (250) RETURNING id AS "größe", price')
+
+        assert [column[0] for column in cursor.description] == ["größe", "price"]
+        assert cursor.fetchall() == [(1, 2.5)]
 
 
 def test_a_statement_in_doubt_does_not_run_again(db, start, lose):

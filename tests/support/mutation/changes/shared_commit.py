@@ -102,8 +102,21 @@ async def changed(self, lost, mark, doubt):
         f"{_CLIENT}::test_a_statement_whose_request_or_answer_is_lost_commits_once",
     ),
     Change(
+        "a comment at the end of a shared write swallows its mark",
+        "dbaccessor.client.core.sharing:_without_last_comment",
+        "lambda sql: sql",
+        f"{_CLIENT}::test_a_statement_whose_request_or_answer_is_lost_commits_once",
+    ),
+    Change(
+        "a shared write returns its texts as numbers",
+        _SHARING,
+        old="sqlite3_column_type(statement, column) == SQLITE_INTEGER",
+        instead="true",
+        test=f"{_CLIENT}::test_rows_that_fit_into_no_mark_come_from_a_transaction",
+    ),
+    Change(
         "a shared write is left in doubt at its deadline",
-        "dbaccessor.client.core.marking:commit_shared",
+        "dbaccessor.client.core.sharing:commit",
         "lambda connection, call, mark, seconds, limit_seconds: original(connection, call, mark, seconds, 0)",
         f"{_CLIENT}::test_a_statement_that_misses_its_deadline_is_not_in_doubt",
     ),

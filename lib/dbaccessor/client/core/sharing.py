@@ -1,0 +1,80 @@
+"""Asks the leader to commit one statement together with the other writes that wait (engine/src/shared_commit.c).
+
+The answer may be lost, so the mark must hold the whole outcome. For RETURNING, its column `inserted` has a blob, with
+parts between NUL: the rows' integers followed by the rowid, and then the name and the declared type of each column.
+"""
+
+from __future__ import annotations
+
+import math
+from typing import Final
+
+from dbaccessor import errors
+from dbaccessor.client.core import marking
+from dbaccessor.dqlite.protocol import wire
+from dbaccessor.dqlite.protocol.base_connection import SHARING_FUNCTION, BaseConnection
+from dbaccessor.dqlite.protocol.calls import Call, encode
+from dbaccessor.dqlite.protocol.results import Result, Rows, TypedResult
+from dbaccessor.sql import tokens
+from dbaccessor.sql.marks import Mark
+from dbaccessor.sql.statements import Statement
+
+# The node's code for rows that do not fit into a mark.
+_SQLITE_FORMAT: Final = 24
+_MAX_UNSHARED: Final = 1000
+
+
+def is_possible(connection: BaseConnection, statement: Statement) -> bool:
+    return connection.shares_commits and statement.counts_rows and hash(statement.sql) not in connection.unshared
+
+
+async def commit(
+    connection: BaseConnection, call: Call, mark: Mark, deadline_seconds: float, limit_seconds: float
+) -> wire.Result:
+    """Commit the statement in one round trip, and return what its mark holds. An error leaves no transaction open.
+
+    The node ends a statement that runs for `limit_seconds`, unless that is 0.
+    """
+    returning = call.statement.returning
+    mark_sql = mark.insert(inserted=f"{SHARING_FUNCTION}()") if returning else mark.insert()
+    sql = f"BEGIN IMMEDIATE; SHARE {math.ceil(limit_seconds * 1000)} {_without_last_comment(call.sql)}; {mark_sql}"
+    request = wire.Request(wire.RequestType.EXEC_SQL, (0, sql), call.params, wire.SHARES)
+    if returning:
+        return await _commit_returning(connection, request, call, mark, deadline_seconds)
+    data = encode(request)
+    async with connection.conversation(True, deadline_seconds, is_statement=True):
+        connection.send(data)
+        return connection.expect(await connection.receive(), wire.Result, changes=True)
+
+
+async def _commit_returning(
+    connection: BaseConnection, request: wire.Request, call: Call, mark: Mark, deadline_seconds: float
+) -> wire.Result:
+    try:
+        return await marking.commit_and_find(connection, request, mark, deadline_seconds)
+    except errors.Refused as error:
+        if error.code == _SQLITE_FORMAT and len(connection.unshared) < _MAX_UNSHARED:
+            connection.unshared.add(hash(call.sql))
+        raise
+
+
+def _without_last_comment(sql: str) -> str:
+    """A comment without an end would swallow the mark."""
+    if "--" not in sql and "/*" not in sql:
+        return sql
+    return sql[: tokens.split(sql)[-1].end]
+
+
+def read_result(statement: Statement, marked: wire.Result) -> Result:
+    """Return the statement's result from what its mark holds."""
+    outcome: object = marked.last_insert_id
+    if not isinstance(outcome, bytes):
+        return Result.of(statement, marked)
+    numbers, *texts = outcome.decode(errors="replace").split("\0")
+    *values, rowid = map(int, numbers.split())
+    names = tuple(texts[::2])
+    rows = tuple(tuple(values[start : start + len(names)]) for start in range(0, len(values), len(names)))
+    result = Result.of(statement, wire.Result(rowid, marked.rows_affected), Rows(names, rows))
+    if statement.wants_types:
+        return TypedResult(result.last_insert_id, result.rows_affected, result.returned, tuple(texts[1::2]))
+    return result
