@@ -56,6 +56,8 @@ class Mark:
 
     anchor: Anchor
     id: int = field(default_factory=_new_id)
+    after: tuple[int, int, int] | None = None
+    """The `key` of a mark that must be committed before this one, or in the same transaction."""
 
     @property
     def key(self) -> tuple[int, int, int]:
@@ -67,6 +69,9 @@ class Mark:
         number, anchor_id, oldest = self.anchor
         is_anchored = f"max(mark_number = {number} AND mark_id = {anchor_id})"
         is_free = f"{is_anchored} AND NOT max(mark_id = {self.id})"
+        if self.after is not None and not void:
+            earlier = f"mark_number > {self.after[0]} AND mark_id = {self.after[2]} AND changed IS NOT NULL"
+            is_free += f" AND EXISTS (SELECT 1 FROM {MARKS} WHERE {earlier})"
         counts = "NULL, NULL" if void else f"changes(), {inserted}"
         # INSERT … SELECT would open a savepoint. A full-text index then writes its pages, which overwrites changes().
         sql = (

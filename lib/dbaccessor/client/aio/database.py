@@ -20,13 +20,15 @@ from typing import Any, Literal, TypeVar
 
 from dbaccessor import errors
 from dbaccessor.client import last_write, retry
-from dbaccessor.client.aio import pool, shared_write
+from dbaccessor.client.aio import pool
 from dbaccessor.client.aio.batch_writer import Batch, GroupCommit
 from dbaccessor.client.aio.leader_check import AsyncLeaderCheck
 from dbaccessor.client.aio.pool import ConnectionBudget
+from dbaccessor.client.aio.shared_write import SharedWrite
 from dbaccessor.client.aio.task_counters import TaskCounters
 from dbaccessor.client.aio.transaction import PoolRoute, Transaction
 from dbaccessor.client.aio.watch import Watch
+from dbaccessor.client.aio.write_order import WriteOrder
 from dbaccessor.client.connectors import Connector
 from dbaccessor.client.core.replay import ReplayableTransaction
 from dbaccessor.client.instruments import Namespace, Request
@@ -78,6 +80,7 @@ class Database:
         self._gate = gate
         self._budget = budget
         self._committers: list[GroupCommit] = []
+        self._order = WriteOrder(self._writers, name)
         self._counters = TaskCounters()
         self._measured = self._writers.measured
         self.waiting_patches: dict[int, str] = {}
@@ -129,9 +132,9 @@ class Database:
 
     @contextlib.asynccontextmanager
     async def _transact(
-        self, work: ReplayableTransaction[Connection], route: PoolRoute, request: Request
+        self, work: ReplayableTransaction[Connection], route: PoolRoute, request: Request, *, has_turn: bool = False
     ) -> AsyncIterator[Transaction]:
-        """Make one attempt at a transaction: wait for a slot of the pool, begin, run the block, and commit."""
+        """Make one attempt at a transaction: wait for its turn, begin, run the block, and commit."""
         read_only = work.read_only
 
         async def begin() -> None:
@@ -139,8 +142,13 @@ class Database:
             await work.begin(route.deadline)
             request.answered()
 
-        await route.pool.enter(route.deadline)
-        try:
+        async with contextlib.AsyncExitStack() as stack:
+            if read_only:
+                await route.pool.enter(route.deadline)
+                stack.callback(route.pool.leave)
+            elif not has_turn:
+                await stack.enter_async_context(self._order.transaction(route.deadline))
+                stack.callback(last_write.note)
             with local_writers.writing() as route.writer:
                 await retry.Retries(route.deadline, self._is_closed).run(begin)
                 counters = self._counters.begin()
@@ -158,10 +166,6 @@ class Database:
                     raise
                 finally:
                     transaction.end()
-        finally:
-            if not read_only:
-                last_write.note()
-            route.pool.leave()
 
     async def run(
         self,
@@ -191,13 +195,15 @@ class Database:
         deadline: float,
         read_only: bool = False,
         foreign_keys: bool = True,
+        *,
+        has_turn: bool = False,
     ) -> _T:
         route = self._route(read_only, deadline)
         work = ReplayableTransaction(route, replays=False, read_only=read_only, foreign_keys=foreign_keys)
 
         async def attempt() -> _T:
             work.replays = False
-            async with self._transact(work, route, request) as transaction:
+            async with self._transact(work, route, request, has_turn=has_turn) as transaction:
                 return await fn(transaction)
 
         try:
@@ -211,19 +217,21 @@ class Database:
         deadline = self._writers.deadline(deadline_seconds)
         with Request(self._measured) as request:
             statement = statements.read(sql)
-            if statement.counts_rows and not statement.called_counters:
-                statement = statement.with_rowid if statement.is_upsert else statement
-                call = Call(statement, statement.bind(params))
-                try:
-                    result = await shared_write.commit(call, self._route(False, deadline), request)
-                finally:
-                    last_write.note()
-                if result:
-                    counters = self._counters.begin()
-                    result = counters.note(statement, result)
-                    self._counters.keep(counters)
-                    return result
-            return await self._run(lambda tx: tx.execute(sql, params), request, deadline)
+            if not statement.counts_rows or statement.called_counters:
+                return await self._run(lambda tx: tx.execute(sql, params), request, deadline)
+            statement = statement.with_rowid if statement.is_upsert else statement
+            call = Call(statement, statement.bind(params))
+            try:
+                async with self._order.statement(deadline) as turn:
+                    result = await SharedWrite(call, self._route(False, deadline), self._order, turn, request).commit()
+                    if result is None:
+                        return await self._run(lambda tx: tx.execute(sql, params), request, deadline, has_turn=True)
+            finally:
+                last_write.note()
+            counters = self._counters.begin()
+            result = counters.note(statement, result)
+            self._counters.keep(counters)
+            return result
 
     async def executemany(self, sql: str, many: Iterable[Parameters], *, deadline_seconds: float = 10) -> Result:
         """Run one statement once for each set of values, all in one transaction."""

@@ -14,8 +14,7 @@ The databases `controller` and `leases` are not in this budget, so their connect
 from __future__ import annotations
 
 import asyncio
-import contextlib
-from collections.abc import AsyncIterator, Awaitable, Callable
+from collections.abc import Awaitable, Callable
 from typing import TypeVar
 
 from dbaccessor import errors
@@ -26,8 +25,6 @@ from dbaccessor.network import local_writers
 
 MAX_WAITING = 256
 DIALS_AT_ONCE = 8
-# A process sends this many writes of one round trip to a database at once. Each needs a connection of its own.
-MAX_SHARED_WRITES = 8
 # The controllers that do not lead share this many idle connections. The leader's other places are for those in use.
 MAX_IDLE = 256
 
@@ -110,7 +107,6 @@ class Pool:
         self._what = what
         self._read_only = read_only
         self._slots = asyncio.Semaphore(size)
-        self._shared_slots = asyncio.Semaphore(MAX_SHARED_WRITES)
         self._waiting = 0
         self._idle: list[tuple[Connection, float]] = []  # Each with the time when it became idle, oldest first.
         self._ageing: asyncio.TimerHandle | None = None
@@ -136,23 +132,8 @@ class Pool:
 
     async def enter(self, deadline: float) -> None:
         """Wait until fewer than `size` callers are between `enter` and `leave`. Raises NotReady or Overloaded."""
-        await self._take(self._slots, deadline)
-
-    def leave(self) -> None:
-        self._slots.release()
-
-    @contextlib.asynccontextmanager
-    async def shared_write(self, deadline: float) -> AsyncIterator[None]:
-        """Hold one of the further slots for writes that share a commit. Raises NotReady or Overloaded."""
-        await self._take(self._shared_slots, deadline)
-        try:
-            yield
-        finally:
-            self._shared_slots.release()
-
-    async def _take(self, slots: asyncio.Semaphore, deadline: float) -> None:
-        if not slots.locked():
-            await slots.acquire()
+        if not self._slots.locked():
+            await self._slots.acquire()
             return
         if self._waiting >= MAX_WAITING:
             raise errors.Overloaded(f"{self._waiting} {self._what} wait for {self._name} already")
@@ -160,10 +141,13 @@ class Pool:
         self.measured.queue += 1
         try:
             async with retry.in_time(deadline, f"other {self._what} on {self._name} did not end in time"):
-                await slots.acquire()
+                await self._slots.acquire()
         finally:
             self._waiting -= 1
             self.measured.queue -= 1
+
+    def leave(self) -> None:
+        self._slots.release()
 
     async def acquire(self, deadline: float) -> Connection:
         """Return an idle connection, or a new one with the database open. Raises NotReady or NotLeader."""

@@ -15,7 +15,7 @@ from dbaccessor.dqlite.protocol import series, wire
 from dbaccessor.dqlite.protocol.base_connection import BaseConnection
 from dbaccessor.dqlite.protocol.calls import Call
 from dbaccessor.dqlite.protocol.results import Result
-from dbaccessor.sql.marks import Mark
+from dbaccessor.sql.marks import Anchor, Mark
 from dbaccessor.sql.statements import Kind
 
 log = logging.getLogger(__name__)
@@ -114,7 +114,14 @@ class ReplayableTransaction(Generic[_C]):
         await self.persist(self._commit)
 
     async def commit_shared(
-        self, connection: _C, call: Call, *, deadline: float, is_recent: bool, limit_seconds: float = 0
+        self,
+        connection: _C,
+        call: Call,
+        *,
+        deadline: float,
+        is_recent: bool,
+        limit_seconds: float = 0,
+        make_mark: Callable[[Anchor], Mark] = Mark,
     ) -> Result | None:
         """Try to commit a statement for which `sharing.is_possible`, and release the connection.
 
@@ -133,7 +140,7 @@ class ReplayableTransaction(Generic[_C]):
             raise self._route.lock_error(f"{NO_LOCK}: {error}", code=error.code) from error
         counts = None
         if connection.anchor is not None:
-            counts = await self._commit_shared(connection, call, Mark(connection.anchor), limit_seconds)
+            counts = await self._commit_shared(connection, call, make_mark(connection.anchor), limit_seconds)
         self.release()
         return None if counts is None else sharing.read_result(call.statement, counts)
 

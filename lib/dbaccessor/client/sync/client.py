@@ -21,6 +21,7 @@ from dbaccessor.client.aio.leader_check import AsyncLeaderCheck
 from dbaccessor.client.aio.namespaces import CONTROLLER, Databases
 from dbaccessor.client.aio.transaction import PULSE_SECONDS
 from dbaccessor.client.connectors import OutsideConnector
+from dbaccessor.client.core import sharing
 from dbaccessor.client.instruments import Namespace
 from dbaccessor.client.sync import dialing, loop_thread, shield
 from dbaccessor.client.sync.connection import SyncConnection, finish
@@ -67,7 +68,7 @@ class Client:
         self._leader_check = AsyncLeaderCheck(connector)
         self.databases = Databases(connector, self._leader_check, defaultdict(Namespace))
         # For each database, the threads whose write needs a connection for one round trip.
-        self.autocommit_queues: defaultdict[str, WaitQueue] = defaultdict(lambda: WaitQueue(pool.MAX_SHARED_WRITES))
+        self.autocommit_queues: defaultdict[str, WaitQueue] = defaultdict(lambda: WaitQueue(sharing.MAX_WRITES))
         # For each database, the threads that wait for its write lock.
         self.lock_queues: defaultdict[str, WaitQueue] = defaultdict(WaitQueue)
         # For each database, the transaction that has last got its write lock.

@@ -13,8 +13,8 @@ import pytest
 
 import dbaccessor
 from dbaccessor import dbapi, errors
-from dbaccessor.client.aio import pool, shared_write
-from dbaccessor.client.core import marking
+from dbaccessor.client.aio import shared_write
+from dbaccessor.client.core import marking, sharing
 from dbaccessor.client.sync.connection import SyncConnection
 from dbaccessor.dqlite.protocol import base_connection
 from dbaccessor.dqlite.protocol.connection import Connection
@@ -65,7 +65,7 @@ def in_threads(arguments):
             cursor = own.execute(sql)
             return cursor.rowcount, cursor.lastrowid or None, cursor.fetchall()
 
-    with ThreadPoolExecutor(4 * pool.MAX_SHARED_WRITES) as threads:
+    with ThreadPoolExecutor(4 * sharing.MAX_WRITES) as threads:
         yield lambda sql: threads.submit(run, sql)
 
 
@@ -106,7 +106,7 @@ def together(db, start, senders):
             db.execute("SELECT 1")
             for sql in script:
                 calls.append(start(sql))
-                wait_until(lambda: len(set(senders)) >= min(len(calls), pool.MAX_SHARED_WRITES))
+                wait_until(lambda: len(set(senders)) >= min(len(calls), sharing.MAX_WRITES))
                 db.execute("SELECT 1")  # The leader reads the earlier request before it answers this one.
         return [call.exception(30) or call.result() for call in calls]
 
@@ -131,11 +131,11 @@ def test_a_failing_statement_changes_nothing_and_the_others_commit_once(db, toge
 
 
 def test_many_callers_use_few_connections(db, together, senders):
-    count = 3 * pool.MAX_SHARED_WRITES
+    count = 3 * sharing.MAX_WRITES
 
     assert together(*[ADD] * count) == [(1, None, [])] * count
     assert content(db) == (count, [])
-    assert len(set(senders)) <= pool.MAX_SHARED_WRITES + 1  # The last one has held the write lock.
+    assert len(set(senders)) <= sharing.MAX_WRITES + 1  # The last one has held the write lock.
 
 
 @pytest.mark.parametrize("arrives", [True, False])
@@ -165,6 +165,14 @@ def test_rows_that_fit_into_no_mark_come_from_a_transaction(db, senders, value):
         assert db.execute(f"{ADD} RETURNING n, ?", [value]).fetchall() == [(count, value)]
 
     assert len(senders) == 1
+
+
+def test_a_boolean_column_returns_what_a_query_returns(db):
+    db.execute("CREATE TABLE flags (flag BOOLEAN)")
+
+    returned = db.execute("INSERT INTO flags VALUES (1) RETURNING flag").scalar()
+
+    assert repr(returned) == repr(db.execute("SELECT flag FROM flags").scalar())
 
 
 def test_many_rows_come_from_a_transaction(db):
@@ -244,3 +252,36 @@ def test_a_statement_waits_for_an_earlier_transaction_of_its_process(empty, db):
     asyncio.run(story())
 
     assert content(db) == (1, [0])
+
+
+APPEND = "UPDATE counter SET n = n * 10 + ?"
+
+
+@pytest.mark.parametrize("trouble", ["slow", "lost", "in a transaction"])
+def test_the_writes_of_a_database_keep_the_order_of_their_calls(empty, db, lose, monkeypatch, trouble):
+    """The first write has trouble, and a statement, a transaction and another statement follow it at once."""
+    send = Connection.send
+    first = APPEND.replace("?", "1") + (" RETURNING 'text'" if trouble == "in a transaction" else "")
+
+    def delay(connection, data):
+        if trouble == "slow" and first.encode() in data:
+            asyncio.get_running_loop().call_later(0.2, send, connection, data)
+        else:
+            send(connection, data)
+
+    monkeypatch.setattr(Connection, "send", delay)
+    if trouble == "lost":
+        lose(first.encode(), arrives=False)
+
+    async def story():
+        async with await dbaccessor.connect_async(**empty) as database:
+            await asyncio.gather(
+                database.execute(first),
+                database.execute(APPEND, [2]),
+                database.run(lambda tx: tx.execute(APPEND, [3])),
+                database.execute(APPEND, [4]),
+            )
+
+    asyncio.run(story())
+
+    assert content(db) == (1234, [])

@@ -115,6 +115,18 @@ async def changed(self, lost, mark, doubt):
         test=f"{_CLIENT}::test_rows_that_fit_into_no_mark_come_from_a_transaction",
     ),
     Change(
+        "a call of Database.execute overtakes an earlier one",
+        "dbaccessor.client.aio.write_order:WriteOrder.make_mark",
+        "lambda self, turn, anchor: setattr(turn, 'after', None) or original(self, turn, anchor)",
+        f"{_CLIENT}::test_the_writes_of_a_database_keep_the_order_of_their_calls",
+    ),
+    Change(
+        "a transaction overtakes an earlier call of Database.execute",
+        "dbaccessor.client.aio.write_order:WriteOrder.transaction",
+        "lambda self, deadline: contextlib.nullcontext()",
+        f"{_CLIENT}::test_the_writes_of_a_database_keep_the_order_of_their_calls",
+    ),
+    Change(
         "a shared write is left in doubt at its deadline",
         "dbaccessor.client.core.sharing:commit",
         "lambda connection, call, mark, seconds, limit_seconds: original(connection, call, mark, seconds, 0)",
