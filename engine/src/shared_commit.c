@@ -257,20 +257,21 @@ static bool are_alike(const struct client *host, const struct client *guest)
 	       checks_foreign_keys(host) == checks_foreign_keys(guest);
 }
 
+/* Take only the head of the queue. Otherwise guests that are put back would overtake a transaction again and again. */
 static void take_guests(struct client *host)
 {
 	queue *waiting = &host->gateway->leader->db->pending_queue;
 	struct share *share = &host->share;
 
-	for (queue *item = queue_head(waiting); item != waiting && share->guest_count < MAX_GUESTS;) {
-		struct exec *exec = QUEUE_DATA(item, struct exec, queue);
+	while (!queue_empty(waiting) && share->guest_count < MAX_GUESTS) {
+		struct exec *exec = QUEUE_DATA(queue_head(waiting), struct exec, queue);
 		struct client *guest = client_of(exec);
-		item = queue_next(item);
-		if (leader_exec_is_waiting(exec) && shared_commit_is_asked(guest) && may_share(guest) &&
-		    are_alike(host, guest)) {
-			leader_exec_take(exec);
-			share->guests[share->guest_count++] = guest;
+		if (!leader_exec_is_waiting(exec) || !shared_commit_is_asked(guest) || !may_share(guest) ||
+		    !are_alike(host, guest)) {
+			return;
 		}
+		leader_exec_take(exec);
+		share->guests[share->guest_count++] = guest;
 	}
 }
 

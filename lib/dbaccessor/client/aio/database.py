@@ -223,9 +223,9 @@ class Database:
             call = Call(statement, statement.bind(params))
             try:
                 async with self._order.statement(deadline) as turn:
-                    result = await SharedWrite(call, self._route(False, deadline), self._order, turn, request).commit()
-                    if result is None:
-                        return await self._run(lambda tx: tx.execute(sql, params), request, deadline, has_turn=True)
+                    with SharedWrite(call, self._route(False, deadline), self._order, turn, request) as write:
+                        if (result := await write.commit()) is None:
+                            return await self._run(lambda tx: tx.execute(sql, params), request, deadline, has_turn=True)
             finally:
                 last_write.note()
             counters = self._counters.begin()

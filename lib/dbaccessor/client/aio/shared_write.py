@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import functools
 
 from dbaccessor import errors
@@ -17,16 +18,18 @@ from dbaccessor.dqlite.protocol.results import Result
 from dbaccessor.network import local_writers
 
 # A write that is unanswered at its deadline is in doubt, because no time is left to look for its mark. So the leader
-# must give it up earlier: it waits for the write lock for up to a second, and half a second remains for its answer.
-_RESERVE_SECONDS = 1.5
+# gives a slow statement up early, which then runs in a transaction. So does a statement that has little time left.
+_LIMIT_SECONDS = 0.25
+_RESERVE_SECONDS = sharing.LOCK_WAIT_SECONDS + 1.0
 # A connection that has been silent for longer is tested before the write.
 _RECENT_SECONDS = 0.1
 
 
-class SharedWrite:
-    """One call that has its turn."""
+class SharedWrite(contextlib.ExitStack):
+    """One call that has its turn. From its request to the end of the block, a planned stop of the member waits."""
 
     def __init__(self, call: Call, route: PoolRoute, order: WriteOrder, turn: Turn, request: Request) -> None:
+        super().__init__()
         self._call = call
         self._route = route
         self._order = order
@@ -55,30 +58,44 @@ class SharedWrite:
             self._turn.mark = None
 
     async def _send(self) -> Result | None:
-        route = self._route
-        if retry.left(route.deadline) <= _RESERVE_SECONDS:
+        if not self._has_time():
             return None
         with local_writers.writing():  # The proxy ends a frozen client's transaction only for a writer that it sees.
             connection = await self._acquire()
-            limit_seconds = retry.left(route.deadline) - _RESERVE_SECONDS
-            if not sharing.is_possible(connection, self._call.statement) or limit_seconds <= 0:
-                route.release(connection)
+            if not (sharing.is_possible(connection, self._call.statement) and self._has_time() and self._delay_stop()):
+                self._route.release(connection)
                 return None
             self._request.attempt()
             try:
                 result = await self._work.commit_shared(
                     connection,
                     self._call,
-                    deadline=route.deadline,
+                    deadline=self._route.deadline,
+                    answer_seconds=retry.left(self._route.deadline),
                     is_recent=connection.now() - connection.asked_at < _RECENT_SECONDS,
-                    limit_seconds=limit_seconds,
+                    limit_seconds=_LIMIT_SECONDS,
                     make_mark=functools.partial(self._order.make_mark, self._turn),
                 )
+            except errors.DbAccessorError:
+                self.close()
+                raise
             finally:
                 self._work.release(close=True)
         if result:
             self._request.answered()
         return result
+
+    def _has_time(self) -> bool:
+        return retry.left(self._route.deadline) > _RESERVE_SECONDS
+
+    def _delay_stop(self) -> bool:
+        """Return False if the member already drains. It then holds a new transaction back."""
+        member = self._route.own_name()
+        # In this order, either the drain sees the write, or the write sees the drain.
+        self.enter_context(local_writers.delaying_stop(member))
+        if is_draining := member in local_writers.draining_nodes:
+            self.close()
+        return not is_draining
 
     async def _acquire(self) -> Connection:
         try:

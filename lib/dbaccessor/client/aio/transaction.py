@@ -49,7 +49,7 @@ class PoolRoute:
         self.leader_check = leader_check
         self.deadline = deadline
         self.writer = LocalWriter()
-        self._own_name = own_name
+        self.own_name = own_name
 
     def wait_deadline(self) -> float:
         return self.deadline
@@ -65,7 +65,7 @@ class PoolRoute:
 
     def hold(self, connection: Connection) -> None:
         self.writer.beat()
-        if connection.name == self._own_name():
+        if connection.name == self.own_name():
             self.writer.descriptor = connection.descriptor
 
     def release(self, connection: Connection) -> None:

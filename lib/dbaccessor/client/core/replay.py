@@ -119,6 +119,7 @@ class ReplayableTransaction(Generic[_C]):
         call: Call,
         *,
         deadline: float,
+        answer_seconds: float,
         is_recent: bool,
         limit_seconds: float = 0,
         make_mark: Callable[[Anchor], Mark] = Mark,
@@ -140,12 +141,14 @@ class ReplayableTransaction(Generic[_C]):
             raise self._route.lock_error(f"{NO_LOCK}: {error}", code=error.code) from error
         counts = None
         if connection.anchor is not None:
-            counts = await self._commit_shared(connection, call, make_mark(connection.anchor), limit_seconds)
+            mark = make_mark(connection.anchor)
+            counts = await self._commit_shared(connection, call, mark, answer_seconds, limit_seconds)
         self.release()
         return None if counts is None else sharing.read_result(call.statement, counts)
 
-    async def _commit_shared(self, connection: _C, call: Call, mark: Mark, limit_seconds: float) -> wire.Result | None:
-        seconds = self._leader_check.left(self._route.statement_deadline())
+    async def _commit_shared(
+        self, connection: _C, call: Call, mark: Mark, seconds: float, limit_seconds: float
+    ) -> wire.Result | None:
         try:
             return await sharing.commit(connection, call, mark, seconds, limit_seconds)
         except errors.Indefinite as error:

@@ -73,7 +73,10 @@ class Writer:
         if self._route.is_claimed(connection):
             self._route.release(connection)
         elif sharing.is_possible(connection, call.statement):
-            result = await work.commit_shared(connection, call, deadline=retries.deadline, is_recent=is_recent)
+            seconds = sharing.LOCK_WAIT_SECONDS + self._route.limits.statement_seconds
+            result = await work.commit_shared(
+                connection, call, deadline=retries.deadline, answer_seconds=seconds, is_recent=is_recent
+            )
         elif call.statement.embeddable and is_recent and self._lock_queue.is_empty():
             result = await work.commit_at_once(connection, call)
             work.release()

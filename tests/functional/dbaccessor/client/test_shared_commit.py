@@ -18,6 +18,7 @@ from dbaccessor.client.core import marking, sharing
 from dbaccessor.client.sync.connection import SyncConnection
 from dbaccessor.dqlite.protocol import base_connection
 from dbaccessor.dqlite.protocol.connection import Connection
+from dbaccessor.network import local_writers
 from injection.lost_requests import MARK
 from injection.lost_requests import lose as lose
 from plugins import library_version
@@ -235,6 +236,36 @@ def test_a_statement_that_misses_its_deadline_is_not_in_doubt(empty, db, senders
 
     db.rollback()
     assert len(senders) == 2 and content(db) == (1, [])
+
+
+def test_the_wait_for_the_write_lock_is_not_the_time_of_the_statement(empty, db, senders):
+    with (
+        contextlib.closing(dbaccessor.connect(**empty, autocommit=True, statement_seconds=0.5)) as own,
+        ThreadPoolExecutor(1) as thread,
+    ):
+        with db.transaction():
+            db.execute("SELECT 1")
+            write = thread.submit(own.execute, ADD)
+            wait_until(lambda: len(senders) == 2 or write.done())
+
+        assert write.result(30).rowcount == 1
+
+
+def test_a_planned_stop_waits_for_a_statement_that_is_on_its_way(empty, db, senders, monkeypatch):
+    async def story():
+        async with await dbaccessor.connect_async(**empty) as database:
+            monkeypatch.setattr(type(database._connector), "own_name", "member", raising=False)
+            monkeypatch.setitem(vars(database._connector), "own_name", "member")
+            db.execute("BEGIN IMMEDIATE")
+            write = asyncio.create_task(database.execute(ADD))
+            await asyncio.to_thread(wait_until, lambda: senders)
+            assert local_writers.of_member("member")
+            db.rollback()
+            await write
+
+    asyncio.run(story())
+
+    assert not local_writers.of_member("member")
 
 
 def test_a_statement_waits_for_an_earlier_transaction_of_its_process(empty, db):

@@ -211,6 +211,14 @@ def test_connections_with_other_limits_or_settings_share_nothing(leader, one, ot
     assert answers == [ONE_ROW, NO_ROW]
 
 
+def test_no_write_overtakes_one_that_cannot_share(leader):
+    unlike = leader.connect("PRAGMA foreign_keys = OFF")
+
+    leader.together(ADD, (unlike, "UPDATE counter SET n = n * 10"), ADD)
+
+    assert leader.content() == (11, [])
+
+
 def test_applications_with_the_same_limits_share(leader):
     writes = [(leader.connect(confine(1_000_000)), sql) for sql in (ADD, ADD_AS_GUEST)]
 
