@@ -61,6 +61,10 @@ class ReplayableTransaction(Generic[_C]):
     def retries_exhausted(self) -> bool:
         return self._lost_commits >= MAX_LOSSES
 
+    @property
+    def has_lost_commit(self) -> bool:
+        return self._lost_commits > 0
+
     async def begin(self, deadline: float) -> _C:
         """Try once to begin the transaction on the leader."""
         connection = await self._begin(deadline)

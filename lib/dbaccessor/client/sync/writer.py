@@ -67,6 +67,8 @@ class Writer:
 
     async def _commit_at_once(self, work: _Work, retries: _LockRetries, call: Call) -> Result | None:
         """Try to commit in one round trip. None means that nothing was done."""
+        if work.has_lost_commit:  # If that happens again, a transaction can tell whether its size is the cause.
+            return None
         connection = await self._route.acquire(retries.deadline)
         is_recent = time.monotonic() - connection.used_at < _RECENT_SECONDS
         result = None

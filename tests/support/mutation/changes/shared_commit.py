@@ -32,8 +32,8 @@ CHANGES = (
     Change(
         "a write of a shared commit hides another one's violation of a foreign key",
         _SHARING,
-        old="return is_violated;",
-        instead="return false;",
+        old=" && !violates_deferred_key(host->db)",
+        instead="",
         test=f"{_LEADER}::test_a_later_write_does_not_hide_the_violation_of_a_deferred_key",
     ),
     Change(
