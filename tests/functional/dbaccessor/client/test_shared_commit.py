@@ -238,6 +238,18 @@ def test_a_statement_that_misses_its_deadline_is_not_in_doubt(empty, db, senders
     assert len(senders) == 2 and content(db) == (1, [])
 
 
+def test_a_slow_statement_of_a_database_has_nearly_all_of_its_deadline(empty, db, monkeypatch):
+    """The shared attempt ends long before the deadline, and the statement then runs in a transaction."""
+    monkeypatch.setattr(marking, "lock", lambda *_: pytest.fail("in a transaction"))
+
+    async def story():
+        async with await dbaccessor.connect_async(**empty) as database:
+            await asyncio.wait_for(database.execute(ENDLESS, deadline_seconds=600), 30)
+
+    with pytest.raises(pytest.fail.Exception, match="in a transaction"):
+        asyncio.run(story())
+
+
 def test_the_wait_for_the_write_lock_is_not_the_time_of_the_statement(empty, db, senders):
     with (
         contextlib.closing(dbaccessor.connect(**empty, autocommit=True, statement_seconds=0.5)) as own,

@@ -150,6 +150,20 @@ def test_a_later_write_does_not_hide_the_violation_of_a_deferred_key(leader, pos
     assert answers[-2].code == errors.FOREIGN_KEY and answers[-1] == NO_ROW
 
 
+def test_a_write_that_adopts_orphans_does_not_cancel_out_a_later_violation(leader):
+    """The first write leaves SQLite's count of violations negative."""
+    leader.connect("PRAGMA foreign_keys = OFF", "INSERT INTO child VALUES (7), (7)")
+    leader.db.executescript(
+        "CREATE TABLE adopt (x); CREATE TRIGGER adopting AFTER INSERT ON adopt"
+        " BEGIN INSERT INTO child VALUES (new.x); INSERT INTO t VALUES (new.x); END"
+    )
+
+    _, orphans = leader.together("INSERT INTO adopt VALUES (7)", "INSERT INTO child VALUES (98), (99)")
+
+    leader.db.execute("DELETE FROM child")
+    assert orphans.code == errors.FOREIGN_KEY
+
+
 def test_a_write_does_not_fail_for_a_row_that_is_never_committed(leader):
     """The second insert meets the first one's row, before the last write rolls all back."""
     first = "INSERT INTO t SELECT 1 WHERE total_changes() > 0"
@@ -168,6 +182,16 @@ def test_a_runaway_write_delays_no_earlier_one(leader):
 
     assert answer(host) == ONE_ROW
     assert answer(runaway).code == errors.INTERRUPT and leader.content() == (1, [])
+
+
+def test_a_guest_that_is_put_back_does_not_begin_a_new_wait(leader):
+    host = leader.connect()
+    runaway = leader.connect()
+
+    with leader.queue([(host, ADD), (runaway, RUNAWAY)]):
+        time.sleep(0.8)  # The shared transaction then uses up the rest of the second that a request may wait.
+
+    assert answer(runaway).code == errors.BUSY
 
 
 def test_a_large_write_gets_a_transaction_of_its_own(leader):

@@ -127,6 +127,13 @@ async def changed(self, lost, mark, doubt):
         f"{_CLIENT}::test_the_writes_of_a_database_keep_the_order_of_their_calls",
     ),
     Change(
+        "shared writes overtake a writer that waits",
+        _SHARING,
+        old="QUEUE_DATA(queue_head(waiting), struct exec, queue)",
+        instead="QUEUE_DATA(queue_tail(waiting), struct exec, queue)",
+        test=f"{_LEADER}::test_no_write_overtakes_one_that_cannot_share",
+    ),
+    Change(
         "a shared write is left in doubt at its deadline",
         "dbaccessor.client.core.sharing:commit",
         "lambda connection, call, mark, seconds, limit_seconds: original(connection, call, mark, seconds, 0)",
