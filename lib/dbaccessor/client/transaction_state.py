@@ -37,6 +37,10 @@ class TransactionState:
     expects_write: bool = False
     """Whether the program's present call writes, so that the queries which prepare for it need no snapshot."""
 
+    def is_lost(self) -> bool:
+        """Return whether it is certain that all its later statements and its commit will fail."""
+        return False
+
     def stop_deferring(self) -> None:
         """Let the next statement take the write lock, even if it is a query."""
         self.is_deferred = False

@@ -24,6 +24,9 @@ class SyncTransaction(TransactionState):
     unsent_savepoints: list[Statement] = field(default_factory=list)
     """The savepoints that a deferred transaction has set before its first write."""
 
+    def is_lost(self) -> bool:
+        return self.is_open and self.failure is not None
+
     def holds_lock(self) -> bool:
         """Return whether the transaction has the write lock, as far as it knows. Any thread may call this."""
         work = self.work

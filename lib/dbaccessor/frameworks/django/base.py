@@ -5,10 +5,11 @@ from __future__ import annotations
 import contextlib
 import sqlite3
 import sys
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Any
 
 import django
+import django.db
 from django.core.exceptions import ImproperlyConfigured
 from django.db.backends.base import client, creation
 from django.db.backends.sqlite3 import base, features, introspection, operations
@@ -125,6 +126,7 @@ class DatabaseWrapper(base.DatabaseWrapper):
     ops_class = Operations
     SchemaEditorClass = SchemaEditor
     connection: Any
+    _rolled_back_to: str | None = None
 
     def get_connection_params(self) -> dict[str, Any]:
         name = self.settings_dict["NAME"] or connecting.DEFAULT_DATABASE
@@ -172,6 +174,28 @@ class DatabaseWrapper(base.DatabaseWrapper):
                 self.connection.isolation_level = None if autocommit else ""
             else:
                 self.connection.autocommit = autocommit
+
+    def _savepoint_rollback(self, sid: str) -> None:
+        self._rolled_back_to = sid
+        with self._leaving_loss_to_commit():
+            super()._savepoint_rollback(sid)
+
+    def _savepoint_commit(self, sid: str) -> None:
+        is_cleanup = sid == self._rolled_back_to
+        with self._leaving_loss_to_commit() if is_cleanup else contextlib.nullcontext():
+            super()._savepoint_commit(sid)
+
+    @contextlib.contextmanager
+    def _leaving_loss_to_commit(self) -> Iterator[None]:
+        """Let the outer block's next statement or its commit report a lost transaction.
+
+        If the cleanup of an inner block fails, Django drops that error, and rolls the outer block back without any.
+        """
+        try:
+            yield
+        except django.db.Error:
+            if not self.connection._session.transaction.is_lost():
+                raise
 
     def _start_transaction_under_autocommit(self) -> None:
         mode = self.settings_dict["OPTIONS"].get("transaction_mode")

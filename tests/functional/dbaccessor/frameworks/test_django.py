@@ -56,6 +56,38 @@ with transaction.atomic():
     ask("INSERT INTO t VALUES (2)")
 assert other.execute("SELECT a FROM t").fetchall() == [(1,), (2,)]
 """
+LOST_IN_INNER_BLOCK = """
+import itertools
+from django.db import OperationalError
+
+other = connection.Database.connect(**json.loads(sys.argv[1]), autocommit=True)
+ask("CREATE TABLE t (a)")
+
+def lose_before(verb):
+    def wrapper(execute, sql, *arguments):
+        if sql.startswith(verb):
+            connection.connection._session.transaction.work.connection.close()
+            other._session._client.lock_holders.clear()  # It is then like another process, which does not wait.
+            other.execute("INSERT INTO t VALUES ('other')")  # The replay then gives another rowid.
+        return execute(sql, *arguments)
+    return connection.execute_wrapper(wrapper)
+
+for like_sqlite3, verb in itertools.product((False, True), ("ROLLBACK TO", "RELEASE")):
+    connection.close()
+    options["like_sqlite3"] = like_sqlite3
+    try:
+        with lose_before(verb), transaction.atomic():
+            ask("INSERT INTO t VALUES ('order') RETURNING rowid")
+            try:
+                with transaction.atomic():
+                    raise KeyError
+            except KeyError:
+                pass
+        sys.exit("the block has ended without an error")
+    except OperationalError as error:
+        assert isinstance(error.__cause__, connection.Database.Unavailable)
+assert ask("SELECT DISTINCT a FROM t") == [("other",)]
+"""
 OLD_TEST_DATABASE = """
 import builtins
 name = connection.settings_dict["TEST"]["NAME"] = "test_old"
@@ -114,6 +146,7 @@ assert ask("SELECT * FROM app_note") == [(1, 1, "5%", 0)]
     [
         pytest.param(OPTIONS_AND_FORK, id="options of SQLite apply, and a fork gets its own connection"),
         pytest.param(LIKE_SQLITE3, id="with like_sqlite3, a block reads from a snapshot"),
+        pytest.param(LOST_IN_INNER_BLOCK, id="a block fails if the cleanup of an inner one loses the transaction"),
         pytest.param(LARGE_TABLE, id="a large table gains a field in place, and is never copied in vain"),
     ],
 )
