@@ -31,6 +31,12 @@ _MAY_HIDE_VIOLATION: Final = """
             SELECT 1 FROM object WHERE tbl_name = ?1 COLLATE NOCASE AND name NOT GLOB 'schema_change_*'
                 AND (?2 OR type = 'trigger' OR sql LIKE '%conflict%replace%'))
 """
+# The rows behind a failing one of a series run too, and are then taken back. None of them may end the transaction.
+_MAY_END_TRANSACTION: Final = """
+    SELECT EXISTS (
+        SELECT 1 FROM (SELECT sql FROM main.sqlite_schema UNION ALL SELECT sql FROM temp.sqlite_schema)
+        WHERE sql LIKE '%rollback%')
+"""
 
 
 class Batch:
@@ -48,6 +54,7 @@ class Batch:
         self._run = transactions.run
         self._check_open = check_open
         self._is_safe = None if foreign_keys else True  # Whether one INSERT fails whenever one of its rows would.
+        self._fits_series = None if series.fits(statement) else False
         self._around = _around_row(statement)
         self._max_rows = series.MAX_CALLS
         if self._around is not None:
@@ -89,10 +96,12 @@ class Batch:
             if self._insert_together(rows):
                 self._transactions.counters.count_only_last_row()
                 return
-        elif len(rows) >= _MIN_ROWS and series.fits(self._statement):
+        elif len(rows) >= _MIN_ROWS and self._fits_series is not False:
             # The first row takes the write lock, and passes the connection's checks for all.
             self.rows_affected += self._run(self._statement, rows.pop(0)).rows_affected
-            if (count := self._transactions.run_series(self._statement, rows)) is not None:
+            if self._fits_series is None:
+                self._fits_series = not self._run(statements.read(_MAY_END_TRANSACTION), ()).returned.scalar()
+            if self._fits_series and (count := self._transactions.run_series(self._statement, rows)) is not None:
                 self.rows_affected += count
                 return
         for values in rows:

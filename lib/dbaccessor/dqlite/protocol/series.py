@@ -34,7 +34,8 @@ _TAKE_BACK: Final = f"ROLLBACK TO ha_controller_series; {_KEEP}"
 
 
 def fits(statement: Statement) -> bool:
-    return statement.counts_rows and not statement.returning
+    """Return whether the statement can run as a series. Under OR ROLLBACK, a row behind a failing one must not run."""
+    return statement.counts_rows and not statement.returning and "rollback" not in statement.sql.lower()
 
 
 async def run(connection: BaseConnection, calls: Sequence[Call], seconds: float) -> list[Result] | None:

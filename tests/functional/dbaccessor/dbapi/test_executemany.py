@@ -99,6 +99,17 @@ def test_no_row_is_stored_after_one_has_ended_the_transaction(connect):
     assert connect().execute(CHANGED).scalar() == 0
 
 
+def test_a_row_behind_a_failing_one_cannot_end_the_transaction(connect):
+    db = connect()
+    db.executescript("CREATE TRIGGER guard AFTER UPDATE ON t WHEN new.n = 0 BEGIN SELECT raise(ROLLBACK, 'no'); END")
+
+    with pytest.raises(dbapi.IntegrityError, match="UNIQUE"):
+        db.executemany(UPDATE, [*ROWS[:3], (1, 4), (0, 5)])
+    db.commit()
+
+    assert connect().execute(CHANGED).scalar() == 3
+
+
 @pytest.mark.parametrize("text", [b"ha_controller_row", b"RELEASE ha_controller_series", b"DELETE FROM words"])
 def test_each_row_is_stored_once_if_the_connection_is_lost(connect, lose, text):
     db = connect()
