@@ -42,7 +42,8 @@ class TransactionTwins(contextlib.ExitStack):
         self._errors = (reference.Error, stand_in.Error, dbaccessor.dbapi.Error)
         self._made_up = {}
         self._trail = collections.deque(maxlen=_SHOWN_STEPS)
-        self._theirs = self._open(reference.connect(":memory:", isolation_level=None))
+        # If SQLite reuses an INSERT that it compiled under `defer_foreign_keys`, the row of a failed one stays.
+        self._theirs = self._open(reference.connect(":memory:", isolation_level=None, cached_statements=0))
         self._remote = self._open(stand_in.connect(**remote, isolation_level=None))
         self._ours = self._open((stand_in.connect if like_sqlite3 else dbaccessor.connect)(**local))
         self._create_schema()
