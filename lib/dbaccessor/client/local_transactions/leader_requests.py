@@ -12,7 +12,7 @@ from dbaccessor.sql.internal_tables import MARKS
 from dbaccessor.sql.statements import EXPECT_FUNCTION, GRANT_FUNCTION, WATCH_FUNCTION
 from dbaccessor.sql.values import Value
 
-# The leader runs the writes a second time. For more than these, that costs more than the round trips that it saves.
+# One request carries at most this much. A longer transaction sends its writes in parts, so that COMMIT stays quick.
 MAX_WRITES: Final = 1000
 MAX_WRITE_BYTES: Final = 1 << 20
 
@@ -57,12 +57,14 @@ class UnsentWrites:
     def __len__(self) -> int:
         return len(self._calls)
 
+    def has_room_for(self, calls: Sequence[Call]) -> bool:
+        size = sum(len(call.request) for call in calls)
+        return len(self._calls) + len(calls) <= MAX_WRITES and self._bytes + size <= MAX_WRITE_BYTES
+
     def obstacle(self, calls: Sequence[Call]) -> str | None:
         """Return why these calls, which have one statement, cannot be added."""
-        if len(self._calls) + len(calls) > MAX_WRITES:
-            return f"it has more than {MAX_WRITES} writes"
-        if self._bytes + sum(len(call.request) for call in calls) > MAX_WRITE_BYTES:
-            return f"its writes and their values have more than {MAX_WRITE_BYTES >> 20} MiB"
+        if not self.has_room_for(calls):
+            return f"a write and its values have more than {MAX_WRITE_BYTES >> 20} MiB"
         if MARKS in calls[0].sql.lower():  # The commit's own mark may then fail, which only the leader can tell.
             return "a statement changes the table of commit marks"
         _, opening, rest = calls[0].sql.rpartition("/*")

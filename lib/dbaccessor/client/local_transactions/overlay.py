@@ -31,7 +31,7 @@ from dbaccessor.sql.statements import Kind, Statement
 # These limits lie far below any that a leader can have. So what succeeds here also succeeds there, and a statement that
 # comes near a limit runs on the leader, which reports the error at once, and not at COMMIT.
 MAX_CHANGED_PAGES: Final = 1000  # `PRAGMA cache_spill` would read a multiple of 256 as OFF.
-MAX_CPU_SECONDS: Final = 0.1  # For each query, and for all writes together.
+MAX_CPU_SECONDS: Final = 0.1  # For each query, and for the writes that one request carries.
 _MAX_VALUE_BYTES: Final = 1 << 20
 _MAX_EXPRESSION_DEPTH: Final = 200
 _MAX_TRIGGER_DEPTH: Final = 32
@@ -87,7 +87,9 @@ class _TransactionGuard(Guard):
 
     def _allows(self, action: int, first: str | None, second: str | None) -> bool:
         is_control = action in (sqlite3.SQLITE_TRANSACTION, sqlite3.SQLITE_SAVEPOINT)
-        if not is_control and not super()._allows(action, first, second):
+        # `executemany` asks for the foreign keys, which depend only on the schema.
+        lists_keys = first in ("foreign_key_list", "pragma_foreign_key_list")
+        if not is_control and not lists_keys and not super()._allows(action, first, second):
             raise sqlite3.NotSupportedError("a statement asks about its connection, or about the database's file")
         return True
 
@@ -121,7 +123,7 @@ class Overlay:
 
     @property
     def digest(self) -> int:
-        """The digest of all rows that the transaction has changed."""
+        """The digest of all rows that the transaction has changed since it began, or since `note_sent`."""
         digest: int = self._state.changes.digest
         return digest
 
@@ -191,6 +193,11 @@ class Overlay:
                 self._guard.is_cancelled = None
                 self._sqlite.end()
             return self._make_result(query.statement, rows, columns)
+
+    def note_sent(self) -> None:
+        """Note that the leader has run all writes so far."""
+        self._state.changes.digest = 0
+        self._cpu_seconds_left = MAX_CPU_SECONDS
 
     def end(self) -> bool:
         """Discard the transaction. Return whether another connection of the program can use this overlay."""

@@ -238,19 +238,25 @@ class ReplicaTransaction(ReplayableTransaction[SyncConnection]):
     async def _run(self, connection: SyncConnection, call: Call) -> Outcome:
         if isinstance(call, QueryWithDefinitions):
             return self._run_with_definitions(connection, call)
-        if (results := self._run_on_replica(connection, [call])) is not None:
+        if (results := await self._run_or_move(connection, [call])) is not None:
             return results[0]
-        await self._send_writes(connection)
         return await super()._run(connection, call)
 
     async def _run_series(self, connection: SyncConnection, calls: Sequence[Call]) -> list[Result] | None:
-        if (results := self._run_on_replica(connection, calls)) is not None:
+        if (results := await self._run_or_move(connection, calls)) is not None:
             return results
-        await self._send_writes(connection)
         return await super()._run_series(connection, calls)
 
+    async def _run_or_move(self, connection: SyncConnection, series: Sequence[Call]) -> list[Result] | None:
+        """Return the results from the replica, or None once the leader is ready to run the calls instead."""
+        if series[0].statement.kind is not Kind.READ and not self._unsent.has_room_for(series):
+            await self._send_writes(connection)
+        if (results := self._run_on_replica(connection, series)) is None:
+            await self._send_writes(connection)
+        return results
+
     async def _send_writes(self, connection: SyncConnection) -> None:
-        """Let the leader catch up with a transaction that has left the replica."""
+        """Let the leader catch up with the replica, without a commit."""
         if self._unsent:
             sql, values = self._unsent.encode(commits=False)
             request = wire.Request(wire.RequestType.EXEC_SQL, (0, sql), values)
@@ -259,6 +265,8 @@ class ReplicaTransaction(ReplayableTransaction[SyncConnection]):
             except errors.Refused as error:
                 raise self._disagreement(connection, error) from error
             self._unsent = UnsentWrites()
+            if self._overlay is not None:
+                self._overlay.connection.note_sent()
 
     async def _commit(self, connection: SyncConnection) -> None:
         if self._overlay is not None and not self._wrote:

@@ -75,6 +75,20 @@ def changed(self, deadline):
         f"{_TEST}::test_a_transaction_that_has_used_a_python_function_is_not_replayed",
     ),
     Change(
+        "a digest does not tell one stored integer from another",
+        "engine/src/digests.c",
+        old="return add_word(digest, (uint64_t)sqlite3_value_int64(value));",
+        instead="return digest;",
+        test=f"{_TEST}::test_the_leader_refuses_writes_that_change_other_values_than_on_the_replica",
+    ),
+    Change(
+        "an overlay keeps the pages of its last transaction",
+        "engine/src/overlay.c",
+        old="overlay->data_version = (uint32_t)sqlite3_column_int64(overlay->snapshot, 0);",
+        instead="overlay->data_version = 0;",
+        test=f"{_TEST}::test_a_transaction_sees_each_earlier_commit_of_another_machine",
+    ),
+    Change(
         "a client gets a write lock that was granted before a transfer of leadership",
         "dbaccessor.member.proxy.pump:Pump.resume",
         """

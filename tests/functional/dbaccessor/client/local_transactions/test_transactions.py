@@ -96,7 +96,8 @@ def save_pages(db):
         db.execute("SAVEPOINT edit")
         seen.append(db.execute("UPDATE page SET title = title || '!', views = ? WHERE id > ?", (n / 2, n + 1)).rowcount)
         db.execute("ROLLBACK TO edit" if n % 3 else "RELEASE edit")
-        db.executemany("UPDATE tag SET weight = weight + :by WHERE page = :id", [{"by": 1, "id": n}] * 3)
+        db.executemany("UPDATE tag SET weight = weight + :by WHERE page = :id", [{"by": 1, "id": n}] * 5)
+        db.executemany("INSERT INTO link VALUES (?)", [(1,)] * 5)
         db.execute("INSERT INTO page (title) VALUES ('home') ON CONFLICT DO UPDATE SET views = x'00'")
         seen.append(db.execute("SELECT * FROM page JOIN tag ON page = id").fetchall())
     seen.append(db.execute("DELETE FROM page WHERE id % 4 = 0").rowcount)
@@ -188,17 +189,26 @@ def test_a_statement_that_the_leader_could_run_differently_moves_the_transaction
     assert len(site.titles()) == 1 + 2 * len(MOVES)
 
 
-def test_a_transaction_moves_when_it_grows_large_or_slow(site, monkeypatch):
-    monkeypatch.setattr(leader_requests, "MAX_WRITES", 5)
+def test_the_rows_of_a_generator_travel_in_parts(site, round_trips, monkeypatch):
+    monkeypatch.setattr(leader_requests, "MAX_WRITES", 50)
     with site.db.transaction():
-        site.db.executemany("UPDATE page SET views = views + ?", [(1,)] * 8)
-        assert has_facts(obstacle(site.db), "5 writes")
+        site.db.execute("SAVEPOINT load")
+        site.db.executemany(ADD, ((f"draft {n}",) for n in range(70)))
+        site.db.execute("ROLLBACK TO load")
+        site.db.executemany(ADD, ((f"page {n}",) for n in range(100)))
+        assert obstacle(site.db) is None
+
+    assert len(round_trips) == 5
+    assert site.titles() == ["home", *(f"page {n}" for n in range(100))]
+
+
+def test_a_slow_write_moves_the_transaction(site, monkeypatch):
     monkeypatch.setattr(overlay, "MAX_CPU_SECONDS", 0.001)
     with site.db.transaction():
         site.db.execute(f"{COUNT_TO.format(300_000)} UPDATE page SET views = views + (SELECT max(i) FROM n)")
         assert has_facts(obstacle(site.db), "0.001 s")
 
-    assert site.remote.execute("SELECT views FROM page").scalar() == 300_008
+    assert site.remote.execute("SELECT views FROM page").scalar() == 300_000
 
 
 def test_a_statement_with_few_but_slow_steps_ends_at_its_deadline(site):
