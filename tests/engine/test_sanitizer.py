@@ -13,6 +13,7 @@ ROOT = Path(__file__).parents[2]
 TESTS = {
     "local_query": "tests/unit/dbaccessor/client/local_reads/test_replica_connection.py",
     "local_reads": "tests/functional/dbaccessor/client/local_reads",
+    "local_transactions": "tests/functional/dbaccessor/client/local_transactions",
     "wal_checksum": "tests/unit/dbaccessor/member/replica/test_wal_checksum.py",
     "wire_rows": "tests/unit/dbaccessor/dqlite/protocol/test_compiled_rows.py",
     "shared_commit": "tests/functional/dbaccessor/dqlite/test_sharing_leader.py",

@@ -76,6 +76,29 @@ def shared_writes(r: random.Random) -> Steps:
         yield execute("ROLLBACK")
 
 
+def watched_changes(r: random.Random) -> Steps:
+    """The node digests the changes of any statement here, while our client sends only plain writes."""
+    columns = "(a, b AS (a || 'x'), c PRIMARY KEY)" + r.choice(("", " WITHOUT ROWID"))
+    yield execute(f"{_anew('watched', columns)}; INSERT INTO watched VALUES (1, 1), (zeroblob(9000), 2)")
+    statements = (
+        "SELECT 1 WHERE ha_controller_expect(?, ?)",
+        "UPDATE watched SET a = ha_controller_watch() || ha_controller_grant() || ha_controller_expect(0, 7)",
+        "REPLACE INTO watched (a, c) VALUES (?, 2)",
+        "UPDATE watched SET c = c + 2, a = ?",
+        "DELETE FROM watched",
+        "ALTER TABLE watched ADD COLUMN d DEFAULT 1.5",
+        "ALTER TABLE watched DROP COLUMN b",
+        "CREATE VIRTUAL TABLE IF NOT EXISTS watched_words USING fts5(a); INSERT INTO watched_words VALUES (?)",
+        "ANALYZE",
+        "ROLLBACK",
+    )
+    yield execute("BEGIN IMMEDIATE; SELECT 1 WHERE ha_controller_watch()")
+    for sql in r.choices(statements, k=6):
+        yield execute(sql, *r.choices(VALUES, k=sql.count("?")))
+    yield query("SELECT ha_controller_grant()")
+    yield r.choice((execute("COMMIT"), Leave()))
+
+
 def wrong_request_for_the_statement(r: random.Random) -> Steps:
     yield execute(_PLAIN)
     statements = (_NEXT_WRITE, "SELECT * FROM plain", "BEGIN", "COMMIT", "", ";", "-- only", "EXPLAIN " + _NEXT_WRITE)
@@ -262,6 +285,7 @@ STORIES: tuple[Story, ...] = (
     returning_in_an_exec_request,
     returning_in_a_query,
     shared_writes,
+    watched_changes,
     wrong_request_for_the_statement,
     conflicts,
     explained_deletion_of_the_database,
