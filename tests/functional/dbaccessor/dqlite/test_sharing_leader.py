@@ -85,6 +85,11 @@ def answer(connection):
     return response
 
 
+def error_code(response):
+    assert isinstance(response, wire.Failure), response
+    return response.code
+
+
 def ask(connection, request):
     send(connection, request)
     return answer(connection)
@@ -139,7 +144,7 @@ def test_a_failing_write_changes_nothing_and_the_others_commit_once(leader, name
 
     answers = leader.together(*script)
 
-    assert answers.pop(position).code & 0xFF == code
+    assert error_code(answers.pop(position)) & 0xFF == code
     assert answers == [ONE_ROW] * 2 and leader.content() == (2, [])
 
 
@@ -147,7 +152,7 @@ def test_a_failing_write_changes_nothing_and_the_others_commit_once(leader, name
 def test_a_later_write_does_not_hide_the_violation_of_a_deferred_key(leader, position):
     answers = leader.together(*[ADD] * position, "INSERT INTO child VALUES (1)", "DELETE FROM child")
 
-    assert answers[-2].code == errors.FOREIGN_KEY and answers[-1] == NO_ROW
+    assert error_code(answers[-2]) == errors.FOREIGN_KEY and answers[-1] == NO_ROW
 
 
 def test_a_write_that_adopts_orphans_does_not_cancel_out_a_later_violation(leader):
@@ -161,7 +166,7 @@ def test_a_write_that_adopts_orphans_does_not_cancel_out_a_later_violation(leade
     _, orphans = leader.together("INSERT INTO adopt VALUES (7)", "INSERT INTO child VALUES (98), (99)")
 
     leader.db.execute("DELETE FROM child")
-    assert orphans.code == errors.FOREIGN_KEY
+    assert error_code(orphans) == errors.FOREIGN_KEY
 
 
 def test_a_write_does_not_fail_for_a_row_that_is_never_committed(leader):
@@ -181,7 +186,7 @@ def test_a_runaway_write_delays_no_earlier_one(leader):
         pass
 
     assert answer(host) == ONE_ROW
-    assert answer(runaway).code == errors.INTERRUPT and leader.content() == (1, [])
+    assert error_code(answer(runaway)) == errors.INTERRUPT and leader.content() == (1, [])
 
 
 def test_a_guest_that_is_put_back_does_not_begin_a_new_wait(leader):
@@ -191,7 +196,7 @@ def test_a_guest_that_is_put_back_does_not_begin_a_new_wait(leader):
     with leader.queue([(host, ADD), (runaway, RUNAWAY)]):
         time.sleep(0.8)  # The shared transaction then uses up the rest of the second that a request may wait.
 
-    assert answer(runaway).code == errors.BUSY
+    assert error_code(answer(runaway)) == errors.BUSY
 
 
 def test_a_large_write_gets_a_transaction_of_its_own(leader):
@@ -212,7 +217,7 @@ def test_a_full_database_fails_only_the_write_that_needs_room(leader):
 
     first, failed, last = leader.together(*[(leader.connect(limit), sql) for sql in script])
 
-    assert failed.code == errors.FULL and [first, last] == [ONE_ROW] * 2
+    assert error_code(failed) == errors.FULL and [first, last] == [ONE_ROW] * 2
 
 
 @pytest.mark.parametrize("is_host", [False, True])
@@ -263,7 +268,7 @@ def test_applications_with_the_same_limits_share(leader):
 def test_a_shared_write_may_only_change_rows(leader, sql):
     first, refused, last = leader.together(ADD, f"{ADD}; {sql}", ADD_AS_GUEST)
 
-    assert refused.code in (SQLITE_AUTH, errors.ERROR) and "authorized" in refused.message
+    assert error_code(refused) in (SQLITE_AUTH, errors.ERROR) and "authorized" in refused.message
     assert [first, last] == [ONE_ROW] * 2 and leader.content() == (2, [])
 
 
@@ -316,4 +321,4 @@ def test_a_guest_gets_the_answer_of_raft(tmp_path, has_quorum):
                     members.thaw(follower)
                 assert answer(guest) == ONE_ROW and leader.content() == (2, [])
             else:
-                assert answer(guest).code == errors.LEADERSHIP_LOST
+                assert error_code(answer(guest)) == errors.LEADERSHIP_LOST
