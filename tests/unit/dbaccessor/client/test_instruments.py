@@ -304,7 +304,7 @@ def test_gauges_with_unknown_values_are_omitted():
 
 
 def test_exported_series_match_the_metrics_reference():
-    counted = Metrics(lambda: [DatabaseSize("data", 1, 2)])
+    counted = Metrics(lambda: [DatabaseSize("data", 1, 2)], count_commits=lambda: {"replica": 1})
     counted.databases["data"]
     counted.refused("epoch")
     found = {re.sub(r"_(bucket|count|sum)$", "", key[0]) for key in page(counted, status(member("1", leader=True)))}
