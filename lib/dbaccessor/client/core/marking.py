@@ -13,10 +13,11 @@ from dbaccessor import errors
 from dbaccessor.client.core.route import Route
 from dbaccessor.dqlite.protocol import wire
 from dbaccessor.dqlite.protocol.base_connection import BaseConnection
-from dbaccessor.dqlite.protocol.calls import Call
+from dbaccessor.dqlite.protocol.calls import Call, Query
 from dbaccessor.dqlite.protocol.wire import Request, RequestType
 from dbaccessor.sql import marks
 from dbaccessor.sql.marks import Anchor, Mark
+from dbaccessor.sql.rows import Rows
 
 log = logging.getLogger(__name__)
 
@@ -44,10 +45,25 @@ async def read_anchor(route: Route[Any], connection: BaseConnection, deadline: f
     now = route.leader_check.now()
     if connection.anchor is None or now - connection.anchored_at > _ANCHOR_SECONDS:
         connection.anchor = None
-        connection.anchored_at = now
         with contextlib.suppress(errors.Refused):  # There is no table yet.
-            for row in (await connection.query(marks.NEWEST, deadline_seconds=route.leader_check.left(deadline))).rows:
-                connection.anchor = Anchor(*row) if all(type(value) is int for value in row) else None
+            newest = await connection.query(marks.NEWEST, deadline_seconds=route.leader_check.left(deadline))
+            _set_anchor(connection, newest, now)
+
+
+async def read_confirmed_anchor(route: Route[Any], connection: BaseConnection, deadline: float) -> None:
+    """Read a new anchor as a linearizable query. That fails unless the leader has its quorum."""
+    check = route.leader_check
+    now = check.now()
+    connection.anchor = None
+    outcome = await check.run(connection, Query(marks.NEWEST), deadline, check.left(deadline))
+    if not isinstance(outcome, errors.Refused):
+        _set_anchor(connection, outcome.returned, now)
+
+
+def _set_anchor(connection: BaseConnection, newest: Rows, read_at: float) -> None:
+    connection.anchored_at = read_at
+    for row in newest.rows:
+        connection.anchor = Anchor(*row) if all(type(value) is int for value in row) else None
 
 
 async def commit_with(

@@ -127,19 +127,24 @@ class ReplayableTransaction(Generic[_C]):
         is_recent: bool,
         limit_seconds: float = 0,
         make_mark: Callable[[Anchor], Mark] = Mark,
+        has_quorum: Callable[[], bool] = lambda: False,
     ) -> Result | None:
         """Try to commit a statement for which `sharing.is_possible`, and release the connection.
 
         None means that nothing was done, and that the statement must run in a transaction, which can confirm its error.
         A success needs no confirmation: the mark changes a page, so the commit needs a majority. Unless the connection
-        `is_recent`, a query goes first. That notices a dead leader without leaving the write in doubt.
+        `is_recent`, a query goes first, which the voters confirm unless `has_quorum`. That notices a dead leader, or
+        one without its quorum, without leaving the write in doubt.
         """
         self.connection = connection
         if not is_recent:
             connection.anchor = None
         try:
             await self._apply_settings(connection, deadline)
-            await marking.read_anchor(self._route, connection, deadline)
+            if connection.anchor is None and not has_quorum():
+                await marking.read_confirmed_anchor(self._route, connection, deadline)
+            else:
+                await marking.read_anchor(self._route, connection, deadline)
         except (*_LOST, errors.Indefinite) as error:
             self.release(close=True)
             raise self._route.lock_error(f"{NO_LOCK}: {error}", code=error.code) from error

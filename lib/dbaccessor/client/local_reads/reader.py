@@ -16,7 +16,7 @@ from typing import Final, TypeVar
 
 from dbaccessor import errors
 from dbaccessor.client.aio.namespaces import CONTROLLER
-from dbaccessor.client.local_reads import forks, library, sqlite_errors
+from dbaccessor.client.local_reads import forks, freshness, library, sqlite_errors
 from dbaccessor.client.local_reads.attachment import Attachment, warn_once
 from dbaccessor.client.local_reads.connection_pool import ConnectionPool
 from dbaccessor.client.local_reads.queries import Definitions, LocalQuery, OpenResults, SchemaMismatch
@@ -67,6 +67,11 @@ class LocalReader:
     def is_attached(self) -> bool:
         """Return whether this process is attached to the replica. If it is not, it attaches in the background."""
         return self._attachment.replica_client() is not None
+
+    def has_quorum(self) -> bool:
+        """Return whether a majority confirms the leader now, as for a local read. False if that is unknown."""
+        replica_client = self.use_replica()
+        return replica_client is not None and replica_client.is_fresh(freshness.now())
 
     def use_replica(self) -> ReplicaClient | None:
         """Return the client of the replica, and keep the process attached. Without one, attach in the background."""

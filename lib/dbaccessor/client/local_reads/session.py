@@ -32,6 +32,7 @@ class LocalSession(Session):
     ) -> None:
         super().__init__(reader.client, database, limits, foreign_keys=foreign_keys)
         self.reader = reader
+        self._route.has_quorum = reader.has_quorum
         self.has_definitions = False
         """Whether the program has defined functions, aggregates or collations, which the leader lacks."""
         self._stale_seconds = stale_seconds

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import time
+from collections.abc import Callable
 from dataclasses import dataclass
 
 from dbaccessor import errors
@@ -48,6 +49,8 @@ class SessionRoute:
         self.client = client
         self.database = database
         self.limits = limits
+        # Whether the cluster has a leader with a quorum, if that can be shown without new connections to the voters.
+        self.has_quorum: Callable[[], bool] = lambda: False
         self._borrowed: dict[SyncConnection, bool] = {}  # Each connection, and whether it may write.
 
     def wait_deadline(self) -> float:

@@ -77,7 +77,12 @@ class Writer:
         elif sharing.is_possible(connection, call.statement):
             seconds = sharing.LOCK_WAIT_SECONDS + self._route.limits.statement_seconds
             result = await work.commit_shared(
-                connection, call, deadline=retries.deadline, answer_seconds=seconds, is_recent=is_recent
+                connection,
+                call,
+                deadline=retries.deadline,
+                answer_seconds=seconds,
+                is_recent=is_recent,
+                has_quorum=self._route.has_quorum,
             )
         elif call.statement.embeddable and is_recent and self._lock_queue.is_empty():
             result = await work.commit_at_once(connection, call)

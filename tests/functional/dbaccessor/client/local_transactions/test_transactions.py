@@ -333,13 +333,14 @@ def test_the_option_leaves_transactions_to_the_leader(site, round_trips):
 
 
 def test_local_statements_keep_a_transaction_from_counting_as_idle(site):
-    db = site.connect(idle_seconds=0.5)
-    with db.transaction():
-        db.execute(ADD, ("news",))
-        ends_at = time.monotonic() + 1.5
-        while time.monotonic() < ends_at:
-            db.execute("SELECT 1")
-        assert obstacle(db) is None
+    with site.db.transaction():
+        site.db.execute(ADD, ("news",))
+        connection = site.db._session.transaction.work.connection
+        for sql in "SELECT 1", "SELECT twice(1)":
+            before = time.monotonic()
+            site.db.execute(sql)
+            assert connection.used_at >= before
+        assert obstacle(site.db) is None
 
 
 GEVENT_PROGRAM = """
