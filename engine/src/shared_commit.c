@@ -122,7 +122,7 @@ static int run_statement(struct client *host, sqlite3_stmt *statement, struct tu
 static int run_statements(struct client *host, struct client *client)
 {
 	struct tuple_decoder values = client->gateway->req->decoder;
-	struct cursor cursor = *values.cursor;
+	struct cursor cursor = client->gateway->req->cursor; /* The decoder of a request without values has none. */
 	uint64_t limit_milliseconds;
 	const char *sql = parse(client, &limit_milliseconds);
 	int code = SQLITE_DONE;

@@ -322,3 +322,14 @@ def test_a_guest_gets_the_answer_of_raft(tmp_path, has_quorum):
                 assert answer(guest) == ONE_ROW and leader.content() == (2, [])
             else:
                 assert error_code(answer(guest)) == errors.LEADERSHIP_LOST
+
+
+def test_a_connection_that_has_never_sent_a_value_can_share(leader):
+    route = leader._route
+    with contextlib.closing(route.client._dial(route.database, route.wait_deadline())) as connection:
+        finish(connection.open_database(route.database))
+        request = wire.Request(wire.RequestType.EXEC_SQL, (0, "BEGIN IMMEDIATE; SHARE 0 UPDATE counter SET n = 7"))
+
+        assert ask(connection, request).rows_affected == 1
+
+    assert leader.content() == (7, [])
