@@ -88,4 +88,4 @@ def test_many_rows_need_no_call_of_python_for_each():
         sys.setprofile(None)
 
     assert [row["n"] for row in rows] == list(range(10_001))
-    assert len(calls) < 100
+    assert len(calls) < len(rows) / 10  # The garbage collector may also finalize the objects of earlier tests.
