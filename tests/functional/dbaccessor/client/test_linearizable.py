@@ -77,6 +77,10 @@ class Followed:
         decoder.next = without_the_answer_to_nobody  # type: ignore[method-assign]
         return connection
 
+    async def leader_name(self, *, deadline: float) -> str:
+        """Report no leader. Otherwise the asker could leave the frozen one before the others have written."""
+        return ""
+
     def call_ahead(self) -> None:
         for connection in self._connections:
             if connection.usable:
