@@ -11,6 +11,7 @@ from dbaccessor import errors
 from dbaccessor.client.core import marking
 from dbaccessor.client.sync.connection import finish
 from dbaccessor.dqlite.protocol import wire
+from dbaccessor.embedded import launcher
 from dbaccessor.sql.marks import Mark
 from plugins import library_version
 
@@ -300,12 +301,21 @@ def test_a_client_that_leaves_during_the_transaction_fails_no_other(leader, posi
     assert leader.content() == (2, [])
 
 
+def wait_for_trace(directory, text):
+    deadline = time.monotonic() + 30
+    while text not in (directory / launcher.CRASH_FILE).read_bytes():
+        assert time.monotonic() < deadline
+        time.sleep(0.01)
+
+
 @pytest.mark.parametrize("has_quorum", [True, False])
-def test_a_guest_gets_the_answer_of_raft(tmp_path, has_quorum):
+def test_a_guest_gets_the_answer_of_raft(tmp_path, monkeypatch, has_quorum):
     """Both followers are frozen during the commit. Either they come back after the host has left, or not at all."""
+    monkeypatch.setenv("LIBDQLITE_TRACE", "1")
     with Members(tmp_path, block=113) as members:
         members.form(network_latency_ms=100)
-        followers = {0, 1, 2} - {members.leader()}
+        leading = members.leader()
+        followers = {0, 1, 2} - {leading}
         with Leader(members.outside) as leader:
             host = leader.connect()
             guest = leader.connect()
@@ -316,7 +326,7 @@ def test_a_guest_gets_the_answer_of_raft(tmp_path, has_quorum):
             if has_quorum:
                 ask(witness, wire.Request(wire.RequestType.EXEC_SQL, (0, "SELECT 1 WHERE 0")))
                 host.close()
-                time.sleep(0.3)  # The leader looks for clients that have left every 0.1 s, and does not report them.
+                wait_for_trace(tmp_path / str(leading), b"the client has left during a statement")
                 for follower in followers:
                     members.thaw(follower)
                 assert answer(guest) == ONE_ROW and leader.content() == (2, [])
