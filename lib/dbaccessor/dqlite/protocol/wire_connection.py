@@ -186,7 +186,9 @@ class _Conversation(NamedTuple):
         self.connection.asked_at = self.connection.led_at = self.connection.now()
         if not self.connection.usable:
             self.connection.release()
-            raise errors.NotReady("the connection is closed")
+            # An answer can arrive together with its deadline, so the previous request may not have reported this.
+            cause = ", because the time for its previous request ran out" if self.connection.is_late else ""
+            raise errors.NotReady(f"the connection is closed{cause}")
 
     async def __aexit__(self, _kind: object, error: BaseException | None, _traceback: object) -> None:
         connection = self.connection

@@ -78,7 +78,9 @@ def test_a_member_from_variables_tells_systemd_serves_clients_and_stops_quietly(
         member.terminate()
 
         until(lambda: b"STOPPING=1" in systemd.recv(4096))
-    assert (member.wait(60), (tmp_path / "said").read_text()) == (0, "")
+    assert member.wait(60) == 0
+    # On a busy machine, the start can take so long that the member warns of its wait.
+    assert [line for line in (tmp_path / "said").read_text().splitlines() if wait_warnings.log.name not in line] == []
     assert not is_ready(tmp_path / "a")
 
 

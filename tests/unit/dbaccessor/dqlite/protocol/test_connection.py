@@ -18,6 +18,7 @@ from dbaccessor.dqlite.protocol.results import Result, Rows
 from dbaccessor.dqlite.workarounds import draining
 from fakes import fake_node
 from fakes.fake_node import END, SILENCE, FakeNode, Request, always, failure, hold, message, rows, text, words
+from message_facts import with_facts
 
 # How to ask each kind of request, and whether it can change anything.
 READS: dict[str, Callable[[Connection], Awaitable[object]]] = {
@@ -74,6 +75,16 @@ def test_missing_response_raises_indefinite_for_writes_else_not_ready(
         assert len(node.asked) == 1
 
     hold(play, always(trouble))
+
+
+def test_request_after_a_missed_deadline_names_that_cause():
+    async def play(node: FakeNode, connection: Connection) -> None:
+        with pytest.raises(errors.NotReady):
+            await connection.leader(deadline_seconds=0.01)
+        with pytest.raises(errors.NotReady, match=with_facts("closed", "time", "previous request")):
+            await connection.leader()
+
+    hold(play, always(SILENCE))
 
 
 def test_response_of_the_wrong_type_closes_the_connection():
