@@ -23,7 +23,7 @@ def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
         yield made
 
 
-def test_management_space_changes_agent_addresses_but_not_client_addresses(cluster: Cluster):
+def test_management_space_is_published_with_its_notes_and_keeps_client_addresses(cluster: Cluster):
     first = cluster.state_dir(0)
     everywhere = {str(n): [f"{cluster.address(n)}:17070"] for n in range(3)}
 
