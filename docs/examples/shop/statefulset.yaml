@@ -1,8 +1,10 @@
-# Three pods, each with `dbaccessor serve` as a sidecar of the shop. It needs Kubernetes 1.29.
+# Three pods, each with `dbaccessor serve` as a sidecar of the shop. It needs Kubernetes 1.29, and three nodes.
+# Build the Dockerfile, push the image, and enter its name at each `image:`, here and in cronjob.yaml. Then run:
 #
 #   python -m dbaccessor.authority found secret
 #   kubectl create secret generic shop-authority --from-file secret/authority.json
 #   kubectl apply --filename statefulset.yaml
+#   until kubectl wait pod/shop-0 --for condition=Ready; do sleep 5; done
 #   kubectl exec shop-0 --container shop -- alembic upgrade head
 apiVersion: v1
 kind: Service
@@ -45,6 +47,7 @@ spec:
         fsGroupChangePolicy: OnRootMismatch  # Otherwise each mount would let the group read the member's key.
       topologySpreadConstraints:
         - maxSkew: 1
+          minDomains: 3  # Otherwise two members could share a node, whose loss would end the quorum.
           topologyKey: kubernetes.io/hostname
           whenUnsatisfiable: DoNotSchedule
           labelSelector: {matchLabels: {app: shop}}
@@ -86,6 +89,7 @@ spec:
           env:
             - {name: DATABASE_URL, value: "dbaccessor:///main?directory=/var/lib/shop/member"}
           ports: [{name: http, containerPort: 8000}]
+          readinessProbe: {tcpSocket: {port: http}}  # Otherwise a shop that crashes at its start would count as ready.
           resources: {requests: {memory: 256Mi, cpu: 100m}}  # Eviction looks at the requests of the whole pod.
           volumeMounts:
             - {name: data, mountPath: /var/lib/shop}
