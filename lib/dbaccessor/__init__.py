@@ -1,7 +1,7 @@
 """An embedded, replicated SQLite that heals itself: one Dqlite node on each machine, owned by one worker.
 
 `__all__` is the public API, with that of `dbapi`, `sqlite3`, `schema`, `ownconf` and `process`.
-docs/how-to/use-from-python.md begins with five lines, and ARCHITECTURE.md leads through the code.
+docs/how-to/use-from-python.md shows how to begin, and ARCHITECTURE.md leads through the code.
 """
 
 from __future__ import annotations

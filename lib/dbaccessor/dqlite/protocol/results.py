@@ -29,8 +29,8 @@ class Rowid:
 class Result:
     """What one statement changed.
 
-    `last_insert_id` is the rowid of the last row that the statement inserted, None if it inserted no row. After an
-    upsert (ON CONFLICT DO UPDATE), it is None too, because the row may have been updated: query the id instead.
+    `last_insert_id` is the rowid of the last row that the statement inserted, None if it inserted no row. So it is
+    None after an upsert (ON CONFLICT DO UPDATE) that has updated its row: use RETURNING to get the id in both cases.
     `rows_affected` does not count rows that triggers and foreign keys changed. `returned` has the rows of RETURNING.
     """
 
