@@ -30,7 +30,7 @@ CONTENT_TYPE = CONTENT_TYPE_PLAIN_0_0_4
 
 _STATES = ("waiting", "starting", "bootstrapping", "joining", "serving", "reconfiguring", "leaving", "stopped")
 _ROLES = ("voter", "stand-by", "spare")
-_ACTIONS = ("bootstrap", "start", "join", "reconfigure", "put-aside", "supersede", "forget")
+_ACTIONS = ("bootstrap", "start", "join", "reconfigure", "put-aside", "supersede", "forget", "inquire")
 
 # The metrics that have one number for each namespace. The last column is the attribute of Namespace with that number.
 _DATABASE_NUMBERS: tuple[tuple[type[GaugeMetricFamily | CounterMetricFamily], str, str, str], ...] = (
