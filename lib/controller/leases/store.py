@@ -78,7 +78,7 @@ BEATS: Final = Batch(
 
 # The answer is one row of JSON, not one row for each lease. Dqlite sends a result with many rows in several parts, and
 # cannot checkpoint the database until it has sent the last part. On a busy machine, a few such readers would prevent
-# every checkpoint, and the write-ahead log would grow until Dqlite aborts.
+# every checkpoint, and the write-ahead log would keep growing.
 CHANGES: Final = (
     "SELECT (SELECT coalesce(max(changed), 0) FROM lease) AS mark,"
     " (SELECT json_group_array(json_array(incarnation, beats, late)) FROM heartbeat) AS heartbeats,"

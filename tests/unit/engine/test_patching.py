@@ -59,4 +59,4 @@ def test_each_patch_names_its_test_and_is_in_the_manual(patch):
     test = re.search(r"^Test: ([\w/]+\.py)", patch.read_text(), re.MULTILINE)[1]
 
     assert (ROOT / test).exists()
-    assert patch.name in (ROOT / "docs/reference/libdqlite.md").read_text()
+    assert patch.name in (ROOT / "docs/contribute/patches.md").read_text()
