@@ -28,4 +28,6 @@ html_theme = "furo"
 html_title = f"{project} {release}"
 html_favicon = html_logo = str(ROOT / "icon.svg")
 html_show_copyright = html_show_sphinx = False
+html_static_path = ["_ext/site.css"]
+html_css_files = ["site.css"]
 html_extra_path = ["_ext/index.html"]
