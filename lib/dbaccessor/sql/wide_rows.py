@@ -7,7 +7,7 @@ before a connection's first wide result, the client asks for an answer that is l
 
 Each part of a result begins with the names. If they fill its 4 KiB, the node repeats a part without rows for ever, and
 never releases the statement's locks. Only the node knows what `*` stands for. So before such a statement, the client
-asks the node for the names, through the SQL function FUNCTION, which our members add.
+asks the node for the names, through an SQL function that our members add.
 
 Both requests see the same schema (`dbaccessor.dqlite.protocol.pipeline`). Only a group commit asks before its
 transaction, so a table that is widened in between escapes its check.
