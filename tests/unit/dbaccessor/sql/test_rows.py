@@ -2,12 +2,12 @@
 
 import copy
 import pickle
-import sys
 
 import pytest
 
 from dbaccessor import Row, Rows
 from message_facts import with_facts
+from python_calls import python_calls
 
 TWO = Rows(("id", "Name", "id"), ((1, "a", 8), (2, "b", 9)))
 
@@ -79,13 +79,9 @@ def test_a_duplicate_of_a_row_has_its_names_and_its_attributes(duplicate):
 
 def test_many_rows_need_no_call_of_python_for_each():
     many = Rows(("n",), tuple((n,) for n in range(10_001)))
-    calls = []
 
-    sys.setprofile(lambda frame, event, _: event == "call" and calls.append(frame))
-    try:
+    with python_calls() as calls:
         rows = list(many)
-    finally:
-        sys.setprofile(None)
 
     assert [row["n"] for row in rows] == list(range(10_001))
-    assert len(calls) < len(rows) / 10  # The garbage collector may also finalize the objects of earlier tests.
+    assert len(calls) < 100

@@ -5,7 +5,6 @@ import gc
 import itertools
 import os
 import sqlite3
-import sys
 import weakref
 from concurrent.futures import ThreadPoolExecutor
 
@@ -13,6 +12,7 @@ import pytest
 
 import dbaccessor
 from dbaccessor import dbapi
+from python_calls import python_calls
 
 NUMBERS = "WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n WHERE i < ?) SELECT i, 'r' || i AS t FROM n"
 
@@ -38,13 +38,9 @@ def test_a_long_iteration_calls_no_python_for_each_row(connect, named_rows, fact
     db.named_rows = named_rows
     db.row_factory = factory
     cursor = db.execute(NUMBERS, (5000,))
-    calls = []
 
-    sys.setprofile(lambda frame, event, _: event == "call" and calls.append(frame.f_code.co_name))
-    try:
+    with python_calls() as calls:
         rows = list(cursor)
-    finally:
-        sys.setprofile(None)
 
     assert [tuple(row) for row in rows] == [(i, f"r{i}") for i in range(1, 5001)]
     assert {type(row) for row in rows} == {kind}
