@@ -305,14 +305,29 @@ def test_a_batch_takes_28_kib_and_4096_requests_can_wait(play):
 
 
 @pytest.mark.long
-def test_one_write_and_eight_reads_run_and_256_of_each_wait(play):
+def test_one_transaction_and_eight_reads_run_and_256_of_each_wait(play):
     async def story(db):
-        writes = (db.execute("DELETE FROM t", deadline_seconds=60) for _ in range(1 + 256 + 1))
+        writes = (db.run(lambda tx: tx.execute("DELETE FROM t"), deadline_seconds=60) for _ in range(1 + 256 + 1))
         reads = (db.read("SELECT 1", deadline_seconds=60) for _ in range(8 + 256 + 1))
         for calls in (writes, reads):
             *served, last = await asyncio.gather(*calls, return_exceptions=True)
             assert [outcome for outcome in served if isinstance(outcome, Exception)] == []
             assert isinstance(last, errors.Overloaded)
+
+    play(story)
+
+
+@pytest.mark.long
+def test_256_calls_of_execute_wait_behind_those_that_are_sent(play):
+    """Between one and eight are on their way when the queue fills, and one more waits at its head."""
+
+    async def story(db):
+        calls = (db.execute("DELETE FROM t", deadline_seconds=60) for _ in range(8 + 1 + 256 + 1))
+
+        outcomes = await asyncio.gather(*calls, return_exceptions=True)
+
+        assert [outcome for outcome in outcomes[: 1 + 256] if isinstance(outcome, Exception)] == []
+        assert isinstance(outcomes[-1], errors.Overloaded)
 
     play(story)
 
