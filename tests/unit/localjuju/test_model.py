@@ -153,6 +153,18 @@ def test_dying_unit_leaves_scope_at_once_and_keeps_its_lease(model):
     assert model.is_leader(other.name)
 
 
+def test_leader_keeps_its_lease_while_its_host_is_discarded(model):
+    leaver, _ = add(model), add(model)
+    model.tick_leases(0)
+    model.start_dying(leaver)
+
+    leaver.seen.removed = True
+    leaver.alive = False
+    model.tick_leases(100)
+
+    assert model.is_leader(leaver.name)
+
+
 def test_juju_4_0_dying_unit_stays_in_peer_scope_until_removed():
     model = Model("test", ModelSettings(), juju=versions.JUJU_4_0)
     model.add_app("app", CHARM, {}, {})

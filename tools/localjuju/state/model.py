@@ -236,7 +236,9 @@ class Model:
     def tick_leases(self, now: float) -> None:
         """Renew, expire and grant the leadership of every application."""
         for app in self.apps.values():
-            ready = [u.name for u in sorted(app.units.values(), key=lambda u: u.number) if u.alive]
+            units = sorted(app.units.values(), key=lambda u: u.number)
+            # After a unit's last hook, discarding its host can take longer than the lease lasts.
+            ready = [u.name for u in units if u.alive or u.seen.removed]
             # A dying unit keeps the lease that it has, but gets no new one.
             ready = [u for u in ready if not app.units[u].dying or app.lease.holder == u]
             if app.lease.tick(now, ready):
