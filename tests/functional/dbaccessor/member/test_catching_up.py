@@ -14,6 +14,7 @@ import pytest
 from clusters.loopback import Cluster
 from clusters.offline import database, insert, rows
 from clusters.rows import retry_transaction
+from dbaccessor.dqlite import native
 from dbaccessor.dqlite.raft.file_format import Listing
 from dbaccessor.member import raft_watch
 
@@ -118,7 +119,8 @@ def test_member_whose_raft_has_stopped_says_so_and_restarts(cluster: Cluster, ro
 
     lead(cluster, heir)
 
-    cluster.wait(lambda: raft_watch.STOPPED in shown(cluster, n)["problem"], "the cause is named")
+    cause = "has failed a write: persist metadata" if native.load().pinned else raft_watch.STOPPED
+    cluster.wait(lambda: cause in shown(cluster, n)["problem"], "the cause is named")
     cluster.freeze(n)
     for file in files:
         file.rmdir()
@@ -148,7 +150,8 @@ def test_member_that_cannot_install_a_snapshot_says_so_and_gets_the_data_later(c
 
     cluster.configure([0, 1])
 
-    cluster.wait(lambda: raft_watch.NOT_INSTALLED in (cluster.root / "1.log").read_text(), "the cause is named")
+    cause = "has failed a write: install snapshot" if native.load().pinned else raft_watch.NOT_INSTALLED
+    cluster.wait(lambda: cause in (cluster.root / "1.log").read_text(), "the cause is named")
     resource.prlimit(cluster.pid(1), resource.RLIMIT_FSIZE, (resource.RLIM_INFINITY,) * 2)
     cluster.wait(lambda: cluster.role_counts(0)[0] == 2 and is_current(cluster, 1), "it has caught up", 90)
     lead(cluster, 1)
