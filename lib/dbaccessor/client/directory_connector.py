@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import shlex
 from collections.abc import Callable, Iterable, Mapping
 from pathlib import Path
 
@@ -71,7 +72,8 @@ class DirectoryConnector(FollowingConnector):
         tentative = None if self._identity is None else self._identity.tentative
         if not reason and tentative is not None and tentative.objection:
             reason = "; ".join(withdrawal(tentative.objection))
-        return super()._no_leader(reason)
+        command = f"dbaccessor status {shlex.quote(str(self._store.state_dir))}"
+        return errors.NotReady(f"{super()._no_leader(reason)}; see `{command}`")
 
     def _other_cluster(self, answer: Answer, epoch: Epoch) -> str | None:
         own, directory = self._identity, self._store.state_dir

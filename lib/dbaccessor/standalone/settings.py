@@ -277,7 +277,10 @@ def _follow_file(path: Path, port: int) -> Callable[[], Mapping[str, str]]:
 
 def _no_member(directory: Path) -> str:
     call = f"dbaccessor.connect({str(directory)!r}, address='127.0.0.1')"
-    return f"no member has run in {directory}: start a cluster of one with {call}, or add `members` for several"
+    return (
+        f"no member has run in {directory}: check the path, or start that member first."
+        f" For a new cluster of one, call {call}; for several members, add `members`"
+    )
 
 
 def from_here(listen_address: str) -> str:

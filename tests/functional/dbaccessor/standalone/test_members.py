@@ -173,7 +173,7 @@ def test_a_leader_without_its_voters_answers_no_read(members, monkeypatch):
         ({"secret": __file__}, "is damaged"),
         ({"secret": None, "address": "10.0.0.1", "members": "10.0.0.1, 10.0.0.2"}, "need TLS and a secret"),
         ({"address": None}, with_facts("client", "only directory", "only members")),
-        ({"address": None, "members": (), "secret": None}, "no member has run in"),
+        ({"address": None, "members": (), "secret": None}, with_facts("no member has run in", "path", "new cluster")),
         ({"port": 0}, "`port` is 0: give a whole number"),
         ({"database": Path("shop.db")}, "`database` takes a name"),
     ],

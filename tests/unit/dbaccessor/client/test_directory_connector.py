@@ -34,3 +34,9 @@ def test_a_program_is_told_that_its_restored_data_is_not_used(tmp_path):
     connector._addresses_to_ask()
 
     assert has_facts(str(connector._no_leader()), "restored data", "not used", 2, "served")
+
+
+def test_a_program_without_a_leader_is_told_which_command_shows_why(tmp_path):
+    connector = DirectoryConnector(tmp_path / "my controller", dict, 17666, None, None)
+
+    assert f"`dbaccessor status '{tmp_path}/my controller'`" in str(connector._no_leader())
