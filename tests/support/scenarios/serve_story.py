@@ -144,7 +144,9 @@ def alerts(stack, disk):
     fires("NoLeader")
     assert why_not_ready(disk / ADDRESSES[0])
     assert get(ADDRESSES[0], "/livez") == b"alive\n"
-    assert len(prometheus.query("count by (alertname) (max_over_time(ALERTS[1h]))")) == 6
+    # MemberNotScraped may have been pending, because the members are scraped at different moments.
+    fired = prometheus.query('count by (alertname) (max_over_time(ALERTS{alertstate="firing"}[1h]))')
+    assert len(fired) == 6, fired
     members[0].terminate()
     assert members[0].wait(100) == 0
 
