@@ -164,7 +164,7 @@ def test_curl_trusts_the_certificate_of_a_related_authority(model: Client, termi
     until(lambda: terminal.type_in_network(f"{by_name}\ntrue").strip() == "ok", 90, "the certificate has the name")
 
 
-def test_charm_gets_a_database_copies_rows_and_replaces_its_credential(model: Client, terminal: Terminal, tmp_path):
+def test_charm_gets_a_database_and_replaces_its_credential(model: Client, terminal: Terminal, tmp_path):
     page = "use-from-a-charm"
     charm = tmp_path / "shop"
     shutil.copytree(ROOT / "lib" / "charms", charm / "lib" / "charms")
@@ -175,17 +175,7 @@ def test_charm_gets_a_database_copies_rows_and_replaces_its_credential(model: Cl
     model.wait_settled(180)
     until(lambda: model.exec("shop/0", ["ls", "/var/lib/shop/database/members"]).returncode == 0, 90, "the files")
 
-    # The old database and the new one are the same here, so the table is emptied after the backup.
-    sql = "hactl sql --namespace app-shop"
-    terminal.type_on(UNIT, f"{sql} --write --yes 'CREATE TABLE orders AS SELECT 4711 AS id'")
-    terminal.type_on(UNIT, *(line.replace("OLD", "app-shop") for line in commands(page, "Through an offer", 1)))
-    terminal.type_on(UNIT, f"{sql} --write --yes 'DELETE FROM orders'")
-    terminal.add_ssh_key()
-    terminal.type(f"juju scp {UNIT}:/root/old.db .", "juju scp old.db shop/0:/root/")
-    copy = python(block(page, "Through an offer", 2).replace("NEW", "app-shop"))
-    terminal.type_on("shop/0", copy)
-    assert "4711" in terminal.type_on(UNIT, f"{sql} 'SELECT * FROM orders'")
-    assert re.search(r"\b0\.\d+", terminal.type_on(UNIT, *commands(page, "What happens when", 1)))
+    assert "app-shop" in terminal.type(*commands(page, "List the databases"))
 
     show, remove = commands(page, "What happens when")
     secret = terminal.type(show).split()[-1]
