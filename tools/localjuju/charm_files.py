@@ -120,6 +120,15 @@ def _unpack(path: Path, folder: Path) -> None:
         raise BadCharm(f"{path} has neither dispatch nor hooks/")
 
 
+def _unusable_byte_code(folder: str, names: list[str]) -> list[str]:
+    """Return the files that Python is still writing, and those that another user's `hactl` has made private."""
+    return [
+        name
+        for name in names
+        if ".pyc." in name or (name.endswith(".pyc") and not os.access(Path(folder, name), os.R_OK))
+    ]
+
+
 def _copy_tree(path: Path, folder: Path) -> None:
     described = _load(path / "charmcraft.yaml")
     if not described and not (path / "metadata.yaml").exists():
@@ -127,9 +136,8 @@ def _copy_tree(path: Path, folder: Path) -> None:
     for name in _COPIED:
         source = path / name
         if source.is_dir():
-            # With the byte code that is there: each unit would compile all of it again in its first hook. Some may be
-            # in the making, under a name that is gone at the next moment.
-            shutil.copytree(source, folder / name, symlinks=True, ignore=shutil.ignore_patterns("*.pyc.*"))
+            # With the byte code that is there: each unit would compile all of it again in its first hook.
+            shutil.copytree(source, folder / name, symlinks=True, ignore=_unusable_byte_code)
         elif source.exists():
             shutil.copy(source, folder / name)
     for name, content in _split(described).items():

@@ -1,5 +1,7 @@
 """Parsing and installing charms, systemd unit files and action parameters."""
 
+import os
+import shutil
 import zipfile
 
 import pytest
@@ -19,6 +21,17 @@ def test_a_source_tree_is_staged_as_charmcraft_would_pack_it(tmp_path):
     names = {p.name for p in (tmp_path / "staged").iterdir()}
     assert names == {"src", "dispatch", "metadata.yaml", "config.yaml", "actions.yaml", "manifest.yaml", "venv"}
     assert (tmp_path / "staged/dispatch").stat().st_mode & 0o111
+
+
+def test_a_source_tree_is_staged_without_byte_code_that_is_unfinished_or_private(tmp_path, monkeypatch):
+    tree = shutil.copytree(pulse_run.CHARM, tmp_path / "tree")
+    for name in ("public.pyc", "private.pyc", "unfinished.pyc.1234"):
+        (tree / "src" / name).touch()
+    monkeypatch.setattr(os, "access", lambda path, _mode: path.name != "private.pyc")  # Root may read every file.
+
+    charm_files.stage(tree, tmp_path / "staged", 0)
+
+    assert [path.name for path in (tmp_path / "staged/src").glob("*.pyc*")] == ["public.pyc"]
 
 
 def test_a_packed_charm_keeps_its_modes_and_links(tmp_path):
