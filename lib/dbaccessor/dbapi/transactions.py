@@ -137,8 +137,11 @@ class Transactions:
         self._session.transaction.stop_deferring()
 
     def expect_write(self, is_expected: bool) -> None:
-        """While a write is expected, even a query takes the write lock in a deferred transaction."""
-        self._session.transaction.expect_write(is_expected)
+        """While a write is expected, even a query takes the write lock in a deferred transaction.
+
+        Under `query_only` the write will be refused, so a query that prepares it must not keep other writers waiting.
+        """
+        self._session.transaction.expect_write(is_expected and not self.settings.values["query_only"])
 
     def count_names_as_committed(self) -> None:
         """Protect the tables that are hidden now, even if the transaction is rolled back (`temporary_names`)."""
