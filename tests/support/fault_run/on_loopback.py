@@ -103,14 +103,12 @@ class LoopbackStage:
 
     def mend(self) -> float:
         """Let everybody live, and wait until the cluster is whole; return the seconds that took."""
+        return self._cluster.wait(self._is_whole, f"{len(self._named)} members serve, in their roles", 60)
+
+    def _is_whole(self) -> bool:
         count = len(self._named)
-        target = (min(3, count), max(0, count - 3), 0)
-        first = self._named[0]
-        return self._cluster.wait(
-            lambda: self._cluster.serving(*self._named) and self._cluster.role_counts(first) == target,
-            f"{count} members serve, with roles {target}",
-            60,
-        )
+        roles = (min(3, count), max(0, count - 3), 0)
+        return self._cluster.serving(*self._named) and self._cluster.role_counts(self._named[0]) == roles
 
     # Faults
 
@@ -186,10 +184,16 @@ class LoopbackStage:
 
     @contextlib.contextmanager
     def _copied(self, rng: random.Random, victim: str) -> Iterator[None]:
-        """Kill it, and replace its data directory by a copy."""
+        """Kill it, and replace its data directory by a copy.
+
+        Beside a stand-by, the cluster must be whole. If two voters are copies there, the members wait for an operator:
+        no copy begins an epoch beside two original directories, and those two cannot elect a leader.
+        """
         data = self._cluster.state_dir(int(victim)) / "dqlite"
+        with self._lock:
+            heals = len(self._named) <= 3 or (not self._paused and self._is_whole())
         with self._killed(int(victim)):
-            if data.exists():
+            if heals and data.exists():
                 shutil.copytree(data, data.with_name("copy"))
                 shutil.rmtree(data)
                 data.with_name("copy").rename(data)
