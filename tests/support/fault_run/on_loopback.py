@@ -186,14 +186,15 @@ class LoopbackStage:
     def _copied(self, rng: random.Random, victim: str) -> Iterator[None]:
         """Kill it, and replace its data directory by a copy.
 
-        Beside a stand-by, the cluster must be whole. If two voters are copies there, the members wait for an operator:
-        no copy begins an epoch beside two original directories, and those two cannot elect a leader.
+        In a cluster of more than three that is not whole, the member is only killed. Otherwise two voters could be
+        copies at once, and the cluster would wait for an operator. The third voter and a stand-by cannot elect a
+        leader, and no copy begins a new epoch while those two have their original directories.
         """
         data = self._cluster.state_dir(int(victim)) / "dqlite"
         with self._lock:
-            heals = len(self._named) <= 3 or (not self._paused and self._is_whole())
+            may_copy = len(self._named) <= 3 or (not self._paused and self._is_whole())
         with self._killed(int(victim)):
-            if heals and data.exists():
+            if may_copy and data.exists():
                 shutil.copytree(data, data.with_name("copy"))
                 shutil.rmtree(data)
                 data.with_name("copy").rename(data)
