@@ -264,6 +264,8 @@ def _place_file(options: argparse.Namespace) -> str | None:
     options.file = Path(typed).absolute() if typed == "./-" else paths.file(typed, "the file")
     if getattr(options, "keep", None):
         return None if options.file.is_dir() else f"--keep needs a folder, and {typed} is none: create or mount it"
+    if options.file.is_dir() and options.directory.is_file():
+        return f"{options.directory} is a file: give the state directory first, and then the file"
     if options.file.is_dir() or typed.endswith("/"):
         can_keep = options.command == "backup" and not options.check
         return f"{typed} is a directory: name the file too{', or add --keep N' if can_keep else ''}"

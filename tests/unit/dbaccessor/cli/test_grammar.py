@@ -11,8 +11,9 @@ from dbaccessor.cli import dispatch, entry_point, grammar
 
 @pytest.fixture
 def parse(monkeypatch, tmp_path):
-    """Return the options of a command line, in a folder that has the directory `dir`."""
+    """Return the options of a command line, in a folder that has the directory `dir` and the file `old.tar`."""
     (tmp_path / "dir").mkdir()
+    (tmp_path / "old.tar").touch()
     monkeypatch.chdir(tmp_path)
 
     def parse(line, variable=""):
@@ -67,6 +68,7 @@ def test_directory_comes_from_the_words_an_option_or_the_variable(parse, line, e
         ("backup dir --keep 1 --check", "env", "not allowed with"),
         ("status dir more", "", "unrecognized arguments: more"),
         ("status dir --what", "", "unrecognized arguments: --what"),
+        ("restore old.tar dir", "", "give the state directory first, and then the file"),
         ("restore dir a.tar --into other", "", "two directories are given"),
     ],
 )
