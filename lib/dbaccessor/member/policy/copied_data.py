@@ -48,9 +48,12 @@ def decide(view: View, conf: ControllerConf, identity: Identity) -> PutAside | R
         return Wait("data", f"{COPY}; the members are finding out which of them has the newest log", remedy)
     originals = [p.controller_id for p in logs if not p.copied]
     _, newest = max([(local_end, identity.controller_id), *((p.last, p.controller_id) for p in logs)])
-    if len(originals) > 1 or newest != identity.controller_id:
-        leading = _list(originals) if len(originals) > 1 else newest
-        return Wait("data", f"{COPY}; controller {leading} goes on first", f"see {remedies.of(conf).status} there")
+    see_status = f"see {remedies.of(conf).status} there"
+    if len(originals) > 1:
+        reason = f"{COPY}; controllers {_list(originals)} have their original directories, but no leader"
+        return Wait("data", reason, see_status)
+    if newest != identity.controller_id:
+        return Wait("data", f"{COPY}; controller {newest} goes on first", see_status)
     reported = LastEntry(conf.db_last_term, conf.db_last_index)
     if conf.db_epoch == identity.epoch.number and reported > local_end:
         reason = f"{COPY}; the newest log ends at {local_end}, and the charm was told of {reported}"

@@ -57,7 +57,7 @@ def test_copy_is_put_aside_if_an_original_has_all_its_entries():
     [
         ((COPIES[0], silent("2")), {}, ["start controller 2", "hactl recover"]),
         ((COPIES[0], member("2", copied=True)), {}, ["hactl recover"]),
-        ((member("1", last=BEHIND), member("2", last=BEHIND)), {}, ["controller 1, 2", "first"]),
+        ((member("1", last=BEHIND), member("2", last=BEHIND)), {}, ["controllers 1, 2", "no leader", "status"]),
         (COPIES, {"db_epoch": 1, "db_last_term": LAST.term, "db_last_index": LAST.index + 9}, ["hactl recover"]),
         (COPIES, {"strangers": "7"}, ["not name", "controller 7"]),
         (COPIES, {"disk": dataclasses.replace(COPY, damage="open-1 is empty")}, ["open-1 is empty"]),
