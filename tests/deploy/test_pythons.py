@@ -8,7 +8,7 @@ VERSIONS = ("3.11", "3.12", "3.13", "3.14", "3.14t")
 MEMBERS = ["127.85.0.1", "127.85.0.2", "127.85.0.3"]
 NOBODY = {"user": 65534, "group": 65534, "extra_groups": [], "env": {}, "text": True}
 PROGRAM = f"""
-import asyncio, pathlib, sys
+import asyncio, sys
 import dbaccessor
 
 place = sys.argv[1], sys.argv[1], {MEMBERS}
@@ -20,7 +20,8 @@ async def count():
 db = dbaccessor.connect(*place, secret="authority.json", autocommit=True, start_seconds=200, wait_seconds=60)
 db.execute("CREATE TABLE IF NOT EXISTS visit (who)")
 db.execute("INSERT INTO visit VALUES (?)", (sys.argv[1],))
-print(asyncio.run(count()), "libdqlite" in pathlib.Path("/proc/self/maps").read_text(), flush=True)
+runs_a_node = "dbaccessor.dqlite.native" in sys.modules
+print(asyncio.run(count()), runs_a_node, flush=True)
 sys.stdin.read()
 """
 
