@@ -8,7 +8,7 @@ import time
 from typing import Final
 
 from dbaccessor import errors
-from dbaccessor.client.local_reads import fetched_copy, freshness, library
+from dbaccessor.client.local_reads import fetched_copy, freshness, library, shared_state
 from dbaccessor.client.local_reads.queries import Definitions, LocalQuery, OpenResults, SchemaMismatch
 from dbaccessor.client.local_reads.reader import LOCAL_VERBS, LocalReader
 from dbaccessor.client.sync.session import Limits, Session
@@ -77,14 +77,16 @@ class LocalSession(Session):
         state_at_start = self.reader.state
         while True:
             result = self._read_replica(query, moment, leader_sql)
-            if result is None and self.reader.state.lasting:
+            state = self.reader.state
+            if result is None and state.lasting:
                 result = self._read_fetched_copy(query, leader_sql)
             if result is not None:
                 return result
-            state = self.reader.state
-            # `lasting` means that waiting does not help. But `state_at_start` may be outdated, so only a later attempt
-            # to attach counts. Each attempt yields a new object.
-            if state.lasting and state is not state_at_start:
+            # `lasting` means that waiting does not help, unless the state is outdated. `state_at_start` may be, and
+            # each later attempt to attach yields a new object. A count of too few voters is certainly outdated here:
+            # the leader has counted enough, or the query would have run on a copy.
+            may_be_outdated = state is state_at_start or state.reason.startswith(shared_state.TOO_FEW_VOTERS)
+            if state.lasting and not may_be_outdated:
                 return f"reads are not local: {state.reason}"
             if time.monotonic() >= deadline:
                 reason = state.reason or f"it is behind, or lacks the database {self._database}"

@@ -32,6 +32,8 @@ ADVANCE: Final = struct.Struct("<cQQ")
 CHECK_MARK: Final = b"?"
 YES: Final = b"y"
 NO: Final = b"n"
+# A member's reason for offering no replica begins with these words while it counts too few voters.
+TOO_FEW_VOTERS: Final = "they need 3 voters"
 
 # The shared memory consists of two words of 64 bits.
 _POSITION_WORD: Final = 0

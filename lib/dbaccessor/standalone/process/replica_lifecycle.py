@@ -33,7 +33,7 @@ def lasting_obstacle(is_wanted: bool, members: Sequence[Member], local_id: int |
     if platform.machine() != "x86_64":
         return f"they are not tested on the processor {platform.machine()}"
     if 0 < (voters := sum(member.role is Role.VOTER for member in members)) < MIN_VOTERS:
-        return f"they need {MIN_VOTERS} voters, and the cluster has {voters}"
+        return f"{shared_state.TOO_FEW_VOTERS}, and the cluster has {voters}"
     if any(member.dqlite_id == local_id and member.role is Role.SPARE for member in members):
         return "this member is a spare, which has no data"
     return None

@@ -16,6 +16,9 @@ from dbaccessor.client import last_write
 from dbaccessor.client.aio.batch_writer import Batch
 from dbaccessor.client.local_reads import freshness, shared_state
 from dbaccessor.client.local_reads.replica_client import ReplicaClient
+from dbaccessor.dqlite.protocol.wire import Member, Role
+from dbaccessor.standalone.process.replica_lifecycle import lasting_obstacle
+from dbaccessor.status import LocalReads
 
 
 @pytest.fixture
@@ -43,6 +46,19 @@ def test_a_process_that_reads_no_more_gives_its_place_on_the_leader_back(three, 
         three.wait_for_status(three.follower, lambda _: replica.is_closed)
 
     assert pair.until_local(pair.value) == 0
+
+
+def test_a_python_function_waits_until_its_member_knows_of_the_third_voter(pair, monkeypatch):
+    pair.local.create_function("here", 0, lambda: 1)
+    attachment = pair.local._session.reader._attachment
+    attach = attachment._attach
+    two_voters = [Member(n, f"controller-{n}-{n}", Role.VOTER) for n in (1, 2)]
+    outdated = [LocalReads(False, lasting_obstacle(True, two_voters, 1), lasting=True) for _ in range(2)]
+    monkeypatch.setattr(attachment, "_attach", lambda: outdated.pop() if outdated else attach())
+    attachment._replica_client.close()
+
+    assert pair.local.execute("SELECT here()").scalar() == 1
+    assert not outdated
 
 
 def test_a_transaction_sees_its_writes_unlike_a_local_read(pair, answers):
