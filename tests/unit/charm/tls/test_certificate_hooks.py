@@ -228,7 +228,7 @@ def test_certificate_published_for_another_key_is_not_used(machine: Machine):
     assert has_facts(out.unit_status.message, "leader", "sign", "certificate")
 
 
-@pytest.mark.parametrize("damage", ["", "garbage", KEY[: len(KEY) // 2]])
+@pytest.mark.parametrize("damage", ["", "garbage", KEY[: len(KEY) // 2]], ids=["empty", "garbage", "half"])
 def test_damaged_key_is_replaced_with_a_new_request(machine: Machine, damage: str):
     (machine.tls / "key.pem").write_text(damage)
 

@@ -44,7 +44,9 @@ def test_certificate_names_controller_from_the_map_not_the_request():
     assert not made.extensions.get_extension_for_class(x509.BasicConstraints).value.ca
 
 
-@pytest.mark.parametrize("garbage", ["garbage", REQUEST[: len(REQUEST) // 2], REQUEST.replace("M", "N")])
+@pytest.mark.parametrize(
+    "garbage", ["garbage", REQUEST[: len(REQUEST) // 2], REQUEST.replace("M", "N")], ids=["garbage", "half", "altered"]
+)
 def test_invalid_request_is_reported_and_others_are_signed(garbage):
     pki, _, problems = issue(
         PublishedCertificates(), None, {"0": CertificateRequest(garbage), "1": certificate_request()}
