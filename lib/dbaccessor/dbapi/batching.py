@@ -92,6 +92,7 @@ class Batch:
             raise
 
     def _send(self, rows: list[tuple[Value, ...]]) -> None:
+        self._transactions.check_writable()  # Otherwise the queries below would take a snapshot for a refused write.
         if len(rows) >= _MIN_ROWS and self._can_insert_together():
             if self._insert_together(rows):
                 self._transactions.counters.count_only_last_row()

@@ -196,14 +196,17 @@ def test_random_calls_and_transactions_behave_as_in_sqlite3(tmp_path, members, f
     require_paths(of_transactions, replica=0.25, moved=0.1)
 
 
-def test_a_write_that_query_only_refuses_takes_no_lock(tmp_path, members):
+def test_a_write_that_query_only_refuses_takes_no_lock_and_no_snapshot(tmp_path, members):
     with Twins(tmp_path / "plain.db", members.outside) as twins:
         for call in (
+            "db.execute('PRAGMA foreign_keys = ON').fetchall()",
             "db.execute('SAVEPOINT one').fetchall()",
             "db.execute('PRAGMA query_only = ON').fetchall()",
             "cursor.executemany('INSERT INTO item (name) VALUES (?)', [(n,) for n in range(4)])",
         ):
             assert twins.call(0, call) == []
+        assert twins.call(1, "db.executescript('INSERT INTO item (name) VALUES (1)').fetchall()") == []
+        assert twins.call(0, "db.execute('SELECT count(*) FROM item').fetchall()") == []
 
 
 def test_the_exceptions_are_the_rows_of_the_manual():
