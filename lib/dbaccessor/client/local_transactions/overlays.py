@@ -8,14 +8,20 @@ import sqlite3
 import time
 from typing import Final
 
+from dbaccessor import errors
 from dbaccessor.client.aio.namespaces import CONTROLLER
+from dbaccessor.client.core.leader_check import MIN_VOTERS
+from dbaccessor.client.local_reads import shared_state
 from dbaccessor.client.local_reads.connection_pool import PooledConnection
 from dbaccessor.client.local_reads.reader import LocalReader
 from dbaccessor.client.local_reads.replica_client import ReplicaClient
 from dbaccessor.client.local_transactions import engine_overlay
 from dbaccessor.client.local_transactions.leader_requests import Grant
 from dbaccessor.client.local_transactions.overlay import Overlay
-from dbaccessor.client.sync.connection import SyncConnection
+from dbaccessor.client.sync.connection import SyncConnection, finish
+from dbaccessor.client.sync.route import SessionRoute
+from dbaccessor.dqlite.protocol.wire import Role
+from dbaccessor.status import LocalReads
 from dbaccessor.support import interruptions
 
 log = logging.getLogger("dbaccessor.localtransactions")  # The manual names this logger.
@@ -46,19 +52,22 @@ class Overlays:
         self._paused_until = -math.inf
         self._missed_at = math.inf  # Since then, no transaction has found the replica ready.
 
-    def find_replica(self, database: str, wait_seconds: float, *, is_patient: bool) -> ReplicaClient:
+    def find_replica(self, route: SessionRoute, *, is_patient: bool) -> ReplicaClient:
         """Return the client of the replica. Call this before taking the write lock, because it may wait."""
-        if engine_overlay.load() is None or database == CONTROLLER:
+        if engine_overlay.load() is None or route.database == CONTROLLER:
             raise sqlite3.NotSupportedError("this libdqlite runs the transactions of this database only on the leader")
         if time.monotonic() < self._paused_until:
             raise NotYet("the leader and the replica have recently disagreed")
-        self.reader.wait_for_first_attempt(wait_seconds / 2)
-        deadline = time.monotonic() + wait_seconds / 2
+        self.reader.wait_for_first_attempt(route.limits.wait_seconds / 2)
+        deadline = time.monotonic() + route.limits.wait_seconds / 2
+        outdated = None
         while (replica_client := self.reader.use_replica()) is None:
             state = self.reader.state
             reason = f"reads are not local: {state.reason or 'the replica is withdrawn'}"
-            if state.lasting:
-                raise sqlite3.NotSupportedError(reason)
+            if state.lasting and state is not outdated:
+                if not (is_patient and _is_outdated(state, route, deadline)):
+                    raise sqlite3.NotSupportedError(reason)
+                outdated = state
             if not is_patient or time.monotonic() >= deadline or not self._wait():
                 raise NotYet(reason)
         return replica_client
@@ -117,3 +126,24 @@ class Overlays:
             return False
         time.sleep(_RETRY_SECONDS)
         return True
+
+
+def _is_outdated(state: LocalReads, route: SessionRoute, deadline: float) -> bool:
+    """Return whether `state` counts too few voters for replicas, although the leader has enough by now."""
+    if not state.reason.startswith(shared_state.TOO_FEW_VOTERS):
+        return False
+    try:
+        return _count_voters(route, deadline) >= MIN_VOTERS
+    except errors.DbAccessorError:  # The transaction looks for the leader next, and reports this.
+        return False
+
+
+def _count_voters(route: SessionRoute, deadline: float) -> int:
+    leader = route.borrow(deadline, writes=False)
+    try:
+        return sum(member.role is Role.VOTER for member in finish(leader.cluster()))
+    except BaseException:
+        leader.close()  # Its response may still come.
+        raise
+    finally:
+        route.release(leader)

@@ -76,12 +76,9 @@ class ReplicaTransaction(ReplayableTransaction[SyncConnection]):
         return self._overlay is not None
 
     async def begin(self, deadline: float) -> SyncConnection:
-        route = self._session_route
         self._replica_client = None
         try:
-            self._replica_client = self._overlays.find_replica(
-                route.database, route.limits.wait_seconds, is_patient=self._is_patient
-            )
+            self._replica_client = self._overlays.find_replica(self._session_route, is_patient=self._is_patient)
         except sqlite3.Error as error:
             self._leave_replica_after(error)
         return await super().begin(deadline)

@@ -15,6 +15,7 @@ import msgspec
 from dbaccessor.accessor import DbAccessor
 from dbaccessor.client.core.leader_check import MIN_VOTERS
 from dbaccessor.client.local_reads import shared_state
+from dbaccessor.dqlite import quorum
 from dbaccessor.dqlite.protocol.wire import Member, Role
 from dbaccessor.member.replica.applier import BUILDING, Applier
 from dbaccessor.status import Cluster, LocalReads, Status
@@ -26,16 +27,19 @@ _LOOK_SECONDS: Final = 1.0
 _STOP_SECONDS: Final = 5.0
 
 
-def lasting_obstacle(is_wanted: bool, members: Sequence[Member], local_id: int | None) -> str | None:
+def find_obstacle(is_wanted: bool, members: Sequence[Member], local_id: int | None) -> LocalReads | None:
     """Return why this member keeps no replica, until its arguments or the members change."""
     if not is_wanted:
-        return OFF
+        return LocalReads(False, OFF, lasting=True)
     if platform.machine() != "x86_64":
-        return f"they are not tested on the processor {platform.machine()}"
-    if 0 < (voters := sum(member.role is Role.VOTER for member in members)) < MIN_VOTERS:
-        return f"{shared_state.TOO_FEW_VOTERS}, and the cluster has {voters}"
+        return LocalReads(False, f"they are not tested on the processor {platform.machine()}", lasting=True)
+    roles = [member.role for member in members]
+    if 0 < (voters := roles.count(Role.VOTER)) < MIN_VOTERS:
+        return LocalReads(False, f"{shared_state.TOO_FEW_VOTERS}, and the cluster has {voters}", lasting=True)
     if any(member.dqlite_id == local_id and member.role is Role.SPARE for member in members):
-        return "this member is a spare, which has no data"
+        # Every member joins as a spare. It stays one only if there are enough stand-bys.
+        stays_spare = roles.count(Role.STANDBY) >= quorum.STANDBYS
+        return LocalReads(False, "this member is a spare, which has no data", lasting=stays_spare)
     return None
 
 
@@ -68,13 +72,13 @@ class AccessorWithReplica(DbAccessor):
         finally:
             await self._stop_applier()
 
-    def _obstacle(self) -> str | None:
+    def _obstacle(self) -> LocalReads | None:
         identity = self._running.identity
-        return lasting_obstacle(self._is_wanted, self._running.members, identity.dqlite_id if identity else None)
+        return find_obstacle(self._is_wanted, self._running.members, identity.dqlite_id if identity else None)
 
     def _describe_reads(self, cluster: Cluster | None) -> LocalReads:
         if obstacle := self._obstacle():
-            return LocalReads(False, obstacle, lasting=True)
+            return obstacle
         if self._running.running_node() is None:
             return LocalReads(False, "the node does not run")
         if cluster is None or cluster.leader is None:

@@ -40,6 +40,8 @@ def test_the_query_sees_each_commit_and_nothing_else_and_leaves_no_file(connect,
     assert list((tmp_path / "temporary").iterdir()) == []
     with pytest.raises(dbapi.OperationalError, match="user-defined function raised exception"):
         reader.execute("SELECT twice(NULL)")
+    with pytest.raises(dbapi.NotSupportedError, match="runs on the leader"), writer.transaction():
+        writer.execute("SELECT twice(1)")
     monkeypatch.setattr(fetched_copy, "MAX_BYTES", 4096)
     with pytest.raises(dbapi.ProgrammingError, match="run 3 members"):
         reader.execute("SELECT twice(1)")

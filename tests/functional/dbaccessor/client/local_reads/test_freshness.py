@@ -1,6 +1,7 @@
 """When the replica answers a query, and that its answer is never too old."""
 
 import asyncio
+import contextlib
 import itertools
 import json
 import os
@@ -17,8 +18,8 @@ from dbaccessor.client.aio.batch_writer import Batch
 from dbaccessor.client.local_reads import freshness, shared_state
 from dbaccessor.client.local_reads.replica_client import ReplicaClient
 from dbaccessor.dqlite.protocol.wire import Member, Role
-from dbaccessor.standalone.process.replica_lifecycle import lasting_obstacle
-from dbaccessor.status import LocalReads
+from dbaccessor.standalone.process.replica_lifecycle import find_obstacle
+from plugins import library_version
 
 
 @pytest.fixture
@@ -48,16 +49,19 @@ def test_a_process_that_reads_no_more_gives_its_place_on_the_leader_back(three, 
     assert pair.until_local(pair.value) == 0
 
 
-def test_a_python_function_waits_until_its_member_knows_of_the_third_voter(pair, monkeypatch):
+@pytest.mark.parametrize("within", ["autocommit", pytest.param("transaction", marks=library_version.patched)])
+def test_a_python_function_waits_until_its_member_knows_of_the_third_voter(pair, monkeypatch, within):
     pair.local.create_function("here", 0, lambda: 1)
     attachment = pair.local._session.reader._attachment
     attach = attachment._attach
     two_voters = [Member(n, f"controller-{n}-{n}", Role.VOTER) for n in (1, 2)]
-    outdated = [LocalReads(False, lasting_obstacle(True, two_voters, 1), lasting=True) for _ in range(2)]
+    outdated = [find_obstacle(True, two_voters, 1) for _ in range(2)]
     monkeypatch.setattr(attachment, "_attach", lambda: outdated.pop() if outdated else attach())
     attachment._replica_client.close()
 
-    assert pair.local.execute("SELECT here()").scalar() == 1
+    with pair.local.transaction() if within == "transaction" else contextlib.nullcontext():
+        assert pair.local.execute("SELECT here()").scalar() == 1
+
     assert not outdated
 
 
