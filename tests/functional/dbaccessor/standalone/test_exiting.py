@@ -135,7 +135,9 @@ def stored_by(program, folder):
 def test_each_write_during_the_exit_is_stored_once(tmp_path):
     errors, rows = stored_by(LAST_WRITES, tmp_path)
 
-    assert errors == ""
+    # Early releases of Python 3.12 refuse the thread with which `asyncio.run` ends. Its write is stored by then.
+    lacks_a_thread = sys.version_info[:2] == (3, 12) and "shutdown_default_executor" in errors
+    assert errors == "" or (lacks_a_thread and errors.count("Traceback") == 1)
     assert rows == [
         "asyncio",
         "atexit",
