@@ -22,6 +22,7 @@ from dbaccessor.dqlite.protocol import wire
 from dbaccessor.dqlite.protocol.calls import encode_query
 from dbaccessor.dqlite.protocol.connection import Connection
 from dbaccessor.epoch import Epoch
+from plugins import library_version
 
 EVERYTHING = """
 PRAGMA user_version = 7;
@@ -200,6 +201,7 @@ def test_a_step_whose_answer_is_lost_takes_effect_once(cluster, tmp_path, monkey
     on_one_node(cluster, play)
 
 
+@library_version.patched
 def test_an_interrupted_restore_is_never_ready_with_a_part_and_can_be_dropped(cluster, tmp_path):
     backup = backup_of(tmp_path, COUNTED.format(rows=1500))
 
@@ -228,6 +230,7 @@ def test_an_interrupted_restore_is_never_ready_with_a_part_and_can_be_dropped(cl
     on_one_node(cluster, play)
 
 
+@library_version.patched
 def test_an_interrupted_drop_gives_no_application_a_part_and_is_completed(cluster):
     async def play(_, databases):
         for number in itertools.count(1):
@@ -288,6 +291,7 @@ def test_a_request_that_rests_on_an_outdated_record_changes_nothing(cluster):
         ["SELECT ha_controller_permit_vacuum()", "VACUUM", "VACUUM"],
     ],
 )
+@library_version.patched
 def test_the_engine_permits_one_vacuum_and_none_to_an_application(cluster, requests):
     async def send(connection, sql):
         if sql.startswith("SELECT"):
@@ -339,6 +343,7 @@ def writing(post):
 
 
 @pytest.mark.parametrize("mib", [20, pytest.param(300, marks=(pytest.mark.long, pytest.mark.timeout(900)))])
+@library_version.patched
 def test_a_restore_outlasts_the_leader_and_a_drop_frees_the_memory_of_every_member(cluster, tmp_path, mib):
     rows = mib << 10
     backup = backup_of(tmp_path, COUNTED.format(rows=rows))
