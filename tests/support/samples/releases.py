@@ -14,7 +14,7 @@ from plugins import capabilities
 ROOT = Path(__file__).parents[3]
 ENGINE = "lib/dbaccessor/dqlite/libdqlite.so.0"
 # These releases build an engine of their own. Earlier ones ran on the machine's libdqlite.
-WITH_A_RECIPE = ("a271cc13",)
+WITH_A_RECIPE = ("a271cc13", "21d2124b")
 # The marks for a test of such a release, which may have to build that engine first.
 BUILDING = (pytest.mark.long, pytest.mark.timeout(900))
 
