@@ -35,6 +35,7 @@ from controller.jobs import journal, messages, processes, stacks
 from controller.jobs.job_log import JobLog
 from controller.jobs.messages import Ending, Order
 from controller.jobs.redactor import Redactor
+from dbaccessor.support import linux
 from dbaccessor.support.sanitize import MAX_REASON_CHARACTERS, plain
 
 # The supervisor checks the job's memory and its progress at this interval.
@@ -69,8 +70,8 @@ class Supervisor:
         self._log = JobLog(self._journal, self._redactor)
         self._kill_timer = processes.KillTimer()
         # The job's process writes into these two files.
-        self._ending_file = os.memfd_create("ending")
-        self._stacks_file = os.memfd_create("stacks")
+        self._ending_file = linux.memfd_create("ending")
+        self._stacks_file = linux.memfd_create("stacks")
         self._lease_deadline = 0.0  # It is 0 until controllerd has sent the first one.
         self._timeout_at = math.inf
         self._linger_until = math.inf
@@ -147,7 +148,7 @@ class Supervisor:
     def _watch(self, pid: int, output: int) -> None:
         """Log the job's output, and enforce its limits. Return when its process has ended, or must be killed now."""
         control = self._control.fileno()
-        process_ended = os.pidfd_open(pid)
+        process_ended = linux.pidfd_open(pid)
         started_at = processes.boottime()
         self._timeout_at = started_at + (self._order.timeout_seconds or math.inf)
         next_tick_at = started_at + _TICK_SECONDS

@@ -9,7 +9,6 @@ import asyncio
 import contextlib
 import dataclasses
 import math
-import os
 import socket
 from collections.abc import AsyncIterator, Callable
 from pathlib import Path
@@ -21,7 +20,7 @@ from controller.jobs import messages
 from controller.jobs.messages import Ending, Order
 from controller.leases.clock import Clock
 from controller.scheduler.cache import PYTHON, Cache
-from dbaccessor.support import decoding
+from dbaccessor.support import decoding, linux
 from dbaccessor.support.sanitize import MAX_REASON_CHARACTERS, plain
 
 _TICK_SECONDS: Final = 0.1
@@ -118,7 +117,7 @@ async def _start_as_child(runtime: Path) -> AsyncIterator[socket.socket]:
 
 def _send_order(control: socket.socket, order: Order, dial: socket.socket) -> None:
     # The order contains secrets, so its file exists only in memory.
-    with open(os.memfd_create("order"), "wb", buffering=0) as file:  # noqa: PTH123
+    with open(linux.memfd_create("order"), "wb", buffering=0) as file:  # noqa: PTH123
         file.write(messages.encode_line(order))
         socket.send_fds(control, buffers=[b"."], fds=[file.fileno(), dial.fileno()])
 
