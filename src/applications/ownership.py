@@ -256,8 +256,8 @@ class _Table:
         if record.name in self._in_use and record.name not in self._going:
             # Names are unique within a model, so Juju still lists a relation that the requester has replaced.
             return is_same_model and is_namesake and is_same_request
-        # Two unknown charms count as the same. An unknown application can be any.
-        is_alike = record.charm == requester.charm or is_same_request or not record.known_as
+        is_same_charm = record.charm == requester.charm != ""  # The library of 0.5.0 does not name its charm.
+        is_alike = is_same_charm or is_same_request or not record.known_as  # An unknown application can be any.
         return is_namesake or (is_same_model and is_alike)
 
     def _owned(self, requester: Requester) -> list[Record]:

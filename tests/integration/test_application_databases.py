@@ -33,7 +33,8 @@ def test_an_application_with_the_released_library_keeps_database_and_credential(
 
     restored = restore_after_a_mistake(deployment)
     rename(deployment, notebook, restored)
-    deployment.action(LEADER, "drop-database", database="app-notes", confirm="app-notes")
+    for unused in ("app-notes", "app-diary"):
+        deployment.action(LEADER, "drop-database", database=unused, confirm=unused)
     assert list(listed(deployment)) == [restored]
     deployment.settle(3)
     deployment.check_rows()
@@ -58,9 +59,7 @@ def rename(deployment: Deployment, notebook: Path, database: str) -> None:
     until("the database is unused", lambda: not listed(deployment)[database]["in-use"])
     juju.deploy(notebook, "diary")
     juju.integrate("diary", f"{APP}:controller")
-    command = f"hand-over-database application=diary request=diary database={database}"
-    until("the status names the action", lambda: command in deployment.message(deployment.leader_unit()))
-    assert not juju.status().apps["diary"].is_active
+    wait_for(deployment, "diary", "app-diary")  # The released library names no charm, so this counts as a stranger.
 
     deployment.action(LEADER, "hand-over-database", database=database, application="diary")
 

@@ -255,14 +255,14 @@ def test_a_unit_that_loses_its_leadership_in_a_hook_ends_no_access(machine, serv
 @pytest.mark.parametrize("is_going", [True, False])
 @pytest.mark.parametrize("model", [None, "another"])
 def test_a_second_deployment_waits_only_if_the_first_is_being_removed(machine, model, is_going):
-    first = dataclasses.replace(SHOP, remote_model_uuid=model)
+    first = dataclasses.replace(SHOP, remote_model_uuid=model, remote_app_data={"database": "shop", "charm": "webshop"})
     out = relate(machine, first)
     first = out.get_relation(first.id)
     if is_going and model:
         first = dataclasses.replace(first, remote_units_data={})
     elif is_going:
         machine.goal = dataclasses.replace(machine.goal, leaving_applications=frozenset({"shop"}))
-    asks = {"database": "store"}
+    asks = {"database": "store", "charm": "webshop"}
     store = testing.Relation("controller", remote_app_name="store", remote_app_data=asks, remote_model_uuid=model)
 
     out = again(machine, out, relations={*out.get_relations("db-cluster"), first, store})
