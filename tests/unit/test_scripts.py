@@ -61,7 +61,10 @@ def pack_on_ubuntu(tmp_path: Path, charmcraft: str) -> subprocess.CompletedProce
     for old in ("ha-controller_amd64.charm", "build/ha-controller_amd64.charm"):
         (tmp_path / old).write_text("old")
     (tmp_path / "os-release").write_text("ID=ubuntu\n")
-    for name, text in {"dpkg": "echo amd64", "charmcraft": f'[ "$1" = pack ] || exit 0; {charmcraft}'}.items():
+    for name, text in {
+        "dpkg": "echo amd64",
+        "charmcraft": f'echo $1 >>calls; [ "$1" = pack ] || exit 0; {charmcraft}',
+    }.items():
         (tmp_path / "bin" / name).write_text(f"#!/bin/sh\n{text}\n")
         (tmp_path / "bin" / name).chmod(0o755)
     inside = 'mount --bind os-release /etc/os-release && PATH="$PWD/bin:$PATH" scripts/pack'
@@ -75,6 +78,7 @@ def test_pack_prints_the_file_that_charmcraft_has_just_made(tmp_path: Path):
 
     assert (done.returncode, done.stdout) == (0, f"{tmp_path}/build/ha-controller_amd64.charm\n")
     assert Path(done.stdout.strip()).read_text() == "new\n"
+    assert (tmp_path / "calls").read_text().split()[-2:] == ["clean", "pack"]  # A used container keeps deleted files.
 
 
 @pytest.mark.needs("namespaces")
