@@ -14,6 +14,8 @@ JOBS_SOCKET = Path("/run/ha-controller/jobs.socket")
 JOBS_DIR = Path("/var/lib/ha-controller-jobs")
 JOBS_TMP_LINK = Path("/var/lib/ha-controller-job-tmp")  # A link to /tmp. The service of jobs says why.
 HACTL = Path("/usr/local/bin/hactl")
+# After apt has replaced a library, needrestart restarts the services that use it, except those that this file names.
+NEEDRESTART = Path("/etc/needrestart/conf.d/ha-controller.conf")
 # Where a unit keeps its backups. An operator may mount another disk here.
 BACKUPS = Path("/var/lib/ha-controller-backups")
 # The keys to the S3 bucket, for root only.

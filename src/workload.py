@@ -13,7 +13,6 @@ import os
 import re
 import shlex
 import sys
-import sysconfig
 import time
 from collections.abc import Callable, Iterator
 from pathlib import Path
@@ -90,6 +89,8 @@ def install(charm_dir: Path, unit: str, options: Options) -> bool:
         },
     )
     _write(paths.HACTL, hactl, 0o755)
+    needrestart = _rendered("needrestart.conf.j2", unit=unit, charm_pattern=re.escape(str(charm_dir)))
+    _write(paths.NEEDRESTART, needrestart, 0o644)
     marker = paths.STATE_DIR / RESTART_DUE
     # A changed unit file makes a restart due. The first unit file does not, because controllerd cannot be running yet.
     if paths.UNIT_FILE.exists() and not files.holds(paths.UNIT_FILE, service.encode(), mode=0o644):
@@ -254,6 +255,7 @@ def remove() -> str:
     # Remove systemd's unit file last, because it says which Juju unit owns the data.
     outcome = _keep_data()
     paths.HACTL.unlink(missing_ok=True)
+    paths.NEEDRESTART.unlink(missing_ok=True)
     paths.START_PERMIT.unlink(missing_ok=True)
     confinement.DROP_IN.unlink(missing_ok=True)
     services.remove()
@@ -304,14 +306,18 @@ def ask_for_hook(charm_dir: Path, unit: str) -> None:
 
 
 def code_digest(charm_dir: Path, settings: str = "") -> str:
-    """Return a digest of what controllerd starts with: Python, libraries, modules, service template and `settings`."""
-    digest = hashlib.sha256(sys.version.encode() + settings.encode())
+    """Return a digest of what controllerd starts with: libraries, modules, service template and `settings`.
+
+    Units compare their digests, so nothing of the machine counts, not even its Python.
+    """
+    digest = hashlib.sha256(settings.encode())
     for file in sorted(_code_files(charm_dir)):
         digest.update(str(file.relative_to(charm_dir)).encode())
         digest.update(file.read_bytes())
     # A Python package has its version in this name. A shared library keeps its name from version to version.
-    for package in sorted(Path(sysconfig.get_paths()["purelib"]).glob("*.dist-info")):
-        digest.update(package.name.encode())
+    # A refresh may leave an earlier version's empty folder behind, which a unit that is added later does not have.
+    for metadata in sorted(charm_dir.glob("venv/lib/*/site-packages/*.dist-info/METADATA")):
+        digest.update(metadata.parent.name.encode())
     return digest.hexdigest()[:16]
 
 

@@ -240,6 +240,7 @@ class Machine:
         monkeypatch.setattr(paths, "JOBS_SOCKET", root / "run" / "jobs.socket")
         monkeypatch.setattr(paths, "JOBS_DIR", root / "jobs")
         monkeypatch.setattr(paths, "JOBS_TMP_LINK", root / "job-tmp")
+        monkeypatch.setattr(paths, "NEEDRESTART", root / "needrestart.conf")
         monkeypatch.setattr(confinement, "DROP_IN", root / "run" / "unconfined.conf")
         monkeypatch.setattr(paths, "BACKUPS", root / "backups")
         monkeypatch.setattr(paths, "S3_ACCESS", root / "etc" / "s3.json")

@@ -135,7 +135,7 @@ class Model:
         self._now, self._fail, self._act_on_reload = host, fails, node_acts
         for name, path in (("STATE_DIR", "state"), ("UNIT_FILE", "unit"), ("HACTL", "hactl")):
             self.patch.setattr(paths, name, host.root / path)
-        for name in ("JOBS_DIR", "JOBS_TMP_LINK", "JOBS_SOCKET", "START_PERMIT", "BACKUPS", "S3_ACCESS"):
+        for name in ("JOBS_DIR", "JOBS_TMP_LINK", "JOBS_SOCKET", "START_PERMIT", "BACKUPS", "S3_ACCESS", "NEEDRESTART"):
             self.patch.setattr(paths, name, host.root / name.lower())
         self.patch.setattr(confinement, "DROP_IN", host.root / "unconfined.conf")
         relation = testing.PeerRelation(

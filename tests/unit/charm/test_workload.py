@@ -12,8 +12,10 @@ import pytest
 
 import paths
 import workload
+from backup import schedule
 from dbaccessor.support import files
 from fakes.charm_machine import Machine
+from jobs import services
 from options import Options
 
 UNIT = "control/0"
@@ -198,6 +200,32 @@ def test_another_engine_requires_a_restart(machine: Machine):
     engine.write_text("new")
 
     assert workload.install(machine.charm_dir, UNIT, Options())
+
+
+def test_only_the_charms_own_packages_count_as_code(machine: Machine, monkeypatch: pytest.MonkeyPatch):
+    workload.install(machine.charm_dir, UNIT, Options())
+    package = machine.charm_dir / "venv/lib/python3.12/site-packages/ops-1.dist-info"
+
+    monkeypatch.setattr(sys, "version", f"{sys.version} with a security update")
+    package.mkdir(parents=True)  # What a refresh leaves of an earlier version.
+    assert not workload.install(machine.charm_dir, UNIT, Options())
+
+    (package / "METADATA").touch()
+    assert workload.install(machine.charm_dir, UNIT, Options())
+
+
+@pytest.mark.needs("perl")
+def test_needrestart_spares_runs_backups_and_a_pending_refresh(machine: Machine):
+    workload.install(machine.charm_dir, UNIT, Options())
+    spared = [services.SERVICE.replace("@", "@3-17-0"), schedule.SERVICE, f"{machine.charm_dir}/lib/libdqlite.so.0"]
+    program = """
+        do shift or die $@;
+        @rules = (grep(!$nrconf{override_rc}{$_}, keys %{$nrconf{override_rc}}), @{$nrconf{blacklist_mappings}});
+        for $name (@ARGV) { print "$name\n" if grep { $name =~ $_ } @rules }
+    """
+    command = ["perl", "-e", program, paths.NEEDRESTART, *spared, workload.SERVICE, "/usr/lib/libssl.so.3"]
+
+    assert subprocess.check_output(command, text=True).splitlines() == spared
 
 
 def test_change_outside_the_service_code_requires_no_restart(machine: Machine):
