@@ -275,6 +275,11 @@ class Cluster:
         )
         return status, json.loads(body)
 
+    def add_application(self, database: str) -> None:
+        """Create an application's database, as the charm does before it issues a credential."""
+        added = {"name": database, "owner": database.removeprefix("app-")}
+        self.wait(lambda: self.request(0, "POST", "/databases/add-application", 30, added)[0] == 200, database)
+
     def wait(self, fact: Callable[[], object], what: str, timeout_seconds: float = 60) -> float:
         """Poll until the fact is true; return the seconds it took. Fails with everybody's status."""
         started = time.monotonic()

@@ -140,6 +140,7 @@ class Run:
     def _grant(self) -> dict[str, ssl.SSLContext]:
         granted, contexts = [], {}
         for database in DATABASES:
+            self.cluster.add_application(database)
             credential = signing.new_application_credential(NOW)
             granted.append(grants.Grant(database, credential.authority, max_mib=1024, max_connections=128))
             folder = self.cluster.root / database

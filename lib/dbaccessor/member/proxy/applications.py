@@ -113,7 +113,7 @@ class Applications:
     async def _serve_client(self, stream: Stream, guest: Accepted, grant: Grant, dqlite_id: int) -> None:
         with await local_node.open_socket(dqlite_id) as inner:
             try:
-                is_open = await confinement.open_database(stream, Stream(inner), grant)
+                is_open = await confinement.open_database(stream, Stream(inner), grant, dqlite_id)
             except confinement.Forbidden as error:
                 self._log(guest.ip, grant, Refusal("purpose", str(error)))
                 is_open = False

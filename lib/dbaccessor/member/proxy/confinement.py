@@ -9,6 +9,9 @@ from __future__ import annotations
 import asyncio
 from typing import Final
 
+from dbaccessor import errors
+from dbaccessor.client.aio.namespaces import CONTROLLER
+from dbaccessor.dqlite import local_node
 from dbaccessor.dqlite.protocol import wire
 from dbaccessor.dqlite.protocol.wire import RequestType
 from dbaccessor.dqlite.workarounds import size_limits
@@ -27,6 +30,7 @@ _AFTER_OPEN: Final = _QUESTIONS | _STATEMENTS
 _MAX_OPEN_BYTES: Final = 256
 _FAILURE: Final = 0  # The type of a response.
 _SQLITE_AUTH: Final = 23
+_IS_LISTED: Final = "SELECT count(*) FROM namespace_list WHERE namespace = ?"
 _NO_ENGINE: Final = "the leader's libdqlite cannot serve applications: refresh to a charm that is built with the engine"
 
 
@@ -34,7 +38,7 @@ class Forbidden(ConnectionError):
     """An application has sent what its credential does not permit. Its connection must end."""
 
 
-async def open_database(application: Stream, node: Stream, grant: Grant) -> bool:
+async def open_database(application: Stream, node: Stream, grant: Grant, dqlite_id: int) -> bool:
     """Relay requests up to the first Open. Return whether the database is open and confined.
 
     Otherwise the application has been sent the node's error. Raises Forbidden, OSError and EOFError.
@@ -49,16 +53,19 @@ async def open_database(application: Stream, node: Stream, grant: Grant) -> bool
             kind, size = _check_header(header, _BEFORE_OPEN, _MAX_OPEN_BYTES)
             body = await application.read_exactly(size)
             if kind == RequestType.OPEN:
-                return await _open(application, node, grant, body)
+                return await _open(application, node, grant, body, dqlite_id)
             await application.write(await _exchange(node, header + body))
         await asyncio.sleep(0)  # A caller that sends many questions at once must not delay raft.
 
 
-async def _open(application: Stream, node: Stream, grant: Grant, body: bytes) -> bool:
+async def _open(application: Stream, node: Stream, grant: Grant, body: bytes, dqlite_id: int) -> bool:
     if not body.startswith(grant.database.encode() + b"\0"):
         reason = f"this credential opens only the database {grant.database}"
         await application.write(_encode_failure(wire.Failure(_SQLITE_AUTH, reason)))
         raise Forbidden(reason)
+    if (failure := await _check_listed(grant.database, dqlite_id)) is not None:
+        await application.write(_encode_failure(failure))
+        return False
     opened = await _exchange(node, wire.encode(wire.Request(RequestType.OPEN, (grant.database, 0, ""))))
     response = _decode(opened)
     failure = response if isinstance(response, wire.Failure) else await _confine(node, grant)
@@ -94,6 +101,31 @@ def _check_header(header: bytes | memoryview, allowed: frozenset[tuple[int, int]
     if not 0 < words * WORD <= max_bytes:
         raise Forbidden(f"a request is empty, or larger than {max_bytes} bytes")
     return kind, words * WORD
+
+
+async def _check_listed(database: str, dqlite_id: int) -> wire.Failure | None:
+    """Return a failure unless the cluster lists the database. Dqlite would create it, and no backup would have it.
+
+    A grant outlives its database from a restore until the next hook. A client repeats its attempt after NOT_FOUND.
+    """
+    with await local_node.open_socket(dqlite_id) as inner:
+        node = Stream(inner)
+        opening = wire.Request(RequestType.OPEN, (CONTROLLER, 0, ""))
+        response = _decode(await _exchange(node, wire.HELLO + wire.encode(opening)))
+        if not isinstance(response, wire.Failure):
+            query = wire.Request(RequestType.QUERY_SQL, (0, _IS_LISTED), (database,))
+            response = _decode(await _exchange(node, wire.encode(query)))
+    match response:
+        case wire.RowsPart(rows=((1,),), done=True):
+            return None
+        case wire.Failure(code=errors.NOT_LEADER):
+            return response
+        case wire.Failure():
+            return wire.Failure(errors.NOT_FOUND, f"the list of databases cannot be read now: {response.message}")
+        case _:
+            return wire.Failure(
+                errors.NOT_FOUND, f"the cluster has no database {database}: see the controllers' status"
+            )
 
 
 async def _confine(node: Stream, grant: Grant) -> wire.Failure | None:

@@ -6,7 +6,6 @@ import fcntl
 import itertools
 import socket
 import struct
-from collections import defaultdict
 
 import msgspec
 import pytest
@@ -16,9 +15,6 @@ import dbaccessor
 from clusters.loopback import Cluster
 from controller.unit import unix_http
 from dbaccessor import dbapi, errors
-from dbaccessor.client.aio.leader_check import AsyncLeaderCheck
-from dbaccessor.client.aio.namespaces import Databases
-from dbaccessor.client.instruments import Namespace
 from dbaccessor.client.sync.dialing import read_exactly
 from dbaccessor.dqlite import native
 from dbaccessor.dqlite.protocol import wire
@@ -112,10 +108,12 @@ def elected_leader(cluster):
 class Application:
     """A new credential in `folder`, for a new database."""
 
-    def __init__(self, cluster, folder, stack):
+    def __init__(self, cluster, folder, stack, *, is_listed=True):
         self.cluster = cluster
         self.folder = folder
         self.database = f"app-{next(NUMBERS)}"
+        if is_listed:
+            cluster.add_application(self.database)
         self._stack = stack
         self._keyring = Keyring(folder)
         credential = signing.new_application_credential(NOW)
@@ -225,6 +223,25 @@ def test_a_newer_epoch_in_a_hello_supersedes_no_member(shop, cluster):
 
 
 # Dqlite's protocol
+
+
+def test_a_credential_opens_its_database_only_once_the_cluster_lists_it(cluster, tmp_path, stack):
+    shop = Application(cluster, tmp_path / "shop", stack, is_listed=False)
+    publish(cluster, shop.grant)
+
+    def write(wait_seconds):
+        options = {"database": shop.database, "autocommit": True, "wait_seconds": wait_seconds}
+        with contextlib.closing(dbaccessor.connect(tls=shop.folder, **options)) as db:
+            db.execute("CREATE TABLE t (x)")
+
+    link = shop.client()
+    assert shop.database in link.ask(RequestType.OPEN, (shop.database, 0, "")).message
+    assert link.execute("CREATE TABLE t (x)") is None
+    with pytest.raises(dbapi.OperationalError, match=f"no database {shop.database}"):
+        write(wait_seconds=1)
+
+    cluster.add_application(shop.database)
+    write(wait_seconds=30)
 
 
 @pytest.mark.parametrize("name", REQUESTS)
@@ -342,14 +359,6 @@ def test_every_member_names_a_nearly_full_database_until_rows_are_deleted(shop, 
     def named_by():
         return [n for n in MEMBERS if shop.database in cluster.status(n)["headline"]["cluster"]["text"]]
 
-    async def create():
-        connector = cluster.connector(*MEMBERS)
-        leader_check = AsyncLeaderCheck(connector)
-        databases = Databases(connector, leader_check, defaultdict(Namespace))
-        with contextlib.closing(leader_check), contextlib.closing(databases):
-            await databases.create(shop.database)
-
-    asyncio.run(create())
     link = shop.opened()
     link.execute("CREATE TABLE t (x)")
     link.execute("INSERT INTO t VALUES (zeroblob(900000))")

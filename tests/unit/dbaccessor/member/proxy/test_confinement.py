@@ -34,7 +34,8 @@ def test_no_byte_of_a_forbidden_request_passes(size):
 @pytest.mark.parametrize(
     ("error", "told"), [("no such function: ha_controller_confine", "with the engine"), ("not leader", "not leader")]
 )
-def test_the_open_fails_on_a_node_that_cannot_confine(error, told):
+def test_the_open_fails_on_a_node_that_cannot_confine(error, told, monkeypatch):
+    monkeypatch.setattr(confinement, "_check_listed", lambda *_: asyncio.sleep(0))
     failure = confinement._encode_failure(wire.Failure(1, error))
     application, outer = socket.socketpair()
     node, inner = socket.socketpair()
@@ -42,7 +43,7 @@ def test_the_open_fails_on_a_node_that_cannot_confine(error, told):
         application.sendall(wire.HELLO + wire.encode(Request(RequestType.OPEN, ("shop", 0, ""))))
         node.sendall(wire.HEADER.pack(1, 4, 0, 0) + bytes(8) + failure)
 
-        is_open = asyncio.run(confinement.open_database(Stream(outer), Stream(inner), Grant("shop", "", 1, 1)))
+        is_open = asyncio.run(confinement.open_database(Stream(outer), Stream(inner), Grant("shop", "", 1, 1), 7))
 
         assert not is_open
         assert told in confinement._decode(application.recv(1000)).message
