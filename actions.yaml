@@ -150,8 +150,8 @@ restore-backup:
   additionalProperties: false
 list-databases:
   description: |
-    List the databases of applications, each with its owner, its size and limit, and whether a relation uses it. For
-    programs, the result `json` has the same list.
+    List the databases of applications, each with its owner, the request that it serves, its size and limit, and whether
+    a relation uses it. For programs, the result `json` has the same list.
   additionalProperties: false
 hand-over-database:
   description: |
@@ -186,6 +186,12 @@ restore-database:
     database:
       type: string
       description: The database's name in the backup.
+    confirm:
+      type: string
+      default: ""
+      description: |
+        The database's name again. It is needed only if the application had moved to another database, or if this one
+        was incomplete, when the backup was made.
   required: [file, database]
   additionalProperties: false
 drop-database:

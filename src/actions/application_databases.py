@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import datetime
+import shlex
 from collections.abc import Callable, Sequence
 from pathlib import Path
+from typing import Literal
 
 import msgspec
 import ops
@@ -13,10 +15,10 @@ import db_cluster
 import hook_facts
 import workload
 from actions import parameters, results
-from applications import client_relation, databases, ownership, records
+from applications import client_relation, databases, ownership, records, remembered
 from applications.ownership import Requester
 from backup import archives
-from controller.unit.database_records import Record, State
+from controller.unit.database_records import Record, State, last_successor
 from controller.unit.failure import Failure
 
 
@@ -24,10 +26,11 @@ class Listed(msgspec.Struct, frozen=True, rename="kebab", kw_only=True):
     """A row of list-databases. `size` and `limit` are bytes, and `used_by` has Juju's names of applications."""
 
     name: str
-    state: State
+    state: State | Literal["missing"]
     owner: str
     application: str
     request: str
+    requests: tuple[str, ...]
     size: int
     limit: int
     in_use: bool
@@ -48,20 +51,23 @@ class DatabaseActions(ops.Object):
             users = self._users()
             sizes = records.sizes()
             limit = databases.limit_mib(hook_facts.checked_options(self._charm).application_mib) << 20
+            found = records.read()
+            absent = self._absent(found)
             rows = [
                 Listed(
                     name=record.name,
-                    state=record.state,
+                    state="missing" if record in absent else record.state,
                     owner=record.owner,
                     application=record.application,
                     request=record.request,
+                    requests=record.requests,
                     size=sizes.get(record.name, 0),
                     limit=limit,
                     in_use=record.name in users,
                     used_by=users.get(record.name, []),
                     note=record.note,
                 )
-                for record in records.read()
+                for record in (*found, *absent)
                 if record.state != "dropped"
             ]
             event.set_results(results.listing("databases", rows, _line))
@@ -71,10 +77,11 @@ class DatabaseActions(ops.Object):
         with results.failing(event):
             self._require_leadership("hand-over-database")
             found = records.read()
+            missing = databases.read_missing(self._charm, found)
             requests = self._requests()
             requester = _choose(requests.requesters, asked)
             if asked.database == databases.NEW:
-                name = ownership.new_name(requester, {record.name for record in found})
+                name = ownership.new_name(requester, {record.name for record in (*found, *missing)})
                 target = records.create(requester.record(name))
             else:
                 target = _find(found, asked.database)
@@ -84,6 +91,8 @@ class DatabaseActions(ops.Object):
                     self._require_unused(target.name, found)
             changes = ownership.hand_over(found, requester, target, is_new=asked.database == databases.NEW)
             records.update(changes)
+            after = {record.name: record for record in (*found, *(change.after for change in changes))}
+            remembered.write(self._charm, ownership.remember(missing, after.values()))
             previous = [change.before for change in changes[:-1]]
             self._reconcile(event)
             event.set_results({"database": target.name, "done": f"{requester.title} is the owner of {target.name}"})
@@ -97,15 +106,18 @@ class DatabaseActions(ops.Object):
             if not file.is_file():
                 raise Failure(f"{self._charm.unit.name} has no file {file}: copy it there with `juju scp`")
             name = f"{ownership.stem(asked.database)}.{datetime.datetime.now(datetime.UTC):%Y%m%dt%H%M%S}"
+            receiver = self._receiver(asked.database)
             event.log(f"restoring {asked.database} into the new database {name}")
             try:
-                restored = records.restore(file, asked.database, name)
+                restored = records.restore(file, asked.database, name, asked.confirm)
             except Failure as error:
                 raise Failure(
                     f"{error}. No other database has changed. If list-databases shows {name}, drop it"
                 ) from error
-            application = next(iter(self._users().get(asked.database, [])), "APPLICATION")
+            application = "APPLICATION" if receiver is None else receiver.owner.partition("@")[0]
             hand_over = f"hand-over-database database={name} application={application}"
+            if request := (receiver or restored).request:
+                hand_over += f" request={shlex.quote(request)}"
             event.set_results(
                 {
                     "database": name,
@@ -119,12 +131,16 @@ class DatabaseActions(ops.Object):
         with results.failing(event):
             self._require_leadership("drop-database")
             found = records.read()
-            record = _find(found, asked.database)
+            absent = self._absent(found)
+            record = _find([*found, *absent], asked.database)
             self._require_unused(record.name, found)
             if asked.confirm != record.name:
                 raise Failure(f"this deletes all data in {record.name}: to do that, add confirm={record.name}")
             self._require_one_version()
-            records.drop(record)
+            earlier = ownership.remember(databases.read_missing(self._charm, found), found)
+            remembered.write(self._charm, [each for each in earlier if each.name != record.name])
+            if record not in absent:
+                records.drop(record)
             self._reconcile(event)  # An application may have waited because of this database.
             event.set_results({"done": f"{record.name} is deleted. Earlier backups still have it"})
 
@@ -148,6 +164,18 @@ class DatabaseActions(ops.Object):
             self.model, client_relation.existing(self._charm), databases.read_accesses(self._charm)
         )
 
+    def _absent(self, found: Sequence[Record]) -> list[Record]:
+        """Return the missing databases, except those whose name the cluster has with another owner or request."""
+        present = {record.name for record in found if record.state != "dropped"}
+        return [record for record in databases.read_missing(self._charm, found) if record.name not in present]
+
+    def _receiver(self, database: str) -> Record | None:
+        """Return the record of the related application that has this database or its successor, or that misses it."""
+        found = records.read()
+        record = last_successor({each.name: each for each in (*found, *self._absent(found))}, database)
+        related = {relation.app.name for relation in self.model.relations[client_relation.ENDPOINT]}
+        return record if record.owner.partition("@")[0] in related else None
+
     def _users(self) -> dict[str, list[str]]:
         """Return the applications that have a credential, by database."""
         users: dict[str, list[str]] = {}
@@ -158,7 +186,8 @@ class DatabaseActions(ops.Object):
     def _require_unused(self, name: str, found: Sequence[Record]) -> None:
         """Raise Failure if a relation has the database, or would get it in the next hook."""
         requests = self._requests()
-        decisions = requests.decide(found, databases.read_accesses(self._charm))
+        missing = databases.read_missing(self._charm, found)
+        decisions = requests.decide(found, databases.read_accesses(self._charm), missing)
         users = set(self._users().get(name, []))
         for requester in requests.requesters:
             decision = decisions[requester.relation]
@@ -192,7 +221,8 @@ def _line(row: Listed) -> str:
     owner = f"owner {row.owner}" if row.owner else "no owner"
     if row.owner and "@" in row.owner and row.application:
         owner += f" ({row.application})"
+    requests = f"request {', '.join(row.requests)}" if row.requests else ""
     use = "in use" if row.in_use else "not in use"
     state = "" if row.state == "ready" else row.state
     size = f"{row.size / (1 << 20):.1f} of {row.limit >> 20} MiB"
-    return "  ".join(filter(None, (row.name, owner, size, use, state, row.note)))
+    return "  ".join(filter(None, (row.name, owner, requests, size, use, state, row.note)))

@@ -50,6 +50,7 @@ class HandOverDatabase:
 class RestoreDatabase:
     file: str
     database: str
+    confirm: str = ""
 
 
 @dataclass(frozen=True)

@@ -22,8 +22,8 @@ import db_cluster
 import hook_facts
 import options
 import paths
-from applications import client_relation, ownership, records
-from applications.ownership import Decision, Duplicate, Granted, Requester, Uncertain
+from applications import client_relation, ownership, records, remembered
+from applications.ownership import Decision, Duplicate, Granted, Missing, Requester, Uncertain
 from controller.unit.database_records import Change, Record
 from controller.unit.failure import NO_QUORUM, UNREACHABLE, Failure
 from dbaccessor.network.tls import grants
@@ -70,9 +70,11 @@ class Requests:
     going: set[str]
     unreadable: dict[ops.Relation, ops.ModelError]
 
-    def decide(self, found: Sequence[Record], accesses: Mapping[int, Access]) -> dict[int, Decision]:
+    def decide(
+        self, found: Sequence[Record], accesses: Mapping[int, Access], missing: Sequence[Record]
+    ) -> dict[int, Decision]:
         busy = {accesses[relation.id].database for relation in self.unreadable if relation.id in accesses}
-        return ownership.decide(self.requesters, found, busy, self.going)
+        return ownership.decide(self.requesters, found, busy, self.going, missing)
 
 
 def sync(charm: ops.CharmBase, facts: Facts, status: HookStatus, *, serves: bool) -> bool:
@@ -117,6 +119,15 @@ def accesses_in_force(charm: ops.CharmBase) -> dict[int, Access]:
     related = {relation.id for relation in charm.model.relations[client_relation.ENDPOINT]}
     accesses = read_accesses(charm) if related else {}
     return {relation: accesses[relation] for relation in sorted(related & accesses.keys())}
+
+
+def read_missing(charm: ops.CharmBase, found: Sequence[Record]) -> list[Record]:
+    """Return the records that the cluster had, and lacks now. Before 0.7.0, only the accesses were remembered."""
+    earlier = remembered.read(charm) or [
+        Record(name=access.database, owner=access.owner, request=access.request, charm=access.charm, relation=relation)
+        for relation, access in read_accesses(charm).items()
+    ]
+    return ownership.find_missing(earlier, found)
 
 
 def serves_another_model(charm: ops.CharmBase) -> bool:
@@ -184,7 +195,8 @@ def _settle(
         waiting = (each for each in requests.requesters if not each.current or _is_passing(error))
         problems |= {by_id[each.relation]: error for each in waiting}
     else:
-        decisions = requests.decide(found, accesses)
+        missing = read_missing(charm, found)
+        decisions = requests.decide(found, accesses, missing)
         stored = {record.name: record for record in found}
         for requester in requests.requesters:
             relation = by_id[requester.relation]
@@ -196,24 +208,36 @@ def _settle(
                     _store(decision, stored)
                     _provide(charm, relation, requester, decision.name, accesses)
                 else:
-                    status.add(ops.BlockedStatus(_explain(decision, requester, charm.app.name)))
+                    status.add(ops.BlockedStatus(_explain(decision, requester, stored, charm.app.name)))
             except (Failure, ops.ModelError) as error:
                 problems[relation] = error
+        if requests.requesters:
+            remembered.write(charm, ownership.remember(missing, stored.values()))
     for relation, problem in problems.items():
         _report(relation, problem, status)
     return not problems
 
 
-def _explain(decision: Duplicate | Uncertain, requester: Requester, controllers: str) -> str:
+def _explain(
+    decision: Duplicate | Uncertain | Missing, requester: Requester, stored: Mapping[str, Record], controllers: str
+) -> str:
     if isinstance(decision, Duplicate):
         return (
             f"{requester.title} asks twice for the database {requester.request}, so relation {requester.relation} gets"
             " none: give each endpoint its own database_name, or remove one relation"
         )
+    request = shlex.quote(requester.request)
+    command = f"juju run {controllers}/leader hand-over-database application={requester.name} request={request}"
+    if isinstance(decision, Missing):
+        return (
+            f"{requester.title} waits, because the database {decision.database} is missing: bring its data back, or"
+            f" {command} database={NEW}"
+        )
+    likeliest = decision.databases[0]
+    when = "" if stored[likeliest].is_whole else f"when the restore of {likeliest} has finished, "
     return (
-        f"{requester.title} may be the owner of {' or '.join(decision.databases[:3])}: juju run {controllers}/leader"
-        f" hand-over-database application={requester.name} request={shlex.quote(requester.request)}"
-        f" database={decision.databases[0]}, or database={NEW}"
+        f"{requester.title} may be the owner of {' or '.join(decision.databases[:3])}: {when}{command}"
+        f" database={likeliest}, or database={NEW}"
     )
 
 

@@ -89,7 +89,14 @@ class Uncertain:
     databases: tuple[str, ...]
 
 
-Decision = Record | Duplicate | Uncertain
+@dataclass(frozen=True)
+class Missing:
+    """The application had this database, or may have had it, before a restore or a new cluster took it away."""
+
+    database: str
+
+
+Decision = Record | Duplicate | Uncertain | Missing
 
 
 def parse(bag: Mapping[str, str], *, relation: int, name: str, model: str, granted: Granted) -> Requester:
@@ -110,13 +117,18 @@ def parse(bag: Mapping[str, str], *, relation: int, name: str, model: str, grant
 
 
 def decide(
-    requesters: Collection[Requester], records: Iterable[Record], busy: Collection[str], going: Collection[str] = ()
+    requesters: Collection[Requester],
+    records: Iterable[Record],
+    busy: Collection[str],
+    going: Collection[str] = (),
+    missing: Collection[Record] = (),
 ) -> dict[int, Decision]:
     """Return a decision for each relation's id. A `Record` is the one that its database must have, and may be new.
 
     `busy` are the databases of relations that cannot be read now, and `going` those of applications that are leaving.
+    `missing` comes from `find_missing`.
     """
-    table = _Table(records, busy, going)
+    table = _Table(records, busy, going, missing)
     decisions: dict[int, Decision] = {}
     # Of two names, the application's own gets the plain `app-APPLICATION`.
     ordered = sorted(requesters, key=lambda each: (each.request != each.application, each.relation))
@@ -152,10 +164,32 @@ def hand_over(records: Iterable[Record], requester: Requester, target: Record, *
             after = msgspec.structs.replace(record, request=staying[0], shared_by=staying)
         else:
             shared_by.update(record.shared_by)
-            note = f"{record.owner} had it before {target.name}"
-            after = Record(name=record.name, application=requester.application, shared_by=record.shared_by, note=note)
+            after = record.abandoned(target.name, requester.application)
         changes.append(Change(record, after))
     return [*changes, Change(target, requester.record(target.name, shared_by))]
+
+
+def find_missing(remembered: Iterable[Record], records: Collection[Record]) -> list[Record]:
+    """Return the earlier records for whose owner and requests the cluster has no database now."""
+    missing = []
+    for earlier in remembered:
+        owned = [record for record in records if _has_same_owner(record, earlier)]
+        served = {request for record in owned for request in record.requests or (record.known_as,)}
+        if not owned or not served.issuperset(earlier.requests):
+            missing.append(earlier)
+    return missing
+
+
+def remember(missing: Iterable[Record], records: Collection[Record]) -> list[Record]:
+    """Return what `find_missing` needs next time. `missing` is from before a change, and `records` from after it."""
+    owned = sorted((record for record in records if record.owner), key=lambda record: record.name)
+    return [*owned, *find_missing(missing, owned)]
+
+
+def _has_same_owner(record: Record, other: Record) -> bool:
+    if record.identity and (record.model, record.identity) == (other.model, other.identity):
+        return True
+    return record.owner == other.owner and (record.charm == other.charm or "" in (record.charm, other.charm))
 
 
 def is_same_application(record: Record, requester: Requester) -> bool:
@@ -185,10 +219,13 @@ def stem(name: str) -> str:
 class _Table:
     """The records while `decide` gives them away."""
 
-    def __init__(self, records: Iterable[Record], busy: Collection[str], going: Collection[str]) -> None:
+    def __init__(
+        self, records: Iterable[Record], busy: Collection[str], going: Collection[str], missing: Collection[Record]
+    ) -> None:
         self._records = {record.name: record for record in records}
         self._in_use = set(busy)
         self._going = going
+        self._missing = missing
 
     def final(self, record: Record) -> Record:
         return self._records[record.name]
@@ -232,24 +269,44 @@ class _Table:
     def find_or_create(self, requester: Requester) -> Decision:
         if (found := self.find(requester)) is not None:
             return found
-        doubts = [record for record in self._records.values() if self._may_be_owner(record, requester)]
+        had = self._earlier_databases(requester)
+        doubts = [
+            record
+            for record in self._records.values()
+            if self._may_be_owner(record, requester)
+            or (record.name in had and record.is_whole and record.name not in self._in_use)
+        ]
         if doubts:
             doubts.sort(key=lambda record: _likelihood(record, requester), reverse=True)
             return Uncertain(tuple(record.name for record in doubts))
-        # A restored backup may be older than the relation. The same name then keeps the credential valid.
-        is_missing = requester.current and requester.current not in self._records
-        return self._give(requester.record(requester.current if is_missing else new_name(requester, self._records)))
+        if had:
+            return Missing(had[0])
+        taken = {*self._records, *(record.name for record in self._missing)}
+        return self._give(requester.record(new_name(requester, taken)))
+
+    def _earlier_databases(self, requester: Requester) -> list[str]:
+        """Return the databases that the requester has lost, and then those that it may have lost."""
+        certain = [requester.current] if requester.current else []
+        possible = []
+        for record in self._missing:
+            is_same_relation = (record.owner, record.relation) == (requester.owner, requester.relation)
+            if is_same_relation or (is_same_application(record, requester) and requester.request in record.requests):
+                certain.append(record.name)
+            elif self._may_be_owner(record, requester):
+                possible.append(record.name)
+        return certain + possible
 
     def _may_be_owner(self, record: Record, requester: Requester) -> bool:
         """Return whether the requester may be the owner after a new name, a new deployment or a move."""
-        if not record.is_whole:
+        if record.state in ("dropping", "dropped"):
             return False
         if is_same_application(record, requester):
             return not record.requests
         is_namesake = record.known_as == requester.application
         if not record.owner:
             # A worker's database is unrecorded too, so its owner counts as unknown only under a name of ours.
-            is_unknown = not record.known_as and (record.state == "ready" or record.name.startswith(f"{PREFIX}remote-"))
+            is_ours = record.state != "unrecorded" or record.name.startswith(f"{PREFIX}remote-")
+            is_unknown = is_ours and not record.known_as
             return is_namesake or is_unknown or stem(record.name) == stem(PREFIX + requester.application)
         is_same_model = record.model == requester.model
         is_same_request = requester.request in record.requests
@@ -269,12 +326,18 @@ class _Table:
         return record
 
 
-def _likelihood(record: Record, requester: Requester) -> tuple[bool, bool, bool]:
+def _likelihood(record: Record, requester: Requester) -> tuple[bool, ...]:
     """Rank a candidate. The default request is the application's name, so two defaults count as the same request."""
     was_default = not record.requests or record.known_as in record.requests
     are_defaults = was_default and requester.request == requester.application
     is_same_request = are_defaults or requester.request in record.requests
-    return is_same_request, record.known_as == requester.application, bool(record.owner)
+    return (
+        is_same_request,
+        record.known_as == requester.application,
+        bool(record.owner),
+        not record.successor,
+        record.is_whole,
+    )
 
 
 def _claim(text: str) -> str:

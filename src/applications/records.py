@@ -33,9 +33,9 @@ def sizes() -> dict[str, int]:
     return control_client.get(paths.STATE_DIR, "/databases/sizes", dict[str, int])
 
 
-def restore(file: Path, database: str, name: str) -> Record:
+def restore(file: Path, database: str, name: str, confirm: str) -> Record:
     """Copy the backup's `database` into the new database `name`. A second attempt would find that name taken."""
-    request = {"file": str(file), "database": database, "name": name}
+    request = {"file": str(file), "database": database, "name": name, "confirm": confirm}
     seconds = RESTORE_SECONDS + control_client.DATABASE_SECONDS
     answer = control_client.ask(paths.STATE_DIR, "POST", "/databases/restore", request, seconds, changes=True)
     return control_client.decoded(answer, Record)

@@ -106,9 +106,9 @@ async def write(tx: Transaction, record: Record) -> None:
     await tx.execute(f"INSERT OR REPLACE INTO {_DETAILS} VALUES (?, ?)", (record.name, text))
 
 
-def read_from_backup(file: Path, name: str) -> Record:
-    """Return a database's record in a backup, as far as the backup has one. This blocks."""
-    record = Record(name=name)
+def read_from_backup(file: Path) -> dict[str, Record]:
+    """Return the records in a backup, as far as it has any. This blocks."""
+    found: dict[str, Record] = {}
     with (
         contextlib.suppress(archive.BadArchive, OSError, sqlite3.Error, msgspec.DecodeError),
         archive.scratch_folder() as folder,
@@ -116,11 +116,11 @@ def read_from_backup(file: Path, name: str) -> Record:
         _, files = archive.unpack(file, Path(folder), only=CONTROLLER, skims=True)
         if CONTROLLER in files:
             with contextlib.closing(archive.open_database(files[CONTROLLER])) as saved:
-                for (owner,) in saved.execute(f"SELECT owner FROM {_OWNERS} WHERE namespace = ?", (name,)):
-                    record = Record(name=name, owner=owner)
-                for (text,) in saved.execute(f"SELECT record FROM {_DETAILS} WHERE namespace = ?", (name,)):
-                    record = decoding.from_json(text, Record)
-    return record
+                for name, owner in saved.execute(f"SELECT namespace, owner FROM {_OWNERS}"):
+                    found[name] = Record(name=name, owner=owner)
+                for name, text in saved.execute(f"SELECT namespace, record FROM {_DETAILS}"):
+                    found[name] = decoding.from_json(text, Record)
+    return found
 
 
 async def _read_table(tx: Transaction, table: str) -> dict[str, str]:

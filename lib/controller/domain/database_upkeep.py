@@ -7,6 +7,7 @@ step, an incomplete database is listed as such, and a drop removes it. A restore
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Mapping
 from pathlib import Path
 from typing import Final
 
@@ -14,7 +15,7 @@ import msgspec
 
 from controller.domain import application_databases
 from controller.node import Databases
-from controller.unit.database_records import PREFIX, Change, Record
+from controller.unit.database_records import PREFIX, Change, Record, last_successor
 from dbaccessor import errors
 from dbaccessor.backup import loading, shrinking
 from dbaccessor.client.aio import namespaces
@@ -36,22 +37,47 @@ async def sizes(databases: Databases) -> dict[str, int]:
     return found
 
 
-async def restore(databases: Databases, file: str, database: str, name: str) -> Record:
-    """Copy the backup's `database` into the new database `name`, which has no owner. Return its record."""
+async def restore(databases: Databases, file: str, database: str, name: str, confirm: str = "") -> Record:
+    """Copy the backup's `database` into the new database `name`, which has no owner. Return its record.
+
+    If its application had abandoned `database`, `confirm` must repeat that name.
+    """
     namespaces.check_name(name)
     if not (database.startswith(PREFIX) and name.startswith(PREFIX)):
         raise errors.Refused(f"{database} is no database of an application, whose names begin with {PREFIX}")
     controller = databases.database(CONTROLLER)
     async with loading.open_source(Path(file), database) as source:
-        saved = await asyncio.to_thread(application_databases.read_from_backup, Path(file), database)
-        note = f"{database} as it was at {source.manifest.made}"
-        begun = Record(name=name, state="restoring", application=saved.known_as, shared_by=saved.shared_by, note=note)
+        saved = await asyncio.to_thread(application_databases.read_from_backup, Path(file))
+        if not saved:
+            # The backup of a single database has no records. Today's say whether it may have been abandoned by then.
+            saved = {each.name: each for each in await application_databases.records(databases)}
+            if database in saved and not saved[database].is_whole:
+                del saved[database]  # It was dropped after the backup.
+        begun = choose_source(saved, database, confirm).copied(name, source.manifest.made)
         await controller.run(lambda tx: _reserve(tx, begun))
         await databases.create(name, provided=lambda tx: application_databases.replace(tx, Change(begun, begun)))
         await source.load(databases.connector, name)
     done = msgspec.structs.replace(begun, state="ready")
     await controller.run(lambda tx: application_databases.replace(tx, Change(begun, done)), deadline_seconds=60)
     return done
+
+
+def choose_source(saved: Mapping[str, Record], database: str, confirm: str) -> Record:
+    """Return the record of the database to copy. Raises Refused if it is incomplete, or abandoned and not confirmed."""
+    record = saved.get(database, Record(name=database))
+    if not record.is_whole and confirm != database:
+        raise errors.Refused(
+            f"{database} was {record.state} when the backup was made, so it may be incomplete: use another backup, or"
+            f" add confirm={database} to restore it anyway"
+        )
+    if record.successor and confirm != database:
+        successor = last_successor(saved, database)
+        remedy = f"give database={successor.name}" if successor.is_whole else "find today's with list-databases"
+        raise errors.Refused(
+            f"{record.known_as} has abandoned {database} for {successor.name}: {remedy}, or add confirm={database} to"
+            " restore the abandoned data"
+        )
+    return record
 
 
 async def _reserve(tx: Transaction, record: Record) -> None:
@@ -65,8 +91,9 @@ async def drop(databases: Databases, record: Record) -> None:
     name = record.name
     if record.state == "unrecorded" or not name.startswith(PREFIX):
         raise errors.Refused(f"{name} was never an application's, and a worker may use it")
-    dropping = Record(name=name, state="dropping")
-    dropped = Record(name=name, state="dropped")
+    note = record.note if record.successor else ""  # An earlier database may find its last successor through this one.
+    dropping = Record(name=name, state="dropping", note=note)
+    dropped = Record(name=name, state="dropped", note=note)
     controller = databases.database(CONTROLLER)
     await controller.run(lambda tx: application_databases.replace(tx, Change(record, dropping)))
     await databases.delete(name, deadline_seconds=_DROP_STEP_SECONDS)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from typing import Final, Literal
 
 import msgspec
@@ -9,6 +10,8 @@ import msgspec
 PREFIX: Final = "app-"
 RESTORE_SECONDS: Final = 4 * 3600.0
 DROP_SECONDS: Final = 360.0
+# This text is part of the stored format, because the records of 0.6.0 name a successor only in their note.
+_REPLACED: Final = " had it before "
 
 # "unrecorded" is a database with our prefix that a worker, an import or a partial backup has brought. The record of a
 # "dropped" one stays, so that its name is never used again. A late request or an outdated grant then finds no data.
@@ -55,9 +58,42 @@ class Record(msgspec.Struct, frozen=True, kw_only=True):
     def is_whole(self) -> bool:
         return self.state in ("ready", "unrecorded")
 
+    @property
+    def successor(self) -> str:
+        """The database for which a hand-over has abandoned this one, or ""."""
+        return self.note.partition(_REPLACED)[2]
+
+    def abandoned(self, successor: str, application: str) -> Record:
+        """Return this record after its owner, which calls itself `application`, has got the database `successor`."""
+        note = f"{self.owner}{_REPLACED}{successor}"
+        return Record(
+            name=self.name, request=self.request, application=application, shared_by=self.shared_by, note=note
+        )
+
+    def copied(self, name: str, made: str) -> Record:
+        """Return the first record of this database's copy from a backup of the time `made`."""
+        return Record(
+            name=name,
+            state="restoring",
+            request=self.request,
+            application=self.known_as,
+            shared_by=self.shared_by,
+            note=f"{self.name} as it was at {made}",
+        )
+
 
 class Change(msgspec.Struct, frozen=True):
     """Replaces a record, but only if it still is `before`."""
 
     before: Record
     after: Record
+
+
+def last_successor(records: Mapping[str, Record], name: str) -> Record:
+    """Return the database that has taken the place of `name` after all hand-overs. That may be `name` itself."""
+    record = records.get(name, Record(name=name))
+    for _ in records:
+        if not record.successor:
+            break
+        record = records.get(record.successor, Record(name=record.successor))
+    return record

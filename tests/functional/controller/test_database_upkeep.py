@@ -22,6 +22,7 @@ from dbaccessor.dqlite.protocol import wire
 from dbaccessor.dqlite.protocol.calls import encode_query
 from dbaccessor.dqlite.protocol.connection import Connection
 from dbaccessor.epoch import Epoch
+from message_facts import with_facts
 from plugins import library_version
 
 EVERYTHING = """
@@ -153,6 +154,31 @@ def test_a_restored_database_remembers_its_application(cluster, tmp_path):
         record = await database_upkeep.restore(databases, str(tmp_path / "all.tar"), "app-old", NEW)
 
         assert (record.owner, record.application) == ("", "shop")
+
+    on_one_node(cluster, play)
+
+
+@pytest.mark.parametrize("is_whole", [True, False], ids=["whole backup", "backup without records"])
+@library_version.patched
+def test_a_restore_of_an_abandoned_database_names_the_last_successor_and_needs_a_word(cluster, tmp_path, is_whole):
+    backup = str(tmp_path / "all.tar") if is_whole else backup_of(tmp_path, "CREATE TABLE item (n)")
+    names = ("app-shop", "app-shop.1", "app-shop.2")
+
+    async def play(accessor, databases):
+        for name in names:
+            await application_databases.add(databases, name, "shop")
+        for name, successor in itertools.pairwise(names):
+            # This is the note that 0.6.0 has stored.
+            after = Record(name=name, application="shop", request="orders", note=f"shop had it before {successor}")
+            await application_databases.update(databases, [Change(Record(name=name, owner="shop"), after)])
+        await database_upkeep.drop(databases, after)
+        await accessor.backup(tmp_path / "all.tar")
+
+        with pytest.raises(errors.Refused, match=with_facts("database=app-shop.2", "confirm=app-shop")):
+            await database_upkeep.restore(databases, backup, "app-shop", NEW)
+        copy = await database_upkeep.restore(databases, backup, "app-shop", NEW, confirm="app-shop")
+
+        assert (copy.state, copy.request, copy.successor) == ("ready", "orders", "")
 
     on_one_node(cluster, play)
 

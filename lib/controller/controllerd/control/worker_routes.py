@@ -120,7 +120,7 @@ ROUTES: Final = (
         "/databases/restore",
         domain_schema.NAME,
         database_upkeep.restore,
-        (_FILE, ("database", str), _NAME),
+        (_FILE, ("database", str), _NAME, ("confirm", str, "")),
         limit_seconds=RESTORE_SECONDS,
     ),
     Route(

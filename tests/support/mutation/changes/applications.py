@@ -72,6 +72,25 @@ CHANGES = (
         _OWNERS + "test_an_uncertain_owner_gets_neither_the_data_nor_an_empty_database",
     ),
     Change(
+        "an application gets an empty database in place of a missing one",
+        "applications.ownership:find_missing",
+        "lambda remembered, records: []",
+        "tests/unit/charm/applications/test_ownership_history.py"
+        "::test_an_application_has_its_latest_data_or_the_operators_choice_or_waits[25]",
+    ),
+    Change(
+        "a credential opens a database that the cluster does not list",
+        _PROXY + "confinement:_check_listed",
+        "lambda database, dqlite_id: asyncio.sleep(0)",
+        _MEMBERS + "test_a_credential_opens_its_database_only_once_the_cluster_lists_it",
+    ),
+    Change(
+        "an abandoned database is restored without the operator's word",
+        "controller.domain.database_upkeep:choose_source",
+        "lambda saved, database, confirm: original(saved, database, database)",
+        _UPKEEP + "test_a_restore_of_an_abandoned_database_names_the_last_successor_and_needs_a_word",
+    ),
+    Change(
         "a database in use is dropped",
         "actions.application_databases:DatabaseActions._require_unused",
         "lambda self, name, found: None",

@@ -71,7 +71,7 @@ def test_the_list_shows_owner_size_limit_and_use(model):
         ["app-shop", "shop", 3 << 20, 1 << 30, True, ["shop"]],
         ["app-store", "store", 3 << 20, 1 << 30, False, []],
     ]
-    assert "3.0 of 1024 MiB" in results["databases"]
+    assert "request shop  3.0 of 1024 MiB" in results["databases"]
 
 
 def test_the_command_in_the_status_gives_a_renamed_application_its_data(model):
@@ -177,3 +177,42 @@ def test_a_drop_ends_the_doubt_about_a_waiting_application(model):
 
     assert model.records["app-shop"].state == "dropped"
     assert model.told(STORE) == "app-store"
+
+
+def test_a_new_relation_waits_for_a_missing_database_until_the_operator_gives_a_new_one(model):
+    model.relate(without=[SHOP])
+    model.records.clear()
+    model.relate(again := asking("shop"))
+    assert model.told(again) is None
+    assert [row["state"] for row in json.loads(model.run("list-databases")["json"])] == ["missing"]
+
+    results = model.run("hand-over-database", database="new", application="shop")
+
+    assert model.told(again) == results["database"] != "app-shop"
+    assert [row["state"] for row in json.loads(model.run("list-databases")["json"])] == ["ready"]
+
+
+def test_a_drop_forgets_a_missing_database(model):
+    model.records.clear()
+    model.relate(STORE, without=[SHOP])
+    assert model.told(STORE) is None
+
+    model.run("drop-database", database="app-shop", confirm="app-shop")
+
+    assert model.told(STORE) == "app-store"
+
+
+@pytest.mark.parametrize("fate", ["in use", "abandoned", "missing"])
+def test_the_next_command_of_a_restore_names_application_and_request(model, tmp_path, fate):
+    (tmp_path / "backup.tar").touch()
+    model.relate(reports := asking("shop", database="reports"))
+    database = model.told(reports)
+    if fate == "abandoned":
+        model.run("hand-over-database", database="new", application="shop", request="reports")
+    elif fate == "missing":
+        del model.records[database]
+        model.relate()
+
+    restored = model.run("restore-database", file=str(tmp_path / "backup.tar"), database=database)
+
+    assert restored["next"].endswith(" application=shop request=reports")

@@ -17,6 +17,7 @@ import paths
 from controller.unit.database_records import Record
 from dbaccessor.network.tls import cert_files, grants
 from fakes.charm_machine import FOUNDED, OWN, SECRET, relation, state
+from message_facts import has_facts
 
 SHOP = testing.Relation("controller", remote_app_name="shop", remote_app_data={"database": "controller"})
 
@@ -149,11 +150,20 @@ def test_a_credential_is_replaced_before_it_expires(machine, served):
     assert bag(again(machine, served))["secret-tls"] != bag(served)["secret-tls"]
 
 
-def test_a_database_that_a_restored_backup_lacks_is_created_again(machine, served):
-    machine.controllerd.databases.records.clear()
+@pytest.mark.parametrize("is_from_0_6_0", [False, True])
+def test_an_application_waits_for_a_missing_database_until_it_is_back(machine, served, is_from_0_6_0):
+    record = machine.controllerd.databases.records.pop("app-shop")
+    if is_from_0_6_0:
+        del served.get_relations("db-cluster")[0].local_app_data["database-owners"]
 
-    assert bag(again(machine, served)) == bag(served)
-    assert machine.controllerd.databases.owners == {"app-shop": "shop"}
+    out = again(machine, again(machine, served))
+
+    assert "database" not in bag(out)
+    assert (granted(), machine.controllerd.databases.owners) == ((), {})
+    assert out.unit_status.name == "blocked"
+    assert has_facts(out.unit_status.message, "app-shop is missing", "application=shop", "database=new")
+    machine.controllerd.databases.records["app-shop"] = record
+    assert bag(again(machine, out))["database"] == "app-shop"
 
 
 def test_a_database_of_another_owner_is_not_granted(machine, served):

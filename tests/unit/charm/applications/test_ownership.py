@@ -69,6 +69,7 @@ def test_a_certain_owner_gets_its_database_again(record, requester):
         pytest.param(REMOTE, asks_as_released("remote-b", model="m"), id="no id"),
         pytest.param(RELEASED_REMOTE, asks("remote-b", model="m"), id="0.5.0 and an offer on 4.0"),
         pytest.param(Record(name="app-shop.20260101t000000"), asks(), id="restored"),
+        pytest.param(LOCAL.copied("app-shop.2", "then"), asks(), id="restoring"),
         pytest.param(Record(name="app-shop", state="unrecorded"), asks(), id="imported"),
         pytest.param(Record(name="app-old.1", application="shop"), asks(), id="restored under another name"),
         pytest.param(Record(name="app-remote-a.1"), asks("remote-b", model="m"), id="restored from 0.5.0"),
@@ -96,7 +97,7 @@ def test_an_uncertain_owner_gets_neither_the_data_nor_an_empty_database(record, 
         pytest.param(REMOTE, asks("store"), id="the same charm in another model"),
         pytest.param(Record(name="app-shop", state="dropped"), asks(), id="dropped"),
         pytest.param(Record(name="app-shop", state="dropping"), asks(), id="dropping"),
-        pytest.param(Record(name="app-shop.2", state="restoring"), asks(), id="restoring"),
+        pytest.param(LOCAL.copied("app-shop.2", "then"), asks("blog", charm="blog"), id="another's restore"),
         pytest.param(Record(name="app-blog.1", application="blog"), asks(), id="another's copy"),
         pytest.param(Record(name="app-worker", state="unrecorded"), asks(), id="a worker's"),
     ],
@@ -182,6 +183,17 @@ def test_the_likeliest_database_of_a_renamed_application_comes_first():
     main, reports = outcomes(records, asks("store"), asks("store", database="reports"))
 
     assert (main.databases[0], reports.databases[0]) == ("app-shop.1", "app-shop")
+
+
+def test_a_copy_for_the_same_request_is_likelier_than_an_abandoned_database():
+    reports = asks(database="reports").record("app-shop.1")
+    records = [
+        LOCAL.abandoned("gone", "shop"),
+        reports.copied("app-shop.2", "then"),
+        LOCAL.copied("app-shop.3", "then"),
+    ]
+
+    assert outcomes(records, asks()) == [Uncertain(("app-shop.3", "app-shop", "app-shop.2"))]
 
 
 def test_a_databag_that_reads_as_empty_erases_no_record():

@@ -1,0 +1,35 @@
+"""The leader unit's copy of the owners' records, in the peer relation.
+
+The cluster's own records go back in time with a restore, and a new cluster has none. This copy outlasts both. So it
+shows that an application had a database, even after its relation was removed. It makes it wait, and grants nothing.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Sequence
+
+import msgspec
+import ops
+
+import db_cluster
+from controller.unit.database_records import Record
+
+logger = logging.getLogger(__name__)
+
+PEER_KEY = "database-owners"
+
+
+def read(charm: ops.CharmBase) -> list[Record]:
+    peers = charm.model.get_relation(db_cluster.ENDPOINT)
+    text = "[]" if peers is None else peers.data[charm.app].get(PEER_KEY, "[]")
+    try:
+        return msgspec.json.decode(text, type=list[Record])
+    except msgspec.DecodeError as error:
+        logger.warning("missing databases are forgotten, because the key %s cannot be read: %s", PEER_KEY, error)
+        return []
+
+
+def write(charm: ops.CharmBase, records: Sequence[Record]) -> None:
+    if (peers := charm.model.get_relation(db_cluster.ENDPOINT)) is not None:
+        db_cluster.write(peers.data[charm.app], {PEER_KEY: msgspec.json.encode(records).decode() if records else ""})
