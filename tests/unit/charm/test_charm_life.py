@@ -24,7 +24,7 @@ def test_install_makes_the_service_and_hactl_and_starts_nothing(machine: Machine
 
     at_boot = "system/multi-user.target.wants/ha-controller.service"
     units = {f"system/{name}" for name in (workload.SERVICE, services.SOCKET, services.SERVICE, services.SLICE)}
-    assert set(machine.content()) == {"bin/hactl", *units, at_boot, "state/job-settings.json"}
+    assert set(machine.content()) == {"bin/hactl", "needrestart.conf", *units, at_boot, "state/job-settings.json"}
     assert machine.systemd.calls == ["daemon-reload"]
 
 
