@@ -7,6 +7,7 @@
  * A guest is answered only with raft's answer to a commit that contains its write. In every other case it goes back into
  * the queue. So a client gets a statement's error only from a transaction in which no other write has run. */
 
+#include <poll.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
@@ -14,7 +15,9 @@
 
 #include "client.h"
 #include "src/bind.h"
+#include "src/conn.h"
 #include "src/protocol.h"
+#include "src/utils.h"
 
 #define PREFIX "BEGIN IMMEDIATE; SHARE "
 /* A transaction takes no further guest once it has run so long, or has changed so much. */
@@ -213,7 +216,7 @@ static int run_transaction(struct raft_io_async_work *work)
 	struct client *host = client_of(exec);
 
 	exec->tail = NULL;
-	int code = sqlite3_step(exec->stmt);
+	int code = exec->leader->aborting ? SQLITE_INTERRUPT : sqlite3_step(exec->stmt);
 	sqlite3_reset(exec->stmt);
 	if (code != SQLITE_DONE) {
 		note_failure(host, code);
@@ -236,6 +239,16 @@ static int run_transaction(struct raft_io_async_work *work)
 }
 
 /* The following functions run on the thread of the loop. */
+
+/* A client cancels a write by closing its connection. libdqlite looks for that only ten times a second. */
+static bool has_left(const struct client *client)
+{
+	const struct conn *conn = CONTAINER_OF(client->gateway, struct conn, gateway);
+	struct pollfd peer = { .events = POLLRDHUP };
+
+	return conn->closed ||
+	       (uv_fileno((uv_handle_t *)conn->transport.stream, &peer.fd) == 0 && poll(&peer, 1, 0) == 1);
+}
 
 static bool may_share(const struct client *client)
 {
@@ -267,7 +280,7 @@ static void take_guests(struct client *host)
 		struct exec *exec = QUEUE_DATA(queue_head(waiting), struct exec, queue);
 		struct client *guest = client_of(exec);
 		if (!leader_exec_is_waiting(exec) || !shared_commit_is_asked(guest) || !may_share(guest) ||
-		    !are_alike(host, guest)) {
+		    !are_alike(host, guest) || has_left(guest)) {
 			return;
 		}
 		leader_exec_take(exec);
@@ -332,6 +345,9 @@ raft_io_async_work_cb shared_commit_prepare(struct client *host, raft_io_async_w
 	share->done = done;
 	share->began_at = now_milliseconds();
 	parse(host, &share->limit_milliseconds);
+	if (has_left(host)) {
+		host->gateway->leader->aborting = true;
+	}
 	if (may_share(host)) {
 		take_guests(host);
 	}

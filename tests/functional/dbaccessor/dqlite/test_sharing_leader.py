@@ -301,6 +301,19 @@ def test_a_client_that_leaves_during_the_transaction_fails_no_other(leader, posi
     assert leader.content() == (2, [])
 
 
+@pytest.mark.parametrize("position", [0, 1])
+def test_the_write_of_a_client_that_has_left_the_queue_is_not_stored(leader, position):
+    connections = [leader.connect() for _ in range(3)]
+
+    with leader.queue((connection, ADD) for connection in connections):
+        connections.pop(position).close()
+        for _ in range(3):  # The proxy passes the end of a connection on in a later iteration of its event loop.
+            leader.db.execute("SELECT 1")
+
+    assert [answer(connection) for connection in connections] == [ONE_ROW] * 2
+    assert leader.content() == (2, [])
+
+
 def wait_for_trace(directory, text):
     deadline = time.monotonic() + 30
     while text not in (directory / launcher.CRASH_FILE).read_bytes():
