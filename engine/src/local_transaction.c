@@ -43,6 +43,17 @@ EXPORT int dbaccessor_transaction_begin(struct handle *h, struct transaction *t)
 	return SQLITE_OK;
 }
 
+/* Call this before an upsert. If that only updates, it then reports 0, and not the rowid of an earlier insert. */
+EXPORT int dbaccessor_transaction_clear_rowid(struct handle *h)
+{
+	sqlite3 *db = local_query_database(h);
+	if (db == NULL) {
+		return SQLITE_MISUSE;
+	}
+	sqlite3_set_last_insert_rowid(db, 0);
+	return SQLITE_OK;
+}
+
 /* Do what dbaccessor_query_run does with a new request, within the limits of `t`. Then update `t`. */
 EXPORT int dbaccessor_transaction_run(struct handle *h, struct transaction *t, const unsigned char *request, int max_rows)
 {

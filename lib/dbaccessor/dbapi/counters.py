@@ -46,8 +46,9 @@ class Counters:
         self.changes = 0
         self.total_changes = 0
         self.inserted = Result(0, 0)
-        """The result of the last statement that has inserted a row."""
+        """The result of the last statement that has inserted a row. After an upsert that has not, it has no rowid."""
         self.last_rowid = LastRowid(self.inserted)
+        self._is_after_upsert = False
 
     def read(self, query: Query) -> dict[str, int | None]:
         """Return the value of each SQL function."""
@@ -58,7 +59,14 @@ class Counters:
         """Note a statement that `counts_rows`, and has succeeded. Return whether the node has reported a new rowid."""
         self.total_changes += result.rows_affected
         self.changes = result.rows_affected
-        if statement.verb not in ("INSERT", "REPLACE") or not result.rows_affected:
+        if statement.verb not in ("INSERT", "REPLACE"):
+            return False
+        # After a plain insert, an ignored insert shows that row's id, as in sqlite3. After an upsert, it shows none.
+        self._is_after_upsert = statement.is_upsert or (self._is_after_upsert and not result.rows_affected)
+        if self._is_after_upsert and not result._rowid.value:
+            result._rowid.is_absent = True
+            self.inserted = Result(None, 0)
+        if not result.rows_affected:
             return False
         has_rowid = result._rowid.value != 0
         if statement.inserts or has_rowid:

@@ -89,7 +89,10 @@ class Cursor:
         self._show(result)
         self.rowcount = result.rows_affected if counts_rows else -1
         # Another thread may have inserted on this connection by now.
-        self._inserted = result if result._rowid.value else self._connection._transactions.counters.inserted
+        if result._rowid.is_absent:
+            self._inserted = _NO_INSERT
+        else:
+            self._inserted = result if result._rowid.value else self._connection._transactions.counters.inserted
         return self
 
     def executemany(self, sql: str, many: Iterable[Parameters]) -> Cursor:

@@ -73,6 +73,7 @@ class Statement:
     calls_date_function: bool = field(kw_only=True)
     wants_types: bool = field(default=False, kw_only=True)
     wants_rowid: bool = field(default=False, kw_only=True)
+    wants_own_rowid: bool = field(default=False, kw_only=True)
 
     @property
     def counts_rows(self) -> bool:
@@ -97,6 +98,11 @@ class Statement:
     def with_rowid(self) -> Statement:
         """Return the same upsert, whose result has the rowid of the transaction's last insert, or 0."""
         return replace(self, wants_rowid=True)
+
+    @functools.cached_property
+    def with_own_rowid(self) -> Statement:
+        """Return the same upsert, whose result has the rowid 0 unless this statement has inserted a row."""
+        return replace(self, wants_rowid=True, wants_own_rowid=True)
 
     @functools.cached_property
     def needs_description(self) -> bool:

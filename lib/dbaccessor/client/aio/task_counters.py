@@ -8,15 +8,13 @@ import weakref
 from collections.abc import Iterator
 from typing import Any, Final
 
-from dbaccessor.client.core.journal import Outcome
 from dbaccessor.dqlite.protocol.calls import Call
 from dbaccessor.dqlite.protocol.results import Result
 from dbaccessor.sql import counters, statements
-from dbaccessor.sql.statements import Kind, Statement
+from dbaccessor.sql.statements import Statement
 
 # The check of statements refuses our own functions and tables.
 _SET_ROWID: Final = dataclasses.replace(statements.read("SELECT ?"), sql=counters.SET_ROWID)
-_CLEAR_ROWID: Final = dataclasses.replace(statements.read("SELECT 1 FROM t"), sql=counters.CLEAR_ROWID)
 _CLEAR_CHANGES: Final = dataclasses.replace(statements.read("DELETE FROM t"), sql=counters.CLEAR_CHANGES)
 
 
@@ -27,43 +25,27 @@ class Counters:
         self.inserted = inserted
         self._earlier = inserted
         self._has_changes = False
-        self._has_written = False
-        self._is_uncleared = False  # Whether the node has kept its rowid for the schema, before the last upsert.
 
     def calls_before(self, statement: Statement) -> Iterator[Call]:
         """Yield what must run before the statement. The node may refuse these calls."""
         if counters.ROWID in statement.called_counters and self._earlier is not None:
             yield Call(_SET_ROWID, (self._earlier.last_insert_id or 0,))
             self._earlier = None
-            self._has_written = True
-        elif statement.wants_rowid and self._has_written and counters.ROWID not in statement.called_counters:
-            # After an upsert that only updates, the node would report the rowid of an earlier statement.
-            yield Call(_CLEAR_ROWID, ())
-            self._earlier = self.inserted
-        self._has_written |= statement.kind is Kind.WRITE
+        elif statement.wants_own_rowid and counters.ROWID not in statement.called_counters:
+            self._earlier = self.inserted  # The node's rowid is cleared before this upsert.
         if counters.CHANGES in statement.called_counters and not self._has_changes:
             yield Call(_CLEAR_CHANGES, ())
             self._has_changes = True
 
-    def note_preparation(self, call: Call, outcome: Outcome) -> None:
-        """Note the outcome of a call from `calls_before`."""
-        if call.statement is _CLEAR_ROWID and isinstance(outcome, Result):
-            self._is_uncleared = bool(outcome.returned.scalar())
-
     def note(self, statement: Statement, result: Result) -> Result:
         """Return the result for the caller, in which an upsert that has only updated has no rowid."""
         self._has_changes |= statement.counts_rows
-        if statement.wants_rowid and result._rowid.value in (0, self._uncleared_rowid(statement)):
+        if statement.wants_rowid and result._rowid.value == 0:
             result._rowid.is_read = True  # A replay must not insert a row instead.
             return dataclasses.replace(result, last_insert_id=None)
         if statement.verb in ("INSERT", "REPLACE") and result.rows_affected and result._rowid.value != 0:
             self.inserted = result
         return result
-
-    def _uncleared_rowid(self, statement: Statement) -> int | None:
-        """Return the rowid that the node has kept because the statement or the schema reads it."""
-        is_kept = self._is_uncleared or counters.ROWID in statement.called_counters
-        return self.inserted._rowid.value if is_kept and self.inserted is not None else None
 
 
 class TaskCounters:

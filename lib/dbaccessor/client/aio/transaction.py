@@ -114,10 +114,10 @@ class Transaction:
         return await self._execute(sql, params, wants_rowid=True)
 
     async def _execute(self, sql: str, params: Parameters, *, wants_rowid: bool) -> Result:
-        """The rowid of an upsert may cost a further request."""
+        """The rowid of an upsert costs a further query."""
         async with self._lock:
             statement = self._check(sql, params)
-            statement = statement.with_rowid if wants_rowid and statement.is_upsert else statement
+            statement = statement.with_own_rowid if wants_rowid and statement.is_upsert else statement
             if statement.kind is Kind.READ:
                 raise errors.Refused(f"run {statement.verb} with query()")
             if self._read_only and statement.kind is Kind.WRITE:
@@ -128,7 +128,7 @@ class Transaction:
         async with self._statement():
             if not self._read_only:  # Nothing ever writes on a reader's connection.
                 for preparation in self._counters.calls_before(call.statement):
-                    self._counters.note_preparation(preparation, await self._work.run(preparation))
+                    await self._work.run(preparation)
             outcome = await self._work.run(call)
         if isinstance(outcome, errors.Refused):
             raise outcome

@@ -51,7 +51,7 @@ def load() -> ctypes.CDLL | None:
     """Return the engine, or None if this process has a distribution's libdqlite, or an earlier version's engine."""
     path = library_file.path()
     engine = None if path == library_file.SONAME else engine_sqlite.load(path)
-    if engine is None or not hasattr(engine, "dbaccessor_register_overlay"):
+    if engine is None or not hasattr(engine, "dbaccessor_transaction_clear_rowid"):
         return None
     engine.dbaccessor_register_overlay()
     return engine
@@ -70,6 +70,9 @@ class EngineOverlay(EngineSqlite):
     def note_begin(self) -> None:
         """Reset `state`. Call this after BEGIN, and after a query that has loaded the present schema."""
         self._check(self._engine.dbaccessor_transaction_begin(self._pointer, self._state_pointer))
+
+    def clear_rowid(self) -> None:
+        self._check(self._engine.dbaccessor_transaction_clear_rowid(self._pointer))
 
     def run_whole(self, sql: str, values: tuple[Value, ...], max_rows: int) -> tuple[Part, tuple[str, ...]]:
         """Run a statement to its end, and update `state`. Return its rows, and the names of their columns.

@@ -228,6 +228,8 @@ class Overlay:
         is_query = call.statement.kind is Kind.READ
         # A query may use the functions of frameworks, as a local read does. But the leader lacks the program's own.
         may_call_python = is_query and not self._definitions
+        if call.statement.wants_own_rowid:
+            self._sqlite.clear_rowid()  # A statement that reads the rowid moves to the leader.
         began_at = time.thread_time()
         self._guard.cpu_deadline = began_at + (MAX_CPU_SECONDS if is_query else self._cpu_seconds_left)
         self._guard.may_call_python = may_call_python

@@ -51,6 +51,7 @@ class Runner(runner.Runner):
     _rules: Sqlite3Rules
     _preparer_class = Preparer
     _bind = staticmethod(binding.bind)
+    _wants_own_rowid = False  # After an upsert that only updates, sqlite3 shows the id of an earlier insert.
 
     def run(self, sql: str, parameters: Parameters, *, in_script: bool = False) -> tuple[Result, bool]:
         self.preparer.limits.check_length(sql)

@@ -53,6 +53,7 @@ class BaseConnection(WireConnection):
         self.anchored_at = 0.0
         self._token = token
         self._is_enlarged = False
+        self._can_clear_rowid = False
         self._knows_schema = False  # Whether the schema was refreshed since the transaction began.
 
     async def prepare(self, database: str, *, writes: bool, deadline_seconds: float) -> None:
@@ -81,6 +82,7 @@ class BaseConnection(WireConnection):
     async def _separate_rowids(self, seconds: float) -> None:
         try:
             await self.ask_rows(encode_query(counters.SET_ROWID, (0,)), seconds)
+            self._can_clear_rowid = True
         except errors.Refused as error:
             if counters.FUNCTION not in str(error):
                 raise
@@ -262,10 +264,13 @@ class BaseConnection(WireConnection):
             after = pipeline.RELEASE
         elif statement.uses_schema and not (in_transaction and self._knows_schema):
             before = pipeline.REFRESH
+        rowid_query = b""
+        if statement.wants_own_rowid:
+            rowid_query = pipeline.ask_for_earlier_rowid(statement, can_clear=self._can_clear_rowid)
         async with self.conversation(False, seconds, is_statement=True):
             try:
                 self.queries_behind = statement.kind is Kind.READ or statement.returning
-                answers = await pipeline.run_between(self, before, call, after, sink, sent)
+                answers = await pipeline.run_between(self, before, call, after, sink, sent, rowid_query)
                 self.queries_behind = False
                 self._knows_schema |= bool(before)
             except BaseException:

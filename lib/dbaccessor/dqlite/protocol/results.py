@@ -23,6 +23,8 @@ class Rowid:
 
     value: int | None
     is_read: bool = field(default=False, compare=False)
+    is_absent: bool = field(default=False, compare=False)
+    """Whether a cursor shows None after this statement, and not the id of the connection's last insert."""
 
 
 @dataclass(frozen=True)

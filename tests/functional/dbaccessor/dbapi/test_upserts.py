@@ -13,7 +13,7 @@ UPSERT = "INSERT INTO t (name) VALUES (?) ON CONFLICT DO UPDATE SET n = 1"
 
 
 @pytest.mark.parametrize("isolation_level", ["", None])
-def test_lastrowid_after_an_upsert_is_that_of_sqlite3(empty, isolation_level):
+def test_like_sqlite3_lastrowid_after_an_upsert_is_that_of_sqlite3(empty, isolation_level):
     def story(db):
         with contextlib.closing(db):
             db.executescript(TABLES)
@@ -25,7 +25,20 @@ def test_lastrowid_after_an_upsert_is_that_of_sqlite3(empty, isolation_level):
 
     wanted = list(story(sqlite3.connect(":memory:", isolation_level=isolation_level)))
 
-    assert list(story(dbaccessor.connect(**empty, isolation_level=isolation_level))) == wanted
+    assert list(story(dbaccessor.connect(**empty, like_sqlite3=True, isolation_level=isolation_level))) == wanted
+
+
+@pytest.mark.parametrize("autocommit", [True, False])
+@pytest.mark.parametrize("upsert", [UPSERT, f"{UPSERT} RETURNING *"])
+def test_an_upsert_has_a_lastrowid_only_if_it_inserts(empty, autocommit, upsert):
+    with contextlib.closing(dbaccessor.connect(**empty, autocommit=autocommit)) as db:
+        db.executescript(TABLES)
+
+        assert db.execute("INSERT INTO other VALUES (0)").lastrowid == 1
+        assert [db.execute(upsert, [name]).lastrowid for name in "aaba"] == [1, None, 2, None]
+        assert db.execute("SELECT last_insert_rowid()").scalar() == 2
+        assert db.execute(upsert, ["c"]).lastrowid == 3
+        assert db.execute("INSERT OR IGNORE INTO t (name) VALUES ('a')").lastrowid is None
 
 
 def test_an_upsert_with_asyncio_has_an_id_only_if_it_inserts(empty):

@@ -91,12 +91,12 @@ CHANGES = (
         "an upsert that inserts a row reports no id",
         "dbaccessor.sql.statements:Statement.is_upsert",
         "False",
-        "tests/functional/dbaccessor/dbapi/test_upserts.py::test_lastrowid_after_an_upsert_is_that_of_sqlite3",
+        "tests/functional/dbaccessor/dbapi/test_upserts.py::test_an_upsert_has_a_lastrowid_only_if_it_inserts",
     ),
     Change(
         "an upsert that only updates reports the id of an earlier statement's row",
-        "dbaccessor.client.aio.task_counters:_CLEAR_ROWID",
-        "statements.read('SELECT 1')",
+        "dbaccessor.sql.counters:CLEAR_ROWID",
+        "'SELECT 0'",
         "tests/functional/dbaccessor/dbapi/test_upserts.py::test_an_upsert_with_asyncio_has_an_id_only_if_it_inserts",
     ),
     Change(

@@ -130,6 +130,17 @@ def test_a_transaction_sees_each_earlier_commit_of_another_machine(site, monkeyp
             assert obstacle(site.db) is None
 
 
+def test_an_upsert_has_a_lastrowid_only_if_it_inserts_also_in_a_replay(site):
+    upsert = f"{ADD} ON CONFLICT DO UPDATE SET views = 1"
+    with site.db.transaction():
+        assert site.db.execute("INSERT INTO history (rowid) VALUES (2)").lastrowid == 2
+        assert [site.db.execute(upsert, [title]).lastrowid for title in ("news", "home")] == [2, None]
+        assert obstacle(site.db) is None
+        site.db._session.transaction.work.connection.close()
+
+    assert site.titles() == ["home", "news"]
+
+
 def test_a_rollback_leaves_nothing_for_others_or_for_the_next_transaction(site):
     site.db.execute("BEGIN")
     site.db.execute(ADD, ("draft",))
