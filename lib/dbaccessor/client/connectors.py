@@ -10,14 +10,15 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Callable, Coroutine, Iterable, Iterator, Mapping
 
 from dbaccessor import errors, timing
 from dbaccessor.client import retry
+from dbaccessor.client.write_window import ExtraConnectionRefused
 from dbaccessor.dqlite.local_node import LocalNode
 from dbaccessor.dqlite.protocol.connection import Connection
 from dbaccessor.dqlite.workarounds import interrupts
-from dbaccessor.network.dial import AddressBook, Caller, Conversation, Dialer, DialError
+from dbaccessor.network.dial import AddressBook, Caller, Conversation, Dialer, DialError, RefusedByPeer
 from dbaccessor.network.handshake import Answer
 from dbaccessor.network.raft_terms import LocalTerms, RemoteTerms, Terms
 from dbaccessor.network.tls import tls_contexts
@@ -79,12 +80,23 @@ class Connector:
         with self._searching():
             while name := await self._next_leader(deadline):
                 try:
-                    return await self._reach(name, deadline)
+                    return await self._reach(name, self.to_member(name, deadline=deadline))
                 except (OSError, errors.DbAccessorError) as error:
                     # The deadline cuts the last attempt short. That must not hide why this leader has refused before.
                     if name != failed or retry.left(deadline):
                         failed, reason = name, str(error)
             raise self._no_leader(reason)
+
+    async def extra_to_leader(self, *, deadline: float) -> Connection:
+        """Try once to open a connection that the caller can do without. Raises ExtraConnectionRefused or NotReady."""
+        with self._searching():
+            name = await self.find_leader(deadline=deadline)
+            try:
+                return await self._reach(name, self._connect(name, deadline, is_extra=True))
+            except RefusedByPeer as error:
+                raise ExtraConnectionRefused(str(error)) from error
+            except OSError as error:
+                raise self._no_leader(str(error)) from error
 
     async def find_leader(self, *, deadline: float) -> str:
         """Do what `leader_name` does, but raise NotReady with the reasons at the deadline."""
@@ -117,9 +129,9 @@ class Connector:
             asking.result()
         return news.result() if news.done() else ""
 
-    async def _reach(self, name: str, deadline: float) -> Connection:
+    async def _reach(self, name: str, dial: Coroutine[None, None, Connection]) -> Connection:
         """Connect to the leader `name`. Give up once another leader is reported, because `name` may never answer."""
-        dialling = asyncio.create_task(self.to_member(name, deadline=deadline))
+        dialling = asyncio.create_task(dial)
         try:
             while not dialling.done():
                 news = self._news
@@ -231,10 +243,13 @@ class Connector:
 
     async def to_member(self, name: str, *, deadline: float) -> Connection:
         """Return a new connection to the node with this raft name. Raises DialError or NotReady."""
+        return await self._connect(name, deadline, is_extra=False)
+
+    async def _connect(self, name: str, deadline: float, *, is_extra: bool) -> Connection:
         dialled_as, limit_seconds = self._dialer.caller, min(retry.left(deadline), 1.0)
         token = interrupts.new_token()
         async with retry.in_time(deadline, f"{name} could not be reached in time"):
-            reader, writer = await self._dialer.open_client(name, token)
+            reader, writer = await self._dialer.open_client(name, token, is_extra)
         return Connection(reader, writer, deadline_seconds=limit_seconds, name=name, dialled_as=dialled_as, token=token)
 
     async def to_terms(self, name: str, *, deadline: float) -> LocalTerms | RemoteTerms:

@@ -81,8 +81,11 @@ class Caller:
         request: MembershipRequest | None = None,
         entry: int = 0,
         token: int = 0,
+        is_extra: bool = False,
     ) -> Hello:
-        return Hello(purpose=purpose, target=target, request=request, entry=entry, token=token, **vars(self))
+        return Hello(
+            purpose=purpose, target=target, request=request, entry=entry, token=token, is_extra=is_extra, **vars(self)
+        )
 
 
 @dataclass(frozen=True)
@@ -188,11 +191,11 @@ class Dialer:
             finally:
                 opened.abort()
 
-    async def open_client(self, name: str, token: int = 0) -> Streams:
+    async def open_client(self, name: str, token: int = 0, is_extra: bool = False) -> Streams:
         """Return a stream to the Dqlite node `name`. A failure raises DialError, or OSError for the local node."""
         if name == self.caller.name:
             return await asyncio.open_unix_connection("\0" + local_node.bind_address(self.caller.dqlite_id)[1:])
-        return await self.open_stream(name, "client", token=token)
+        return await self.open_stream(name, "client", token=token, is_extra=is_extra)
 
     async def membership(self, name: str, request: MembershipRequest, deadline_seconds: float) -> Outcome:
         """Ask the leader `name` for a membership change, and return its outcome. Raises DialError."""
@@ -223,7 +226,12 @@ class Dialer:
         return await _connect(last, limit_seconds), last
 
     async def open_stream(
-        self, name: str, purpose: Purpose, request: MembershipRequest | None = None, token: int = 0
+        self,
+        name: str,
+        purpose: Purpose,
+        request: MembershipRequest | None = None,
+        token: int = 0,
+        is_extra: bool = False,
     ) -> Streams:
         """Return a stream to the node `name`, whose controller has accepted `purpose`. Raises DialError."""
         address = self.address_of(name)
@@ -231,7 +239,8 @@ class Dialer:
         try:
             async with asyncio.timeout(self.connect_seconds):
                 opened = await self._open(address, controller_of(name))
-                answer = await self._greet(opened, self.caller.hello(purpose, name, request, token=token))
+                hello = self.caller.hello(purpose, name, request, token=token, is_extra=is_extra)
+                answer = await self._greet(opened, hello)
                 if not answer.accepted:
                     raise RefusedByPeer(f"{name} refuses: {answer.reason}", answer)
         except BaseException as error:

@@ -82,6 +82,7 @@ class Hello(msgspec.Struct, frozen=True, rename="kebab", kw_only=True):
     entry that the Answer must describe, or 0. `token` names a client's connection, so that the proxy can interrupt its
     query when the connection ends (`dbaccessor.dqlite.workarounds.interrupts`). `absence` announces that the caller
     is about to stop (`dbaccessor.status.Absence`). `program` is set by a client that has a member on its machine.
+    `is_extra` says that the caller can do without this connection (`dbaccessor.client.write_window`).
     The remaining fields are as in an Answer.
     """
 
@@ -94,6 +95,7 @@ class Hello(msgspec.Struct, frozen=True, rename="kebab", kw_only=True):
     request: MembershipRequest | None = None
     entry: int = 0
     token: int = 0
+    is_extra: bool = False
     absence: str = ""
     program: Program | None = None
     address: str = ""

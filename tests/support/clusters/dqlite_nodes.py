@@ -169,6 +169,8 @@ class Cluster:
             await asyncio.sleep(0.005)
         raise errors.NotReady("no node of the test's cluster leads")
 
+    extra_to_leader = to_leader
+
     def hang_up(self) -> None:
         pass
 

@@ -59,6 +59,7 @@ class SqliteConnection:
     dialled_as = None
     anchor = None
     anchored_at = 0.0
+    expires_at = float("inf")
     on_slow = None  # No response is ever slow.
     waiting = is_late = False
     interruptible = False

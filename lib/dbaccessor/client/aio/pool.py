@@ -18,7 +18,7 @@ from collections.abc import Awaitable, Callable
 from typing import TypeVar
 
 from dbaccessor import errors
-from dbaccessor.client import instruments, retry
+from dbaccessor.client import instruments, retry, write_window
 from dbaccessor.client.connectors import Connector
 from dbaccessor.dqlite.protocol.connection import Connection
 from dbaccessor.network import local_writers
@@ -63,12 +63,16 @@ class ConnectionBudget:
         # The idle connections, oldest first, each with the function that makes its pool close it.
         self._idle: dict[Connection, Callable[[], None]] = {}
 
-    async def dial(self, connector: Connector, deadline: float) -> Connection:
+    async def dial(self, connector: Connector, deadline: float, *, is_extra: bool = False) -> Connection:
         """Return a new connection to the leader, once few others are dialling. Raises NotReady."""
         async with retry.in_time(deadline, "no leader could be reached in time: other databases wait for one too"):
             await self._dials.acquire()
         try:
-            return await connector.to_leader(deadline=deadline)
+            if not is_extra:
+                return await connector.to_leader(deadline=deadline)
+            connection = await connector.extra_to_leader(deadline=deadline)
+            connection.expires_at = connection.now() + write_window.EXTRA_CONNECTION_SECONDS
+            return connection
         finally:
             self._dials.release()
 
@@ -149,7 +153,7 @@ class Pool:
     def leave(self) -> None:
         self._slots.release()
 
-    async def acquire(self, deadline: float) -> Connection:
+    async def acquire(self, deadline: float, *, is_extra: bool = False) -> Connection:
         """Return an idle connection, or a new one with the database open. Raises NotReady or NotLeader."""
         while self._idle:
             connection, since = self._idle.pop()
@@ -168,7 +172,7 @@ class Pool:
             )
         if self._gate is not None:
             await self._gate(deadline)
-        connection = await self._budget.dial(self._connector, deadline)
+        connection = await self._budget.dial(self._connector, deadline, is_extra=is_extra)
         connection.on_slow = lambda: self._suspect(connection)
         await connection.prepare(self._name, writes=not self._read_only, deadline_seconds=retry.left(deadline))
         self._connector.silent_nodes.discard(connection.name)
@@ -177,14 +181,17 @@ class Pool:
 
     def release(self, connection: Connection) -> None:
         """Keep the connection for the next user, or drop it if an error has made it unusable."""
-        if connection.usable and not self.closed:
-            loop = asyncio.get_running_loop()
+        if not connection.usable or self.closed:
+            self.drop(connection)
+            return
+        loop = asyncio.get_running_loop()
+        if loop.time() >= connection.expires_at:
+            connection.close()
+        else:
             self._idle.append((connection, loop.time()))
             self._budget.add_idle(connection, self._close_oldest)
             if self._ageing is None:
                 self._ageing = loop.call_later(IDLE_SECONDS, self._close_old)
-        else:
-            self.drop(connection)
 
     async def use(self, deadline: float, action: Callable[[Connection], Awaitable[_T]]) -> _T:
         """Return the result of `action` on a connection. After any error except Refused, close the connection."""

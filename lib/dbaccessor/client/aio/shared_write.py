@@ -12,6 +12,7 @@ from dbaccessor.client.aio.write_order import Turn, WriteOrder
 from dbaccessor.client.core import sharing
 from dbaccessor.client.core.replay import ReplayableTransaction
 from dbaccessor.client.instruments import Request
+from dbaccessor.client.write_window import ExtraConnectionRefused
 from dbaccessor.dqlite.protocol.calls import Call
 from dbaccessor.dqlite.protocol.connection import Connection
 from dbaccessor.dqlite.protocol.results import Result
@@ -99,7 +100,10 @@ class SharedWrite(contextlib.ExitStack):
 
     async def _acquire(self) -> Connection:
         try:
-            return await self._route.acquire(self._route.deadline)
+            return await self._route.pool.acquire(self._route.deadline, is_extra=self._turn.after is not None)
+        except ExtraConnectionRefused:
+            self._order.window.narrow()
+            raise
         except errors.DbAccessorError:
             self._request.attempt()
             raise

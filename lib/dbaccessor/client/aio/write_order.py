@@ -13,7 +13,7 @@ from dataclasses import dataclass
 
 from dbaccessor.client import retry
 from dbaccessor.client.aio.pool import Pool
-from dbaccessor.client.core import sharing
+from dbaccessor.client.write_window import WriteWindow
 from dbaccessor.sql.marks import Anchor, Mark
 
 
@@ -29,6 +29,7 @@ class WriteOrder:
     """The calls that have left the pool's queue, which is first come, first served, and have not ended yet."""
 
     def __init__(self, writers: Pool, name: str) -> None:
+        self.window = WriteWindow()
         self._writers = writers
         self._problem = f"other transactions on {name} did not end in time"
         self._turns: list[Turn] = []
@@ -73,7 +74,7 @@ class WriteOrder:
         await self._wait(lambda: self._turns[0] is turn, deadline)
 
     def _has_room(self) -> bool:
-        return not self._turns or (len(self._turns) < sharing.MAX_WRITES and self._turns[-1].mark is not None)
+        return not self._turns or (len(self._turns) < self.window.size() and self._turns[-1].mark is not None)
 
     async def _wait(self, fact: Callable[[], bool], deadline: float) -> None:
         while not fact():

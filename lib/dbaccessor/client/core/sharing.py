@@ -19,8 +19,6 @@ from dbaccessor.sql import tokens
 from dbaccessor.sql.marks import Mark
 from dbaccessor.sql.statements import Statement
 
-# A process sends this many writes to a database at once. Each needs a connection of its own.
-MAX_WRITES: Final = 8
 # The node lets a request wait this long for the write lock.
 LOCK_WAIT_SECONDS: Final = 1.0
 # The node's code for rows that do not fit into a mark.

@@ -16,12 +16,12 @@ from concurrent.futures import CancelledError, Future
 from typing import TypeVar
 
 from dbaccessor import errors
+from dbaccessor.client import write_window
 from dbaccessor.client.aio import pool
 from dbaccessor.client.aio.leader_check import AsyncLeaderCheck
 from dbaccessor.client.aio.namespaces import CONTROLLER, Databases
 from dbaccessor.client.aio.transaction import PULSE_SECONDS
 from dbaccessor.client.connectors import OutsideConnector
-from dbaccessor.client.core import sharing
 from dbaccessor.client.instruments import Namespace
 from dbaccessor.client.sync import dialing, loop_thread, shield
 from dbaccessor.client.sync.connection import SyncConnection, finish
@@ -31,7 +31,7 @@ from dbaccessor.client.sync.wait_queue import WaitQueue
 from dbaccessor.dqlite.protocol.base_connection import BaseConnection
 from dbaccessor.dqlite.protocol.wire import Member
 from dbaccessor.dqlite.workarounds import interrupts
-from dbaccessor.network.dial import DialError
+from dbaccessor.network.dial import DialError, RefusedByPeer
 from dbaccessor.state.hint_socket import HasDatabase
 from dbaccessor.support import blocking
 
@@ -67,8 +67,10 @@ class Client:
         self._pid = os.getpid()
         self._leader_check = AsyncLeaderCheck(connector)
         self.databases = Databases(connector, self._leader_check, defaultdict(Namespace))
+        window = write_window.WriteWindow()
+        self._window = window
         # For each database, the threads whose write needs a connection for one round trip.
-        self.autocommit_queues: defaultdict[str, WaitQueue] = defaultdict(lambda: WaitQueue(sharing.MAX_WRITES))
+        self.autocommit_queues: defaultdict[str, WaitQueue] = defaultdict(lambda: WaitQueue(window.size))
         # For each database, the threads that wait for its write lock.
         self.lock_queues: defaultdict[str, WaitQueue] = defaultdict(WaitQueue)
         # For each database, the transaction that has last got its write lock.
@@ -129,8 +131,11 @@ class Client:
         except CancelledError:
             raise errors.Refused(_CLOSED) from None
 
-    def acquire(self, database: str, writes: bool, deadline: float) -> SyncConnection:
-        """Return an idle or new connection to the leader. Raises NotReady, NotLeader or NoDatabase."""
+    def acquire(self, database: str, writes: bool, deadline: float, *, is_extra: bool = False) -> SyncConnection:
+        """Return an idle or new connection to the leader. Raises NotReady, NotLeader or NoDatabase.
+
+        With `is_extra`, the caller can do without a new connection, and may get ExtraConnectionRefused.
+        """
         with self._lock:
             idle = self._idle[database, writes]
             while idle:
@@ -138,7 +143,7 @@ class Client:
                 if connection.dialled_as == self.connector.identity:
                     return connection
                 connection.close()
-        connection = shield.run(lambda: self._dial(database, deadline))
+        connection = shield.run(lambda: self._dial(database, deadline, is_extra))
         finish(connection.prepare(database, writes=writes, deadline_seconds=deadline - time.monotonic()))
         return connection
 
@@ -146,7 +151,7 @@ class Client:
         """Keep a connection that has no open transaction for the next caller."""
         with self._lock:
             self._writing.pop(connection, None)
-            if self._closed.is_set():
+            if self._closed.is_set() or time.monotonic() >= connection.expires_at:
                 connection.close()
             elif connection.usable:
                 self._idle[database, writes].append(connection)
@@ -192,7 +197,7 @@ class Client:
         self._close_idle(lambda _: True)
         self._voters.close()
 
-    def _dial(self, database: str, deadline: float) -> SyncConnection:
+    def _dial(self, database: str, deadline: float, is_extra: bool = False) -> SyncConnection:
         try:
             name = self._call(lambda: self.connector.find_leader(deadline=deadline))
         except errors.NotReady as error:
@@ -205,10 +210,16 @@ class Client:
         token = interrupts.new_token()
         caller = dialer.caller
         try:
-            stream = dialing.open_socket(dialer, caller, name, "client", token)
-            return SyncConnection(stream, name, caller, self._find_leader, token)
+            stream = dialing.open_socket(dialer, caller, name, "client", token, is_extra)
         except DialError as error:
+            if is_extra and isinstance(error, RefusedByPeer):
+                self._window.narrow()
+                raise write_window.ExtraConnectionRefused(str(error)) from error
             raise errors.NotReady(f"no leader could be reached: {error}") from error
+        connection = SyncConnection(stream, name, caller, self._find_leader, token)
+        if is_extra:
+            connection.expires_at = time.monotonic() + write_window.EXTRA_CONNECTION_SECONDS
+        return connection
 
     def _find_leader(self) -> str:
         try:
@@ -227,7 +238,7 @@ class Client:
                     self._writing.pop(connection, None)
                     if (on_lost := connection.on_lost) is not None:
                         on_lost()
-            self._close_idle(lambda connection: time.monotonic() - connection.used_at > pool.IDLE_SECONDS)
+            self._close_idle(_is_too_old)
 
     def _close_idle(self, is_meant: Callable[[SyncConnection], bool]) -> None:
         with self._lock:
@@ -235,3 +246,7 @@ class Client:
                 for connection in list(filter(is_meant, idle)):
                     idle.remove(connection)
                     connection.close()
+
+
+def _is_too_old(idle: SyncConnection) -> bool:
+    return time.monotonic() > min(idle.used_at + pool.IDLE_SECONDS, idle.expires_at)

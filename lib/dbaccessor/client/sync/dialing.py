@@ -6,22 +6,27 @@ import contextlib
 import socket
 
 from dbaccessor.network import dial, handshake, lookup
-from dbaccessor.network.dial import Caller, Dialer, DialError
+from dbaccessor.network.dial import Caller, Dialer, DialError, RefusedByPeer
 from dbaccessor.network.handshake import Answer, Hello, Purpose
 from dbaccessor.network.lookup import Endpoint
 from dbaccessor.network.tls.cert_files import BadCredentials
 from dbaccessor.state.identity import controller_of
 
 
-def open_socket(dialer: Dialer, caller: Caller, name: str, purpose: Purpose, token: int = 0) -> socket.socket:
+def open_socket(
+    dialer: Dialer, caller: Caller, name: str, purpose: Purpose, token: int = 0, is_extra: bool = False
+) -> socket.socket:
     """Return a socket to the node `name`, whose controller has accepted `purpose`. Raises DialError."""
     address = dialer.address_of(name)
+    hello = caller.hello(purpose, target=name, token=token, is_extra=is_extra)
     try:
         found = lookup.resolve_blocking(address, dialer.book.port, dialer.lookup_seconds, local_only=dialer.local_only)
         for endpoint in found[:-1]:
             with contextlib.suppress(OSError, EOFError):
-                return _open(dialer, endpoint, caller.hello(purpose, target=name, token=token))
-        return _open(dialer, found[-1], caller.hello(purpose, target=name, token=token))
+                return _open(dialer, endpoint, hello)
+        return _open(dialer, found[-1], hello)
+    except RefusedByPeer as error:
+        raise RefusedByPeer(f"{name} at {address}: {error}", error.answer) from None
     except (OSError, EOFError, BadCredentials) as error:
         raise DialError(f"{name} at {address}: {dial.describe(error)}") from error
 
@@ -40,7 +45,7 @@ def _open(dialer: Dialer, endpoint: Endpoint, hello: Hello) -> socket.socket:
         length = handshake.body_length(read_exactly(stream, handshake.HEADER.size))
         answer = handshake.decode(Answer, read_exactly(stream, length))
         if not answer.accepted:
-            raise ConnectionRefusedError(f"it refuses: {answer.reason}")
+            raise RefusedByPeer(f"it refuses: {answer.reason}", answer)
     except BaseException:
         endpoint.avoid()
         if stream is not None:

@@ -70,8 +70,8 @@ class SessionRoute:
     async def acquire(self, deadline: float) -> SyncConnection:
         return self.borrow(deadline, writes=True)
 
-    def borrow(self, deadline: float, *, writes: bool) -> SyncConnection:
-        connection = self.client.acquire(self.database, writes, deadline)
+    def borrow(self, deadline: float, *, writes: bool, is_extra: bool = False) -> SyncConnection:
+        connection = self.client.acquire(self.database, writes, deadline, is_extra=is_extra)
         self._borrowed[connection] = writes
         return connection
 

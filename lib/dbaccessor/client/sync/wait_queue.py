@@ -18,6 +18,7 @@ from __future__ import annotations
 
 import threading
 import time
+from collections.abc import Callable
 from typing import Final
 
 # A waiting thread also looks by itself, because the one before it may be interrupted before it rings the bell.
@@ -34,12 +35,12 @@ class Place:
 
 
 class WaitQueue:
-    """The places of the waiting threads. The first `width` of them have their turn together.
+    """The places of the waiting threads. The first `width()` of them have their turn together.
 
     It needs no lock, because each call on a dictionary is atomic.
     """
 
-    def __init__(self, width: int = 1) -> None:
+    def __init__(self, width: Callable[[], int] = lambda: 1) -> None:
         self._width = width
         self._places: dict[Place, None] = {}
         self._sleepers: dict[Place, bool] = {}
@@ -61,13 +62,18 @@ class WaitQueue:
         while place not in self._front():
             if (left := deadline - time.monotonic()) <= 0:
                 return False
-            place.bell.acquire(timeout=min(left, _LOOK_SECONDS))
+            if place.bell.acquire(timeout=min(left, _LOOK_SECONDS)):
+                self._sleepers[place] = True  # The width may have shrunk since the bell was rung.
         return True
 
     def is_empty(self) -> bool:
         return not self._front()
 
+    def has_several_turns(self) -> bool:
+        return len(self._front()) > 1
+
     def _front(self) -> list[Place]:
+        width = self._width()
         front = []
         for place in self._places.copy():
             if not place.occupied.locked():
@@ -75,6 +81,6 @@ class WaitQueue:
                 self._places.pop(place, None)
                 continue
             front.append(place)
-            if len(front) == self._width:
+            if len(front) == width:
                 break
         return front

@@ -13,7 +13,8 @@ from dbaccessor.client.core.journal import Outcome
 from dbaccessor.client.core.replay import NO_LOCK, ReplayableTransaction
 from dbaccessor.client.sync.connection import SyncConnection
 from dbaccessor.client.sync.route import BlockingRetries, LockNotGranted, SessionRoute
-from dbaccessor.client.sync.wait_queue import Place
+from dbaccessor.client.sync.wait_queue import Place, WaitQueue
+from dbaccessor.client.write_window import ExtraConnectionRefused
 from dbaccessor.dqlite.protocol.calls import Call
 from dbaccessor.dqlite.protocol.results import Result
 
@@ -56,20 +57,31 @@ class Writer:
         queue = self._route.client.autocommit_queues[self._route.database]
         retries = _LockRetries(work, self._wait_seconds, self._lock_seconds)
         place = Place()
+
+        async def attempt() -> Result | None:
+            if work.has_lost_commit:  # If that happens again, a transaction can tell whether its size is the cause.
+                return None
+            return await self._commit_at_once(work, retries, call, self._borrow_in_turn(queue, place, retries))
+
         try:
             with place.occupied:
                 queue.join(place)
-                queue.wait(place, retries.last_attempt_at - time.monotonic())
-                retries.resume()
-                return await retries.run(self._commit_at_once, work, retries, call)
+                return await retries.run(attempt)
         finally:
             queue.wake_first()
 
-    async def _commit_at_once(self, work: _Work, retries: _LockRetries, call: Call) -> Result | None:
+    def _borrow_in_turn(self, queue: WaitQueue, place: Place, retries: _LockRetries) -> SyncConnection:
+        retries.wait_in(queue, place)
+        try:
+            return self._route.borrow(retries.deadline, writes=True, is_extra=queue.has_several_turns())
+        except ExtraConnectionRefused:
+            retries.wait_in(queue, place)  # Only the first thread has its turn now.
+        return self._route.borrow(retries.deadline, writes=True)
+
+    async def _commit_at_once(
+        self, work: _Work, retries: _LockRetries, call: Call, connection: SyncConnection
+    ) -> Result | None:
         """Try to commit in one round trip. None means that nothing was done."""
-        if work.has_lost_commit:  # If that happens again, a transaction can tell whether its size is the cause.
-            return None
-        connection = await self._route.acquire(retries.deadline)
         is_recent = time.monotonic() - connection.used_at < _RECENT_SECONDS
         result = None
         if self._route.is_claimed(connection):
@@ -122,8 +134,7 @@ class Writer:
         try:
             with place.occupied:
                 self._lock_queue.join(place)
-                self._lock_queue.wait(place, retries.last_attempt_at - time.monotonic())
-                retries.resume()
+                retries.wait_in(self._lock_queue, place)
                 return await retries.run(self._try_to_lock, work, retries)
         finally:
             self._lock_queue.wake_first()
@@ -143,12 +154,13 @@ class _LockRetries(BlockingRetries):
     def __init__(self, work: _Work, wait_seconds: float, lock_seconds: float) -> None:
         now = time.monotonic()
         super().__init__(now + wait_seconds, lambda: work.retries_exhausted, errors.LATER)
-        self.last_attempt_at = now + min(wait_seconds, lock_seconds) - _LAST_ATTEMPT_SECONDS
+        self._last_attempt_at = now + min(wait_seconds, lock_seconds) - _LAST_ATTEMPT_SECONDS
         self._lock_deadline = now + lock_seconds
         self._wait_seconds = wait_seconds
 
-    def resume(self) -> None:
-        """Count the time in the queue as a wait for the write lock, and not for a leader."""
+    def wait_in(self, queue: WaitQueue, place: Place) -> None:
+        """Wait for the thread's turn. That counts as a wait for the write lock, and not for a leader."""
+        queue.wait(place, self._last_attempt_at - time.monotonic())
         if self._pauses is None:
             self.deadline = max(self.deadline, min(time.monotonic() + self._wait_seconds, self._lock_deadline))
 

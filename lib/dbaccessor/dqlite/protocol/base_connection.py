@@ -10,6 +10,7 @@ Only `dbaccessor.member.leader.change_gate` changes members and roles.
 from __future__ import annotations
 
 import contextlib
+import math
 from collections.abc import Callable
 
 from dbaccessor import errors
@@ -51,6 +52,7 @@ class BaseConnection(WireConnection):
         self.has_settings = False  # Whether a caller's pragma may have outlasted its transaction.
         self.anchor: Anchor | None = None  # The newest mark at the time `anchored_at`.
         self.anchored_at = 0.0
+        self.expires_at = math.inf  # After this time, its pool closes it instead of keeping it.
         self._token = token
         self._is_enlarged = False
         self._can_clear_rowid = False

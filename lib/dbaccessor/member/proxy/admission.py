@@ -7,7 +7,7 @@ With TLS, the handshake has already refused every caller without a valid certifi
 from __future__ import annotations
 
 from collections.abc import Collection
-from typing import NamedTuple
+from typing import Final, NamedTuple
 
 from dbaccessor.network.handshake import PURPOSES, Answer, Hello, newer_epoch
 from dbaccessor.network.tls.tls_contexts import Peer
@@ -22,6 +22,19 @@ class Refusal(NamedTuple):
 
     label: str
     reason: str
+
+
+# This is no fault, so it is neither counted nor logged.
+NO_EXTRA: Final = Refusal(
+    "crowded", "half of the permitted connections are in use, and the caller can do without this one"
+)
+
+
+def crowding(hello: Hello, count: int, limit: int, reason: str) -> Refusal | None:
+    """Return why there is no room beside `count` connections, or None. `reason` applies at the limit."""
+    if hello.is_extra and count >= limit // 2:
+        return NO_EXTRA
+    return Refusal("crowded", reason) if count >= limit else None
 
 
 def refusal(hello: Hello, own: Answer, peer: Peer | None = None, departed: Collection[str] = ()) -> Refusal | None:

@@ -46,19 +46,21 @@ class Applications:
     addresses: Mapping[str, str] = field(default_factory=dict)
     connections: dict[asyncio.Task[Any], tuple[str, Grant]] = field(default_factory=dict)
 
-    def admit(self, task: asyncio.Task[Any], ip: str, grant: Grant) -> Refusal | None:
+    def admit(self, task: asyncio.Task[Any], ip: str, grant: Grant, hello: Hello) -> Refusal | None:
         """Count the connection that `task` serves, or return why it is refused."""
         if grant not in self.grants():
             return _REVOKED
-        if sum(other == grant for _, other in self.connections.values()) >= grant.max_connections:
-            reason = f"{grant.database} has reached its limit of {grant.max_connections} connections: use smaller pools"
-            return Refusal("crowded", reason)
+        count = sum(other == grant for _, other in self.connections.values())
+        full = f"{grant.database} has reached its limit of {grant.max_connections} connections: use smaller pools"
+        if refusal := admission.crowding(hello, count, grant.max_connections, full):
+            return refusal
         self.connections[task] = ip, grant
         task.add_done_callback(self.connections.pop)
         return None
 
     async def refuse(self, stream: Stream, ip: str, grant: Grant, refusal: Refusal) -> None:
-        self._log(ip, grant, refusal)
+        if refusal is not admission.NO_EXTRA:
+            self._log(ip, grant, refusal)
         await stream.write(handshake.encode(Answer(accepted=False, reason=refusal.reason)))
         await stream.close_gracefully()
 

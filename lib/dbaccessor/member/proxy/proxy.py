@@ -26,7 +26,6 @@ from dbaccessor.dqlite.protocol.unanswered import PendingResponses
 from dbaccessor.dqlite.raft import guards, log_comparison
 from dbaccessor.dqlite.workarounds import data_copy, interrupts
 from dbaccessor.member.proxy import admission, busy_programs, fast_election, listener
-from dbaccessor.member.proxy.admission import Refusal
 from dbaccessor.member.proxy.applications import Applications
 from dbaccessor.member.proxy.drain import Drain
 from dbaccessor.member.proxy.fast_election import FastElection
@@ -294,7 +293,7 @@ class Proxy:
 
     async def _serve_application(self, stream: Stream, ip: str, grant: Grant, hello: Hello) -> None:
         task = _this_task()
-        if refusal := self.applications.admit(task, ip, grant):
+        if refusal := self.applications.admit(task, ip, grant, hello):
             await self.applications.refuse(stream, ip, grant, refusal)
             return
         self._strangers.pop(task, None)
@@ -362,8 +361,9 @@ class Proxy:
         peer = guest.peer
         own = msgspec.structs.replace(own, barred=self.facts.barred)  # A process may have been barred meanwhile.
         refusal = admission.refusal(hello, own, peer, self.departed)
-        if refusal is None and hello.purpose in CLIENT_PURPOSES and self.admitted.count_clients() >= _MAX_CLIENTS:
-            refusal = Refusal("crowded", f"this node has {_MAX_CLIENTS} clients, and takes no more of them")
+        if refusal is None and hello.purpose in CLIENT_PURPOSES:
+            full = f"this node has {_MAX_CLIENTS} clients, and takes no more of them"
+            refusal = admission.crowding(hello, self.admitted.count_clients(), _MAX_CLIENTS, full)
         if refusal is None and hello.purpose not in ("identity", "membership"):
             self.admitted.add(_this_task(), guest)
         if peer is None or admission.is_credible(hello, own, peer):
@@ -375,7 +375,7 @@ class Proxy:
             own = msgspec.structs.replace(own, entry=entry)
         reason = "" if refusal is None else refusal.reason
         await stream.write(handshake.encode(msgspec.structs.replace(own, accepted=refusal is None, reason=reason)))
-        if refusal is not None:
+        if refusal is not None and refusal is not admission.NO_EXTRA:
             caller = f"controller {hello.controller_id or '?'} ({hello.purpose})"
             self._count_and_log(guest.ip, refusal.label, f"refused {caller}: {reason}")
         return refusal is None, own.dqlite_id

@@ -13,8 +13,9 @@ import pytest
 
 import dbaccessor
 from dbaccessor import dbapi, errors
+from dbaccessor.client import write_window
 from dbaccessor.client.aio import shared_write
-from dbaccessor.client.core import marking, sharing
+from dbaccessor.client.core import marking
 from dbaccessor.client.sync.connection import SyncConnection
 from dbaccessor.dqlite.protocol import base_connection
 from dbaccessor.dqlite.protocol.connection import Connection
@@ -66,7 +67,7 @@ def in_threads(arguments):
             cursor = own.execute(sql)
             return cursor.rowcount, cursor.lastrowid or None, cursor.fetchall()
 
-    with ThreadPoolExecutor(4 * sharing.MAX_WRITES) as threads:
+    with ThreadPoolExecutor(4 * write_window.MAX_WRITES) as threads:
         yield lambda sql: threads.submit(run, sql)
 
 
@@ -107,7 +108,7 @@ def together(db, start, senders):
             db.execute("SELECT 1")
             for sql in script:
                 calls.append(start(sql))
-                wait_until(lambda: len(set(senders)) >= min(len(calls), sharing.MAX_WRITES))
+                wait_until(lambda: len(set(senders)) >= min(len(calls), write_window.MAX_WRITES))
                 db.execute("SELECT 1")  # The leader reads the earlier request before it answers this one.
         return [call.exception(30) or call.result() for call in calls]
 
@@ -132,11 +133,20 @@ def test_a_failing_statement_changes_nothing_and_the_others_commit_once(db, toge
 
 
 def test_many_callers_use_few_connections(db, together, senders):
-    count = 3 * sharing.MAX_WRITES
+    count = 3 * write_window.MAX_WRITES
 
     assert together(*[ADD] * count) == [(1, None, [])] * count
     assert content(db) == (count, [])
-    assert len(set(senders)) <= sharing.MAX_WRITES + 1  # The last one has held the write lock.
+    assert len(set(senders)) <= write_window.MAX_WRITES + 1  # The last one has held the write lock.
+
+
+def test_extra_connections_are_given_up_when_they_expire(db, together, senders, monkeypatch):
+    db._session._client._close_idle(lambda _: True)
+    monkeypatch.setattr(write_window, "EXTRA_CONNECTION_SECONDS", 0)
+
+    together(ADD, ADD, ADD)
+
+    assert [connection.usable for connection in senders[:3]] == [True, False, False]
 
 
 @pytest.mark.parametrize("arrives", [True, False])

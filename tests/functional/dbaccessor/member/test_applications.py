@@ -6,6 +6,7 @@ import fcntl
 import itertools
 import socket
 import struct
+from concurrent.futures import ThreadPoolExecutor
 
 import msgspec
 import pytest
@@ -18,13 +19,14 @@ from dbaccessor import dbapi, errors
 from dbaccessor.client.sync.dialing import read_exactly
 from dbaccessor.dqlite import native
 from dbaccessor.dqlite.protocol import wire
+from dbaccessor.dqlite.protocol.base_connection import BaseConnection
 from dbaccessor.dqlite.protocol.wire import RequestType
 from dbaccessor.dqlite.workarounds import interrupts
 from dbaccessor.network import handshake
 from dbaccessor.network.handshake import Answer, Hello, MembershipRequest
 from dbaccessor.network.tls import grants, signing
 from dbaccessor.network.tls.tls_contexts import Keyring
-from dbaccessor.sql import statements, wide_rows
+from dbaccessor.sql import marks, statements, wide_rows
 from dbaccessor.standalone.program import clusters
 from samples import releases
 from samples.certificate_authority import NOW, put
@@ -408,6 +410,38 @@ def test_the_limit_of_connections_holds_for_one_application_only(shop, cluster, 
     assert blog.opened().query("SELECT 1").rows == ((1,),)
     links[0].stream.close()
     cluster.wait(lambda: shop.dial().greet(Hello(purpose="identity")).accepted, "a free place")
+
+
+def write_in_threads(arguments, count):
+    def write(_):
+        with contextlib.closing(dbaccessor.connect(**arguments, autocommit=True)) as db:
+            for _ in range(3):
+                db.execute("INSERT INTO t VALUES (1)")
+
+    with ThreadPoolExecutor(count) as threads:
+        list(threads.map(write, range(count)))
+
+
+def write_in_tasks(arguments, count):
+    async def write():
+        async with await dbaccessor.connect_async(**arguments) as db:
+            for _ in range(3):
+                await asyncio.gather(*(db.execute("INSERT INTO t VALUES (1)") for _ in range(count)))
+
+    asyncio.run(write())
+
+
+@pytest.mark.parametrize("write", [write_in_threads, write_in_tasks])
+def test_concurrent_writes_share_one_connection_once_half_of_the_limit_is_in_use(shop, write, monkeypatch):
+    others = [shop.opened() for _ in range(shop.grant.max_connections // 2)]
+    others[0].execute(f"CREATE TABLE t (x); {marks.first()}")
+    opened, prepare = [], BaseConnection.prepare
+    monkeypatch.setattr(BaseConnection, "prepare", lambda *a, **k: opened.append(k["writes"]) or prepare(*a, **k))
+
+    write({"tls": shop.folder, "database": shop.database}, 6)
+
+    assert opened.count(True) == 1
+    assert others[0].query("SELECT count(*) FROM t").rows == ((18,),)
 
 
 @pytest.mark.parametrize("content", [b"[]", b"[{damaged"], ids=["removed", "damaged"])
