@@ -110,7 +110,7 @@ static void describe_columns(sqlite3_context *context, int count, sqlite3_value 
 	sqlite3_free(sqlite3_str_finish(texts));
 }
 
-/* Clients of 0.4.0 and 0.5.0 call this between the statements of their threads, which they commit together. */
+/* A client calls this between the statements of several callers, which it commits together. */
 static void check_deferred(sqlite3_context *context, int count, sqlite3_value **arguments)
 {
 	(void)count, (void)arguments;

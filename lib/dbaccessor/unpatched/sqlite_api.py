@@ -51,6 +51,7 @@ class SqliteApi:
         self.value_text = declare("value_text", c_char_p)
         self.result_blob = declare("result_blob", None, c_char_p, c_int, c_void_p)
         self.result_int = declare("result_int", None, c_int)
+        self.result_error = declare("result_error", None, c_char_p, c_int)
         self.result_error_code = declare("result_error_code", None, c_int)
 
     def declare(self, name: str, result: Any, *more_arguments: Any) -> Any:

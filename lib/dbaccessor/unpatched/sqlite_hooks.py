@@ -16,6 +16,7 @@ from ctypes import CFUNCTYPE, POINTER, c_int, c_uint, c_void_p
 from typing import Any, Final
 
 from dbaccessor import errors
+from dbaccessor.dqlite.protocol import group
 from dbaccessor.dqlite.udf_bindings import FUNCTIONS
 from dbaccessor.dqlite.workarounds import reader_gate, size_limits
 from dbaccessor.sql import counters, statements, wide_rows
@@ -36,6 +37,7 @@ _PRAGMAS: Final = (
 _DBCONFIG_FP_DIGITS = 1023
 _REAL_DIGITS = 15
 _DBSTATUS_CACHE_USED: Final = 1
+_DBSTATUS_DEFERRED_FKS: Final = 10
 _TRANSIENT: Final = -1  # SQLite copies the value.
 # SQLITE_UTF8 and SQLITE_DIRECTONLY: no view and no trigger can call the function.
 _FUNCTION_FLAGS: Final = 1 | 0x80000
@@ -71,6 +73,7 @@ class Hooks:
             (statements.WRITER_TOKEN_FUNCTION, 1): _SqlFunction(self._take_writer_token),
             (wide_rows.FUNCTION, 1): _SqlFunction(self._describe_columns),
             (wide_rows.FUNCTION, 2): _SqlFunction(self._describe_columns),
+            (group.CHECK_FUNCTION, 0): _SqlFunction(self._check_deferred),
             (counters.FUNCTION, 1): _SqlFunction(self._set_rowid),
             (reader_gate.FUNCTION, 0): _SqlFunction(self._admit_reader),
         }
@@ -150,6 +153,13 @@ class Hooks:
             columns = b"\0".join(describe(statement, n) or b"" for n in range(sqlite.column_count(statement)))
             sqlite.finalize(statement)
             sqlite.result_blob(context, columns, len(columns), _TRANSIENT)
+
+    def _check_deferred(self, context: int, _count: int, _arguments: Any) -> None:
+        """Fail while a deferred foreign key is violated."""
+        db = self._sqlite.context_db_handle(context)
+        self._forget_rowid(db)  # The next statement is another caller's.
+        if self._sqlite.read_status(db, _DBSTATUS_DEFERRED_FKS):
+            self._sqlite.result_error(context, group.VIOLATED.encode(), -1)
 
     def _set_rowid(self, context: int, _count: int, arguments: Any) -> None:
         """Set `last_insert_rowid()`. From now on, reset it at the end of each transaction."""

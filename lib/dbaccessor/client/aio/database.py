@@ -21,6 +21,7 @@ from typing import Any, Literal, TypeVar
 from dbaccessor import errors
 from dbaccessor.client import last_write, retry
 from dbaccessor.client.aio import pool
+from dbaccessor.client.aio.backlog import Backlog, Write
 from dbaccessor.client.aio.batch_writer import Batch, GroupCommit
 from dbaccessor.client.aio.leader_check import AsyncLeaderCheck
 from dbaccessor.client.aio.pool import ConnectionBudget
@@ -28,7 +29,7 @@ from dbaccessor.client.aio.shared_write import SharedWrite
 from dbaccessor.client.aio.task_counters import TaskCounters
 from dbaccessor.client.aio.transaction import PoolRoute, Transaction
 from dbaccessor.client.aio.watch import Watch
-from dbaccessor.client.aio.write_order import WriteOrder
+from dbaccessor.client.aio.write_order import Turn, WriteOrder
 from dbaccessor.client.connectors import Connector
 from dbaccessor.client.core.replay import ReplayableTransaction
 from dbaccessor.client.instruments import Namespace, Request
@@ -51,6 +52,9 @@ _WRITERS = 1
 _READERS = 8
 # So much of a streamed result stays in memory.
 _STREAM_MEMORY_BYTES = 1 << 20
+# After a write that the leader could not share, even two waiting writes form a group for so long. They are likely to be
+# of the same kind, and each would need a transaction too.
+_UNSHARED_SECONDS = 1.0
 
 _T = TypeVar("_T")
 
@@ -80,7 +84,7 @@ class Database:
         self._gate = gate
         self._budget = budget
         self._committers: list[GroupCommit] = []
-        self._order = WriteOrder(self._writers, name)
+        self._order = WriteOrder(self._writers, Backlog(lambda deadline: self._route(False, deadline)), name)
         self._counters = TaskCounters()
         self._measured = self._writers.measured
         self.waiting_patches: dict[int, str] = {}
@@ -220,18 +224,41 @@ class Database:
             if not statement.counts_rows or statement.called_counters:
                 return await self._run(lambda tx: tx.execute(sql, params), request, deadline)
             statement = statement.with_rowid if statement.is_upsert else statement
-            call = Call(statement, statement.bind(params))
+            write = Write(Call(statement, statement.bind(params)), deadline)
             try:
-                async with self._order.statement(deadline) as turn:
-                    with SharedWrite(call, self._route(False, deadline), self._order, turn, request) as write:
-                        if (result := await write.commit()) is None:
-                            return await self._run(lambda tx: tx.execute(sql, params), request, deadline, has_turn=True)
+                async with self._order.statement(write) as turn:
+                    if turn is None:
+                        result = await self._take_outcome(write, request)
+                    else:
+                        result = await self._commit_in_turn(write, turn, request, lambda tx: tx.execute(sql, params))
             finally:
                 last_write.note()
             counters = self._counters.begin()
             result = counters.note(statement, result)
             self._counters.keep(counters)
             return result
+
+    async def _take_outcome(self, write: Write, request: Request) -> Result:
+        """Return the result that a group has given the write, or raise its error."""
+        assert write.outcome is not None
+        request.attempt()
+        if isinstance(write.outcome, errors.Refused):
+            await self._name_patch(write.outcome)
+        if isinstance(write.outcome, errors.DbAccessorError):
+            raise write.outcome
+        request.answered()
+        return write.outcome
+
+    async def _commit_in_turn(
+        self, write: Write, turn: Turn, request: Request, run: Callable[[Transaction], Awaitable[Result]]
+    ) -> Result:
+        """Commit the write in one round trip, or else `run` it in a transaction."""
+        with SharedWrite(write.call, self._route(False, write.deadline), self._order, turn, request) as shared:
+            if (result := await shared.commit()) is not None:
+                return result
+            result = await self._run(run, request, write.deadline, has_turn=True)
+        self._order.window.narrow(_UNSHARED_SECONDS)
+        return result
 
     async def executemany(self, sql: str, many: Iterable[Parameters], *, deadline_seconds: float = 10) -> Result:
         """Run one statement once for each set of values, all in one transaction."""

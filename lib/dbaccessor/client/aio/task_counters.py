@@ -40,7 +40,7 @@ class Counters:
     def note(self, statement: Statement, result: Result) -> Result:
         """Return the result for the caller, in which an upsert that has only updated has no rowid."""
         self._has_changes |= statement.counts_rows
-        if statement.wants_rowid and result._rowid.value == 0:
+        if statement.wants_rowid and not result._rowid.value:
             result._rowid.is_read = True  # A replay must not insert a row instead.
             return dataclasses.replace(result, last_insert_id=None)
         if statement.verb in ("INSERT", "REPLACE") and result.rows_affected and result._rowid.value != 0:

@@ -2,6 +2,7 @@
 
 They travel on different connections. So the mark of each one requires that of the write before it, and the leader
 refuses a write that has overtaken. A write that is sent again, and each transaction, waits until the earlier ones end.
+If more writes wait than can be on their way at once, they commit as a group (`dbaccessor.client.aio.backlog`).
 """
 
 from __future__ import annotations
@@ -11,15 +12,20 @@ import contextlib
 from collections.abc import AsyncIterator, Callable
 from dataclasses import dataclass
 
+from dbaccessor import errors
 from dbaccessor.client import retry
+from dbaccessor.client.aio.backlog import Backlog, Write
 from dbaccessor.client.aio.pool import Pool
 from dbaccessor.client.write_window import WriteWindow
 from dbaccessor.sql.marks import Anchor, Mark
 
+# A group's search for a leader ends at its first call's deadline too, and that error names the reason.
+_GRACE_SECONDS = 0.05
+
 
 @dataclass(eq=False)
 class Turn:
-    """One call of `Database.execute`. `after` is the mark that its first request requires."""
+    """One call of `Database.execute`, or one group. `after` is the mark that its first request requires."""
 
     after: Mark | None
     mark: Mark | None = None  # That of its request, while this is on its way.
@@ -28,9 +34,10 @@ class Turn:
 class WriteOrder:
     """The calls that have left the pool's queue, which is first come, first served, and have not ended yet."""
 
-    def __init__(self, writers: Pool, name: str) -> None:
+    def __init__(self, writers: Pool, backlog: Backlog, name: str) -> None:
         self.window = WriteWindow()
         self._writers = writers
+        self._backlog = backlog
         self._problem = f"other transactions on {name} did not end in time"
         self._turns: list[Turn] = []
         self._change = asyncio.Event()
@@ -38,28 +45,56 @@ class WriteOrder:
     @contextlib.asynccontextmanager
     async def transaction(self, deadline: float) -> AsyncIterator[None]:
         """Run the block after all earlier writes, and before all later ones. Raises NotReady or Overloaded."""
-        await self._writers.enter(deadline)
-        try:
-            await self._wait(lambda: not self._turns, deadline)
-            yield
-        finally:
-            self._writers.leave()
+        with self._backlog.waiting(None):
+            await self._writers.enter(deadline)
+            try:
+                await self._wait(lambda: not self._turns, deadline)
+                yield
+            finally:
+                self._writers.leave()
 
     @contextlib.asynccontextmanager
-    async def statement(self, deadline: float) -> AsyncIterator[Turn]:
-        """Run the block once the write before it is on its way, or has ended. Raises NotReady or Overloaded."""
-        await self._writers.enter(deadline)
-        try:
-            await self._wait(self._has_room, deadline)
-        finally:
-            self._writers.leave()
+    async def statement(self, write: Write) -> AsyncIterator[Turn | None]:
+        """Run the block once the write before it is on its way, or has ended. Raises NotReady or Overloaded.
+
+        The block gets None if a group has given the write its outcome meanwhile.
+        """
+        with self._backlog.waiting(write):
+            try:
+                await self._wait_in_queue(write)
+            except errors.NotReady:
+                if write.outcome is None:
+                    raise
+        if write.outcome is not None:
+            yield None
+            return
         turn = Turn(after=self._turns[-1].mark if self._turns else None)
         self._turns.append(turn)
         try:
             yield turn
         finally:
-            self._turns.remove(turn)
-            self._announce()
+            self._end(turn)
+
+    async def _wait_in_queue(self, write: Write) -> None:
+        await self._writers.enter(write.deadline)
+        try:
+            await self._wait(self._has_room, write.deadline)
+            if write.outcome is None and len(self._backlog.next_group()) > self.window.size():
+                await self._commit_group(write)
+        finally:
+            self._writers.leave()
+
+    async def _commit_group(self, first: Write) -> None:
+        """The group takes a turn without a mark. So later calls wait for its end, also if this one is cancelled."""
+        await self._wait(lambda: not self._turns, first.deadline)
+        turn = Turn(after=None)
+        self._turns.append(turn)
+        self._backlog.start_group(first).add_done_callback(lambda _: self._end(turn))
+        await self._wait(lambda: not self._turns, first.deadline + _GRACE_SECONDS)
+
+    def _end(self, turn: Turn) -> None:
+        self._turns.remove(turn)
+        self._announce()
 
     def make_mark(self, turn: Turn, anchor: Anchor) -> Mark:
         """Return the mark for a request that is sent now, and let the next write follow it."""

@@ -11,7 +11,7 @@ from dbaccessor import errors
 from dbaccessor.client.core import journal, marking, sharing
 from dbaccessor.client.core.journal import Journal, Outcome
 from dbaccessor.client.core.route import Route
-from dbaccessor.dqlite.protocol import series, wire
+from dbaccessor.dqlite.protocol import group, series, wire
 from dbaccessor.dqlite.protocol.base_connection import BaseConnection
 from dbaccessor.dqlite.protocol.calls import Call
 from dbaccessor.dqlite.protocol.results import Result
@@ -55,6 +55,7 @@ class ReplayableTransaction(Generic[_C]):
         self._dialled_as: object = None
         self._wrote = False
         self._temporary = False
+        self._must_confirm = False
         self._lost_commits = 0
 
     @property
@@ -90,6 +91,12 @@ class ReplayableTransaction(Generic[_C]):
         for call, result in zip(calls, results or (), strict=False):
             self._journal.add(call, result)
         return results
+
+    async def run_group(self, calls: Sequence[Call], deadline: float) -> list[Outcome]:
+        """Do what `group.run` does, in a transaction without `replays`. Only the commit confirms the outcomes."""
+        self._wrote = True
+        self._must_confirm = True
+        return await self.persist(group.run, calls, self._leader_check.left(deadline))
 
     async def run_first(self, connection: _C, call: Call, wait_seconds: float) -> Outcome:
         """Run and confirm the first statement. After a refusal, ask the connection whether the transaction goes on."""
@@ -292,6 +299,8 @@ class ReplayableTransaction(Generic[_C]):
                         raise
                     mark = None
                     connection.anchor = None
+            if self._must_confirm:  # Without a mark, the commit may change no page, and then needs no majority.
+                await self._leader_check.confirm(connection, deadline=deadline)
             # If COMMIT succeeds, the node has led since BEGIN: a node that loses leadership closes the database.
             await connection.execute("COMMIT", deadline_seconds=self._leader_check.left(deadline))
         except errors.Indefinite as error:

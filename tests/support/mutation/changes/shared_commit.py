@@ -127,6 +127,18 @@ async def changed(self, lost, mark, doubt):
         f"{_CLIENT}::test_the_writes_of_a_database_keep_the_order_of_their_calls",
     ),
     Change(
+        "a write of a group hides the violated deferred key of an earlier one",
+        "dbaccessor.dqlite.protocol.group:_outcome_of",
+        "lambda answers: original(answers._replace(check=None))",
+        "tests/functional/dbaccessor/client/test_backlog.py::test_each_call_has_the_outcome_that_it_would_have_alone",
+    ),
+    Change(
+        "a group overtakes a transaction that waits",
+        "dbaccessor.client.aio.backlog:Backlog.waiting",
+        "lambda self, write: original(self, write) if write else contextlib.nullcontext()",
+        "tests/functional/dbaccessor/client/test_backlog.py::test_no_group_overtakes_a_transaction",
+    ),
+    Change(
         "shared writes overtake a writer that waits",
         _SHARING,
         old="QUEUE_DATA(queue_head(waiting), struct exec, queue)",

@@ -1,0 +1,170 @@
+"""The calls of one `Database` that wait for their turn. Those of `execute` can commit together, as a *group*.
+
+A group is an ordinary transaction with one mark, so it commits at most once. Each call gets the outcome that it would
+have had alone, in the order of the calls. If a group fails as a whole, its calls run one by one.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import itertools
+from collections.abc import Callable, Iterator, Sequence
+from dataclasses import dataclass
+from typing import Final
+
+from dbaccessor import errors
+from dbaccessor.client import retry
+from dbaccessor.client.aio.transaction import PoolRoute, Transaction
+from dbaccessor.client.core.journal import Outcome
+from dbaccessor.client.core.replay import ReplayableTransaction
+from dbaccessor.dqlite.protocol import group
+from dbaccessor.dqlite.protocol.calls import Call
+from dbaccessor.dqlite.protocol.connection import Connection
+from dbaccessor.dqlite.protocol.results import Result
+from dbaccessor.network import local_writers
+
+MAX_WRITES: Final = 64
+_MAX_WRITE_BYTES: Final = 48 << 10
+# The first round trip carries so many writes, and each further one twice as many as the last one has completed.
+_FIRST_WRITES: Final = 16
+# A group takes no further writes once it has run this long, because other processes wait for the write lock.
+FULL_SECONDS = 0.25
+# A group is given up after half of the time that its most urgent call has left, but within these limits.
+_MIN_SECONDS: Final = 0.1
+MAX_SECONDS = 1.0
+_MAX_ATTEMPTS: Final = 3
+# After a group has failed, there is none for so long. The statements may be slow, or the leader too old for groups.
+_PAUSE_SECONDS: Final = 5.0
+_UNANSWERED: Final = "the statement was sent with a COMMIT, whose answer has not arrived"
+
+_Work = ReplayableTransaction[Connection]
+
+
+@dataclass(eq=False)
+class Write:
+    """One call of `Database.execute`. While `outcome` is None, no group has stored anything of it."""
+
+    call: Call
+    deadline: float
+    outcome: Result | errors.DbAccessorError | None = None
+
+    @property
+    def fits_group(self) -> bool:
+        return len(self.call.request) <= _MAX_WRITE_BYTES and group.fits(self.call.statement)
+
+
+class Backlog:
+    """The waiting calls, in their order. `make_route` returns the route of a transaction with the given deadline."""
+
+    def __init__(self, make_route: Callable[[float], PoolRoute]) -> None:
+        self._make_route = make_route
+        self._waiting: dict[object, None] = {}
+        self._paused_until = 0.0
+        # A group has a task of its own, because the cancellation of one caller must not hit the others.
+        self._task: asyncio.Task[None] | None = None
+
+    @contextlib.contextmanager
+    def waiting(self, write: Write | None) -> Iterator[None]:
+        """List a call while the block runs. None stands for a transaction, which no later write may overtake."""
+        place = write or object()
+        self._waiting[place] = None
+        try:
+            yield
+        finally:
+            del self._waiting[place]
+            if not self._waiting and self._task is not None:
+                self._task.cancel()
+
+    def next_group(self) -> list[Write]:
+        """Return the writes at the head of the queue that can commit together."""
+        writes: list[Write] = []
+        if _now() >= self._paused_until:
+            for place in itertools.islice(self._waiting, MAX_WRITES):
+                if not isinstance(place, Write) or place.outcome is not None or not place.fits_group:
+                    break
+                writes.append(place)
+        return writes
+
+    def start_group(self, first: Write) -> asyncio.Task[None]:
+        """Commit the next group in the background. No other write of the `Database` may be on its way meanwhile."""
+        self._task = asyncio.create_task(self._commit_group(first))
+        return self._task
+
+    async def _commit_group(self, first: Write) -> None:
+        """Give at least one call its outcome, or else pause the groups."""
+        is_done = False
+        try:
+            for _ in range(_MAX_ATTEMPTS):
+                if is_done := await self._attempt(first):
+                    return
+        except errors.DbAccessorError:
+            pass  # Each call meets its own error when it runs alone.
+        finally:
+            if not is_done and self._waiting:
+                self._paused_until = _now() + _PAUSE_SECONDS
+
+    async def _attempt(self, first: Write) -> bool:
+        """Return False if the transaction was rolled back, because a caller has given up on one of its writes."""
+        route = self._make_route(first.deadline)
+        work = ReplayableTransaction(route, replays=False)
+        with local_writers.writing() as route.writer:
+            try:
+                await route.retries().run(work.begin, route.deadline)
+            except errors.DbAccessorError as error:
+                first.outcome = error
+                return True
+            writes = self.next_group()
+            route.deadline = max(write.deadline for write in (first, *writes))
+            transaction = Transaction(work, route)  # It sends the heartbeats.
+            try:
+                await route.writer.open(route.own_name(), route.deadline, read_only=False)
+                outcomes = await _run(work, writes) if writes else {}
+                if not outcomes.keys() <= self._waiting.keys():
+                    await work.roll_back()
+                    return False
+                await _commit(transaction, outcomes)
+                work.release()
+                return True
+            finally:
+                work.release(close=True)
+                transaction.end()
+
+
+async def _run(work: _Work, writes: Sequence[Write]) -> dict[Write, Outcome]:
+    """Run as many of the writes as the time permits. Their outcomes hold only if the transaction commits."""
+    began_at = _now()
+    least_seconds_left = retry.left(min(write.deadline for write in writes))
+    deadline = began_at + min(MAX_SECONDS, max(_MIN_SECONDS, least_seconds_left / 2))
+    outcomes: dict[Write, Outcome] = {}
+    count = _FIRST_WRITES
+    while part := writes[len(outcomes) : len(outcomes) + count]:
+        try:
+            completed = await work.run_group([write.call for write in part], deadline)
+        except errors.Indefinite as error:
+            for write in part:
+                write.outcome = errors.Indefinite(str(error))
+            raise
+        outcomes.update(zip(part, completed, strict=False))
+        count = 2 * len(completed)
+        if _now() - began_at >= FULL_SECONDS:
+            break
+    return outcomes
+
+
+async def _commit(transaction: Transaction, outcomes: dict[Write, Outcome]) -> None:
+    for write in outcomes:
+        write.outcome = errors.Indefinite(_UNANSWERED)  # A call whose deadline comes first gets this.
+    try:
+        await transaction.commit()
+    except errors.DbAccessorError as error:
+        is_in_doubt = isinstance(error, errors.Indefinite)
+        for write in outcomes:
+            write.outcome = errors.Indefinite(str(error), code=error.code) if is_in_doubt else None
+        raise
+    for write, outcome in outcomes.items():
+        write.outcome = outcome
+
+
+def _now() -> float:
+    return asyncio.get_running_loop().time()
