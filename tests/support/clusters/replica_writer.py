@@ -10,6 +10,7 @@ def connect(directory, database="main", **options):
     """Return a connection once a transaction has run on the replica. Its function makes it wait for a slow replica."""
     db = dbaccessor.connect(directory, database=database, **{"autocommit": True, "wait_seconds": 30, **options})
     db.create_function("twice", 1, lambda value: 2 * value)
+    db._session._overlays.is_needed = True
     wait_for_replica(db)
     return db
 

@@ -340,6 +340,7 @@ class ReplayableTransaction(Generic[_C]):
         try:
             if connection.dialled_as != self._dialled_as:
                 raise errors.Refused("a new epoch has begun")
+            self._prepare_replay(connection)
             for number, entry in enumerate(entries, 1):
                 if not entry.accept(await self._run(connection, entry.call)):
                     raise errors.Refused(f"its statement {number} has another result now")
@@ -347,6 +348,9 @@ class ReplayableTransaction(Generic[_C]):
         except BaseException:
             self.release(close=True)
             raise
+
+    def _prepare_replay(self, connection: _C) -> None:
+        """A subclass may act here, when a replay has got the write lock."""
 
 
 def _not_replayed(cause: errors.DbAccessorError, obstacle: str, code: int = 0) -> errors.NotReady:

@@ -35,7 +35,7 @@ from dbaccessor.support import decoding, interruptions
 
 _OFFER_SECONDS: Final = 3.0
 # If the applier needs longer for an answer, it is applying a large transaction. The leader then runs the query sooner.
-_APPLIER_SECONDS: Final = 0.2
+APPLIER_SECONDS: Final = 0.2
 # This timeout is long, because giving up means new connections, which would only add to a busy leader's work.
 _LEADER_SECONDS: Final = 3.0
 # While the leader is silent, the local term is checked at this interval. A new term ends the wait early.
@@ -100,6 +100,14 @@ class ReplicaClient:
         """Return whether the applier still keeps this replica up to date."""
         return self._exchange(self._is_applier_connected)
 
+    def is_member_silent(self) -> bool:
+        """Return whether the applier still owes an answer that was given up on. It is busy then, or frozen."""
+        return self._applier_owes_answer and self.is_offered() and self._applier_owes_answer
+
+    def knows_term(self, term: int) -> bool:
+        """Return whether this is the newest term that this machine's member has shown. That is a sign, and no proof."""
+        return self._shared.newest_term == term
+
     def is_fresh(self, moment: float) -> bool:
         """Return whether the replica has everything that was committed before `moment`.
 
@@ -126,7 +134,14 @@ class ReplicaClient:
         if self._witnesses:
             self._exchange(ask)
 
-    def has_leaders_state(self, leader: SyncConnection, term: int, index: int, witness_terms: dict[str, int]) -> bool:
+    def has_leaders_state(
+        self,
+        leader: SyncConnection,
+        term: int,
+        index: int,
+        witness_terms: dict[str, int],
+        wait_seconds: float | None = None,
+    ) -> bool:
         """Return whether the replica has reached `index`, and a majority confirms the node that leads in `term`.
 
         The leader must have committed `index`, and no change of members after it. The confirmation holds for any moment
@@ -138,7 +153,7 @@ class ReplicaClient:
             if leader.dialled_as != self._caller or not proof.is_confirmed(term, newest_terms, self._offer.voters):
                 raise Disconnected("this client cannot confirm that leader")
             if 0 < self._shared.position < index:
-                self._ask_applier(shared_state.ADVANCE.pack(shared_state.ADVANCE_MARK, term, index))
+                self._ask_applier(shared_state.ADVANCE.pack(shared_state.ADVANCE_MARK, term, index), wait_seconds)
             return self._shared.position >= index
 
         return self._exchange(ask)
@@ -238,12 +253,12 @@ class ReplicaClient:
             return isinstance(error, BlockingIOError)
         return False
 
-    def _ask_applier(self, request: bytes) -> bool:
+    def _ask_applier(self, request: bytes, wait_seconds: float | None = None) -> bool:
         """Return whether the applier answers YES in time. While it owes an earlier answer, it gets no new request."""
         if self._applier_owes_answer:
             return False
         self._applier.send_at_once(request)
-        answer = self._applier.receive(1, _APPLIER_SECONDS)
+        answer = self._applier.receive(1, wait_seconds or APPLIER_SECONDS)
         if not answer:
             self._applier_owes_answer = True
         return answer == shared_state.YES

@@ -10,11 +10,11 @@ from typing import Final
 
 from dbaccessor import errors
 from dbaccessor.client.aio.namespaces import CONTROLLER
-from dbaccessor.client.core.leader_check import MIN_VOTERS
+from dbaccessor.client.core.leader_check import BESIDE_SECONDS, MIN_VOTERS
 from dbaccessor.client.local_reads import shared_state
 from dbaccessor.client.local_reads.connection_pool import PooledConnection
 from dbaccessor.client.local_reads.reader import LocalReader
-from dbaccessor.client.local_reads.replica_client import ReplicaClient
+from dbaccessor.client.local_reads.replica_client import APPLIER_SECONDS, ReplicaClient
 from dbaccessor.client.local_transactions import engine_overlay
 from dbaccessor.client.local_transactions.leader_requests import Grant
 from dbaccessor.client.local_transactions.overlay import Overlay
@@ -26,8 +26,8 @@ from dbaccessor.support import interruptions
 
 log = logging.getLogger("dbaccessor.localtransactions")  # The manual names this logger.
 
-# If a program has its own SQL functions, the leader may be unable to run its transaction. That then waits for the
-# replica, but only until so long after the replica was first missed. Any other transaction goes to the leader at once.
+# The leader cannot run a query that calls the program's own functions. A transaction that may have one is *patient*:
+# it waits for the replica, until so long after that was first missed. Any other transaction goes to the leader at once.
 _PATIENCE_SECONDS: Final = 5.0
 _PATIENCE_UNDER_LOCK_SECONDS: Final = 1.0
 _RETRY_SECONDS: Final = 0.002
@@ -48,6 +48,8 @@ class Overlays:
 
     def __init__(self, reader: LocalReader) -> None:
         self.reader = reader
+        self.is_needed = False
+        """Whether a transaction of this process has ever called one of the program's functions."""
         self._pool = reader.add_pool(lambda path, _definitions: Overlay(path))
         self._paused_until = -math.inf
         self._missed_at = math.inf  # Since then, no transaction has found the replica ready.
@@ -61,9 +63,9 @@ class Overlays:
         self.reader.wait_for_first_attempt(route.limits.wait_seconds / 2)
         deadline = time.monotonic() + route.limits.wait_seconds / 2
         outdated = None
-        while (replica_client := self.reader.use_replica()) is None:
+        while (replica_client := self.reader.use_replica()) is None or replica_client.is_member_silent():
             state = self.reader.state
-            reason = f"reads are not local: {state.reason or 'the replica is withdrawn'}"
+            reason = f"reads are not local: {state.reason or 'the replica is withdrawn, or does not answer'}"
             if state.lasting and state is not outdated:
                 if not (is_patient and _is_outdated(state, route, deadline)):
                     raise sqlite3.NotSupportedError(reason)
@@ -71,6 +73,13 @@ class Overlays:
             if not is_patient or time.monotonic() >= deadline or not self._wait():
                 raise NotYet(reason)
         return replica_client
+
+    def is_worth_waiting(self, route: SessionRoute) -> bool:
+        """Return whether a patient transaction may get the replica."""
+        if engine_overlay.load() is None or route.database == CONTROLLER or time.monotonic() < self._paused_until:
+            return False
+        state = self.reader.state
+        return not state.lasting or _is_outdated(state, route, route.wait_deadline())
 
     def catch_up(
         self,
@@ -81,12 +90,18 @@ class Overlays:
         *,
         is_patient: bool,
     ) -> None:
-        """Return once the replica has the state of `grant`, and a majority has confirmed the leader that gave it."""
+        """Return once the replica has the state of `grant`, and a majority has confirmed the leader that gave it.
+
+        The caller has the write lock, so this waits only as long as the member answers.
+        """
+        answer_seconds = APPLIER_SECONDS if is_patient else BESIDE_SECONDS
         deadline = time.monotonic() + _PATIENCE_UNDER_LOCK_SECONDS
-        while not replica_client.has_leaders_state(connection, grant.term, grant.log_index, witness_terms):
+        while not replica_client.has_leaders_state(
+            connection, grant.term, grant.log_index, witness_terms, answer_seconds
+        ):
             if replica_client.is_closed:
                 raise NotYet("the leader or the members have changed")
-            if not is_patient or time.monotonic() >= deadline or not self._wait():
+            if not is_patient or replica_client.is_member_silent() or time.monotonic() >= deadline or not self._wait():
                 raise NotYet("the replica is behind")
         self._missed_at = math.inf
 

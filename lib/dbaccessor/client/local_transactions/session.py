@@ -37,12 +37,15 @@ class ReplicaSession(LocalSession):
         if not transaction.is_open or statement.verb not in LOCAL_VERBS:
             return super().run_here(statement, values, definitions, leader_sql)
         transaction.check_alive()
+        if transaction.work is None and transaction.is_deferred:
+            return "a deferred transaction reads on the leader until its first write"
+        self._overlays.is_needed = True
         if transaction.work is None:
-            if transaction.is_deferred:
-                return "a deferred transaction reads on the leader until its first write"
             self.run(_TAKE_LOCK, ())
         work = transaction.work
         assert isinstance(work, ReplicaTransaction)
+        if work.has_missed_replica:
+            self._guarded(self._continue_with, work.replay_on_replica)
         if not work.is_on_replica:
             reason = f"this transaction runs on the leader, because {work.obstacle}"
             if work.is_obstacle_passing:
@@ -55,8 +58,9 @@ class ReplicaSession(LocalSession):
         return outcome
 
     def _make_work(self) -> ReplicaTransaction:
+        is_patient = self.has_definitions and self._overlays.is_needed
         self._last_work = ReplicaTransaction(
-            self._route, self._overlays, foreign_keys=self.foreign_keys, is_patient=self.has_definitions
+            self._route, self._overlays, foreign_keys=self.foreign_keys, is_patient=is_patient
         )
         return self._last_work
 

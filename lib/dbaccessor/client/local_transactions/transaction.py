@@ -32,6 +32,8 @@ from dbaccessor.support import interruptions
 
 _OLD_LEADER: Final = "the leader has an earlier version, or a distribution's libdqlite"
 _LOST: Final = "it has lost its first connection to the leader"
+# Each write has run on the replica in a tenth of this time. The leader may be slower, and compiles each one again.
+_MAX_WRITE_SECONDS: Final = 10 * overlay.MAX_CPU_SECONDS
 
 
 class QueryWithDefinitions(Call):
@@ -54,13 +56,15 @@ class ReplicaTransaction(ReplayableTransaction[SyncConnection]):
     """A transaction that begins on the replica, and moves to the leader at most once, and for good.
 
     With `is_patient`, it waits a little for a replica that is not ready. `obstacle` says why it is not on the replica,
-    and `is_obstacle_passing` whether it might run there if the program repeated it.
+    and `is_obstacle_passing` whether it might run there if the program repeated it. It `has_missed_replica` if it has
+    begun on the leader instead of waiting.
     """
 
     def __init__(self, route: SessionRoute, overlays: Overlays, *, foreign_keys: bool, is_patient: bool) -> None:
         super().__init__(route, replays=True, foreign_keys=foreign_keys)
         self.obstacle = ""
         self.is_obstacle_passing = False
+        self.has_missed_replica = False
         self._session_route = route
         self._overlays = overlays
         self._is_patient = is_patient
@@ -70,22 +74,36 @@ class ReplicaTransaction(ReplayableTransaction[SyncConnection]):
         self._unsent = UnsentWrites()
         self._has_used_definitions = False
         self._has_begun_again = False
+        self._replays_on_replica = False
 
     @property
     def is_on_replica(self) -> bool:
         return self._overlay is not None
 
     async def begin(self, deadline: float) -> SyncConnection:
-        self._replica_client = None
-        try:
-            self._replica_client = self._overlays.find_replica(self._session_route, is_patient=self._is_patient)
-        except sqlite3.Error as error:
-            self._leave_replica_after(error)
+        self._find_replica()
         return await super().begin(deadline)
+
+    async def replay_on_replica(self) -> None:
+        """Give up the write lock, wait for the replica, and replay the statements there, as after a failover.
+
+        Call this if the transaction `has_missed_replica`. If the replica stays away, the leader replays them.
+        """
+        self.has_missed_replica = False
+        if self._journal.entries is None or not self._overlays.is_worth_waiting(self._session_route):
+            return
+        await self.roll_back()
+        self._is_patient = True
+        self._replays_on_replica = True
+        await self._replay(errors.NotReady("it had to wait for the replica, without the write lock"))
+        self._replays_on_replica = False
 
     async def run_first(self, connection: SyncConnection, call: Call, wait_seconds: float) -> Outcome:
         if (lock := self._lock_for_replica) is not None:
-            self._enter_replica(connection, lock, call.statement)
+            if obstacle := overlay.obstacle_in(call.statement):
+                self._leave_replica(obstacle)
+            else:
+                self._enter_replica(connection, lock)
         if (results := self._run_on_replica(connection, [call])) is None:
             return await super().run_first(connection, call, wait_seconds)
         self._note(call)
@@ -103,8 +121,17 @@ class ReplicaTransaction(ReplayableTransaction[SyncConnection]):
             pooled.connection.close()
             self._overlay = None
 
+    def _find_replica(self) -> None:
+        self._replica_client = None
+        self.has_missed_replica = False
+        try:
+            self._replica_client = self._overlays.find_replica(self._session_route, is_patient=self._is_patient)
+        except sqlite3.Error as error:
+            self._leave_replica_after(error)
+            self.has_missed_replica = not self._is_patient
+
     async def _lock(self, connection: SyncConnection, deadline: float) -> None:
-        """Take the write lock. Meanwhile, ask the leader for its state, and the witnesses for their terms."""
+        """Take the write lock, and ask the leader for its state in the same round trip."""
         replica_client = self._replica_client
         self._lock_for_replica = None
         if replica_client is not None and connection.lacks_grants:
@@ -117,10 +144,9 @@ class ReplicaTransaction(ReplayableTransaction[SyncConnection]):
             await marking.lock(self._route, connection, deadline)  # This creates the table of marks.
             await connection.execute("ROLLBACK", deadline_seconds=self._leader_check.left(deadline))
         witness_terms: dict[str, int] = {}
+        replica_client.ask_witnesses(witness_terms)  # This goes before the lock, because a witness may be frozen.
         answer = await connection.lock_and_query(
-            leader_requests.ASK_FOR_GRANT,
-            sent=lambda: replica_client.ask_witnesses(witness_terms),
-            deadline_seconds=self._leader_check.left(deadline),
+            leader_requests.ASK_FOR_GRANT, deadline_seconds=self._leader_check.left(deadline)
         )
         if isinstance(answer, errors.Refused):
             if GRANT_FUNCTION not in str(answer):  # The error may have ended the transaction.
@@ -132,11 +158,8 @@ class ReplicaTransaction(ReplayableTransaction[SyncConnection]):
         else:
             self._lock_for_replica = _Lock(replica_client, grant, witness_terms)
 
-    def _enter_replica(self, connection: SyncConnection, lock: _Lock, first: Statement) -> None:
+    def _enter_replica(self, connection: SyncConnection, lock: _Lock) -> None:
         """Begin the transaction on an overlay too, if that is possible."""
-        if obstacle := overlay.obstacle_in(first):
-            self._leave_replica(obstacle)
-            return
         replica_client, grant, witness_terms = lock
         try:
             self._overlays.catch_up(replica_client, connection, grant, witness_terms, is_patient=self._is_patient)
@@ -153,8 +176,9 @@ class ReplicaTransaction(ReplayableTransaction[SyncConnection]):
         except sqlite3.Error as error:
             self.close_overlay()
             self._leave_replica_after(error)
-            if self._is_patient and replica_client.is_closed:  # The process attaches again, as after a failover.
-                self._begin_again()
+            self.has_missed_replica = self.is_obstacle_passing and not self._is_patient
+            if self._is_patient and (replica_client.is_closed or replica_client.is_member_silent()):
+                self._begin_again()  # It then waits without the lock.
 
     def _begin_again(self) -> None:
         """Have the caller give up the lock, and make another attempt, but only once. No statement has run yet."""
@@ -194,7 +218,6 @@ class ReplicaTransaction(ReplayableTransaction[SyncConnection]):
         pooled = self._overlay
         if not connection.usable:
             raise errors.NotReady(f"nothing was committed, so repeat the transaction: {_LOST}", code=errors.NOT_RESENT)
-        self._has_used_definitions = True
         seconds = self._session_route.limits.statement_seconds
         outcome: Result | errors.DbAccessorError
         note_activity()
@@ -234,6 +257,8 @@ class ReplicaTransaction(ReplayableTransaction[SyncConnection]):
 
     async def _run(self, connection: SyncConnection, call: Call) -> Outcome:
         if isinstance(call, QueryWithDefinitions):
+            self._has_used_definitions = True
+            await self._check_leader(connection)
             return self._run_with_definitions(connection, call)
         if (results := await self._run_or_move(connection, [call])) is not None:
             return results[0]
@@ -246,11 +271,31 @@ class ReplicaTransaction(ReplayableTransaction[SyncConnection]):
 
     async def _run_or_move(self, connection: SyncConnection, series: Sequence[Call]) -> list[Result] | None:
         """Return the results from the replica, or None once the leader is ready to run the calls instead."""
+        await self._check_leader(connection)
         if series[0].statement.kind is not Kind.READ and not self._unsent.has_room_for(series):
             await self._send_writes(connection)
         if (results := self._run_on_replica(connection, series)) is None:
             await self._send_writes(connection)
         return results
+
+    async def _check_leader(self, connection: SyncConnection) -> None:
+        """At any sign of a new leader, send the old one a request. That notices a loss as a statement would."""
+        if self._overlay is None or (lock := self._lock_for_replica) is None or not connection.usable:
+            return
+        if self._has_used_definitions and not self._wrote:
+            return  # It cannot be replayed, and its queries hold without the lock.
+        is_attached = self._overlays.reader.use_replica() is lock.replica_client
+        if connection.is_silent or not is_attached or not lock.replica_client.knows_term(lock.grant.term):
+            await connection.still_leads(deadline_seconds=self._request_seconds())
+
+    def _request_seconds(self) -> float:
+        """Return the time limit of a request that the leader gets in place of a statement."""
+        limits = self._session_route.limits
+        return max(limits.wait_seconds, limits.statement_seconds)
+
+    def _unsent_seconds(self) -> float:
+        """Return the time in which the leader must compile and run the unsent writes."""
+        return len(self._unsent) * min(self._session_route.limits.statement_seconds, _MAX_WRITE_SECONDS)
 
     async def _send_writes(self, connection: SyncConnection) -> None:
         """Let the leader catch up with the replica, without a commit."""
@@ -258,7 +303,7 @@ class ReplicaTransaction(ReplayableTransaction[SyncConnection]):
             sql, values = self._unsent.encode(commits=False)
             request = wire.Request(wire.RequestType.EXEC_SQL, (0, sql), values)
             try:
-                await connection.ask(request, wire.Result, self._leader_check.left(self._route.wait_deadline()))
+                await connection.ask(request, wire.Result, self._request_seconds() + self._unsent_seconds())
             except errors.Refused as error:
                 raise self._disagreement(connection, error) from error
             self._unsent = UnsentWrites()
@@ -289,7 +334,9 @@ class ReplicaTransaction(ReplayableTransaction[SyncConnection]):
             return
         sql, values = self._unsent.encode(commits=True)
         try:
-            await marking.commit_with(connection, f"{sql}; {mark_sql}", deadline_seconds, values)
+            await marking.commit_with(
+                connection, f"{sql}; {mark_sql}", deadline_seconds + self._unsent_seconds(), values
+            )
         except errors.Refused as error:
             raise self._disagreement(connection, error) from error
 
@@ -302,6 +349,13 @@ class ReplicaTransaction(ReplayableTransaction[SyncConnection]):
     async def _replay_once(self, deadline: float) -> None:
         if self._has_used_definitions:
             raise errors.Refused("the leader lacks the functions of the program that one of its queries has used")
-        self._replica_client = None
-        self._leave_replica(_LOST, is_passing=True)
+        if self._replays_on_replica:
+            self._find_replica()
+        else:
+            self._replica_client = None
+            self._leave_replica(_LOST, is_passing=True)
         await super()._replay_once(deadline)
+
+    def _prepare_replay(self, connection: SyncConnection) -> None:
+        if (lock := self._lock_for_replica) is not None:
+            self._enter_replica(connection, lock)

@@ -65,6 +65,7 @@ class SyncConnection(BaseConnection):
         super().__init__(name, dialled_as, token)
         self.used_at = time.monotonic()
         self.has_failed = False  # Whether the node has ended the connection, or has stopped answering.
+        self.is_silent = False  # Whether the answer to a heartbeat is overdue.
         self.is_reserved = False  # It stays set if an exception cuts a request short.
         self.announced_limit_seconds: float | None = None  # The limit that the latest heartbeat has named.
         self.on_lost: Callable[[], None] | None = None  # The heartbeat thread calls this if the transaction is lost.
@@ -74,6 +75,7 @@ class SyncConnection(BaseConnection):
         self._beating = threading.RLock()
         self._unsent = wire.HELLO
         self._unread_beats = 0
+        self._unanswered_since = math.inf
         self._deadline = 0.0
         self._received_bytes = 0  # Since the last request.
 
@@ -100,6 +102,8 @@ class SyncConnection(BaseConnection):
                 self._read_what_has_arrived()
                 self._stream.send_at_once(_heartbeat(0 if is_last else idle_limit_seconds))
                 self._unread_beats += 1
+                self._unanswered_since = min(self._unanswered_since, time.monotonic())
+                self.is_silent = time.monotonic() - self._unanswered_since > SLOW_SECONDS
                 self.announced_limit_seconds = idle_limit_seconds
             except Disconnected:
                 self.has_failed = True
@@ -125,6 +129,8 @@ class SyncConnection(BaseConnection):
 
     def release(self) -> None:
         self.used_at = time.monotonic()
+        self._unanswered_since = math.inf
+        self.is_silent = False
         self.is_reserved = False
 
     def explain(self, error: Exception) -> str:
@@ -191,6 +197,7 @@ class SyncConnection(BaseConnection):
 
     def _read_what_has_arrived(self) -> None:
         while data := self._stream.receive(_CHUNK_BYTES, 0):
+            self._unanswered_since = math.inf
             self._decoder.feed(data)
 
     def _check_deadline(self) -> None:

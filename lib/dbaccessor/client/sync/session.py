@@ -9,8 +9,8 @@ until then.
 from __future__ import annotations
 
 import time
-from collections.abc import Callable, Sequence
-from typing import TypeVar, TypeVarTuple
+from collections.abc import Callable, Coroutine, Sequence
+from typing import Any, TypeVar, TypeVarTuple
 
 from dbaccessor import errors
 from dbaccessor.client import last_write
@@ -220,15 +220,20 @@ class Session:
         transaction = self.transaction
         if transaction.work is None:  # It has ended, or has failed.
             return None
+        return self._continue_with(transaction.work.run_series, calls)
+
+    def _continue_with(self, step: Callable[[*_Arguments], Coroutine[Any, Any, _T]], *arguments: *_Arguments) -> _T:
+        """Run a step of the transaction that has the write lock. Any exception ends that transaction."""
+        transaction = self.transaction
         transaction.check_alive()
         try:
             transaction.failure = _INTERRUPTED
-            results = finish(transaction.work.run_series(calls))
+            result = finish(step(*arguments))
         except errors.DbAccessorError as error:
             self._note_failure(transaction, error)
             raise
         transaction.failure = None
-        return results
+        return result
 
     def _note_failure(self, transaction: SyncTransaction, error: errors.DbAccessorError) -> None:
         transaction.failure = str(error)

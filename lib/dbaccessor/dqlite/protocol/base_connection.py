@@ -156,17 +156,11 @@ class BaseConnection(WireConnection):
             self._knows_schema |= locks
             return Result.of(statement, counts)
 
-    async def lock_and_query(
-        self, query: bytes, *, sent: Callable[[], None], deadline_seconds: float
-    ) -> Rows | errors.Refused:
-        """Take the write lock, and run one of our own short queries in the same round trip. Return its outcome.
-
-        `sent` is called as soon as the requests are sent.
-        """
+    async def lock_and_query(self, query: bytes, *, deadline_seconds: float) -> Rows | errors.Refused:
+        """Take the write lock, and run one of our own short queries in the same round trip. Return its outcome."""
         self._knows_schema = False
         async with self.conversation(True, deadline_seconds):
             self.send(pipeline.LOCK + query)
-            sent()
             locked = await self.receive()
             if isinstance(locked, wire.Failure):
                 await self.receive()

@@ -1,5 +1,6 @@
 """Transactions on the replica of one of three members under TLS. tests/cluster has the fault runs."""
 
+import contextlib
 import logging
 import os
 import sqlite3
@@ -422,6 +423,83 @@ def test_a_python_function_waits_for_the_replica_or_asks_for_a_repetition(site, 
         site.db.execute("SELECT twice(1)")
 
 
+@contextlib.contextmanager
+def without_replica(site, monkeypatch):
+    """The member is gone, no transaction has called a function yet, and nothing may wait."""
+    site.db._session._overlays.is_needed = False
+    with monkeypatch.context() as patch:
+        patch.setattr(site.db._session.reader, "use_replica", lambda: None)
+        patch.setattr(overlays.Overlays, "_wait", lambda _: pytest.fail("the transaction waits"))
+        yield
+
+
+def test_a_transaction_waits_for_the_replica_only_once_it_calls_a_function(site, monkeypatch):
+    with site.db.transaction():
+        with without_replica(site, monkeypatch):
+            assert site.db.execute(ADD, ("news",)).lastrowid == 2
+        assert obstacle(site.db) is not None
+        assert site.db.execute("SELECT twice(title) FROM page WHERE id = 2").scalar() == "newsnews"
+
+    assert site.titles() == ["home", "news"]
+
+
+def test_a_transaction_fails_if_its_reads_change_while_it_waits_for_the_replica(site, monkeypatch):
+    find_replica = overlays.Overlays.find_replica
+
+    def after_another_write(*arguments, **options):
+        site.remote.execute("UPDATE page SET views = 5")
+        return find_replica(*arguments, **options)
+
+    with pytest.raises(dbapi.Unavailable, match=with_facts("repeat", "another result")), site.db.transaction():
+        with without_replica(site, monkeypatch):
+            site.db.execute("UPDATE page SET views = ?", [site.db.execute("SELECT views + 1 FROM page").scalar()])
+        monkeypatch.setattr(overlays.Overlays, "find_replica", after_another_write)
+        site.db.execute("SELECT twice(1)")
+
+    assert site.remote.execute("SELECT views FROM page").scalar() == 5
+
+
+def test_a_transaction_waits_for_a_frozen_member_without_the_write_lock(three, site, monkeypatch):
+    follower, wait, held_lock = (site.leader + 1) % 3, overlays.Overlays._wait, []
+
+    def thaw(self):
+        held_lock.append(site.db._session._last_work.connection is not None)
+        three.thaw(follower)
+        return wait(self)
+
+    monkeypatch.setattr(overlays.Overlays, "_wait", thaw)
+    three.freeze(follower)
+    try:
+        site.remote.execute(ADD, ("news",))
+        with site.db.transaction():
+            assert site.db.execute("SELECT twice(count(*)) FROM page").scalar() == 4
+    finally:
+        three.thaw(follower)
+
+    assert held_lock[0] is False
+
+
+def test_the_witnesses_are_asked_before_the_write_lock_is_taken(site, round_trips, monkeypatch):
+    monkeypatch.setattr(ReplicaClient, "ask_witnesses", lambda *_: round_trips.append("witnesses"))
+
+    with site.db.transaction():
+        site.db.execute(ADD, ("news",))
+
+    assert round_trips[0] == "witnesses"
+
+
+def test_the_leader_may_take_longer_than_wait_seconds_for_the_writes(site, monkeypatch):
+    monkeypatch.setattr(overlay, "MAX_CPU_SECONDS", 60)
+    with site.db.transaction():
+        for _ in range(20):
+            site.db.execute(f"{COUNT_TO.format(20_000)} UPDATE page SET views = views + (SELECT max(i) FROM n)")
+        assert obstacle(site.db) is None
+        monkeypatch.setattr(site.db._session._route, "wait_deadline", time.monotonic)
+        monkeypatch.setattr("dbaccessor.client.sync.connection.SLOW_SECONDS", 0.01)
+
+    assert site.remote.execute("SELECT views FROM page").scalar() == 400_000
+
+
 def test_a_transaction_that_has_lost_its_lock_commits_only_if_its_reads_still_hold(site):
     for other_title, outcome in (None, ["home", "news"]), ("shop", ["home", "news", "shop"]):
         site.db.execute("BEGIN")
@@ -469,6 +547,23 @@ def test_the_leader_refuses_writes_that_change_other_values_than_on_the_replica(
     with site.db.transaction():
         site.db.execute(write)
         assert has_facts(obstacle(site.db), "disagreed")
+
+
+@pytest.mark.parametrize("machine", ["follower", pytest.param("leader", marks=pytest.mark.long)])
+def test_the_next_statement_notices_that_a_silent_leader_is_replaced(three, site, machine):
+    db = site.db if machine == "follower" else replica_writer.connect(three.root / str(site.leader), site.name)
+    with db.transaction():
+        db.execute(ADD, ("news",))
+        assert obstacle(db) is None
+        three.freeze(site.leader)
+        try:
+            site.remote.execute("UPDATE page SET views = 7")
+            assert db.execute("SELECT views FROM page WHERE id = 1").scalar() == 7
+        finally:
+            three.thaw(site.leader)
+
+    assert site.titles() == ["home", "news"]
+    three.wait_for_status(site.leader, lambda _: three.leader() != site.leader)
 
 
 def test_the_next_leader_replays_an_open_transaction(three, site):

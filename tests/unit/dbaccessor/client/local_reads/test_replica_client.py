@@ -50,7 +50,7 @@ class Machine:
             return near
 
         patch.setattr(dialing, "open_socket", open_socket)
-        patch.setattr(replica_client, "_APPLIER_SECONDS", 0.001)
+        patch.setattr(replica_client, "APPLIER_SECONDS", 0.001)
         (accepting := threading.Thread(target=self.server.receive, args=(30,))).start()
         self.replica = ending.enter_context(contextlib.closing(ReplicaClient(state_dir, self.dialer)))
         accepting.join()
