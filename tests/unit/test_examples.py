@@ -24,6 +24,9 @@ RUN_AS_TYPED = (
     "a271cc13/sqlite3.md",
     "a271cc13/transactions.md",
     "a271cc13/use-from-python.md",
+    "21d2124b/asyncio.md",
+    "21d2124b/django.md",
+    "21d2124b/schema-patches.md",
 )
 # The reference has fragments only.
 TODAY = sorted(page for folder in ("how-to", "explanation") for page in (ROOT / "docs" / folder).glob("*.md"))

@@ -52,14 +52,14 @@ def alone(tmp_path_factory):
         yield cluster
 
 
-def run_site(cluster, argument):
+def run_site(cluster, *arguments):
     environment = {
         **os.environ,
         "PYTHONPATH": os.pathsep.join(sys.path),
         "DB_NAME": DATABASE,
         "DB_TLS": str(cluster.root / "site"),
     }
-    line = [sys.executable, "-m", "programs.related_site", argument]
+    line = [sys.executable, "-m", "programs.related_site", *arguments]
     done = subprocess.run(line, env=environment, capture_output=True, text=True, timeout=120)
     assert done.returncode == 0, done.stderr
     return json.loads(done.stdout or "null")
@@ -78,6 +78,15 @@ def test_the_admin_and_the_date_functions_work_through_the_relation(alone):
     run_site(alone, "set-up")
 
     assert run_site(alone, "8") == [10]
+
+
+@pytest.mark.long
+def test_the_settings_that_0_6_0_has_shown_still_work(tmp_path):
+    page = Path(__file__).parents[2] / "golden" / "released-docs" / "21d2124b" / "django.md"
+    with related(tmp_path, count=1, block=133) as cluster:
+        run_site(cluster, "set-up", page)
+
+        assert run_site(cluster, "8", page) == [10]
 
 
 @pytest.mark.parametrize(

@@ -18,13 +18,11 @@ from plugins.member_processes import no_member_outlives_its_module as no_member_
 from plugins.member_processes import no_member_outlives_its_test as no_member_outlives_its_test
 from samples import releases
 
-RELEASES = {"0.3.0": "20f16146", "0.4.0": "bd6b14e0", "0.5.0": "a271cc13"}
-
 
 @pytest.fixture
 def released(tmp_path, request):
     """The packages of 0.3.0, or of the version that the test gives as an indirect parameter."""
-    commit = RELEASES[getattr(request, "param", "0.3.0")]
+    commit = releases.COMMITS[getattr(request, "param", "0.3.0")]
     releases.unpack(commit, tmp_path, "lib")
     return tmp_path / "lib"
 

@@ -6,6 +6,8 @@ import asyncio
 import contextlib
 import gzip
 import json
+import shutil
+import sqlite3
 import subprocess
 from pathlib import Path
 
@@ -54,7 +56,11 @@ def test_the_state_directories_of_a_released_cluster_continue_with_every_row(clu
     assert found == [[f"item of {n}"] for n in range(3)]
 
 
-@pytest.mark.parametrize("folder", FORMATS, ids=lambda path: path.name)
+@pytest.mark.parametrize(
+    "folder",
+    [FORMATS[0], *(pytest.param(each, marks=pytest.mark.long) for each in FORMATS[1:-1]), FORMATS[-1]],
+    ids=lambda path: path.name,
+)
 def test_a_released_backup_is_restored_with_every_value(cluster: Cluster, folder: Path):
     cluster.configure([0])
     backup = cluster.root / "backup.tar"
@@ -157,21 +163,26 @@ def test_released_members_keep_a_replaced_member_their_rows_and_their_watches(tm
 
 # Each member has a snapshot, and the counter was written after it. `c` was killed.
 WITH_SNAPSHOTS = """
-import asyncio, pathlib, sys
-import dbaccessor
+import asyncio, pathlib, sqlite3, sys
+import dbaccessor.sqlite3
 from dbaccessor.cli import entry_point
 from clusters.embedded_members import Members
 
 def show(directory):
     db = dbaccessor.connect(directory)
     print("rows", db.execute("SELECT * FROM released").fetchall(), db.execute("SELECT * FROM job").fetchall())
-    audit = dbaccessor.connect(directory, database="audit", autocommit=True)
-    print("audit", [audit.execute(sql).fetchall() for sql in sys.argv[3:]])
-    audit.execute("UPDATE counter SET n = n + 1")
+    queries = (query.split(": ") for query in sys.argv[4:])
+    print("answers", [dbaccessor.connect(directory, database=name).execute(sql).fetchall() for name, sql in queries])
+    dbaccessor.connect(directory, database="audit", autocommit=True).execute("UPDATE counter SET n = n + 1")
+
+def show_redirected(folder, directory):
+    notes, unused = folder / "notes.db", folder / "unused.db"
+    with dbaccessor.sqlite3.redirect({notes: "notes", unused: "unused"}, directory=directory):
+        print("redirected", sqlite3.connect(notes).execute("SELECT * FROM note").fetchone()[-1], unused.exists())
 
 async def watch(directory):
     async with await dbaccessor.connect_async(directory) as database:
-        changes = database.watch("job", after="1-1F66DF2A8348")
+        changes = database.watch("job", after=sys.argv[3])
         found = [await anext(changes) for _ in range(5)]
         print("changes", *(f"{change.operation} {change.key[0]}" for change in found))
 
@@ -185,6 +196,8 @@ with Members(root) as members:
     )["cluster"]
     print("cluster", cluster["id"], *sorted(m["controller-id"] for m in cluster["members"] if m["role"] == "voter"))
     show(root / "2")
+    if (root / "program").exists():
+        show_redirected(root / "program", root / "2")
     asyncio.run(watch(root / "2"))
     members.kill(0, 1, 2)
     dbaccessor.close_all()
@@ -195,23 +208,51 @@ with Members(root) as members:
 """
 
 
-@pytest.mark.long
-def test_released_members_with_snapshots_keep_their_rows_and_their_watches(tmp_path: Path):
-    folder = RELEASED / "format-5"
-    unpack_members_of_connect(folder, tmp_path)
-    audit = {
-        "PRAGMA user_version": (5,),
-        "SELECT * FROM entry": (1, "2026-01-02 03:04:05", "opened the café"),
-        "SELECT rowid FROM found WHERE found MATCH 'cafe'": (1,),
-        "SELECT n FROM counter": (5,),
+def check_members_with_snapshots(root, number, cluster_id, position, further_answers):
+    """Return the lines that the story has printed. Each query begins with the name of its database."""
+    folder = RELEASED / f"format-{number}"
+    unpack_members_of_connect(folder, root)
+    answers = {
+        "audit: PRAGMA user_version": (number,),
+        "audit: SELECT * FROM entry": (1, "2026-01-02 03:04:05", "opened the café"),
+        "audit: SELECT rowid FROM found WHERE found MATCH 'cafe'": (1,),
+        "audit: SELECT n FROM counter": (number,),
+        **further_answers,
     }
     if native.load().pinned:  # A distribution's SQLite may be too old for JSONB.
-        audit["SELECT body->>'size' FROM document"] = (20,)
+        answers["audit: SELECT body->>'size' FROM document"] = (20,)
 
-    said = private_network.run_isolated(WITH_SNAPSHOTS, tmp_path, folder / "connect-backup.tar.gz", *audit)
+    said = private_network.run_isolated(WITH_SNAPSHOTS, root, folder / "connect-backup.tar.gz", position, *answers)
 
     lines = said.splitlines()
-    assert "cluster 40f1bf29e29ee0c2 a b c" in lines
+    assert f"cluster {cluster_id} a b c" in lines
     assert "changes insert 1 insert 2 insert 3 update 1 delete 3" in lines
     assert lines.count(f"rows {VALUES} {JOBS}") == 2, said
-    assert lines.count(f"audit {[[row] for row in audit.values()]}") == 2, said
+    assert lines.count(f"answers {[[row] for row in answers.values()]}") == 2, said
+    return lines
+
+
+@pytest.mark.long
+def test_released_members_with_snapshots_keep_their_rows_and_their_watches(tmp_path: Path):
+    check_members_with_snapshots(tmp_path, 5, "40f1bf29e29ee0c2", "1-1F66DF2A8348", {})
+
+
+@pytest.mark.long
+def test_released_members_keep_their_shared_commits_and_their_redirected_paths(tmp_path: Path):
+    (program := tmp_path / "program").mkdir()
+    subprocess.run(["tar", "xf", RELEASED / "format-6" / "redirect.tar.gz", "-C", program], check=True)
+    shutil.copytree(program, tmp_path / "unredirected")
+    for name in ("notes.db", "unused.db"):
+        with pytest.raises(sqlite3.Error), contextlib.closing(sqlite3.connect(tmp_path / "unredirected" / name)) as db:
+            db.execute("CREATE TABLE local (a)")
+    answers = {
+        "main: SELECT count(*), sum(who) FROM visit": (24, 84),
+        "main: SELECT count(*) FROM schema_commit_mark WHERE typeof(inserted) = 'blob'": (12,),
+        "notes: SELECT text FROM note": ("buy café",),
+        "unused: SELECT count(*) FROM sqlite_schema WHERE tbl_name NOT GLOB 'schema_*'": (0,),
+    }
+
+    lines = check_members_with_snapshots(tmp_path, 6, "8a62d450e00edb2c", "1-51CCBC7200B4", answers)
+
+    assert "redirected buy café False" in lines
+    assert not list(program.iterdir())

@@ -22,8 +22,8 @@ DAY = datetime.datetime(2026, 6, 15, tzinfo=datetime.UTC)
 urlpatterns = []
 
 
-def configure():
-    (typed,) = re.findall(r'```python\n("""settings.py for .*?)```', PAGE.read_text(), re.DOTALL)
+def configure(page=PAGE):
+    (typed,) = re.findall(r'```python\n("""settings.py for .*?)```', Path(page).read_text(), re.DOTALL)
     names = {}
     exec(typed, names)
     processors = "django.contrib.auth.context_processors.auth", "django.template.context_processors.request"
@@ -100,7 +100,7 @@ def book(booking, hour):
 
 
 if __name__ == "__main__":
-    configure()
+    configure(*sys.argv[2:])
     if sys.argv[1] == "set-up":
         set_up(define_booking())
     else:

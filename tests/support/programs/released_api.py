@@ -11,6 +11,7 @@ import pkgutil
 import re
 import subprocess
 import sys
+import tomllib
 import zlib
 from pathlib import Path
 
@@ -46,7 +47,9 @@ def parameters(found):
 
 
 def texts(root):
-    for pattern in ("README.md", "pyproject.toml", "lib/*/README.md", "docs/**/*.md", "docs/examples/**/*.py"):
+    # The other tables name internal modules, for the linters.
+    yield str(tomllib.loads((root / "pyproject.toml").read_text())["project"])
+    for pattern in ("README.md", "lib/*/README.md", "docs/**/*.md", "docs/examples/**/*.py"):
         for page in root.glob(pattern):
             yield page.read_text()
     if (root / "docs/conf.py").exists():

@@ -1,4 +1,4 @@
-"""The units of release 0.5.0 continue with their models, users, applications and jobs, from their disks or a backup."""
+"""The units of a release continue with their models, users, applications and jobs, from their disks or a backup."""
 
 import ast
 import hashlib
@@ -8,11 +8,20 @@ import pytest
 
 from system import private_network
 
-FOLDER = Path(__file__).parents[3] / "golden" / "released-data" / "format-5"
-LEDGER = FOLDER / "ledger-1-py3-none-any.whl"
+RELEASED = Path(__file__).parents[3] / "golden" / "released-data"
+USERS = {"admin": "not registered", "ann": "registered", "bob": "disabled"}
+PACKAGES = {"census": "aafd7e04e97f9cf7", "ledger": "13699d4608a8a204", "tally": "f5cd440015931ad6"}
+JOBS = {
+    ("audit", ""): ("every 10 s", False),
+    ("post", ""): ("every 60 s", True),
+    ("sweep", "controller"): ("30 3 * * * UTC", False),
+    ("sweep", "prod"): ("30 3 * * * UTC", True),
+    ("tally", ""): ("every 60 s", False),
+    ("weekend", ""): ("0 8 * * SAT,SUN Europe/Berlin", False),
+}
 VALUES = [(1, "café ☕ 漢字", 0.1, "X'00FF'"), (2, None, -1e308, "NULL"), (2**63 - 1, "", 3.0, "X''")]
 
-# The samples have no private keys, so each unit gets a new certificate. The last line is all that was found.
+# The samples have no private keys, so each unit gets a new certificate.
 UNITS = """
 import gzip, pathlib, subprocess, sys
 from clusters import hactl, offline
@@ -31,8 +40,19 @@ def rows(name, sql):
 def unpack(n):
     return ["tar", "xf", folder / f"charm-{n}.tar.gz", "-C", cluster.state_dir(n)]
 
-folder, source = pathlib.Path(sys.argv[1]), sys.argv[2]
+def unzip(name):
+    (root / name).write_bytes(gzip.decompress((folder / f"{name}.gz").read_bytes()))
+    return str(root / name)
+
+def values(name):
+    return rows(name, "SELECT n, word, x, quote(b) FROM released")
+
+def runs(name):
+    return ask("/jobs/runs", name=name, limit=500)["runs"][::-1]
+
+folder, source, packages, *hosts = pathlib.Path(sys.argv[1]), *sys.argv[2:]
 with job_files.open_folder() as root, CutCluster(root, prefix="10.77.0") as cluster:
+    cluster.address = lambda n: f"10.77.0.{hosts[n]}"
     numbers = range(3 if source == "disks" else 1)
     if source == "disks":
         for n in numbers:
@@ -41,9 +61,8 @@ with job_files.open_folder() as root, CutCluster(root, prefix="10.77.0") as clus
             cluster.certify(n)
     else:
         cluster.configure([0])
-        (root / "backup.tar").write_bytes(gzip.decompress((folder / "backup.tar.gz").read_bytes()))
-        restored = offline.hactl("restore", root / "backup.tar", "--into", cluster.state_dir(0), "--new-cluster")
-        assert "census 1, ledger 1, tally 1" in restored.stdout + restored.stderr, restored
+        restored = offline.hactl("restore", unzip("backup.tar"), "--into", cluster.state_dir(0), "--new-cluster")
+        assert packages in restored.stdout + restored.stderr, restored
         # The charm writes this file, so a backup lacks it.
         subprocess.run([*unpack(0), "./job-settings.json"], check=True)
     cluster.start(*numbers)
@@ -51,79 +70,126 @@ with job_files.open_folder() as root, CutCluster(root, prefix="10.77.0") as clus
     cluster.wait(lambda: "up to date" in hactl.run(cluster.state_dir(0), "workers").stdout, "the workers are loaded")
     cluster.wait(lambda: cluster.status(0).get("workers", {}).get("ready"), "the workers are ready")
     hactl.ask(cluster.state_dir(0), "run-job", "tally", "--wait")
-    print({
-        "released": [rows(name, "SELECT n, word, x, quote(b) FROM released") for name in ("controller", "app-shop")],
+    jobs = ask("/jobs", name="")["jobs"]
+    wheels = ask("/workers")["installed"]["wheels"] + ask("/jobs/packages")["packages"]
+    found = {
+        "released": {name: values(name) for name in ("controller", "app-shop")},
         "owners": rows("controller", "SELECT * FROM controller_database_owner"),
-        "grants": [(grant.database, grant.max_mib) for grant in grants.read(cluster.state_dir(0) / "tls")],
+        "grants": {grant.database: grant.max_mib for grant in grants.read(cluster.state_dir(0) / "tls")},
         "machines": {model: ask("/machines", model=model)["machines"] for model in ("controller", "prod")},
         "spaces": ask("/spaces")["spaces"],
-        "users": ask("/users")["users"],
-        "history": rows("controller", "SELECT text FROM controller_event"),
-        "packages": ask("/workers")["installed"]["wheels"] + ask("/jobs/packages")["packages"],
-        "jobs": ask("/jobs", name="")["jobs"],
-        "runs": {name: ask("/jobs/runs", name=name, limit=500)["runs"][::-1] for name in ("post", "audit", "weekend")},
+        "settings": dict(rows("controller", "SELECT key, value FROM controller_config")),
+        "users": {user["name"]: user["state"] for user in ask("/users")["users"]},
+        "history": rows("controller", "SELECT kind, text FROM controller_event"),
+        "packages": {wheel["name"]: wheel["sha256"][:16] for wheel in wheels},
+        "jobs": {(job["name"], job["model"]): (job["schedule"], job["state"] == "paused") for job in jobs},
+        "runs": {name: runs(name) for name in ("post", "audit", "weekend")},
         "tally": rows("job-tally", "SELECT slot, word, size, token_length FROM tally"),
-    })
+    }
+"""
+# This continues the story with what 0.6.0 has added.
+RECORDS_AND_LINGER = """
+    records = ask("/databases/records")["records"]
+    found["records"] = {record["name"]: (record["state"], record["owner"], record["request"]) for record in records}
+    ask("/databases/restore", file=unzip("backup-partial.tar"), database="app-blog", name="app-blog.partial")
+    copies = ("app-shop.20261231t234301", "app-blog", "app-blog.20261231t234321", "app-blog.partial")
+    found["copies"] = [values(name) for name in copies]
+    found["report"] = rows("app-shop.47331a273b23f642", "SELECT * FROM report")
+    cluster.wait(lambda: all(run["outcome"] != "running" for run in runs("linger")), "linger's run has ended")
+    found["runs"]["linger"] = [run for run in runs("linger") if run["outcome"] != "skipped"]
+    found["linger"] = rows("job-linger", "SELECT attempt FROM linger")
 """
 
 
-@pytest.mark.long
-@pytest.mark.parametrize("source", ["disks", "backup"])
-def test_released_units_continue_with_all_that_they_stored(source):
-    found = ast.literal_eval(private_network.run_isolated(UNITS, FOLDER, source).splitlines()[-1])
+def play(story, folder, source, packages, hosts):
+    """Return all that the story has found, after checking what each release's sample has."""
+    named = ", ".join(f"{name} 1" for name in sorted(packages))
+    said = private_network.run_isolated(f"{story}print(found)", RELEASED / folder, source, named, *hosts)
+    found = ast.literal_eval(said.splitlines()[-1])
 
-    assert found["released"] == [VALUES, VALUES]
-    assert found["owners"] == [("app-shop", "shop")]
-    assert found["grants"] == ([("app-shop", 64)] if source == "disks" else [])
+    assert found["packages"] == packages
     machines = {model: [(m["state"], m["manual"]) for m in listed] for model, listed in found["machines"].items()}
     assert machines == {"controller": [("started", True)], "prod": [("started", False)] * 2}
     assert all(m["agent"] != "not-seen" for listed in found["machines"].values() for m in listed)
     assert {"name": "agents", "subnets": ["10.77.0.0/24"]} in found["spaces"]
-    assert {user["name"]: user["state"] for user in found["users"]} == {
-        "admin": "not registered",
-        "ann": "registered",
-        "bob": "disabled",
-        "shop-1-63255852@relation": "registered",
-    }
+    assert "local-provider" in found["settings"]
+    events = {text for _, text in found["history"]}
+    assert {"add model prod", "disable user bob", "install census-1-py3-none-any.whl"} <= events
+    assert ("2026-12-27T07:00:00Z", "succeeded") in outcomes(found, "weekend")
+    assert {row[1:] for row in found["tally"]} == {("café", 20, 17)}
+    assert None in [slot for slot, *_ in found["tally"]], "the new run has no slot"
+    return found
+
+
+def outcomes(found, job):
+    return [(run["slot"], run["outcome"]) for run in found["runs"][job]]
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("source", ["disks", "backup"])
+def test_units_of_0_5_0_continue_with_all_that_they_stored(source):
+    found = play(UNITS, "format-5", source, PACKAGES, hosts=(10, 11, 12))
+
+    assert found["released"] == {"controller": VALUES, "app-shop": VALUES}
+    assert found["owners"] == [("app-shop", "shop")]
+    assert found["grants"] == ({"app-shop": 64} if source == "disks" else {})
+    assert found["users"] == USERS | {"shop-1-63255852@relation": "registered"}
     assert len(found["history"]) >= 38
-    assert {("add model prod",), ("disable user bob",), ("install census-1-py3-none-any.whl",)} <= set(found["history"])
-    assert {package["name"]: package["sha256"][:16] for package in found["packages"]} == {
-        "census": "aafd7e04e97f9cf7",
-        "ledger": "13699d4608a8a204",
-        "tally": "f5cd440015931ad6",
-    }
-    check_jobs(found)
-
-
-def check_jobs(found):
-    assert {(job["name"], job["model"]): (job["schedule"], job["state"] == "paused") for job in found["jobs"]} == {
-        ("audit", ""): ("every 10 s", False),
-        ("post", ""): ("every 60 s", True),
-        ("sweep", "controller"): ("30 3 * * * UTC", False),
-        ("sweep", "prod"): ("30 3 * * * UTC", True),
-        ("tally", ""): ("every 60 s", False),
-        ("weekend", ""): ("0 8 * * SAT,SUN Europe/Berlin", False),
-    }
-    runs = {name: [(run["slot"], run["outcome"]) for run in listed] for name, listed in found["runs"].items()}
-    assert runs["post"][:3] == [
+    assert found["jobs"] == JOBS
+    assert outcomes(found, "post")[:3] == [
         ("2026-12-31T01:31:00Z", "failed"),
         ("2026-12-31T01:31:00Z", "succeeded"),
         ("2026-12-31T01:32:00Z", "skipped"),
     ]
     assert all("posting café with ***" in run["output"] for run in found["runs"]["post"][:2])
-    assert ("2026-12-31T01:30:30Z", "failed") in runs["audit"]
-    assert ("2026-12-27T07:00:00Z", "succeeded") in runs["weekend"]
-    first, second, *_, new = found["tally"]
-    assert [first, second] == [(f"2026-12-31 01:{minute}:00+00:00", "café", 20, 17) for minute in (31, 32)]
-    assert new[1:] == ("café", 20, 17)
+    assert ("2026-12-31T01:30:30Z", "failed") in outcomes(found, "audit")
+    assert [slot for slot, *_ in found["tally"][:2]] == [f"2026-12-31 01:{minute}:00+00:00" for minute in (31, 32)]
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(("source", "minutes", "lingered"), [("disks", (44, 45, 46), 2), ("backup", (44, 45), 1)])
+def test_units_of_0_6_0_continue_with_all_that_they_stored(source, minutes, lingered):
+    packages = PACKAGES | {"linger": "615e69b399fd4b47"}
+    owned = {
+        "app-shop.20261231t234301": ("ready", "shop", "shop"),
+        "app-shop.47331a273b23f642": ("ready", "shop", "reports"),
+        "app-blog": ("ready", "journal", "journal"),
+    }
+    related = ("shop-1-373dbbab", "shop-3-4bc5aa2f", "journal-4-6437938c")
+
+    found = play(UNITS + RECORDS_AND_LINGER, "format-6", source, packages, hosts=(10, 14, 15))
+
+    assert found["released"] == {"controller": VALUES, "app-shop": VALUES[1:]}
+    assert found["copies"] == [VALUES] * 4
+    assert found["report"] == [(1, "café")]
+    assert owned.items() <= found["records"].items()
+    assert {name: record[:2] for name, record in found["records"].items() if name not in owned} == {
+        "app-shop": ("ready", ""),
+        "app-blog.20261231t234321": ("ready", ""),
+        "app-shop.20261231t234305": ("dropped", ""),
+    }
+    assert found["grants"] == (dict.fromkeys(owned, 64) if source == "disks" else {})
+    assert found["users"] == USERS | {f"{name}@relation": "registered" for name in related}
+    assert len(found["history"]) >= 49
+    assert [kind for kind, _ in found["history"]].count("database") == 6
+    assert found["jobs"] == JOBS | {("linger", ""): ("0 4 1 1 * UTC", False)}
+    posted = [(run["slot"], run["attempt"]) for run in found["runs"]["post"] if run["outcome"] == "succeeded"]
+    assert ("2026-12-31T23:45:00Z", 2) in posted
+    assert ("2026-12-31T23:44:10Z", "failed") in outcomes(found, "audit")
+    slots = [slot for slot, *_ in found["tally"][: len(minutes)]]
+    assert slots == [f"2026-12-31 23:{minute}:00+00:00" for minute in minutes]
+    assert [run["outcome"] for run in found["runs"]["linger"]] == ["succeeded"] * lingered
+    assert "thread" in found["runs"]["linger"][0]["output"]
+    assert found["linger"] == [(1,)] * lingered
 
 
 @pytest.mark.long
 def test_a_released_wheel_is_installed_and_its_job_runs(cluster):
-    cluster.ready(1).ask("install-workers", LEDGER)
+    wheel = RELEASED / "format-5" / "ledger-1-py3-none-any.whl"
+    cluster.ready(1).ask("install-workers", wheel)
 
     (run,) = cluster.ask("run-job", "weekend", "--wait")["runs"]
 
     assert run["outcome"] == "succeeded"
     (package,) = cluster.request(0, "GET", "/jobs/packages")[1]["packages"]
-    assert package["sha256"] == hashlib.sha256(LEDGER.read_bytes()).hexdigest()
+    assert package["sha256"] == hashlib.sha256(wheel.read_bytes()).hexdigest()

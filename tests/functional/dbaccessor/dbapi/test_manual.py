@@ -115,11 +115,14 @@ def test_the_retry_loop_pays_once_after_commit_in_doubt(empty, lose, tmp_path, m
 
 
 @library_version.returning
-def test_the_examples_of_the_reference_run_one_after_the_other(cluster, capsys):
+@pytest.mark.parametrize(
+    "folder", ["reference", pytest.param("../tests/golden/released-docs/21d2124b", marks=pytest.mark.long, id="0.6.0")]
+)
+def test_the_examples_of_the_reference_run_one_after_the_other(cluster, capsys, folder):
     async def play(accessor):
         await accessor.create_database("main", [])
         names = {"dbaccessor": dbaccessor, "accessor": accessor, "database": accessor.database("main")}
-        for example in blocks("reference/asyncio.md", "python") + blocks("reference/schema-patches.md", "python"):
+        for example in blocks(f"{folder}/asyncio.md", "python") + blocks(f"{folder}/schema-patches.md", "python"):
             async with asyncio.timeout(60):
                 await eval(compile(example, "example", "exec", flags=ast.PyCF_ALLOW_TOP_LEVEL_AWAIT), names)
 

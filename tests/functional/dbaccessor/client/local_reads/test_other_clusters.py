@@ -52,7 +52,7 @@ def test_beside_version_0_3_0_reads_are_local_only_under_a_new_leader(tmp_path, 
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("released", ["0.4.0", pytest.param("0.5.0", marks=releases.BUILDING)], indirect=True)
+@pytest.mark.parametrize("released", ["0.4.0", *releases.WITH_AN_ENGINE], indirect=True)
 def test_a_new_program_follows_migrations_on_released_members(tmp_path, released):
     with Members(tmp_path / "members", block=85) as members:
         members.form(library=released, local_reads=True)

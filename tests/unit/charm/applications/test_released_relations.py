@@ -1,0 +1,105 @@
+"""The relations that 0.6.0 has served go on under a newer charm, and under a newer charm library."""
+
+import contextlib
+import dataclasses
+import gzip
+import json
+import pickle
+import sqlite3
+from pathlib import Path
+
+import ops
+import pytest
+import yaml
+from ops import testing
+
+from charms.ha_controller.v0.database import Database, DatabaseRequires
+from controller.unit.database_records import Record
+from fakes.charm_machine import FOUNDED, OWN, SECRET, relation, state
+
+FOLDER = Path(__file__).parents[3] / "golden" / "released-data" / "format-6"
+CREDENTIAL = {"tls-cert": "CERT", "tls-key": "KEY"}
+DATABASES = {1: "app-shop.20261231t234301", 3: "app-shop.47331a273b23f642", 4: "app-blog"}
+
+
+def relations_in(*names):
+    units = [unit for name in names for unit in yaml.safe_load((FOLDER / name).read_text()).values()]
+    return {seen["relation-id"]: seen for unit in units for seen in unit["relation-info"]}
+
+
+@pytest.fixture(scope="module")
+def answers():
+    return relations_in("databags-shop.yaml", "databags-journal.yaml")
+
+
+def test_each_relation_keeps_its_database_its_credential_and_its_keys(machine, answers):
+    bags = {number: seen["application-data"] for number, seen in relations_in("databags.yaml").items()}
+    peers = relation(FOUNDED, OWN)
+    peers.local_app_data["applications"] = bags.pop(0)["applications"]
+    accesses = json.loads(peers.local_app_data["applications"])
+    related = [
+        testing.Relation("controller", id=number, remote_app_name=bag["application"], remote_app_data=bag)
+        for number, bag in bags.items()
+    ]
+    for number, access in accesses.items():
+        known = {key: access[key] for key in ("owner", "request", "charm")}
+        record = Record(name=access["database"], relation=int(number), **known)
+        machine.controllerd.databases.records[record.name] = record
+    given = dataclasses.replace(
+        state(None, "10.0.0.4/24"),
+        relations={dataclasses.replace(peers, id=0), *related},
+        secrets={SECRET, *(testing.Secret(CREDENTIAL, id=each["secret"], owner="app") for each in accesses.values())},
+    )
+
+    machine.controllerd.serve()
+    with machine.controllerd:
+        out = machine.run(machine.context.on.update_status(), given)
+
+    for number, database in DATABASES.items():
+        told = out.get_relation(number).local_app_data
+        released = answers[number]["application-data"]
+        assert (told["database"], told["secret-tls"]) == (database, released["secret-tls"])
+        assert told["tls-ca"].endswith(accesses[str(number)]["authority"])
+        assert released.keys() <= told.keys()
+
+
+class Site(ops.CharmBase):
+    def __init__(self, framework):
+        super().__init__(framework)
+        self.databases = {endpoint: DatabaseRequires(self, endpoint) for endpoint in self.meta.requires}
+
+
+@pytest.fixture
+def site():
+    requires = {endpoint: {"interface": "controller"} for endpoint in ("controller", "second")}
+    return testing.Context(Site, meta={"name": "shop", "requires": requires})
+
+
+@pytest.mark.parametrize("number", DATABASES)
+def test_the_library_reads_the_released_answer(site, answers, number):
+    told = answers[number]["application-data"]
+    related = testing.Relation(answers[number]["endpoint"], remote_app_data=told)
+    given = testing.State(relations={related}, secrets={testing.Secret(CREDENTIAL, id=told["secret-tls"])})
+
+    with site(site.on.upgrade_charm(), given) as manager:
+        found = manager.charm.databases[related.endpoint].get_database()
+
+    endpoints = tuple(f"10.77.0.{host}:17666" for host in (10, 14, 15))
+    assert found == Database(DATABASES[number], endpoints, told["tls-ca"], "CERT", "KEY")
+
+
+@pytest.mark.parametrize("endpoint", ["controller", "second"])
+def test_the_released_stored_state_tells_the_library_that_it_had_a_database(site, tmp_path, endpoint):
+    (tmp_path / "state.db").write_bytes(gzip.decompress((FOLDER / "shop-unit-state.db.gz").read_bytes()))
+    with contextlib.closing(sqlite3.connect(tmp_path / "state.db")) as db:
+        stored = [
+            testing.StoredState(owner_path=handle.rpartition("/")[0], content=pickle.loads(data))
+            for handle, data in db.execute("SELECT handle, data FROM snapshot WHERE handle GLOB 'Site/*'")
+        ]
+    withdrawn = testing.Relation(endpoint)
+
+    site.run(
+        site.on.relation_changed(withdrawn, remote_unit=0), testing.State(relations={withdrawn}, stored_states=stored)
+    )
+
+    assert "database_gone" in [event.handle.kind for event in site.emitted_events]
