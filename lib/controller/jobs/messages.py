@@ -69,7 +69,7 @@ class Order:
 
     @property
     def ends_at_return(self) -> bool:
-        """Whether the work is done when the function returns.
+        """Whether the run has succeeded when the function returns.
 
         That is true of every order with a timeout. A job without a schedule has none, and may go on in its threads.
         """
@@ -84,12 +84,14 @@ class Ending:
     - `was_stopped`: True if the run was ended from outside, so that the error is not the job's fault
     - `result`: the definitions of the jobs, only for a trial
     - `output`: the end of what the run has printed or logged, without secrets. After a timeout, it has the stacks too.
+    - `cut_off`: what has ended the process after the function had returned, or None if it has finished its work
     """
 
     error: str | None = None
     was_stopped: bool = False
     result: Any = None
     output: str = field(default="", compare=False)
+    cut_off: str | None = None
 
 
 def encode_line(message: object) -> bytes:

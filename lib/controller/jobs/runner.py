@@ -34,8 +34,6 @@ from controller.jobs.run import Run
 from controller.jobs.socket_channel import SocketChannel
 
 _NICE: Final = 5
-# After an async function has returned, its other tasks are cancelled, and have this long to end.
-_CANCEL_SECONDS: Final = 3.0
 # This limit is high, because a cut could divide a secret. The supervisor masks the secrets, and then shortens the text.
 _MAX_ERROR_CHARACTERS: Final = 200_000
 
@@ -146,7 +144,7 @@ class _Runner:
         for other in other_tasks:
             other.cancel()
         if other_tasks:
-            await asyncio.wait(other_tasks, timeout=_CANCEL_SECONDS)
+            await asyncio.wait(other_tasks)
 
 
 def _prepare_process(order: Order) -> None:

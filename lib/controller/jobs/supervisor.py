@@ -11,7 +11,8 @@ controllerd keeps sending the lease's deadline, and the job must be gone by then
 | this process hangs | the kernel kills this process at the deadline (`processes.KillTimer`) |
 | this process dies | the kernel kills the job's process group, and systemd kills the processes that have left it |
 
-A scheduled run has succeeded once its function has returned, however its process ends afterwards.
+A scheduled run has succeeded once its function has returned, so that it is not repeated. Its threads and exit handlers
+have the rest of its timeout. If its process does not end by itself and in order, the run is also reported as cut off.
 
 `controller.jobs.messages` describes the protocol. All times in this module are those of `processes.boottime`.
 """
@@ -42,8 +43,6 @@ from dbaccessor.support.sanitize import MAX_REASON_CHARACTERS, plain
 _TICK_SECONDS: Final = 0.25
 # After its timeout, a job has this long to write its stacks, before SIGTERM unwinds them.
 _STACKS_SECONDS: Final = 0.5
-# After the function of a scheduled run has returned, its threads and exit handlers have this long to end.
-_LINGER_SECONDS: Final = 10.0
 # The supervisor waits this long for its order, and for the first deadline.
 _ORDER_SECONDS: Final = 30.0
 # The supervisor kills the job this long before the deadline, at which the kernel would kill the supervisor.
@@ -52,10 +51,6 @@ _PATH: Final = "/usr/local/bin:/usr/bin:/bin"
 _LEASE_ENDED: Final = Ending(error="the lease has ended", was_stopped=True)
 _CONTROLLERD_ENDED: Final = Ending(error="controllerd ended", was_stopped=True)
 _TOLD_TO_STOP: Final = Ending(error="it was told to stop", was_stopped=True)
-_LINGERED: Final = (
-    "the function has returned, but its process did not end, and was stopped: if its threads have work to finish, join"
-    " them before the function returns"
-)
 
 
 class Supervisor:
@@ -74,11 +69,12 @@ class Supervisor:
         self._stacks_file = linux.memfd_create("stacks")
         self._lease_deadline = 0.0  # It is 0 until controllerd has sent the first one.
         self._timeout_at = math.inf
-        self._linger_until = math.inf
+        self._has_announced_return = False
         # Once the supervisor has decided to end the job, these three say why, and when it sends each signal.
         self._stop_reason: Ending | None = None
         self._sigterm_at = math.inf
         self._sigkill_at = math.inf
+        self._got_sigterm = False
         self._got_sigterm_before_return = False
 
     def run(self, order_file: int, dial: int) -> Ending:
@@ -96,9 +92,14 @@ class Supervisor:
         finally:
             shutil.rmtree(home, ignore_errors=True)
         ending = self._decide_ending(exit_status)
-        if ending.error is None:
-            return Ending(result=ending.result, output=self._log.tail)
-        return self._log_failure(ending.error, was_stopped=ending.was_stopped)
+        if ending.error is not None:
+            if ending.was_stopped:
+                error = self._log_cause("interrupted", ending.error, journal.WARNING)
+            else:
+                error = self._log_cause("failed", ending.error, journal.ERROR)
+            return Ending(error=error, was_stopped=ending.was_stopped, output=self._log.tail)
+        cut_off = ending.cut_off and self._log_cause("cut off after its return", ending.cut_off, journal.ERROR)
+        return Ending(result=ending.result, cut_off=cut_off, output=self._log.tail)
 
     def _run_process(self, home: str, order_file: int, dial: int) -> int:
         """Start the job's process, watch it, and kill what is left of it. Return its exit status."""
@@ -129,8 +130,6 @@ class Supervisor:
             while data := os.read(output, 1 << 16):
                 self._log.feed(data)
         self._log.finish()
-        if self._stop_reason is not None and self._has_succeeded():
-            self._log.append([_LINGERED], journal.WARNING)
         return process.returncode
 
     def _environment(self, home: str) -> dict[str, str]:
@@ -174,7 +173,7 @@ class Supervisor:
                     limit = self._order.memory_mib
                     self._stop_reason = Ending(error=f"it has used more than its memory_mib of {limit}")
                     return
-                self._notice_return(now)
+                self._announce_return()
                 next_tick_at = processes.boottime() + _TICK_SECONDS
             if output in readable:
                 self._log.feed(os.read(output, 1 << 12))
@@ -183,22 +182,21 @@ class Supervisor:
         return now >= self._lease_deadline - _EARLY_SECONDS
 
     def _enforce_time_limits(self, pid: int, now: float) -> None:
-        """Begin to stop a job that has exceeded a time limit, and send SIGTERM when that is due."""
+        """Begin to stop a job that has exceeded its timeout, and send SIGTERM when that is due."""
         if now >= self._timeout_at and self._stop_reason is None:
             os.kill(pid, stacks.SIGNAL)
             timed_out = Ending(error=f"it has not ended within its timeout of {self._order.timeout_seconds:g} s")
             self._begin_stop(timed_out, delay_seconds=_STACKS_SECONDS)
-        if now >= self._linger_until:
-            self._begin_stop(Ending(error=_LINGERED))
         if processes.boottime() >= self._sigterm_at:
+            self._got_sigterm = True
             self._got_sigterm_before_return = self._read_reported_ending() is None
             os.killpg(pid, signal.SIGTERM)
             self._sigterm_at = math.inf
 
-    def _notice_return(self, now: float) -> None:
-        """If the function has succeeded while its process lives on, limit the process's time, and tell controllerd."""
-        if self._linger_until == math.inf and self._has_succeeded():
-            self._linger_until = now + _LINGER_SECONDS
+    def _announce_return(self) -> None:
+        """Tell controllerd if the function has succeeded while its process lives on."""
+        if not self._has_announced_return and self._has_succeeded():
+            self._has_announced_return = True
             with contextlib.suppress(OSError):
                 self._control.send(messages.RETURNED)
 
@@ -246,27 +244,28 @@ class Supervisor:
     def _decide_ending(self, exit_status: int) -> Ending:
         """Combine the job's own report, the supervisor's reason to stop it, and its exit status."""
         reported = self._read_reported_ending()
+        unclean_end = self._stop_reason or Ending(error=_describe_exit(exit_status))
         if reported is not None and self._has_succeeded():
+            # SIGTERM ends Python's wait for its threads, and the exit status is 0 nevertheless.
+            is_cut_off = self._got_sigterm or exit_status != 0
+            return Ending(result=reported.result, cut_off=unclean_end.error if is_cut_off else None)
+        if self._stop_reason is None and reported is not None and (reported.error is not None or exit_status == 0):
             return reported
-        if self._stop_reason is not None:
-            return self._stop_reason
-        if reported is not None and (reported.error is not None or exit_status == 0):
-            return reported
-        if exit_status < 0:
-            number = -exit_status
-            return Ending(error=f"its process was ended by signal {number} ({signal.strsignal(number)})")
-        return Ending(error=f"its process has exited with status {exit_status}")
+        return unclean_end
 
-    def _log_failure(self, error: str, *, was_stopped: bool) -> Ending:
-        """Log the stacks and the error of a run that has not succeeded. Return its ending, without secrets."""
+    def _log_cause(self, outcome: str, cause: str, priority: int) -> str:
+        """Log the stacks of a run that has not ended well, and the cause. Return the cause without secrets."""
         dump = os.pread(self._stacks_file, stacks.MAX_DUMP_BYTES, 0).decode(errors="replace")
         self._log.append(stacks.summary(dump, self._order.folder), journal.ERROR)
-        error = plain(self._redactor.redact(error), MAX_REASON_CHARACTERS)
-        if was_stopped:
-            self._journal.write(f"interrupted: {error}", journal.WARNING)
-        else:
-            self._journal.write(f"failed: {error}", journal.ERROR)
-        return Ending(error=error, was_stopped=was_stopped, output=self._log.tail)
+        cause = plain(self._redactor.redact(cause), MAX_REASON_CHARACTERS)
+        self._journal.write(f"{outcome}: {cause}", priority)
+        return cause
+
+
+def _describe_exit(status: int) -> str:
+    if status < 0:
+        return f"its process was ended by signal {-status} ({signal.strsignal(-status)})"
+    return f"its process has exited with status {status}"
 
 
 def main() -> None:

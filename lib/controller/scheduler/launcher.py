@@ -69,8 +69,8 @@ class Launcher:
         try:
             ending = decoding.from_json(answer, Ending)
         except msgspec.DecodeError:
-            if answer.startswith(messages.RETURNED):  # The supervisor has died, but only after the run had succeeded.
-                return Ending()
+            if answer.startswith(messages.RETURNED):  # The supervisor was lost, but only after the function's return.
+                return Ending(cut_off=_NO_ANSWER)
             return Ending(error=_NO_ANSWER, was_stopped=must_stop() or seconds_left() <= 0)
         return _sanitize(ending)
 
@@ -156,37 +156,39 @@ class _Deadlines:
 async def _await_answer(control: socket.socket, deadlines: _Deadlines, on_return: Callable[[], None]) -> bytes:
     """Send deadlines until the supervisor answers. The answer is incomplete if the supervisor has died or hangs."""
     clock = Clock()
-    reading = asyncio.ensure_future(_read_answer(control, on_return))
+    answer = bytearray()
+    reading = asyncio.ensure_future(_read_answer(control, answer, on_return))
     try:
         while not reading.done():
             now = clock.boottime()
             lines = deadlines.next_lines(now)
             if deadlines.have_all_passed(now):
-                return b""
+                return bytes(answer)
             with contextlib.suppress(OSError):  # The supervisor has ended, or it hangs until its last deadline.
                 control.send(lines)
             await asyncio.wait([reading], timeout=_TICK_SECONDS)
-        return reading.result()
+        reading.result()
+        return bytes(answer)
     finally:
         reading.cancel()
         await asyncio.wait([reading])
 
 
-async def _read_answer(control: socket.socket, on_return: Callable[[], None]) -> bytes:
+async def _read_answer(control: socket.socket, answer: bytearray, on_return: Callable[[], None]) -> None:
     loop = asyncio.get_running_loop()
-    answer = b""
     with contextlib.suppress(OSError):
         while not answer.endswith(b"\n"):
             data = await loop.sock_recv(control, 1 << 16)
             if not data:
                 break
-            answer = (answer + data)[-messages.MAX_ENDING_BYTES :]
+            answer[:] = (answer + data)[-messages.MAX_ENDING_BYTES :]
             if answer == messages.RETURNED:
                 on_return()
-    return answer
 
 
 def _sanitize(ending: Ending) -> Ending:
     """Limit the texts of an ending. The supervisor has the same user as the job, and so cannot be trusted either."""
     error = None if ending.error is None else plain(ending.error, MAX_REASON_CHARACTERS)
-    return dataclasses.replace(ending, error=error, output=ending.output[-messages.MAX_OUTPUT_CHARACTERS :])
+    cut_off = None if ending.cut_off is None else plain(ending.cut_off, MAX_REASON_CHARACTERS)
+    output = ending.output[-messages.MAX_OUTPUT_CHARACTERS :]
+    return dataclasses.replace(ending, error=error, cut_off=cut_off, output=output)

@@ -14,6 +14,8 @@ import msgspec
 from controller.plugins.rollout import Rollout
 
 MAX_LISTED_RUNS: Final = 500
+# How messages say that a run with this outcome has an error.
+TROUBLE_VERBS: Final = {"failed": "failed", "interrupted": "was interrupted", "succeeded": "did not finish"}
 
 State = Literal["running", "scheduled", "waiting", "moving", "stopping", "paused"]
 
@@ -52,6 +54,7 @@ class RunStatus(msgspec.Struct, frozen=True, rename="kebab"):
     """One run, or the skipped slots from `slot` to `last_slot`, as `hactl job-runs` shows it.
 
     Times are in UTC, and "" stands for an absent value. Only a run that the operator has asked for has a `request`.
+    A run that has succeeded has a `reason` only if its remaining work was cut off.
     """
 
     name: str

@@ -95,6 +95,8 @@ def _state_and_reason(facts: JobFacts) -> tuple[State, str]:
     if record.running is not None:
         if definition.is_scheduled and _has_outdated_setup(facts, record.running):
             return "running", "its new version or settings apply from the next run on"
+        if record.running.has_returned:
+            return "running", facts.problem or "its function has returned, but its threads or exit handlers still run"
         return "running", ""
     retry = record.next_retry(definition)
     if retry is not None and record.problem is not None:

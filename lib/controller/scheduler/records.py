@@ -21,6 +21,7 @@ from controller.jobs import schedule
 from controller.jobs.definition import Definition
 from controller.jobs.run import Outcome
 from controller.leases.lease import JOB, Key
+from controller.scheduler.listing import TROUBLE_VERBS
 
 # This is the error of a run that the next holder of the lease finds unfinished.
 LOST: Final = "its controller has stopped, or has lost the lease"
@@ -83,12 +84,21 @@ class Started(msgspec.Struct, frozen=True):
 
 
 class Ended(msgspec.Struct, frozen=True):
-    """A run that has ended at `time`, with its outcome."""
+    """A run that has ended at `time`, with its outcome.
+
+    A run that has succeeded has an `error` if it was *cut off*: its function had returned, but its process could not
+    finish. That is no outcome of its own, because older controllers could not read one. They do show the error.
+    """
 
     run: Started
     outcome: Outcome
     time: float
     error: str = ""
+
+
+def describe_cut_off(cause: str) -> str:
+    """Return the error of a run that was cut off."""
+    return f"its function had returned, but its remaining work was cut off: {cause}"
 
 
 class Move(msgspec.Struct, frozen=True):
@@ -148,7 +158,7 @@ class Record(msgspec.Struct, frozen=True, rename="kebab"):
     - `running`: the run in progress
     - `last` and `last_failure`: the last run that has ended, and the last one that counts as a failure
     - `last_success`: when the job last succeeded
-    - `failures`: how many runs have failed since then. An interrupted run can count too: see `end` and `adopt`.
+    - `failures`: how many runs have failed in a row. An interrupted or cut-off run can count: see `end` and `adopt`.
     - `events_in_hour`: an hour, counted from 1970, and how many events this job has added to the history in that hour
     """
 
@@ -187,7 +197,7 @@ class Record(msgspec.Struct, frozen=True, rename="kebab"):
         failure = self.last_failure
         if self.is_paused or self.failures == 0 or failure is None:
             return None
-        verb = "failed" if failure.outcome == "failed" else "was interrupted"
+        verb = TROUBLE_VERBS[failure.outcome]
         times = f" ({self.failures} runs in a row)" if self.failures > 1 else ""
         return f"{verb} on controller {failure.run.controller}{times}: {failure.error}"
 
@@ -254,7 +264,7 @@ class Record(msgspec.Struct, frozen=True, rename="kebab"):
         if run is None:
             return self
         if run.has_returned:
-            return self.end(definition, Ended(run=run, outcome="succeeded", time=now))
+            return self.end(definition, Ended(run=run, outcome="succeeded", time=now, error=describe_cut_off(LOST)))
         ended = Ended(run=run, outcome="interrupted", time=now, error=LOST)
         record = self.end(definition, ended)
         # For a job without a schedule, an interruption is normally no failure. But a run that was lost before it had
@@ -319,6 +329,8 @@ class Record(msgspec.Struct, frozen=True, rename="kebab"):
             return self
         record = replace(self, running=None, last=ended, retry=self._retry_after(definition, ended))
         if ended.outcome == "succeeded":
+            if ended.error and not self.is_paused:  # The run is not repeated, but the operator must learn of it.
+                return replace(record, last_success=ended.time, last_failure=ended, failures=self.failures + 1)
             return record.note_success(ended.time)
         if ended.outcome == "interrupted" and (self.is_paused or not definition.is_scheduled):
             return record  # This is no failure: the operator has stopped the run, or the job simply starts again.

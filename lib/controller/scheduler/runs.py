@@ -156,7 +156,8 @@ async def _add_ended_run(tx: Transaction, job: JobId, ended: Ended, *, previous:
     run = ended.run
     # A success that makes up for a failed or skipped slot is never routine. `knows_outcome` relies on that.
     is_notable = run.request != "" or (run.attempt > 1 and ended.outcome == "succeeded")
-    is_routine = previous is not None and previous.outcome == ended.outcome and not is_notable
+    is_alike = previous is not None and (previous.outcome, bool(previous.error)) == (ended.outcome, bool(ended.error))
+    is_routine = is_alike and not is_notable
     printable_output = "\n".join(plain(line.expandtabs(), None) for line in output.splitlines())
     await tx.execute(
         f"DELETE FROM controller_job_run WHERE {_OF_JOB} AND outcome = 'running' AND id = ?", (*job, run.id)
@@ -211,7 +212,7 @@ def _reason_for_skip(before: Record, after: Record, first_skipped: float, *, is_
 
 def _has_blocked_slots(last: Ended | None, first_skipped: float, due_slot: float) -> bool:
     """Return whether the last run, or the wait before it as a retry, has kept the skipped slots from starting."""
-    if last is None or last.time < first_skipped or last.error == records.LOST:
+    if last is None or last.time < first_skipped or last.error.endswith(records.LOST):
         return False
     is_retry = last.run.attempt > 1 and not last.run.request
     return is_retry or last.run.time < due_slot

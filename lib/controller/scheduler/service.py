@@ -212,7 +212,7 @@ def _correct_lost_runs(
         if row.outcome != "running" or (run is not None and run.id not in lost_runs):
             corrected.append(row)
         elif run is not None and run.has_returned:
-            corrected.append(replace(row, outcome="succeeded"))
+            corrected.append(replace(row, outcome="succeeded", reason=records.describe_cut_off(records.LOST)))
         else:
             corrected.append(replace(row, outcome="interrupted", reason=records.LOST))
     return corrected

@@ -293,7 +293,8 @@ class JobWorker:
         now = time.time()
         if ending.error is None:
             if setup.definition.is_scheduled:
-                return Ended(run=run, outcome="succeeded", time=now)
+                error = records.describe_cut_off(ending.cut_off) if ending.cut_off else ""
+                return Ended(run=run, outcome="succeeded", time=now, error=error)
             return Ended(run=run, outcome="failed", time=now, error=_UNEXPECTED_RETURN)
         if not ending.was_stopped:
             return Ended(run=run, outcome="failed", time=now, error=ending.error)

@@ -16,7 +16,7 @@ from controller.hactl import output
 from controller.hactl.output import Format, FormatOption, columns
 from controller.hactl.verbs import jobs
 from controller.hactl.verbs.jobs import JobArgument, ModelOption
-from controller.scheduler.listing import MAX_LISTED_RUNS, JobStatus, RunStatus
+from controller.scheduler.listing import MAX_LISTED_RUNS, TROUBLE_VERBS, JobStatus, RunStatus
 from controller.unit import control_client
 from controller.unit.failure import NO_QUORUM, UNREACHABLE, Failure
 from dbaccessor.cli import interrupts
@@ -94,8 +94,8 @@ def run_job(
     deadline = time.monotonic() + timeout
     ended = [_await_run(state_dir, job, deadline) for job in found]
     output.print_result(format, {"runs": ended}, _lines(ended, with_output=True))
-    if bad := next((run for run in ended if run.outcome != "succeeded"), None):
-        verb = "failed" if bad.outcome == "failed" else "was interrupted"
+    if bad := next((run for run in ended if run.outcome != "succeeded" or run.reason), None):
+        verb = TROUBLE_VERBS[bad.outcome]
         raise Failure(f"job {name} {verb} on controller {bad.controller}: {bad.reason}")
 
 

@@ -67,7 +67,25 @@ def test_run_that_has_returned_succeeds_although_its_controller_is_killed_while_
     cluster.wait(lambda: cluster.serving(0), "it serves")
 
     cluster.until("mail", "last-success")
-    assert [run["outcome"] for run in runs(cluster, "mail")] == ["succeeded"]
+    assert [(run["outcome"], "cut off" in run["reason"]) for run in runs(cluster, "mail")] == [("succeeded", True)]
+
+
+def test_run_that_is_cut_off_at_its_timeout_is_reported_and_not_repeated(single):
+    program = """
+        @job(cron="@yearly", timeout=3)
+        def letters(run):
+            threading.Thread(target=time.sleep, args=(600,)).start()
+    """
+    single.install("letters", "1", program)
+
+    done = single.hactl("run-job", "letters", "--slot", SLOT, "--wait")
+
+    assert done.returncode == 1
+    assert has_facts(done.stderr, "letters", "cut off", "timeout of 3 s")
+    assert single.job("letters")["is-failing"]
+    assert "--force" in single.hactl("run-job", "letters", "--slot", SLOT).stderr
+    single.ask("pause-job", "letters")
+    assert not single.job("letters")["is-failing"]
 
 
 @pytest.mark.long

@@ -20,6 +20,12 @@ CHANGES = (
         f"{_RUNS}::test_run_that_has_returned_is_not_retried_after_its_controller_is_lost",
     ),
     Change(
+        "a run whose remaining work was cut off looks like a plain success",
+        "controller.scheduler.launcher:_sanitize",
+        "lambda ending: dataclasses.replace(original(ending), cut_off='')",
+        f"{_LAUNCHER}::test_run_that_has_returned_succeeds_and_says_what_has_cut_it_off",
+    ),
+    Change(
         "a job's database is deleted because a restored backup lacks its model",
         "controller.domain.models.store:require_database",
         "lambda tx, uuid: find(tx, uuid)",

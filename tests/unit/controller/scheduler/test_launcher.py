@@ -203,7 +203,7 @@ def test_run_that_has_returned_succeeds_although_it_is_stopped_afterwards(trial,
     ending = trial.run(body, lambda: setattr(trial, "stops", True), head=head, timeout_seconds=60)
 
     assert ending.error is None
-    assert "flushed" in ending.output and "join them" in ending.output
+    assert "flushed" in ending.output and "told to stop" in ending.cut_off
 
 
 def test_controllerd_learns_of_a_return_before_the_threads_have_ended(trial):
@@ -215,15 +215,27 @@ def test_controllerd_learns_of_a_return_before_the_threads_have_ended(trial):
     assert ending.error is None
 
 
-def test_run_that_has_returned_succeeds_although_its_supervisor_dies_afterwards(trial):
+@pytest.mark.parametrize("fate", [signal.SIGKILL, signal.SIGSTOP], ids=["dies", "hangs"])
+def test_run_that_has_returned_is_cut_off_if_its_supervisor_is_lost_afterwards(trial, fate):
     body = f"""
     with open(run.settings["pids"], "w") as file:
         print(os.getppid(), file=file)
     {LINGERS}
     """
-    trial.on_return = lambda: os.kill(trial.pids()[0], signal.SIGKILL)
+    trial.deadline = time.monotonic() + 4
+    trial.on_return = lambda: os.kill(trial.pids()[0], fate)
 
-    assert trial.run(body, timeout_seconds=60).error is None
+    ending = trial.run(body, timeout_seconds=60)
+
+    assert ending.error is None and "supervisor" in ending.cut_off
+
+
+def test_run_that_has_returned_is_cut_off_when_its_lease_ends(trial):
+    trial.on_return = lambda: setattr(trial, "deadline", time.monotonic() + 0.5)
+
+    ending = trial.run(LINGERS, timeout_seconds=60)
+
+    assert ending.error is None and ending.cut_off
 
 
 def test_async_run_that_has_returned_succeeds_although_it_is_stopped_while_its_tasks_end(trial):
@@ -259,25 +271,43 @@ def test_async_run_that_has_forgotten_an_await_fails_although_it_is_killed_while
 
 
 @pytest.mark.parametrize(
-    ("head", "body"),
+    ("head", "body", "cause"),
     [
-        ("def", "import atexit; atexit.register(os.abort)"),
-        ("async def", "asyncio.get_running_loop().run_in_executor(None, time.sleep, 60)"),
+        ("def", "import atexit; atexit.register(os.abort)", "signal 6"),
+        ("def", "import atexit; atexit.register(lambda: [b'x' * (150 << 20), time.sleep(60)])", "memory_mib"),
+        ("async def", "asyncio.get_running_loop().run_in_executor(None, time.sleep, 60)", "timeout"),
     ],
-    ids=["crash at the exit", "thread of the event loop"],
+    ids=["crash at the exit", "memory", "thread of the event loop"],
 )
-def test_run_that_has_returned_succeeds_however_its_process_ends(trial, head, body):
-    assert trial.run(body, head=head, timeout_seconds=2.5).error is None
+def test_run_that_has_returned_succeeds_and_says_what_has_cut_it_off(trial, head, body, cause):
+    ending = trial.run(body, head=head, timeout_seconds=2.5, memory_mib=100)
+
+    assert ending.error is None and cause in ending.cut_off
+    assert ("Stack of a thread" in ending.output) == (cause == "timeout")
 
 
-@pytest.mark.long
-def test_threads_of_a_run_that_has_returned_get_some_seconds_and_not_the_whole_timeout(trial):
-    began = time.monotonic()
+LEAVES_A_POOL = """
+    from concurrent.futures import ThreadPoolExecutor
+    ThreadPoolExecutor(1).submit(lambda: time.sleep({}) or print("sent"))
+"""
+LEAVES_A_TASK = """
+    async def send():
+        try:
+            await asyncio.sleep(60)
+        finally:
+            await asyncio.sleep({})
+            print("sent")
+    run.task = asyncio.create_task(send())
+    await asyncio.sleep(0)
+"""
 
-    ending = trial.run(f"{LINGERS}; threading.Timer(2, print, ['sent']).start()", timeout_seconds=3600)
 
-    assert (ending.error, ending.output.split()[0]) == (None, "sent")
-    assert time.monotonic() - began < 30
+@pytest.mark.parametrize("seconds", [0.5, pytest.param(12, marks=pytest.mark.long)])
+@pytest.mark.parametrize(("head", "body"), [("def", LEAVES_A_POOL), ("async def", LEAVES_A_TASK)], ids=["pool", "task"])
+def test_remaining_work_of_a_run_that_has_returned_has_the_whole_timeout(trial, head, body, seconds):
+    ending = trial.run(body.format(seconds), head=head, timeout_seconds=3600)
+
+    assert (ending.error, ending.cut_off, ending.output) == (None, None, "sent\n")
 
 
 def test_run_that_returns_because_of_sigterm_is_interrupted(trial):

@@ -16,7 +16,8 @@ def started(record, now, definition=MINUTELY):
 
 
 def ended(record, outcome, definition=MINUTELY, move_to=None, after=1):
-    return record.end(definition, Ended(record.running, outcome, record.running.time + after, "boom"), move_to)
+    error = "" if outcome == "succeeded" else "boom"
+    return record.end(definition, Ended(record.running, outcome, record.running.time + after, error), move_to)
 
 
 @pytest.mark.parametrize("seed", range(20))

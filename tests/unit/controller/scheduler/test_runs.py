@@ -36,8 +36,24 @@ def test_run_that_has_returned_is_not_retried_after_its_controller_is_lost():
 
     job.adopt()
 
-    assert job.rows("outcome") == [("succeeded",)]
+    assert job.rows("outcome, reason") == [("succeeded", records.describe_cut_off(records.LOST))]
+    assert "cut off" in job.record.problem
     assert job.run().slot == 2 * HOUR
+    assert job.record.problem is None
+
+
+def test_run_that_was_cut_off_is_not_pushed_out_by_plain_successes():
+    job = ScheduledJob(HOURLY, 1)
+    job.run()
+    job.now = 2 * HOUR + 1
+    run = job.start()
+    job.change(lambda record: record.note_return(run.id))
+    job.adopt()
+
+    for _ in range(runs.MAX_ROWS + 2):
+        job.run()
+
+    assert job.rows("slot", "reason LIKE '%cut off%'") == [(2 * HOUR,)]
 
 
 @pytest.mark.parametrize(
