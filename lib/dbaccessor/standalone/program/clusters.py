@@ -154,7 +154,9 @@ def _close_all(afterwards: Afterwards) -> None:
 
 def _leave_at_exit() -> None:
     try:
-        exiting.finalize_database_users()
+        if _this_process().clusters:
+            background_logs.flush(_LOG_SECONDS)  # Our thread may be inside a handler that is about to be finalized.
+            exiting.finalize_database_users()
         exiting.flush_standard_streams()
     finally:
         _close_all(shutdown_policy.afterwards())

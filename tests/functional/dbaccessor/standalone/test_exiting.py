@@ -6,7 +6,10 @@ import subprocess
 import sys
 from pathlib import Path
 
+import pytest
+
 import dbaccessor
+from message_facts import has_facts
 from plugins import member_processes
 
 LIBRARY = str(Path(dbaccessor.__file__).parents[1])
@@ -117,6 +120,103 @@ class Table(logging.Handler):
 logging.basicConfig(level=logging.DEBUG, handlers=[Table()])
 logging.getLogger("shop").info("first")
 """
+# This thread has a connection of its own, and uses none of the other objects.
+READER = """
+import threading, time
+
+def poll():
+    own = sqlite3.connect("app.db")
+    own.execute("SELECT 1")
+    has_read.set()
+    time.sleep(60)
+
+has_read = threading.Event()
+threading.Thread(target=poll, daemon=True).start()
+has_read.wait()
+"""
+# Each thread is in the middle of a transaction, which a finalizer would commit. The first one is on the cluster.
+HALFWAY = """
+import asyncio, contextlib, sqlite3, sys, threading, time
+import dbaccessor
+
+class Store:
+    def __init__(self, db):
+        self.db = db
+    def __enter__(self):
+        pass
+    def __exit__(self, *_):
+        pass
+    def __del__(self, is_finalizing=sys.is_finalizing):
+        if not is_finalizing():
+            print("finalized", file=sys.stderr)
+            self.db.commit()
+
+def begin(db):
+    db.execute("CREATE TABLE last (what)")
+    db.commit()
+    db.execute("INSERT INTO last VALUES ('half')")
+    halfway.release()
+
+def work(db):
+    begin(db)
+    time.sleep(60)
+
+def connect():
+    return sqlite3.connect(":memory:", check_same_thread=False)
+
+@contextlib.contextmanager
+def transaction(db):
+    try:
+        yield db
+    finally:
+        print("finalized", file=sys.stderr)
+        db.commit()
+
+def in_a_variable():
+    store = Store(dbaccessor.connect("data", sys.argv[1]))
+    work(store.db)
+
+def in_a_generator():
+    with transaction(connect()) as db:
+        work(db)
+
+def only_on_the_stack():
+    with Store(connect()):
+        work(connect())
+
+def in_a_global():
+    begin(everywhere.db)
+    time.sleep(60)
+
+async def in_a_task(store):
+    begin(store.db)
+    await asyncio.sleep(60)
+
+def start(target, *arguments):
+    threading.Thread(target=target, args=arguments, daemon=True).start()
+    assert halfway.acquire(timeout=40)
+
+halfway = threading.Semaphore(0)
+everywhere, sharing, of_task = Store(connect()), Store(connect()), Store(connect())
+for target in in_a_variable, in_a_generator, only_on_the_stack, in_a_global:
+    start(target)
+start(work, sharing.db)
+loop = asyncio.new_event_loop()
+loop.create_task(in_a_task(of_task))
+start(loop.run_forever)
+"""
+GEVENT = "import gevent.monkey; gevent.monkey.patch_all()"
+WITHOUT_A_CLUSTER = """
+import os, sqlite3, sys
+import dbaccessor.sqlite3
+
+class Store:
+    db = sqlite3.connect(":memory:")
+    def __del__(self, is_finalizing=sys.is_finalizing, write=os.write):
+        write(1, b"by Python" if is_finalizing() else b"early")
+
+store = Store()
+"""
 
 
 def stored_by(program, folder):
@@ -132,8 +232,9 @@ def stored_by(program, folder):
         dbaccessor.close_all()
 
 
-def test_each_write_during_the_exit_is_stored_once(tmp_path):
-    errors, rows = stored_by(LAST_WRITES, tmp_path)
+@pytest.mark.parametrize("thread", ["", READER], ids=["alone", "beside a thread"])
+def test_each_write_during_the_exit_is_stored_once(tmp_path, thread):
+    errors, rows = stored_by(LAST_WRITES + thread, tmp_path)
 
     # Early releases of Python 3.12 refuse the thread with which `asyncio.run` ends. Its write is stored by then.
     lacks_a_thread = sys.version_info[:2] == (3, 12) and "shutdown_default_executor" in errors
@@ -150,6 +251,21 @@ def test_each_write_during_the_exit_is_stored_once(tmp_path):
         "stream",
         "weakref",
     ]
+
+
+@pytest.mark.parametrize("head", ["", pytest.param(GEVENT, marks=pytest.mark.long)], ids=["threads", "gevent"])
+def test_nothing_that_a_running_thread_uses_is_finalized(tmp_path, head):
+    errors, rows = stored_by(head + HALFWAY, tmp_path)
+
+    assert rows == []
+    assert "finalized" not in errors
+    assert has_facts(errors, "Store", "generator", "join")
+
+
+def test_nothing_is_finalized_in_a_program_without_a_cluster():
+    line = [sys.executable, "-c", WITHOUT_A_CLUSTER]
+
+    assert subprocess.check_output(line, env={**os.environ, "PYTHONPATH": LIBRARY}, timeout=50) == b"by Python"
 
 
 def test_a_root_log_handler_can_make_the_first_connection(tmp_path):

@@ -118,6 +118,12 @@ CHANGES = (
         "tests/unit/dbaccessor/test_regexp_proof.py::test_any_other_function_is_not_proven_and_has_no_effect",
     ),
     Change(
+        "the exit commits half of a running thread's transaction",
+        "dbaccessor.standalone.program.references:variables_of_threads",
+        "lambda: []",
+        "tests/functional/dbaccessor/standalone/test_exiting.py::test_nothing_that_a_running_thread_uses_is_finalized",
+    ),
+    Change(
         "a commit in __del__ comes after the client has closed",
         "dbaccessor.standalone.program.exiting:finalize_database_users",
         "lambda: None",

@@ -1,0 +1,75 @@
+"""Follows the references between a program's objects, without running any of the program's code."""
+
+from __future__ import annotations
+
+import gc
+import sys
+import traceback
+import types
+from collections.abc import Callable, Iterator
+from typing import Any, Final
+
+# A shelf writes its cache in `__del__`, and its file may be redirected. Other standard modules store nothing.
+_LIBRARIES: Final = (sys.stdlib_module_names - {"shelve"}) | {"dbaccessor"}
+
+
+def search(
+    level: list[Any], step: Callable[[Any], list[Any]], max_distance: int = sys.maxsize
+) -> dict[int, tuple[int, object]]:
+    """Follow `step` from these objects. Return the distance and the object for each id that was found."""
+    found: dict[int, tuple[int, object]] = {}
+    for distance in range(max_distance):
+        if not (new := {id(each): (distance, each) for each in level if id(each) not in found}):
+            break
+        found |= new
+        level = [used for _, each in new.values() for used in step(each) if gc.is_tracked(used)]
+    return found
+
+
+def used_by(value: object) -> list[object]:
+    """Return what an object refers to. Of a module, a function uses only the names in its code."""
+    if type(value) is types.FunctionType:
+        return [value.__closure__, *([] if is_library(value) else _named_by(value.__code__, value.__globals__))]
+    has_whole_module = type(value) is types.ModuleType or type(value) is types.FrameType
+    return [] if has_whole_module or is_library(value) else gc.get_referents(value)
+
+
+def variables_of_threads() -> Iterator[object]:
+    """Yield the local and global variables of each call in progress, except in threads that begin in our own code."""
+    tops = list(sys._current_frames().values())
+    if greenlet := sys.modules.get("greenlet"):  # gevent runs threads as greenlets.
+        tops += [each.gr_frame for each in gc.get_objects() if issubclass(type(each), greenlet.greenlet)]
+    for top in filter(None, tops):
+        frames = [frame for frame, _ in traceback.walk_stack(top)]
+        packages = [name for name in map(package_of, frames) if name not in ("threading", "contextlib")]
+        if packages[-1:] != ["dbaccessor"]:
+            for frame in frames:
+                yield list(frame.f_locals.values())
+                if not is_library(frame):
+                    yield _named_by(frame.f_code, frame.f_globals)
+
+
+def _named_by(code: types.CodeType, variables: dict[str, Any]) -> list[object]:
+    names = code.co_names
+    named = [variables[name] for name in names if name in variables]
+    modules = [vars(each) for each in (*named, *map(sys.modules.get, names)) if type(each) is types.ModuleType]
+    return named + [module[name] for module in modules for name in names if name in module]
+
+
+def is_library(value: object) -> bool:
+    """Return whether this is code of ours, or of the standard library."""
+    return package_of(value) in _LIBRARIES
+
+
+def package_of(value: object) -> str:
+    """Return the package of a module, class, function or frame, and otherwise ""."""
+    name: object = ""
+    if type(value) is types.ModuleType:
+        name = vars(value).get("__name__")
+    elif type(value) is types.FunctionType:
+        name = value.__globals__.get("__name__")
+    elif issubclass(type(value), type):
+        name = type.__getattribute__(value, "__dict__").get("__module__", "builtins")
+    elif type(value) is types.FrameType:
+        name = value.f_globals.get("__name__")
+    return name.partition(".")[0] if isinstance(name, str) else ""
