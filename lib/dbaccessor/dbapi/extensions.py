@@ -7,7 +7,7 @@ import logging
 from collections.abc import Callable
 from typing import Any, Final, NoReturn
 
-from dbaccessor.dbapi import exceptions, regexp, regexp_proof, rewriting
+from dbaccessor.dbapi import exceptions, regexp, regexp_samples, rewriting
 from dbaccessor.dbapi.exceptions import REMOTE
 from dbaccessor.dbapi.rules import Rules
 from dbaccessor.dbapi.runner import Runner
@@ -70,16 +70,13 @@ class Extensions:
     def create_function(self, name: str, narg: int, func: Any, *, deterministic: bool = False) -> None:
         """Only a local read can call the function. Programs define functions by habit, so only a call raises.
 
-        The member's own `regexp` stands in for one that only calls `re.search`, and SQL for some of a framework's.
+        Elsewhere, the member's `regexp` stands in for one that behaves like it, and SQL for some of a framework's.
         """
         self._check_open()
         if (name.upper(), narg) == (regexp.REGEXP, 2):
-            search = regexp_proof.prove(func)
-            if func is not None and (search is None or search.has_other_answers):
-                self._refuse_if_in_schema(name)
-            self._runner.functions.regexp.search = search
-            func = None if search else func
-        self._define("create_function", name, func, narg, deterministic=deterministic)
+            self._define_regexp(func, deterministic=deterministic)
+        else:
+            self._define("create_function", name, func, narg, deterministic=deterministic)
 
     def create_aggregate(self, name: str, n_arg: int, aggregate_class: object) -> None:
         self._define("create_aggregate", name, aggregate_class, n_arg)
@@ -115,11 +112,26 @@ class Extensions:
 
     def _refuse_if_in_schema(self, name: str) -> None:
         """Refuse to replace a built-in that a statement may use without naming it, as through a column or a trigger."""
-        for user, sql in self._query("SELECT name, sql FROM sqlite_schema WHERE instr(upper(sql), ?)", name.upper()):
-            if rewriting.called(sql, {name.upper()}):
+        if user := self._user_in_schema(name):
+            raise exceptions.NotSupportedError(
+                f"{user} would keep using SQLite's own {name}, because {REMOTE}: give yours another name"
+            )
+
+    def _user_in_schema(self, name: str) -> str | None:
+        """Return the name of a table, index, view or trigger that uses this function or collation."""
+        found = self._query("SELECT name, sql FROM sqlite_schema WHERE instr(upper(sql), ?)", name.upper())
+        return next((user for user, sql in found if rewriting.called(sql, {name.upper()})), None)
+
+    def _define_regexp(self, function: regexp_samples.Function | None, *, deterministic: bool) -> None:
+        search = None if function is None else regexp_samples.compare(function)
+        differs = function is not None and (search is None or search.has_other_answers)
+        if differs and (user := self._user_in_schema(regexp.REGEXP)):
+            if search is None:
                 raise exceptions.NotSupportedError(
-                    f"{user} would keep using SQLite's own {name}, because {REMOTE}: give yours another name"
+                    f"{regexp.DIFFERS}; {user} would keep using the member's: give yours another name"
                 )
+            regexp.warn_of_stand_in()
+        self._runner.functions.define_regexp(function, search, deterministic=deterministic)
 
     def _define(self, method: str, name: str, implementation: object, *count: int, **options: bool) -> None:
         self._check_open()

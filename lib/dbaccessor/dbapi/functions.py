@@ -8,8 +8,10 @@ import operator
 import sqlite3
 from collections.abc import Callable
 
+from dbaccessor import errors
 from dbaccessor.dbapi import declared_types, peewee_dates, regexp, rewriting
 from dbaccessor.dbapi.exceptions import REMOTE, NotSupportedError
+from dbaccessor.dbapi.regexp_samples import Function, Search
 from dbaccessor.dbapi.transactions import LocalQueries, Transactions
 from dbaccessor.dqlite.protocol.results import Result, TypedResult
 from dbaccessor.sql.statements import Kind, Statement
@@ -23,7 +25,7 @@ class Functions:
 
     def __init__(self, transactions: Transactions, local: LocalQueries | None) -> None:
         self.names: set[str] = set()
-        """In capitals."""
+        """The names that the leader lacks, in capitals."""
         self.regexp = regexp.Regexp()
         self.substitutes: tuple[rewriting.Substitute, ...] = (peewee_dates.PeeweeDates(),)
         self._transactions = transactions
@@ -48,9 +50,40 @@ class Functions:
         else:
             self._local.has_definitions = True
 
+    def define_regexp(self, function: Function | None, search: Search | None, *, deterministic: bool) -> None:
+        """Note a definition of `regexp`. `search` is None unless the member's own can stand in for it."""
+        self.regexp.search = search
+        self.regexp.prefers_own = search is not None and not regexp.is_of_framework(function)
+        self.define("create_function", "regexp", None if search else function, 2, deterministic=deterministic)
+        if function is not None and search is not None and self.regexp.prefers_own and self._local is not None:
+            # The member's is deterministic, so an index may use it. SQLite would then reject any other kind.
+            self.define("create_function", "regexp", regexp.tolerant(function, search), 2, deterministic=True)
+            self.names.discard(regexp.REGEXP)
+
+    def tries_own_regexp(self, statement: Statement) -> bool:
+        """Return whether a REGEXP in this statement goes to `run_with_own_regexp` first."""
+        return self.regexp.prefers_own and statement.kind is Kind.READ and self._local is not None
+
+    def run_with_own_regexp(
+        self, statement: Statement, values: tuple[Value, ...], substitute: Statement
+    ) -> Result | None:
+        """Return None if the query cannot run in this process. `substitute` is its form for the member's `regexp`."""
+        try:
+            outcome = self._run_here(statement, values, substitute)
+        except errors.Refused as error:
+            if "user-defined function" in str(error):
+                raise
+            return None  # The leader either answers, or reports the same error.
+        return None if isinstance(outcome, str) else outcome
+
     def callee(self, statement: Statement) -> str | None:
         """Return the name of a definition that the statement uses. Refuses one that no local read could run."""
         name = rewriting.called(statement.sql, self.names)
+        if name == "regexp" and (statement.kind is not Kind.READ or self._local is None):
+            raise NotSupportedError(
+                f"regexp is defined in Python, but the leader runs this statement; {regexp.DIFFERS}: put flags such as"
+                " (?i) into the pattern, or compute the result in the program"
+            )
         if name and statement.kind is not Kind.READ:
             raise NotSupportedError(
                 f"{name} is defined in Python, but the leader runs every write: pass its result instead"
@@ -61,16 +94,22 @@ class Functions:
 
     def run(self, callee: str, statement: Statement, values: tuple[Value, ...]) -> Result:
         """Run a query for which `callee` has returned this name."""
-        assert self._local is not None
-        leader_sql = declared_types.without_python(statement.sql, self.names) if statement.wants_types else ""
-        run = functools.partial(self._local.run_here, statement, values, tuple(self._definitions.values()), leader_sql)
-        # A function may use its connection while it runs, but not in the middle of the transaction's statement.
-        outcome = self._transactions.wait_for(run) if self._transactions.is_open else run()
+        outcome = self._run_here(statement, values)
         if isinstance(outcome, str):
             raise _not_local(callee, outcome)
         if isinstance(outcome, TypedResult) and len(outcome.declared_types) != len(outcome.returned.columns):
             raise NotSupportedError(f"PARSE_DECLTYPES cannot find the types beside {callee}: use PARSE_COLNAMES")
         return outcome
+
+    def _run_here(
+        self, statement: Statement, values: tuple[Value, ...], substitute: Statement | None = None
+    ) -> Result | str:
+        assert self._local is not None
+        leader_sql = declared_types.without_python(statement.sql, self.names) if statement.wants_types else ""
+        definitions = tuple(self._definitions.values())
+        run = functools.partial(self._local.run_here, statement, values, definitions, leader_sql, substitute)
+        # A function may use its connection while it runs, but not in the middle of the transaction's statement.
+        return self._transactions.wait_for(run) if self._transactions.is_open else run()
 
 
 def _not_local(callee: str, reason: str) -> NotSupportedError:

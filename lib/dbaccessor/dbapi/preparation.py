@@ -38,7 +38,10 @@ class Preparer:
         self._triggers = frozenset().union(*triggers)
 
     def prepare(self, sql: str) -> Prepared | Result:
-        """Return what `read` returns, or the result of a statement that the connection answers itself."""
+        """Return what `read` returns, or the result of a statement that the connection answers itself.
+
+        Unlike `read`, this leaves REGEXP alone in a query that may call the program's own function.
+        """
         self.limits.check_length(sql)
         find = _find_in_short if len(sql) <= statements.MAX_SHORT_CHARACTERS else _find
         words = find(self._triggers, sql)
@@ -49,6 +52,8 @@ class Preparer:
         for answer in self._answers:
             if not words.isdisjoint(answer.triggers) and (result := answer.result(sql)) is not None:
                 return result
+        if "regexp" in words and self._functions.tries_own_regexp(statements.read(sql)):
+            words -= {"regexp"}
         return self._rewrite(sql, words)
 
     def read(self, sql: str) -> Prepared:

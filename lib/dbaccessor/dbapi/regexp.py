@@ -1,19 +1,26 @@
-"""Lets the member's `regexp` stand in for a program's, after `regexp_proof` has shown that both search alike."""
+"""Lets the member's `regexp` stand in where a program's cannot run, if both agree on `regexp_samples`."""
 
 from __future__ import annotations
 
+import functools
+import logging
 from collections.abc import Iterator, Sequence
 from typing import Final
 
 from dbaccessor.dbapi import rewriting
 from dbaccessor.dbapi.exceptions import NotSupportedError
-from dbaccessor.dbapi.regexp_proof import Search
+from dbaccessor.dbapi.regexp_samples import Function, Search
 from dbaccessor.dbapi.rewriting import Edit
 from dbaccessor.sql.tokens import Token
+from dbaccessor.support import interruptions
+
+log = logging.getLogger("dbaccessor.dbapi.extensions")
 
 # The comments in the edits let `rewriting.original_name` tell them from the program's own text.
 
 REGEXP: Final = "REGEXP"
+DIFFERS: Final = "the member has its own regexp, which is re.search without flags, and yours gives other answers"
+_FRAMEWORKS: Final = ("django", "sqlalchemy", "peewee", "playhouse")
 _PLAIN_REGEXP: Final = "the leader cannot call your regexp here: write (x) REGEXP (pattern), and not in a definition"
 _BEFORE_OPERAND: Final = (
     "SELECT",
@@ -43,17 +50,52 @@ class Regexp(rewriting.Rewrite):
 
     def __init__(self) -> None:
         self.search: Search | None = None
-        """None unless the program has defined a `regexp`, and that is proven."""
+        """None unless the program has defined a `regexp` for which the member's can stand in."""
+        self.prefers_own = False
+        """Whether a query calls that function nevertheless, where it can."""
 
     def applies_to(self, sql: str) -> bool:
-        return self.search is not None and (self.search.has_other_answers or self.search.fails_for_blob)
+        return self.search is not None and (self.search.has_other_answers or bool(self.search.refused_types))
 
     def edits(self, sql: str, found: Sequence[Token]) -> Iterator[Edit]:
         assert self.search is not None
         if self.search.has_other_answers:
             yield from _edits(sql, found, self.search)
-        if self.search.fails_for_blob and not self.search.takes_only_text and not found[0].is_word("CREATE", "ALTER"):
-            yield from _failing_for_blob(sql, found)
+        if self.search.refused_types and not found[0].is_word("CREATE", "ALTER"):
+            yield from _failing_for(self.search.refused_types, sql, found)
+
+
+def is_of_framework(function: object) -> bool:
+    """Return whether this function is known to be a plain search, so that no query needs to call it."""
+    return str(getattr(function, "__module__", "")).partition(".")[0] in _FRAMEWORKS
+
+
+def tolerant(function: Function, search: Search) -> Function:
+    """Return the function, but with the member's rules where it fails for NULL or a number.
+
+    Otherwise, a query would fail on a replica for a row that it accepts on the leader.
+    """
+
+    def regexp(pattern: object, value: object) -> object:
+        try:
+            return function(pattern, value)
+        except Exception as error:
+            interruptions.pass_on(error)
+            if pattern is None or value is None:
+                return False if search.is_false_for_null else None
+            if isinstance(value, int | float):
+                return function(pattern, str(value))
+            raise
+
+    return regexp
+
+
+@functools.cache
+def warn_of_stand_in() -> None:
+    log.warning(
+        "the member's own regexp, which is re.search without flags, stands in for yours in writes, in the schema, and"
+        " in queries on the leader. Both agree on sample texts: if yours differs for other values, give it another name"
+    )
 
 
 def _edits(sql: str, found: Sequence[Token], search: Search) -> Iterator[Edit]:
@@ -83,8 +125,9 @@ def _edits(sql: str, found: Sequence[Token], search: Search) -> Iterator[Edit]:
             yield Edit(end, end, " IS NOT /*regexp*/(0)" if is_negated else " IS /*regexp*/(1)")
 
 
-def _failing_for_blob(sql: str, found: Sequence[Token]) -> Iterator[Edit]:
-    """Raise an error for a blob, as the program's function does. The member's own would search its `repr`."""
+def _failing_for(types: Sequence[str], sql: str, found: Sequence[Token]) -> Iterator[Edit]:
+    """Raise an error for a value of these types. The member's `regexp` would search the text that `str` makes of it."""
+    listed = ", ".join(map(rewriting.literal, types))
     for at in (at for at, token in enumerate(found) if token.is_word(REGEXP)):
         if not found[at - 1].is_word("INTO") and (call := rewriting.call_with_two_arguments(found, at)):
             start = call[0].end
@@ -98,9 +141,9 @@ def _failing_for_blob(sql: str, found: Sequence[Token]) -> Iterator[Edit]:
             end = found[last].end
         kind = f"typeof{rewriting.repeatable(sql, found, start, end)}"
         # SQL has no function that raises an error, but the error for a bad JSON path quotes the path.
-        error = f"json_extract('0', 'your regexp cannot search a ' || {kind})"
+        error = f"json_extract('0', 'the regexp of the member cannot stand in for yours for the type ' || {kind})"
         yield Edit(start, start, "(nullif(/*regexp*/")
-        yield Edit(end, end, f", CASE {kind} WHEN /*regexp*/'blob' THEN {error} END))")
+        yield Edit(end, end, f", CASE WHEN {kind} IN /*regexp*/({listed}) THEN {error} END))")
 
 
 def _can_be_blob(last: Token) -> bool:

@@ -9,9 +9,9 @@ from collections.abc import Iterable, Sequence
 from typing import Protocol
 
 from dbaccessor import errors
-from dbaccessor.dbapi import batching, conversion, exceptions, rewriting, time_zones
+from dbaccessor.dbapi import batching, conversion, exceptions, regexp, rewriting, time_zones
 from dbaccessor.dbapi.functions import Functions
-from dbaccessor.dbapi.preparation import Preparer
+from dbaccessor.dbapi.preparation import Prepared, Preparer
 from dbaccessor.dbapi.rewriting import NOTHING, Edit
 from dbaccessor.dbapi.rules import Many, Rules
 from dbaccessor.dbapi.transactions import LocalQueries
@@ -70,10 +70,10 @@ class Runner:
             statement = statement.with_types
         if self.functions.names and (callee := self.functions.callee(statement)):
             result = self.functions.run(callee, statement, values)
-        elif statement.calls_date_function and self._time_zone.would_falsify(statement, values):
-            result = time_zones.run_in_own_zone(statement, values, None if self._transactions.is_open else self.local)
+        elif self.functions.regexp.prefers_own and rewriting.called(sql, {regexp.REGEXP}):
+            result, edits = self._run_with_regexp(sql, (statement, edits), values)
         else:
-            result = self._transactions.run(statement, values)
+            result = self._run_without_python(statement, values)
         rules.after_statement()
         if statement.wants_types and not isinstance(result, TypedResult) and result.returned:
             raise exceptions.NotSupportedError("PARSE_DECLTYPES needs a leader of 0.4.0 or later")
@@ -87,6 +87,8 @@ class Runner:
         statement, edits = self.preparer.read(sql)
         if statement.kind is not Kind.WRITE:
             raise self._refuse_many(statement)
+        if self.functions.regexp.prefers_own and rewriting.called(sql, {regexp.REGEXP}):
+            regexp.warn_of_stand_in()
         plan = self._rules.plan_many()
         is_traced = self._rules.trace.callback is not None
         with caller.transaction() if plan is Many.TOGETHER else contextlib.nullcontext():
@@ -95,6 +97,28 @@ class Runner:
             # If an error takes all rows back, a program has no use for the rest of its iterator.
             reads_ahead = plan is Many.TOGETHER or batching.can_read_ahead(many)
             return self._run_batches(statement, many, caller, reads_ahead=reads_ahead)
+
+    def _run_without_python(self, statement: Statement, values: tuple[Value, ...]) -> Result:
+        if statement.calls_date_function and self._time_zone.would_falsify(statement, values):
+            return time_zones.run_in_own_zone(statement, values, None if self._transactions.is_open else self.local)
+        return self._transactions.run(statement, values)
+
+    def _run_with_regexp(
+        self, sql: str, prepared: Prepared, values: tuple[Value, ...]
+    ) -> tuple[Result, Sequence[Edit]]:
+        """Use the program's `regexp` if possible, and otherwise the member's. Also return the edits of `sql`."""
+        statement, edits = prepared
+        if self.functions.tries_own_regexp(statement):
+            try:
+                substitute, edits = self.preparer.read(sql)
+            except exceptions.NotSupportedError:
+                return self.functions.run("regexp", statement, values), edits
+            substitute = substitute.with_types if self._wants_types else substitute
+            if (result := self.functions.run_with_own_regexp(statement, values, substitute)) is not None:
+                return result, edits
+            statement = substitute
+        regexp.warn_of_stand_in()
+        return self._run_without_python(statement, values), edits
 
     def _refuse_many(self, statement: Statement) -> Exception:
         return errors.Refused(f"executemany() can only run statements that write, not {statement.verb}")

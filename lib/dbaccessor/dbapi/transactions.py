@@ -55,7 +55,12 @@ class LocalQueries(Protocol):
     has_definitions: bool
 
     def run_here(
-        self, statement: Statement, values: tuple[Value, ...], definitions: Definitions, leader_sql: str
+        self,
+        statement: Statement,
+        values: tuple[Value, ...],
+        definitions: Definitions,
+        leader_sql: str,
+        substitute: Statement | None = None,
     ) -> Result | str: ...
     def close_results(self) -> None: ...
 

@@ -19,6 +19,8 @@ from dbaccessor.sql.statements import Kind, Statement
 from dbaccessor.sql.values import Value
 
 _RETRY_SECONDS: Final = 0.002
+# A query that the leader could answer instead waits only this long for the replica.
+_SHORT_WAIT_SECONDS: Final = 2.0
 # `statements.read` would refuse the internal function in this query. So it parses a stand-in, which also has one
 # parameter and three columns.
 _TYPES_STATEMENT: Final = dataclasses.replace(statements.read("SELECT ?, 1, 2"), sql=wide_rows.TYPES_QUERY)
@@ -37,6 +39,7 @@ class LocalSession(Session):
         """Whether the program has defined functions, aggregates or collations, which the leader lacks."""
         self._stale_seconds = stale_seconds
         self._open_results = OpenResults()
+        self._has_waited_in_vain = False
         # When this session's last statement on the leader ended. A later read must not see older data than that did.
         self._used_leader_at = -math.inf
 
@@ -58,14 +61,20 @@ class LocalSession(Session):
         self._open_results.close()
 
     def run_here(
-        self, statement: Statement, values: tuple[Value, ...], definitions: Definitions, leader_sql: str
+        self,
+        statement: Statement,
+        values: tuple[Value, ...],
+        definitions: Definitions,
+        leader_sql: str,
+        substitute: Statement | None = None,
     ) -> Result | str:
         """Run a query that calls the program's own functions, and so cannot go to the leader.
 
         If the replica is not ready, this method waits for it, and raises NotReady after the session's `wait_seconds`.
         If waiting would not help, it returns the reason instead of a result.
 
-        `leader_sql` is a query with the same declared types that the leader can compile.
+        `leader_sql` is a query with the same declared types that the leader can compile. `substitute` is one that the
+        leader may run instead. With it, the wait is short, happens once for each outage, and ends with a reason.
         """
         if statement.verb not in LOCAL_VERBS:
             return f"{statement.verb} runs on the leader"
@@ -73,7 +82,10 @@ class LocalSession(Session):
             return "this is a transaction, and `local_transactions` is off"
         query = LocalQuery(statement, values, timeout_seconds=self._limits.statement_seconds, definitions=definitions)
         moment = max(freshness.required_moment(self._stale_seconds), self._used_leader_at)
-        deadline = time.monotonic() + self._limits.wait_seconds
+        wait_seconds = self._limits.wait_seconds
+        if substitute is not None:
+            wait_seconds = 0 if self._has_waited_in_vain else min(wait_seconds, _SHORT_WAIT_SECONDS)
+        deadline = time.monotonic() + wait_seconds
         state_at_start = self.reader.state
         while True:
             result = self._read_replica(query, moment, leader_sql)
@@ -81,6 +93,7 @@ class LocalSession(Session):
             if result is None and state.lasting:
                 result = self._read_fetched_copy(query, leader_sql)
             if result is not None:
+                self._has_waited_in_vain = False
                 return result
             # `lasting` means that waiting does not help, unless the state is outdated. `state_at_start` may be, and
             # each later attempt to attach yields a new object. A count of too few voters is certainly outdated here:
@@ -90,6 +103,9 @@ class LocalSession(Session):
                 return f"reads are not local: {state.reason}"
             if time.monotonic() >= deadline:
                 reason = state.reason or f"it is behind, or lacks the database {self._database}"
+                self._has_waited_in_vain = True
+                if substitute is not None:
+                    return reason
                 raise errors.NotReady(f"this query needs the replica, which is not ready: {reason}")
             time.sleep(_RETRY_SECONDS)
 

@@ -31,11 +31,16 @@ class ReplicaSession(LocalSession):
         self._last_work: ReplicaTransaction | None = None
 
     def run_here(
-        self, statement: Statement, values: tuple[Value, ...], definitions: Definitions, leader_sql: str
+        self,
+        statement: Statement,
+        values: tuple[Value, ...],
+        definitions: Definitions,
+        leader_sql: str,
+        substitute: Statement | None = None,
     ) -> Result | str:
         transaction = self.transaction
         if not transaction.is_open or statement.verb not in LOCAL_VERBS:
-            return super().run_here(statement, values, definitions, leader_sql)
+            return super().run_here(statement, values, definitions, leader_sql, substitute)
         transaction.check_alive()
         if transaction.work is None and transaction.is_deferred:
             return "a deferred transaction reads on the leader until its first write"
@@ -48,10 +53,10 @@ class ReplicaSession(LocalSession):
             self._guarded(self._continue_with, work.replay_on_replica)
         if not work.is_on_replica:
             reason = f"this transaction runs on the leader, because {work.obstacle}"
-            if work.is_obstacle_passing:
+            if work.is_obstacle_passing and substitute is None:
                 raise errors.NotReady(f"this query needs the replica, so call rollback() and repeat: {reason}")
             return reason
-        query = QueryWithDefinitions(statement, values, definitions)
+        query = QueryWithDefinitions(statement, values, definitions, substitute)
         outcome = self._guarded(self._run_in_transaction, transaction, query)
         if isinstance(outcome, errors.Refused):
             raise outcome

@@ -37,11 +37,14 @@ _MAX_WRITE_SECONDS: Final = 10 * overlay.MAX_CPU_SECONDS
 
 
 class QueryWithDefinitions(Call):
-    """A query that uses the program's own functions, aggregates or collations."""
+    """A query that uses the program's own functions, aggregates or collations. The leader may run `substitute`."""
 
-    def __init__(self, statement: Statement, values: tuple[Value, ...], definitions: Definitions) -> None:
+    def __init__(
+        self, statement: Statement, values: tuple[Value, ...], definitions: Definitions, substitute: Statement | None
+    ) -> None:
         super().__init__(statement, values)
         self.definitions = definitions
+        self.substitute = None if substitute is None else Call(substitute, values)
 
 
 class _Lock(NamedTuple):
@@ -257,9 +260,11 @@ class ReplicaTransaction(ReplayableTransaction[SyncConnection]):
 
     async def _run(self, connection: SyncConnection, call: Call) -> Outcome:
         if isinstance(call, QueryWithDefinitions):
-            self._has_used_definitions = True
+            self._has_used_definitions |= call.substitute is None
             await self._check_leader(connection)
-            return self._run_with_definitions(connection, call)
+            if call.substitute is None or (self.is_on_replica and connection.usable):
+                return self._run_with_definitions(connection, call)
+            call = call.substitute
         if (results := await self._run_or_move(connection, [call])) is not None:
             return results[0]
         return await super()._run(connection, call)

@@ -101,21 +101,15 @@ CHANGES = (
     ),
     Change(
         "the member's regexp answers for a function that has other flags, or changes the text",
-        "dbaccessor.dbapi.regexp_proof:prove",
+        "dbaccessor.dbapi.regexp_samples:compare",
         "lambda function: original(function) or Search(False, False)",
         "tests/functional/dbaccessor/dbapi/like_sqlite3/test_functions.py::test_a_regexp_that_only_resembles_search_is_not_replaced",
     ),
     Change(
-        "a regexp that catches every exception passes for a plain search",
-        "dbaccessor.dbapi.regexp_proof:_Run.look",
-        "def changed(self):\n    raise _Looked",
-        "tests/unit/dbaccessor/test_regexp_proof.py::test_any_other_function_is_not_proven_and_has_no_effect",
-    ),
-    Change(
-        "the proof of a regexp tries only one size of its cache",
-        "dbaccessor.dbapi.regexp_proof:_Size.__lt__",
-        "lambda self, other: False",
-        "tests/unit/dbaccessor/test_regexp_proof.py::test_any_other_function_is_not_proven_and_has_no_effect",
+        "a query on the replica gets the member's regexp, although the program's differs beyond the samples",
+        "dbaccessor.dbapi.regexp:is_of_framework",
+        "lambda function: True",
+        "tests/functional/dbaccessor/dbapi/test_regexp.py::test_a_query_calls_the_programs_own_function",
     ),
     Change(
         "the exit commits half of a running thread's transaction",

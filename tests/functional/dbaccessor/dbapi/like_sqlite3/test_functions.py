@@ -107,6 +107,24 @@ def test_a_regexp_with_other_answers_cannot_replace_the_one_in_the_schema(db):
         db.create_function("regexp", 2, lambda pattern, text: bool(re.search(pattern, text.replace("-", ""))))
 
 
+def test_a_regexp_that_is_false_for_null_can_be_defined_beside_a_check(db):
+    db.execute("CREATE TABLE phone (number CHECK (number REGEXP '^[0-9]+$'))")
+
+    db.create_function("regexp", 2, lambda pattern, text: text is not None and bool(re.search(pattern, text)))
+
+    assert db.execute("INSERT INTO phone VALUES ('12')").rowcount == 1
+    with pytest.raises(dbapi.IntegrityError):
+        db.execute("INSERT INTO phone VALUES ('none')")
+
+
+def test_a_regexp_that_differs_only_for_numbers_fails_only_for_them(db):
+    db.create_function("regexp", 2, lambda p, t: None if t is None else isinstance(t, str) and bool(re.search(p, t)))
+
+    assert db.execute("SELECT ? REGEXP '1'", ["1"]).scalar() == 1
+    with pytest.raises(dbapi.OperationalError, match="integer"):
+        db.execute("SELECT ? REGEXP '1'", [1])
+
+
 def test_a_regexp_that_reads_null_as_text_is_not_replaced(db):
     db.create_function("regexp", 2, lambda pattern, text: bool(re.search(pattern, text or "")))
 

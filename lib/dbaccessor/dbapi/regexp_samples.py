@@ -1,0 +1,89 @@
+"""Compares a program's `regexp` with the member's, which is `re.search`, by calling it with samples."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable
+from typing import Any, Final, NamedTuple
+
+from dbaccessor.support import interruptions
+
+Function = Callable[[Any, Any], object]
+
+_PUNCTUATION: Final = "!\"#$%&'()*+,-./:;<=>?@[\\]^_`{|}~"
+# A pattern, a text, and whether `re.search` finds one in the other.
+_TEXTS: Final = (
+    (r"\d", "a1b", True),  # match, fullmatch
+    ("a", "banana", True),  # a count of the matches
+    ("^(a|b)+c?$", "abab", True),
+    ("B", "abc", False),  # IGNORECASE
+    ("b", "ABC", False),
+    ("^b", "a\nb", False),  # MULTILINE
+    ("a.b", "a\nb", False),  # DOTALL
+    ("a b", "ab", False),  # VERBOSE
+    (r"\w", "é", True),  # ASCII
+    ("e", "é", False),  # Unicode's normal forms
+    ("é", "e\u0301", False),
+    ("^$", "", True),
+    ("", "a", True),
+    (r"^ a  \t\r\nb $", " a  \t\r\nb ", True),
+    (" a ", "a", False),
+    (f"^{re.escape(_PUNCTUATION)}$", _PUNCTUATION, True),
+    ("a%|a_", "ab", False),  # the wildcards of LIKE
+    ("b", "a" * 5000 + "b", True),
+)
+# For each of SQLite's other types, a value, and a pattern for the text that the member makes of it.
+_OTHERS: Final = {"integer": (12, "^12$"), "real": (1.5, r"^1\.5$"), "blob": (b"ab", "^b'ab'$")}
+_NO_MATCH: Final = "a^"
+# Each of these is a pair of answers: for a pattern that matches, and for one that does not.
+_SEARCHES: Final = (True, False)
+_FAILS: Final = (Exception, Exception)
+_FALSE: Final = (False, False)
+_NULL: Final = (None, None)
+
+
+class Search(NamedTuple):
+    """How a function that searches text like the member's treats other values."""
+
+    is_false_for_null: bool
+    takes_only_text: bool
+    """Whether it treats a number or a blob like NULL."""
+    refused_types: tuple[str, ...] = ()
+    """The types for which the member cannot give its answer, as `typeof` names them."""
+
+    @property
+    def has_other_answers(self) -> bool:
+        """Whether it has an answer that differs from that of the member's `regexp`."""
+        return self.is_false_for_null or self.takes_only_text
+
+
+def compare(function: Function) -> Search | None:
+    """Return None if the member's `regexp` cannot stand in for this function."""
+    if any(_answer(function, pattern, text) != is_found for pattern, text, is_found in _TEXTS):
+        return None
+    for_null = _answers(function, "^", None)
+    if for_null not in (_FAILS, _FALSE, _NULL):
+        return None
+    if for_null == _FAILS:
+        for_null = _FALSE if _answer(function, None, "a") == 0 else _NULL
+    others = {kind: _answers(function, pattern, value) for kind, (value, pattern) in _OTHERS.items()}
+    if set(others.values()) - {_FAILS} == {for_null}:
+        return Search(for_null == _FALSE, takes_only_text=True)
+    # A number for which the function fails is read as text. A blob's `repr` would give nonsense.
+    read_as_text = {kind for kind, pair in others.items() if pair == _SEARCHES or (pair == _FAILS and kind != "blob")}
+    refused_types = tuple(kind for kind in others if kind not in read_as_text)
+    return Search(for_null == _FALSE, takes_only_text=False, refused_types=refused_types)
+
+
+def _answers(function: Function, matching_pattern: str, value: object) -> tuple[object, object]:
+    return _answer(function, matching_pattern, value), _answer(function, _NO_MATCH, value)
+
+
+def _answer(function: Function, pattern: str | None, value: object) -> object:
+    """Return the function's result, or the class Exception if sqlite3 would report an error."""
+    try:
+        result = function(pattern, value)
+    except Exception as error:  # noqa: BLE001 - The function is the program's.
+        interruptions.pass_on(error)
+        return Exception
+    return result if isinstance(result, int | float | str | bytes | None) else Exception
