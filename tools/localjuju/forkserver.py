@@ -79,7 +79,7 @@ def _fork_supervised(connection: socket.socket, host: int | None, files: list[in
         return
     for file in files:
         os.close(file)
-    ended = os.pidfd_open(child)
+    ended = namespaces.pidfd_open(child)
     if host is None:
         socket.send_fds(connection, [str(child).encode()], [ended])
     ready, _, _ = select.select([ended, connection.fileno()], [], [])
@@ -98,7 +98,7 @@ def _fork_detached(connection: socket.socket) -> None:
     if child := os.fork():
         os.waitpid(child, 0)
         os._exit(0)
-    parent = os.pidfd_open(os.getpid())
+    parent = namespaces.pidfd_open(os.getpid())
     if os.fork():
         os._exit(0)
     select.select([parent], [], [])  # The program must see pid 1 as its parent.

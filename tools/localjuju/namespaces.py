@@ -31,11 +31,12 @@ RECURSIVE = 0x4000
 PRIVATE = 0x40000
 
 _PR_SET_PDEATHSIG = 1
+_SYS_PIDFD_OPEN = 434
 _libc = ctypes.CDLL(None, use_errno=True)
 
 
 def _check(result: int, what: str) -> None:
-    if result != 0:
+    if result < 0:
         code = ctypes.get_errno()
         raise OSError(code, f"{what}: {os.strerror(code)}")
 
@@ -43,6 +44,13 @@ def _check(result: int, what: str) -> None:
 def unshare(flags: int) -> None:
     """Give this process new namespaces (of pids: give them to its future children)."""
     _check(_libc.unshare(flags), "unshare")
+
+
+def pidfd_open(pid: int) -> int:
+    """As `os.pidfd_open`, which conda's Python lacks."""
+    descriptor: int = _libc.syscall(*map(ctypes.c_long, (_SYS_PIDFD_OPEN, pid, 0)))
+    _check(descriptor, "pidfd_open")
+    return descriptor
 
 
 def become(uid: int) -> None:

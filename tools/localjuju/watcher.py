@@ -43,7 +43,7 @@ def _watch(home: homes.Home, die_with: int, keep_logs: Path | None, daemon_args:
     ends = [wanted_end]
     if die_with:
         try:
-            ends.append(os.pidfd_open(die_with))
+            ends.append(namespaces.pidfd_open(die_with))
         except ProcessLookupError:
             home.remove()
             return 0
@@ -54,7 +54,7 @@ def _watch(home: homes.Home, die_with: int, keep_logs: Path | None, daemon_args:
         init.main(home, daemon_args)
     run = homes.Run(watcher=os.getpid(), init=pid, init_started=homes.start_time(pid))
     home.write_run(run)
-    ends.append(os.pidfd_open(pid))
+    ends.append(namespaces.pidfd_open(pid))
     select.select(ends, [], [])
     with contextlib.suppress(ProcessLookupError):
         os.kill(pid, signal.SIGKILL)

@@ -1,4 +1,4 @@
-"""Three `dbaccessor serve` processes under TLS. Unlike `embedded_members`, this needs no pidfd, which conda lacks."""
+"""Three `dbaccessor serve` processes under TLS."""
 
 import collections
 import json

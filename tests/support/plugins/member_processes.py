@@ -16,6 +16,8 @@ from pathlib import Path
 
 import pytest
 
+from dbaccessor.support import linux
+
 # Runs a program as a shell's child. As a child of this Python, it would count as a worker, and its member would linger.
 SHELL = ("sh", "-c", '"$@"; exit $?', "sh")
 _END_SECONDS = 20
@@ -51,8 +53,8 @@ def kill(folder: Path) -> None:
     """Kill these members, and wait until they have released their locks. A program that lives starts a new one."""
     while pids := below(folder):
         for pid in pids:
-            with contextlib.suppress(ProcessLookupError), open(os.pidfd_open(pid)) as process:
-                signal.pidfd_send_signal(process.fileno(), signal.SIGKILL)
+            with contextlib.suppress(ProcessLookupError), open(linux.pidfd_open(pid)) as process:
+                linux.pidfd_send_signal(process.fileno(), signal.SIGKILL)
                 assert select.select([process], [], [], _END_SECONDS)[0]
 
 

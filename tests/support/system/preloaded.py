@@ -62,9 +62,11 @@ class Process:
         return status
 
     def send_signal(self, number: int) -> None:
+        from dbaccessor.support import linux  # The server also runs this file, perhaps with an earlier release.
+
         with self._reaping, contextlib.suppress(ProcessLookupError):
             if self.returncode is None:
-                signal.pidfd_send_signal(self._fd, number)
+                linux.pidfd_send_signal(self._fd, number)
 
     def terminate(self) -> None:
         self.send_signal(signal.SIGTERM)

@@ -11,6 +11,7 @@ from pathlib import Path
 
 import pytest
 
+from dbaccessor.support import linux
 from system import preloaded
 
 PROGRAM = """
@@ -83,7 +84,7 @@ time.sleep(60)
 """
     with subprocess.Popen([sys.executable, "-c", starts], stdout=subprocess.PIPE, text=True) as starter:
         assert starter.stdout is not None
-        there = os.pidfd_open(int(starter.stdout.readline()))
+        there = linux.pidfd_open(int(starter.stdout.readline()))
         starter.kill()
     try:
         assert preloaded.ends(there, 20)

@@ -12,6 +12,7 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 
 from localjuju import home as homes
+from localjuju import namespaces
 from localjuju.hosts import network
 from localjuju.hosts.host import Host, HostFailed
 from localjuju.lxd.server import IMAGE, Server
@@ -116,7 +117,7 @@ class Container(Host):
 async def _ended(pid: int) -> None:
     """Return when the process has ended. Raises ProcessLookupError if it is gone already."""
     loop = asyncio.get_running_loop()
-    descriptor = os.pidfd_open(pid)
+    descriptor = namespaces.pidfd_open(pid)
     ended = asyncio.Event()
     loop.add_reader(descriptor, ended.set)
     try:

@@ -10,6 +10,7 @@ from types import SimpleNamespace
 
 import pytest
 
+from dbaccessor.support import linux
 from dbaccessor.unpatched import wal_length
 from dbaccessor.unpatched.wal_length import WalIndexes
 from samples.wal_header import header
@@ -17,7 +18,7 @@ from samples.wal_header import header
 
 @pytest.fixture
 def files() -> Iterator[list[int]]:
-    made = [os.memfd_create("dqlite-shm") for _ in range(2)]
+    made = [linux.memfd_create("dqlite-shm") for _ in range(2)]
     yield made
     for fd in made:
         os.close(fd)
@@ -79,7 +80,7 @@ def test_new_wal_index_is_found_at_once_if_none_was_known():
     for frames in (17, 18):
         # As after a restart of the node: the file is new, even if the descriptor has the same number.
         assert indexes.frames() is None
-        fd = os.memfd_create("dqlite-shm")
+        fd = linux.memfd_create("dqlite-shm")
         try:
             os.pwrite(fd, header(frames) * 2, 0)
             assert indexes.frames() == frames
@@ -92,7 +93,7 @@ def test_descriptor_reused_for_another_file_is_ignored(files: list[int]):
     os.pwrite(files[0], header(9) * 2, 0)
     assert indexes.frames() == 9
 
-    other = os.memfd_create("somebody-else")
+    other = linux.memfd_create("somebody-else")
     os.pwrite(other, header(5000) * 2, 0)
     os.dup2(other, files[0])
     os.close(other)
