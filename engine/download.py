@@ -1,4 +1,4 @@
-"""Obtains a pinned source: from a given file, the cache, the machine's Debian mirror, or its makers, in this order."""
+"""Obtains a pinned source: from a given file, the cache, the sdist, a Debian mirror, or its makers, in this order."""
 
 from __future__ import annotations
 
@@ -9,21 +9,38 @@ import subprocess
 import tempfile
 import time
 import urllib.request
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from pathlib import Path
 
 from engine import sources
 from engine.errors import BuildError, Unavailable
 from engine.sources import Files, Source
 
+# Only an sdist has this folder.
+BUNDLED = Path(__file__).with_name("archives")
+
 _APT_HELPER = Path("/usr/lib/apt/apt-helper")
 _SILENCE_SECONDS = 30
 _DOWNLOAD_SECONDS = 600
 
 
+def obtain_all(wanted: Iterable[Source], cache: Path) -> dict[Source, Files]:
+    """Return the verified files of each source. Raises as `obtain` does, but names every source that is missing."""
+    files = {}
+    missing = []
+    for source in wanted:
+        try:
+            files[source] = obtain(source, cache)
+        except Unavailable as reason:
+            missing.append(str(reason))
+    if missing:
+        raise Unavailable("; ".join(missing))
+    return files
+
+
 def obtain(source: Source, cache: Path) -> Files:
     """Return the verified files. Raises BuildError if a given file is wrong, and Unavailable if no server has them."""
-    kept = cache / f"{source.name.lower()}-{source.version}.source"
+    kept = cache / source.archive_name
     if given := os.environ.get(source.variable):
         if not Path(given).expanduser().is_file():
             raise BuildError(f"{source.variable}={given} is no file: give an absolute path, since pip builds elsewhere")
@@ -38,9 +55,20 @@ def obtain(source: Source, cache: Path) -> Files:
     else:
         with contextlib.suppress(OSError, BuildError):
             return sources.verified_files(source, kept.read_bytes())
-        archive, files = _download(source)
+        archive, files = _read_bundled(source) or _download(source)
     kept.write_bytes(archive)
     return files
+
+
+def _read_bundled(source: Source) -> tuple[bytes, Files] | None:
+    file = BUNDLED / source.archive_name
+    if not file.exists():
+        return None
+    archive = file.read_bytes()
+    try:
+        return archive, sources.verified_files(source, archive)
+    except BuildError as error:
+        raise BuildError(f"{file} is not the source of {source} ({error}): get the sdist again") from error
 
 
 def _download(source: Source) -> tuple[bytes, Files]:
@@ -58,7 +86,7 @@ def _download(source: Source) -> tuple[bytes, Files]:
     # The message names no mirror, because its address may contain a password.
     raise Unavailable(
         f"the source of {source} is neither on a Debian mirror of this machine nor at {source.upstream_url}"
-        f" ({problem}); {source.variable} can name a copy"
+        f" ({problem}), but {source.variable} can name a copy"
     )
 
 

@@ -15,7 +15,7 @@ from hatchling.builders.hooks.plugin.interface import BuildHookInterface
 ROOT = Path(__file__).resolve().parents[1]
 sys.path.insert(0, str(ROOT))  # hatchling loads this file by its path.
 
-from engine import recipe  # noqa: E402
+from engine import fallback, recipe  # noqa: E402
 from engine.errors import BuildError, Unavailable  # noqa: E402
 
 # `dbaccessor.dqlite.native` repeats the reason in this file, because pip hides the output of a build.
@@ -31,7 +31,11 @@ class EngineHook(BuildHookInterface):  # type: ignore[misc]
             library = _choose_library()
         except Unavailable as reason:
             _refuse_to_replace_an_engine(reason)
-            _say(f"not built, because {reason}. A member starts only if this machine has libdqlite >= 1.18")
+            _require_a_fallback(reason)
+            _say(
+                f"not built, because {reason}. Members will run on this machine's unpatched libdqlite:"
+                " docs/reference/unpatched-libdqlite.md says what it lacks"
+            )
             if version != "editable":
                 note = Path(self._scratch.name, "reason")
                 note.write_text(str(reason), encoding="utf-8")
@@ -42,7 +46,7 @@ class EngineHook(BuildHookInterface):  # type: ignore[misc]
         if library is None:
             return
         if version == "editable":
-            recipe.install(library, ROOT / "lib")
+            recipe.install(library, Path(self.root) if self.metadata.name == "dbaccessor" else ROOT / "lib")
             return
         build_data["force_include"][str(library)] = recipe.PACKAGE_PATH
         build_data["pure_python"] = False
@@ -57,6 +61,15 @@ def _choose_library() -> Path | None:
     if chosen := os.environ.get(recipe.WHEEL_LIBRARY_VARIABLE):
         return Path(chosen)
     return None if os.environ.get("HA_CONTROLLER_LIBDQLITE") else recipe.build(_say)
+
+
+def _require_a_fallback(reason: Unavailable) -> None:
+    if not fallback.is_usable(recipe.LIBRARY):
+        sys.exit(
+            f"engine: cannot be built, because {reason}. This machine has no libdqlite >= 1.18 either, so no member"
+            " could start. Fix the cause, or install what scripts/wheel builds on another machine. To install without"
+            f" a library, as a client may, set HA_CONTROLLER_LIBDQLITE={recipe.LIBRARY} for pip."
+        )
 
 
 def _refuse_to_replace_an_engine(reason: Unavailable) -> None:

@@ -1,8 +1,7 @@
-"""Builds the library's wheel for `scripts/wheel`, with the tag of the oldest glibc on which it runs."""
+"""Builds the library's wheel and sdist for `scripts/wheel`. The wheel's tag names the oldest glibc on which it runs."""
 
 from __future__ import annotations
 
-import ctypes
 import os
 import re
 import shutil
@@ -12,11 +11,10 @@ import tempfile
 import zipfile
 from pathlib import Path
 
-from engine import recipe, sources
+from engine import fallback, recipe, sdist, sources
 from engine.errors import BuildError, Unavailable
 
 ROOT = Path(__file__).parents[1]
-_MIN_LIBDQLITE = 11800
 # Debian's packages of libraries that a machine's libdqlite may bring into the wheel, and that licenses/ lacks.
 _OTHER_PACKAGES = ("libatomic1", "libxxhash0")
 
@@ -33,7 +31,7 @@ def build_wheel(scratch: Path) -> Path:
         # SQLite has no fallback here: the wheel may be installed over data that needs the pinned version.
         sqlite = recipe.build_shared_sqlite()
         library = _find_libdqlite(given or recipe.LIBRARY, reason)
-        print(f"wheel: using {library} instead of the patched libdqlite, because {reason}", file=sys.stderr)
+        print(f"wheel: using the unpatched {library} instead of the engine, because {reason}", file=sys.stderr)
         # auditwheel copies the libraries that the linker would find.
         search = filter(None, (str(sqlite.parent), os.environ.get("LD_LIBRARY_PATH")))
         environment["LD_LIBRARY_PATH"] = os.pathsep.join(search)
@@ -51,20 +49,25 @@ def build_wheel(scratch: Path) -> Path:
     return repaired
 
 
-def _run(environment: dict[str, str], *command: str | Path) -> None:
-    done = subprocess.run(command, cwd=ROOT / "lib", env=environment, capture_output=True, text=True, check=False)
+def build_sdist(scratch: Path) -> Path:
+    """Raises Unavailable if a source cannot be had."""
+    sdist.assemble(scratch / "sdist")
+    _run(dict(os.environ), "hatchling", "build", "--target", "sdist", "--directory", scratch, folder=scratch / "sdist")
+    (built,) = scratch.glob("*.tar.gz")
+    return built
+
+
+def _run(environment: dict[str, str], *command: str | Path, folder: Path = ROOT / "lib") -> None:
+    done = subprocess.run(command, cwd=folder, env=environment, capture_output=True, text=True, check=False)
     if done.returncode:
         raise BuildError(f"{command[0]} has failed:\n{done.stdout}{done.stderr}")
 
 
 def _find_libdqlite(name: str, reason: Unavailable) -> Path:
-    problem = f"{reason}, and {name} is missing or older than 1.18: `scripts/setup --system-libdqlite` installs one"
-    try:
-        version = ctypes.CDLL(name).dqlite_version_number()
-    except (OSError, AttributeError) as error:
-        raise BuildError(problem) from error
-    if version < _MIN_LIBDQLITE:
-        raise BuildError(problem)
+    if not fallback.is_usable(name):
+        raise BuildError(
+            f"{reason}, and {name} is missing or older than 1.18: `scripts/setup --system-libdqlite` installs one"
+        )
     if "/" in name:
         return Path(name).resolve()
     return Path(re.findall(r"/.*libdqlite\.so\S*", Path("/proc/self/maps").read_text())[0])
@@ -81,9 +84,19 @@ def _check_sqlite(wheel: Path, folder: Path) -> None:
         raise BuildError(f"libdqlite has brought SQLite {found}, not {sources.SQLITE}: link it dynamically")
 
 
+def _build_both(scratch: Path) -> None:
+    """Only the wheel's path goes to standard output, for `pip install "$(scripts/wheel)"`."""
+    wheel = shutil.copy(build_wheel(scratch), ROOT / "build")
+    try:
+        print(f"wheel: the sdist is {shutil.copy(build_sdist(scratch), ROOT / 'build')}", file=sys.stderr)
+    except Unavailable as reason:
+        print(f"wheel: no sdist was built, because {reason}", file=sys.stderr)
+    print(wheel)
+
+
 if __name__ == "__main__":
     try:
         with tempfile.TemporaryDirectory() as name:
-            print(shutil.copy(build_wheel(Path(name)), ROOT / "build"))
+            _build_both(Path(name))
     except (BuildError, OSError) as error:
         sys.exit(f"wheel: {error}")

@@ -6,11 +6,10 @@ import re
 import shutil
 import sys
 import tempfile
-from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
-from engine import cache, download, patching, sources, toolchain
+from engine import cache, download, patching, progress, sources, toolchain
 from engine.sources import Files, Source
 
 LIBRARY = "libdqlite.so.0"
@@ -62,20 +61,21 @@ def _print_step(step: str) -> None:
     print(f"engine: {step}", file=sys.stderr)
 
 
-def build(say: Callable[[str], None] = _print_step, variant: Variant = ()) -> Path:
+def build(say: progress.Say = _print_step, variant: Variant = ()) -> Path:
     """Return the engine's file in the cache, after building it if necessary. Raises BuildError."""
     entry = _engine_entry(variant)
     if not entry.exists():
         toolchain.check()
-        with cache.lock():
-            cache.fill(entry, lambda target: _build_engine(target, say, variant))
+        say("a first build takes about two minutes")
+        with progress.steps(say, "waiting for another build") as begin, cache.lock():
+            cache.fill(entry, lambda target: _build_engine(target, begin, variant))
     return entry / LIBRARY
 
 
 def build_shared_sqlite() -> Path:
     """Return the pinned SQLite as a library of its own, for a wheel with the machine's libdqlite."""
     toolchain.check()
-    with cache.lock():
+    with progress.steps(_print_step, f"building {sources.SQLITE}"), cache.lock():
         sqlite = _compile_sqlite(download.obtain(sources.SQLITE, cache.folder()), ())
         flags = ["-std=c11", f"-I{sqlite}/include"]
         local_reads = _compile("local-reads", _read("src/*.[ch]"), ["src/local_query.c"], flags)
@@ -89,7 +89,7 @@ def build_parts() -> tuple[Path, list[Path]]:
     """Return the folders with the engine's patched sources and objects: that of libdqlite, and those that it needs."""
     toolchain.check()
     with cache.lock():
-        files = {source: download.obtain(source, cache.folder()) for source in sources.ALL}
+        files = download.obtain_all(sources.ALL, cache.folder())
         dependencies = _compile_dependencies(files, ())
         return _compile_libdqlite(files[sources.LIBDQLITE], dependencies, ()), dependencies
 
@@ -119,10 +119,12 @@ def _recipe_symbol(variant: Variant = ()) -> str:
     return f"dbaccessor_{_engine_entry(variant).name.replace('-', '_')}"
 
 
-def _build_engine(target: Path, say: Callable[[str], None], variant: Variant) -> None:
-    files = {source: download.obtain(source, cache.folder()) for source in sources.ALL}
-    say(f"compiling {sources.LIBDQLITE} and {sources.SQLITE}, which takes about two minutes the first time")
+def _build_engine(target: Path, begin: progress.Say, variant: Variant) -> None:
+    begin("getting the sources (step 1 of 3)")
+    files = download.obtain_all(sources.ALL, cache.folder())
+    begin(f"compiling {sources.SQLITE}, {sources.LIBUV} and {sources.LZ4} (step 2 of 3)")
     dependencies = _compile_dependencies(files, variant)
+    begin(f"compiling {sources.LIBDQLITE} (step 3 of 3)")
     parts = [*dependencies, _compile_libdqlite(files[sources.LIBDQLITE], dependencies, variant)]
     (target / "exports").write_text(_EXPORTS)
     objects = [file for part in parts for file in sorted(part.glob("*.o"))]

@@ -36,6 +36,11 @@ class Source:
         """The environment variable that names a local archive of this source."""
         return f"HA_CONTROLLER_{self.name.upper()}_SOURCE"
 
+    @property
+    def archive_name(self) -> str:
+        """The archive's name in the cache and in an sdist. It is a tar or a zip file."""
+        return f"{self.name.lower()}-{self.version}.source"
+
     def __str__(self) -> str:
         return f"{self.name} {self.version}"
 

@@ -1,4 +1,4 @@
-"""What a user installs: the wheel, the project from a path, and the project from a git URL."""
+"""What a user installs: the wheel, the sdist, the project from a path, and the project from a git URL."""
 
 import contextlib
 import email
@@ -192,6 +192,8 @@ def test_pip_installs_the_project_and_it_runs_the_readme_without_the_checkout(so
 
 
 def test_without_a_compiler_pip_falls_back_but_never_replaces_an_engine(wheel, checkout, tmp_path):
+    if not releases.machine_has_libdqlite():
+        pytest.skip("this needs `scripts/setup --system-libdqlite`")
     python = installed(tmp_path, wheel)
     subprocess.run([*member_processes.SHELL, python, "-c", PRICES], cwd=tmp_path, env={}, check=True)
     pip = [sys.executable, "-m", "pip", "--python", python]
@@ -212,9 +214,41 @@ def test_without_a_compiler_pip_falls_back_but_never_replaces_an_engine(wheel, c
 
     assert refused.returncode != 0
     assert "The installed version stays" in refused.stderr
-    assert has_facts(fallen_back.stderr, "engine", "not built", "no C compiler")
-    # The machine has an older SQLite than the data, or no libdqlite at all.
+    assert has_facts(fallen_back.stderr, "engine", "not built", "no C compiler", "unpatched")
+    # The machine has an older SQLite than the data.
     assert has_facts(member.stderr, "engine", "not built", "no C compiler")
+
+
+def install_offline(requirement, wheel, folder, **environment):
+    """Install without a network and with an empty cache, into a venv that has only the dependencies."""
+    python = installed(folder, wheel)
+    pip = [sys.executable, "-m", "pip", "--python", python]
+    for words in (["uninstall", "-qy", "dbaccessor"], ["install", "-q", "hatchling"]):
+        subprocess.run([*pip, *words], env=outside(), check=True)
+    command = ["unshare", "--net", *pip, "install", "--no-index", "--no-build-isolation", requirement]
+    environment = outside() | environment | {"XDG_CACHE_HOME": str(folder / "cache")}
+    return python, subprocess.run(command, cwd=folder, env=environment, capture_output=True, text=True, check=False)
+
+
+@pytest.mark.needs("namespaces")
+def test_the_sdist_builds_the_engine_without_a_network_and_runs_the_readme(wheel, tmp_path):
+    sdist = wheel.with_name(f"dbaccessor-{metadata(wheel)['Version']}.tar.gz")
+
+    python, done = install_offline(sdist, wheel, tmp_path)
+
+    assert done.returncode == 0, done.stderr
+    assert recipe.is_installed(*tmp_path.glob("venv/lib/*/site-packages"))
+    assert visits(python, (ROOT / "README.md").read_text(), tmp_path) == "3 visits\n"
+
+
+@pytest.mark.needs("namespaces")
+def test_without_any_usable_library_pip_fails_and_names_every_archive(wheel, checkout, tmp_path):
+    (tmp_path / recipe.LIBRARY).write_text("This file hides the machine's library.")
+
+    _, done = install_offline(checkout / "lib", wheel, tmp_path, LD_LIBRARY_PATH=str(tmp_path))
+
+    assert done.returncode != 0
+    assert has_facts(done.stderr, *(source.upstream_url for source in sources.ALL), "no libdqlite")
 
 
 def test_pip_does_not_put_the_library_over_another_version_of_the_controller(checkout, tmp_path):

@@ -101,3 +101,22 @@ def test_a_given_file_that_is_wrong_fails_the_build_instead_of_falling_back(sour
         download.obtain(source, tmp_path)
 
     assert not isinstance(raised.value, Unavailable)
+
+
+def test_every_missing_source_is_named(source, tmp_path):
+    other = dataclasses.replace(source, name="other")
+
+    with pytest.raises(Unavailable, match=f"{source.variable}.*{other.variable}"):
+        download.obtain_all([source, other], tmp_path)
+
+
+def test_the_sdist_s_archive_is_verified_and_needs_no_server(source, tmp_path, monkeypatch):
+    monkeypatch.setattr(download, "BUNDLED", tmp_path / "archives")
+    download.BUNDLED.mkdir()
+    (download.BUNDLED / source.archive_name).write_bytes(as_tar({"src/old.c": b"changed"}))
+    with pytest.raises(BuildError, match="checksum.*sdist"):
+        download.obtain(source, tmp_path)
+
+    (download.BUNDLED / source.archive_name).write_bytes(as_tar(RELEASE))
+
+    assert download.obtain(source, tmp_path) == PINNED
