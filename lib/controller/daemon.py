@@ -107,6 +107,7 @@ class Daemon:
             "version": __version__,
             "dqlite_version": library.version,
             "dqlite_proven": library.proven,
+            "dqlite_patched": library.pinned,
         }
         node_routes = NodeRoutes(
             own.worker,

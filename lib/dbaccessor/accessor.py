@@ -225,7 +225,11 @@ class DbAccessor:
         """Return what `status` returns, as a typed object."""
         library = native.load()
         return msgspec.structs.replace(
-            self._running.status(), version=__version__, dqlite_version=library.version, dqlite_proven=library.proven
+            self._running.status(),
+            version=__version__,
+            dqlite_version=library.version,
+            dqlite_proven=library.proven,
+            dqlite_patched=library.pinned,
         )
 
     def nudge(self) -> None:

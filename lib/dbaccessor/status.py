@@ -20,6 +20,10 @@ from dbaccessor.support.wording import without_node_ids as without_node_ids
 SCHEMA = 1
 NOT_HA = "not HA: may lose 0"  # How `Cluster.advice` begins if the cluster is healthy but not highly available.
 PROVIDER_ADVICE = "see `hactl machines`"
+UNPATCHED = (
+    "libdqlite is unpatched, so a statement or a full disk can crash a member:"
+    " docs/reference/unpatched-libdqlite.md says what else is lost, and how to get the engine"
+)
 
 _VOTERS = 3
 # The alert HAControllerDatabaseNearlyFull has the same threshold.
@@ -168,6 +172,7 @@ class Status(msgspec.Struct, frozen=True, rename="kebab", kw_only=True):
     code: str = ""
     dqlite_version: str = ""
     dqlite_proven: bool = True
+    dqlite_patched: bool | None = None  # None if an earlier version has sent the document.
     state: str
     reason: str = ""
     since: str = ""

@@ -8,7 +8,7 @@ from typing import Final, NamedTuple
 
 from dbaccessor.cli.table import Line, columns
 from dbaccessor.member.policy import remedies, tentative_epoch
-from dbaccessor.status import NOT_HA, Cluster, Member, Status, with_noun, without_node_ids
+from dbaccessor.status import NOT_HA, UNPATCHED, Cluster, Member, Status, with_noun, without_node_ids
 from dbaccessor.support import natural_order
 
 HEALTHY = 0
@@ -136,6 +136,8 @@ def _problems(status: Status, now: datetime.datetime) -> Iterator[tuple[str, str
         yield f"without an address yet: controller {', '.join(natural_order.sort(conf.db_unresolved))}", ""
     for note in status.address_notes:
         yield note, ""
+    if status.dqlite_patched is False:
+        yield UNPATCHED, ""
     if not status.dqlite_proven:
         yield f"this project's tests were never run on libdqlite {status.dqlite_version}", ""
 

@@ -1,12 +1,16 @@
-"""Chooses the guards of raft for the loaded libdqlite."""
+"""Chooses the guards of raft for the loaded libdqlite, and warns of an unpatched one."""
 
 from __future__ import annotations
 
+import logging
 from collections.abc import Callable
 from pathlib import Path
 
 from dbaccessor.dqlite import native
 from dbaccessor.dqlite.raft import guards
+from dbaccessor.status import UNPATCHED
+
+log = logging.getLogger(__name__)
 
 
 def choose(data_dir: Path, is_changing: Callable[[], bool]) -> guards.Guards:
@@ -16,4 +20,5 @@ def choose(data_dir: Path, is_changing: Callable[[], bool]) -> guards.Guards:
         return guards.NONE
     from dbaccessor.unpatched.raft_guards import RaftGuards
 
+    log.warning(UNPATCHED)
     return RaftGuards(data_dir, is_changing, is_proven=library.proven)

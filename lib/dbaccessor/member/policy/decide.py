@@ -261,7 +261,11 @@ def _join(view: View, conf: ControllerConf, *, resuming: bool) -> Join | Wait:
                 f"start one of the others; if all have put their data aside, use {_recover(view)} with those folders"
             )
         elif conf.bootstrapped:
-            remedy = f"start one of the others{'' if resuming else remedies.of(conf).bootstrap}"
+            remedy = (
+                "start one of the others"
+                if resuming
+                else f"the other members must start too{remedies.of(conf).bootstrap}"
+            )
         else:
             remedy = "the controller that bootstraps the cluster must run; see its status"
         told = f" (no answer from {silent})" if silent else ""

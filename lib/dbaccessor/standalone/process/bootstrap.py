@@ -47,7 +47,8 @@ async def may_bootstrap(settings: Settings, state_dir: Path, on_wait: Callable[[
         if not (problems := [answer for answer in answers if isinstance(answer, str)]):
             return True
         on_wait(
-            f"this member has no data, and bootstraps the cluster only when all others answer: {'; '.join(problems)}"
+            f"the other members must start too ({', '.join(members)}). This member has no data, and bootstraps the"
+            f" cluster only when all others answer: {'; '.join(problems)}"
         )
         await asyncio.sleep(_PAUSE_SECONDS)
 

@@ -7,29 +7,57 @@ import subprocess
 import sys
 from pathlib import Path
 
+import pytest
+
+from dbaccessor.dqlite import native
+from dbaccessor.status import UNPATCHED
 from plugins import library_version, member_processes
 
 ROOT = Path(__file__).parents[4]
 NETWORK = f"127.86.{os.getpid() % 250}."
 
 
+def start(n, folder, shell=member_processes.SHELL):
+    program = re.findall(r"```python\n(.*?)```", (ROOT / "README.md").read_text(), re.DOTALL)[0]
+    command = [*shell, sys.executable, "-u", "-c", program.replace("127.0.0.", NETWORK)]
+    options = {"cwd": folder, "env": {**os.environ, "PYTHONPATH": str(ROOT / "lib")}, "text": True}
+    options |= dict.fromkeys(("stdin", "stdout", "stderr"), subprocess.PIPE)
+    return subprocess.Popen([*command, NETWORK + n], **options)
+
+
 @library_version.returning
 def test_three_members_count_their_visits(tmp_path):
-    program = re.findall(r"```python\n(.*?)```", (ROOT / "README.md").read_text(), re.DOTALL)[0]
-    command = [*member_processes.SHELL, sys.executable, "-u", "-c", program.replace("127.0.0.", NETWORK)]
-    options = {"cwd": tmp_path, "env": {**os.environ, "PYTHONPATH": str(ROOT / "lib")}, "text": True}
-    options |= dict.fromkeys(("stdin", "stdout", "stderr"), subprocess.PIPE)
+    warning = "" if native.load().pinned else f"{UNPATCHED}\n"
 
     with contextlib.ExitStack() as stack:
         members = []
         for n in "123":
-            member = subprocess.Popen([*command, NETWORK + n], **options)
+            member = start(n, tmp_path)
             members.append(stack.enter_context(member))
             stack.callback(member.kill)
 
         assert max(member.stdout.readline() for member in members) == "3 visits\n"
+        status = subprocess.run(
+            [sys.executable, "-m", "dbaccessor", "status", tmp_path / f"data-{NETWORK}1"],
+            capture_output=True,
+            text=True,
+        )
+        assert (UNPATCHED in status.stdout) == bool(warning)
         for member in members:
             print(file=member.stdin, flush=True)
 
-        assert [(member.stderr.read(), member.wait()) for member in members] == [("", 0)] * 3
+        assert [(member.stderr.read(), member.wait()) for member in members] == [(warning, 0)] * 3
         assert member_processes.below(tmp_path) == []
+
+
+@pytest.mark.parametrize("n", ["1", pytest.param("2", marks=pytest.mark.long)])
+def test_one_member_alone_says_that_the_others_must_start(tmp_path, n):
+    with start(n, tmp_path, shell=()) as member:
+        try:
+            told = next((line for line in member.stderr if "must start" in line), "")
+        finally:
+            member.kill()
+            member.wait()
+            member_processes.kill(tmp_path)
+
+    assert all(NETWORK + other in told for other in "123" if other != n)

@@ -214,6 +214,12 @@ def test_refused_configuration_dropped_members_and_unproven_library_are_not_hidd
     assert "without an address yet: controller 2" in shown
 
 
+def test_unpatched_library_is_named_only_if_the_member_says_so_and_status_stays_healthy():
+    assert "unpatched-libdqlite.md" in text(**{"dqlite-patched": False})
+    assert "unpatched" not in text(**{"dqlite-patched": True}) + text()
+    assert status_view.exit_code(parsed(**{"dqlite-patched": False})) == 0
+
+
 def test_address_note_is_shown_and_status_stays_healthy():
     note = "controller 2 has no address in juju-mgmt-space mgmt: agents get all of its addresses"
 
