@@ -7,6 +7,7 @@ named alone keeps the terminal.
 from __future__ import annotations
 
 import argparse
+import collections
 import re
 import signal
 import subprocess
@@ -17,6 +18,9 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import IO
 from xml.etree import ElementTree
+
+from dbaccessor.dqlite import native
+from dbaccessor.status import UNPATCHED
 
 LOG = Path("build/test.log")
 JUNIT = Path("build/junit")  # tox.ini has pytest write ENVIRONMENT.xml there.
@@ -133,6 +137,20 @@ def failures(environment: Environment) -> list[str]:
     ]
 
 
+def skip_reasons(ran: Sequence[Environment]) -> list[str]:
+    """Return a line for each reason why tests were skipped, with their number. The most frequent comes first."""
+    reports = filter(Path.exists, (JUNIT / f"{environment.name}.xml" for environment in ran))
+    counts = collections.Counter(_reason(s) for report in reports for s in ElementTree.parse(report).iter("skipped"))
+    return [f"{count} skipped: {reason}" for reason, count in counts.most_common()]
+
+
+def _reason(skipped: ElementTree.Element) -> str:
+    reason = skipped.get("message", "")
+    if reason == "collection skipped":  # For a whole module, the text is a tuple of file, line and reason.
+        reason = (skipped.text or "").partition("Skipped: ")[2][:-2]
+    return " ".join(reason.split())
+
+
 def total(ran: Sequence[Environment]) -> Tests:
     """Add up all tests. An environment that failed without a failed test, as lint does, counts as one."""
     tests = [tests_of(environment) or Tests() for environment in ran]
@@ -208,6 +226,9 @@ def main(arguments: Sequence[str]) -> int:
     if not ran:  # tox has said why.
         return status
     print(f"\n{table(ran)}\n" if len(ran) > 1 else "")
+    print("".join(f"{line}\n" for line in skip_reasons(ran)), end="")
+    if not native.load().pinned:
+        print(UNPATCHED)
     if failed := [environment.name for environment in ran if environment.outcome == "FAILED"]:
         print("".join(f"{line}\n" for environment in ran for line in failures(environment)), end="")
         print(f"FAILED: {', '.join(failed)}")

@@ -24,6 +24,8 @@ jobs:
       - uses: actions/checkout@de0fac2e4500dabe0009e67214ff5f5447ce83dd # v6.0.2
         with:
           persist-credentials: false
+      # First without sudo, where Ubuntu refuses user namespaces.
+      - run: setpriv --no-new-privs scripts/demo --quick
       - run: sudo apt-get update && sudo apt-get install -y --no-install-recommends nftables
       - run: sudo sysctl kernel.apparmor_restrict_unprivileged_userns=0
       - run: scripts/test --quick
@@ -177,7 +179,7 @@ jobs:
       - uses: actions/upload-artifact@b7c566a772e6b6bfb58ed0dc250532a479d7789f # v6.0.0
         with:
           name: wheel-${{ matrix.machine }}
-          path: build/*.whl
+          path: build/dbaccessor-*
           if-no-files-found: error
 
   # twine's check, the functional tests on the wheel's SQLite, and a cluster on each Python.
@@ -248,4 +250,4 @@ jobs:
         env:
           GH_TOKEN: ${{ github.token }}
         run: gh run download "$GITHUB_RUN_ID" --repo "$GITHUB_REPOSITORY" --pattern 'wheel-*'
-      - run: pipx run --spec 'twine>=6.1' twine upload --non-interactive --skip-existing wheel-*/*.whl
+      - run: pipx run --spec 'twine>=6.1' twine upload --non-interactive --skip-existing wheel-*/*.whl wheel-x86_64/*.tar.gz

@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import re
 import select
+import shutil
 import signal
 import subprocess
 import sys
@@ -15,6 +16,7 @@ from pathlib import Path
 import pytest
 
 from clusters import pulse_run
+from system.leftovers import remains
 
 ROOT = Path(__file__).parents[2]
 
@@ -50,22 +52,6 @@ def read_until(demo: subprocess.Popen[str], wanted: str, seconds: float) -> str:
     return told
 
 
-def remains(folder: Path) -> list[str]:
-    """Processes and mounts that name the folder, and what is in it but the demo's own result."""
-    found = [f"file {path.name}" for path in folder.iterdir() if path.name != "out.json"]
-    found += [
-        f"mount {line.split()[1]}" for line in Path("/proc/mounts").read_text().splitlines() if str(folder) in line
-    ]
-    for pid in (int(name) for name in os.listdir("/proc") if name.isdecimal()):
-        try:
-            command = Path(f"/proc/{pid}/cmdline").read_bytes().replace(b"\0", b" ").decode(errors="replace")
-        except OSError:
-            continue
-        if str(folder) in command:
-            found.append(f"process {pid}: {command}")
-    return found
-
-
 def until_nothing_remains(folder: Path, seconds: float) -> None:
     deadline = time.monotonic() + seconds
     while left := remains(folder):
@@ -94,3 +80,18 @@ def test_nothing_remains_after_sigkill_at_any_moment(demo: subprocess.Popen[str]
 
     demo.wait()
     until_nothing_remains(tmp_path, 20)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("broken", ["src/reconcile.py", "lib/controller/daemon.py"])
+def test_failed_hook_or_service_ends_the_demo_at_once(tmp_path: Path, broken: str):
+    copy = tmp_path / "copy"
+    shutil.copytree(ROOT, copy, ignore=shutil.ignore_patterns(".*", "build", "docs", "tests"))
+    (copy / broken).write_text("raise SystemExit('broken on purpose')")
+
+    command = [sys.executable, "-m", "demo", "--quick"]
+    done = subprocess.run(command, cwd=copy / "tools", capture_output=True, text=True, timeout=100, check=False)
+
+    assert done.returncode == 1
+    assert "the deploy has failed" in done.stdout
+    assert "broken on purpose" in done.stdout

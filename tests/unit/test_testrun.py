@@ -5,8 +5,11 @@ from __future__ import annotations
 import subprocess
 import sys
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
+
+import testrun
 
 ROOT = Path(__file__).parents[2]
 TOX_INI = """
@@ -37,3 +40,25 @@ def test_a_failed_test_fails_the_run(tmp_path: Path, arguments: list[str]):
     assert ran.returncode == 1, ran.stdout + ran.stderr
     assert "test_bad" in ran.stdout
     assert "the reason" in ran.stdout
+
+
+@pytest.mark.parametrize("pinned", [True, False])
+def test_summary_counts_each_reason_for_a_skip_and_names_an_unpatched_library(tmp_path, monkeypatch, capsys, pinned):
+    def follow(_):
+        (testrun.JUNIT / "unit.xml").write_text("""<testsuites><testsuite tests="4" skipped="3"><testcase/>
+            <testcase><skipped message="collection skipped">('a.py', 1, 'Skipped: needs git')</skipped></testcase>
+            <testcase><skipped message="needs root"/></testcase>
+            <testcase><skipped message="needs root"/></testcase>
+        </testsuite></testsuites>""")
+        return 0, [testrun.Environment(name, "passed", 1) for name in ("lint", "unit")]
+
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setattr(testrun, "follow", follow)
+    monkeypatch.setattr(testrun.native, "load", lambda: SimpleNamespace(pinned=pinned))
+
+    testrun.main([])
+
+    summary = capsys.readouterr().out
+    assert "2 skipped: needs root\n1 skipped: needs git\n" in summary
+    assert ("unpatched-libdqlite.md" in summary) != pinned
+    assert summary.endswith("1 passed, 0 failed, 3 skipped\n")

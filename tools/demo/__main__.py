@@ -15,9 +15,12 @@ import typer
 from rich.console import Console
 
 from demo import history, next_steps, picture, result_file
+from demo.deployment import ROOT, Deployment, Failed
+from demo.full_story import FullStory
+from demo.on_localjuju import OnLocaljuju
 from demo.picture import Mark
 from demo.report import Findings, as_data, as_table
-from demo.stage import ROOT, Failed, Stage
+from demo.stage import Stage
 from demo.story import Story
 from demo.telling import Check, Recording, Teller, teller
 from localjuju import home as homes
@@ -29,7 +32,7 @@ app = typer.Typer(add_completion=False, pretty_exceptions_enable=False, rich_mar
 
 @app.command()
 def main(
-    quick: Annotated[bool, typer.Option("--quick", help="Tell the short story, in about 90 s.")] = False,
+    quick: Annotated[bool, typer.Option("--quick", help="Show each part of the design once.")] = False,
     keep: Annotated[bool, typer.Option("--keep", help="Leave three units running at the end.")] = False,
     json_file: Annotated[
         Path | None, result_file.option("--json", "Write what was measured and checked to this file.")
@@ -43,7 +46,10 @@ def main(
 ) -> None:
     """Units of the real charm form a real Dqlite cluster, survive kills and a power cut, and shrink to one."""
     home = homes.default_path() if keep else None
-    if problem := prerequisites.problem() or (home and _occupied(home)):
+    obstacle = prerequisites.problem()
+    if obstacle and (keep or not quick):
+        sys.exit(f"demo: {obstacle}\ndemo: this works here: scripts/demo --quick{', without --keep' if keep else ''}")
+    if problem := home and _occupied(home):
         sys.exit(f"demo: {problem}")
     # SIGTERM ends the demo like SIGINT, with an exception, so that everything is cleaned up.
     signal.signal(signal.SIGTERM, _interrupted)
@@ -53,7 +59,8 @@ def main(
     tells = Recording(teller(console))
     told = b""
     try:
-        told, advice = _play(tells, findings, quick, home)
+        deployment = _on_loopback(tells, obstacle) if obstacle else OnLocaljuju(tells, home)
+        told, advice = _play(deployment, tells, findings, quick, home)
     except KeyboardInterrupt:
         console.print("interrupted; nothing is left behind")
         raise typer.Exit(130) from None
@@ -90,17 +97,32 @@ def _drawn(path: Path, told: bytes, marks: Sequence[Mark], findings: Findings) -
     return drawn if path.suffix.lower() == ".svg" else picture.page(drawn, as_data(findings))
 
 
-def _play(tells: Teller, findings: Findings, quick: bool, home: Path | None) -> tuple[bytes, str | None]:
+def _on_loopback(tells: Teller, obstacle: str) -> Deployment:
+    print(
+        f"demo: on loopback addresses, without the charm's hooks and separate machines. The reason: {obstacle}",
+        flush=True,
+    )
+    sys.path[:0] = [str(ROOT / "src"), str(ROOT / "tests/support")]
+    from demo.on_loopback import OnLoopback
+
+    return OnLoopback(tells)
+
+
+def _play(
+    deployment: Deployment, tells: Teller, findings: Findings, quick: bool, home: Path | None
+) -> tuple[bytes, str | None]:
     """Run the demo. Return the writer's history, and what to type next if the units stay in `home`."""
     advice = None
+    localjuju = deployment if isinstance(deployment, OnLocaljuju) else None
     try:
-        with Stage(tells, home) as stage:
-            story = Story(stage, tells, findings)
+        with Stage(tells, deployment) as stage:
+            story = (
+                FullStory(stage, tells, findings, localjuju)
+                if localjuju and not quick
+                else Story(stage, tells, findings)
+            )
             try:
-                if quick:
-                    story.tell_briefly()
-                else:
-                    story.tell()
+                story.tell()
                 if home:
                     advice = next_steps.text(_localjuju(home), *story.grow_again())
             except Failed as failed:
@@ -108,11 +130,12 @@ def _play(tells: Teller, findings: Findings, quick: bool, home: Path | None) -> 
                 for line in stage.evidence():
                     tells.say(line)
             try:
-                story.count_rows()
+                if stage.attempts():  # After a failed deploy, there is no database to ask.
+                    story.count_rows()
             except Failed as failed:
                 _note(tells, findings, "every row can be read back", failed)
-            if advice:
-                stage.keep()
+            if advice and localjuju:
+                localjuju.keep()
             return stage.history(), advice
     except Failed as failed:
         _note(tells, findings, "localjuju starts", failed)

@@ -1,6 +1,6 @@
 """A client outside the cluster: appends numbered rows, records the outcome of each, and reports the leader.
 
-It runs in the namespaces of the localjuju run, knows the controllers' addresses, and finds the leader as any client
+It runs in the network of the demo's deployment, knows the controllers' addresses, and finds the leader as any client
 does. It reads commands from stdin, as lines of JSON, and ends when stdin ends. It writes events to stdout, also as
 lines of JSON, and flushes each one before it tries the next row. `demo.history` reads these events.
 """

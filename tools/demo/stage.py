@@ -1,4 +1,4 @@
-"""Runs localjuju and the outsider for the demo, and waits for facts."""
+"""Runs the outsider and the visitors beside a deployment, looks at its controllers, and waits for facts."""
 
 from __future__ import annotations
 
@@ -6,14 +6,12 @@ import contextlib
 import json
 import os
 import secrets
-import shutil
 import signal
 import subprocess
 import sys
 import tempfile
 import time
 from collections.abc import Callable, Iterable, Iterator
-from pathlib import Path
 from typing import IO, Any, Self
 
 import msgspec
@@ -23,44 +21,27 @@ from controller.unit.failure import Failure
 from dbaccessor.dqlite.raft import disk_log
 from dbaccessor.status import Status
 from demo import history
+from demo.deployment import ROOT, Deployment, Failed, Unit
 from demo.telling import Teller
 from demo.visitors import Visitors
-from localjuju.client import Client, ClientError
-
-ROOT = Path(__file__).parents[2]
-APP = "controller"
-
-_SERVICE = "ha-controller.service"
 
 _POLL_SECONDS = 0.2
-_VERB_SECONDS = 180.0
-
-
-class Failed(Exception):
-    """A step of the demo has failed. The text says what was expected, and what was found instead."""
-
 
 # A condition that is checked repeatedly. Returns whether it holds, and the present state.
 Fact = Callable[[], tuple[bool, str]]
 
 
 class Stage:
-    """A context manager for one run of localjuju. Nothing is left behind after its end, or if this process dies.
+    """A context manager for one run, which also opens and closes the deployment.
 
     The outsider writes its events to a file without a name. The file disappears with the last process that has it open.
-
-    A run in a given `home` does not die with this process, and stays after `keep`.
     """
 
-    def __init__(self, teller: Teller, home: Path | None = None) -> None:
+    def __init__(self, teller: Teller, deployment: Deployment) -> None:
         self._teller = teller
-        self._is_temporary = home is None
-        self._ends_run = True
-        # This is only a name. bootstrap creates the folder, and the end of the run removes it.
-        self._home = home or Path(tempfile.gettempdir()) / f"ha-controller-demo-{secrets.token_hex(4)}"
-        self._client = Client(self._home)
+        self.deployment = deployment
         self._outsider: subprocess.Popen[bytes] | None = None
-        self.visitors = Visitors(self._home / "visitors", self._client.inside)
+        self.visitors = Visitors(deployment.home / "visitors", deployment.inside)
         self._events_file: IO[bytes] | None = None
         self._events: dict[str, list[dict[str, Any]]] = {}
         self._events_read = 0
@@ -68,7 +49,7 @@ class Stage:
 
     def __enter__(self) -> Self:
         try:
-            self._bootstrap()
+            self.deployment.open()
             self._start_outsider()
         except BaseException:
             self.__exit__()
@@ -85,86 +66,38 @@ class Stage:
             self._outsider.wait()
         if self._events_file is not None:
             self._events_file.close()
-        if self._ends_run:
-            with contextlib.suppress(ClientError):
-                self._client.destroy()
-        if self._is_temporary:
-            shutil.rmtree(self._home, ignore_errors=True)
+        self.deployment.close()
 
-    def _bootstrap(self) -> None:
-        if self._is_temporary:
-            # The run is bound to this process. If this process is killed, the run and its files disappear too.
-            self.juju("bootstrap", "--die-with", str(os.getpid()))
-            return
-        try:
-            self.juju("bootstrap")
-        except Failed:
-            self._ends_run = False  # A run in that home is not ours.
-            raise
+    # The controllers
 
-    def keep(self) -> None:
-        """Leave the units running at the end."""
-        self._ends_run = False
-
-    # The commands of Juju
-
-    def juju(self, *words: str) -> str:
-        """Run one command of scripts/localjuju, and return its output. Raises Failed."""
-        self._teller.typed(f"scripts/localjuju {' '.join(words)}")
-        # The script runs the same module, but checks the installed packages first.
-        return self._run([sys.executable, "-m", "localjuju.cli", "--home", str(self._home), *words], words[0])
-
-    def _run(self, line: list[str], what: str) -> str:
-        try:
-            done = subprocess.run(
-                line,
-                capture_output=True,
-                text=True,
-                timeout=_VERB_SECONDS,
-                check=False,
-                cwd=ROOT,
-                start_new_session=True,  # Ctrl-C must reach only the demo, which then cleans up.
-            )
-        except subprocess.TimeoutExpired as error:
-            raise Failed(f"{what} did not end within {_VERB_SECONDS:g} s") from error
-        if done.returncode:
-            raise Failed(f"{what} failed: {done.stderr.strip() or done.stdout.strip()}")
-        return done.stdout
-
-    def _ask(self, verb: str, **parameters: Any) -> Any:
-        try:
-            return self._client.call(verb, **parameters)
-        except ClientError as error:
-            raise Failed(f"localjuju {verb}: {error}") from error
-
-    def units(self) -> dict[str, dict[str, Any]]:
-        """Return the application's units, as in `juju status --format json`."""
-        status = self._ask("status")
-        units = status["applications"].get(APP, {}).get("units") or {}
-        addresses = {name: unit.get("public-address", "") for name, unit in units.items()}
+    def units(self) -> dict[str, Unit]:
+        """Return the application's units, and keep the outsider's addresses up to date."""
+        units = self.deployment.units()
+        addresses = {name: unit.address for name, unit in units.items()}
         if addresses != self._known_addresses:
             self._introduce(addresses)
-        return dict(units)
+        return units
 
     def hactl(self, unit: str) -> Status | None:
         """Return what `hactl status` shows on `unit`, or None while controllerd does not answer there."""
         try:
-            _, body = unix_http.request(self._state_dir(unit) / unix_http.CONTROL, "GET", "/status")
+            _, body = unix_http.request(self.deployment.state_dir(unit) / unix_http.CONTROL, "GET", "/status")
             return control_client.parse_status(body)
-        except (unix_http.NoSocket, unix_http.SocketTimeout, Failure):
+        except (unix_http.NoSocket, unix_http.SocketTimeout, Failure, Failed):  # Failed: its host is not up yet.
             return None
 
-    def cloud(self) -> str:
-        """Return the address of the cloud, as units reach it."""
-        return str(self._ask("cloud")["endpoint"])
-
-    def cloud_log(self) -> list[dict[str, Any]]:
-        """Return the cloud's log so far."""
-        return list(self._ask("cloud-log"))
+    def runs_worker(self, unit: str, name: str) -> bool:
+        """Return whether the unit's dependency engine has started this worker for a model."""
+        try:
+            _, body = unix_http.request(self.deployment.state_dir(unit) / unix_http.CONTROL, "GET", "/report")
+        except (unix_http.NoSocket, unix_http.SocketTimeout):
+            return False
+        manager = json.loads(body)["manifolds"]["model-worker-manager"].get("report") or {"models": {}}
+        return any(model["manifolds"].get(name, {}).get("state") == "started" for model in manager["models"].values())
 
     def machines(self, unit: str) -> list[dict[str, Any]]:
         """Return the machines as reported by the unit's controllerd, or [] while it cannot do so."""
-        path = self._state_dir(unit) / unix_http.CONTROL
+        path = self.deployment.state_dir(unit) / unix_http.CONTROL
         try:
             status, body = unix_http.request(path, "POST", "/machines", b"{}", 20.0)
         except (unix_http.NoSocket, unix_http.SocketTimeout):
@@ -173,54 +106,29 @@ class Stage:
 
     def add_agent(self, unit: str) -> int:
         """Add a manual machine, and start its agent beside the units. Return the machine's number."""
-        added = json.loads(self._on(unit, "hactl", "add-machine", "--manual", "--format", "json"))
+        added = json.loads(self.deployment.hactl(unit, "add-machine", "--manual", "--format", "json"))
         number = int(added["machines"][0]["number"])
-        self.visitors.add_agent(self._on(unit, "hactl", "enrol-machine", str(number)))
+        self.visitors.add_agent(self.deployment.hactl(unit, "enrol-machine", str(number)))
         return number
 
     def register_client(self, unit: str) -> None:
         """Register the client beside the units. Raises Failed."""
-        problem = self.visitors.register(self._on(unit, "hactl", "registration"), secrets.token_urlsafe(12))
+        problem = self.visitors.register(self.deployment.hactl(unit, "registration"), secrets.token_urlsafe(12))
         if problem:
             raise Failed(f"the client is not registered: {problem}")
 
-    def service_started(self, unit: str) -> float:
-        """Return the start time of the main process of the unit's service, on CLOCK_MONOTONIC."""
-        asked = self._on(unit, "systemctl", "show", "-p", "MainPID", "--value", _SERVICE)
-        stat = self._on(unit, "cat", f"/proc/{asked.strip()}/stat")
-        ticks = int(stat.rpartition(")")[2].split()[19])
-        asleep = time.clock_gettime(time.CLOCK_BOOTTIME) - time.clock_gettime(time.CLOCK_MONOTONIC)
-        return ticks / os.sysconf("SC_CLK_TCK") - asleep
-
     def last_index(self, unit: str) -> int:
         """Return the last index in the raft log on the unit's disk."""
-        last = disk_log.last_entry_on_disk(self._state_dir(unit) / "dqlite")
+        last = disk_log.last_entry_on_disk(self.deployment.state_dir(unit) / "dqlite")
         assert last is not None, "the demo runs on a libdqlite whose files are known"
         return last.index
-
-    def _state_dir(self, unit: str) -> Path:
-        """Return the path at which this process reaches the unit's state folder.
-
-        Starting a process on the unit for each look would cost more than the look itself.
-        """
-        run = self._client.home.read_run()
-        if run is None:
-            raise Failed("the run of localjuju has ended")
-        pid = self._ask("enter", unit=unit)["pid"]
-        return Path(f"/proc/{run.init}/root/proc/{pid}/root/var/lib/ha-controller")
-
-    def _on(self, unit: str, *words: str) -> str:
-        try:
-            return self._run(self._client.on_unit(unit, words), f"{words[0]} on {unit}")
-        except ClientError as error:
-            raise Failed(f"{words[0]} on {unit}: {error}") from error
 
     # The outsider
 
     def _start_outsider(self) -> None:
         self._events_file = tempfile.TemporaryFile()  # noqa: SIM115 (closed by __exit__)
         self._outsider = subprocess.Popen(
-            self._client.inside([sys.executable, "-m", "demo.outsider"]),
+            self.deployment.inside([sys.executable, "-m", "demo.outsider"]),
             stdin=subprocess.PIPE,
             stdout=self._events_file,
             cwd=ROOT,
@@ -269,7 +177,7 @@ class Stage:
     def _introduce(self, addresses: dict[str, str]) -> None:
         """Send the controllers' addresses to the outsider, as the charm's leader has published them."""
         try:
-            book = self._published(next(iter(addresses), ""), "db-bind-addresses")
+            book = self.deployment.published("db-bind-addresses")
         except Failed:
             return  # The unit has just been removed. The next look asks another one.
         self.outsider("addresses", map=book, certificates=self._certificates(addresses))
@@ -281,25 +189,15 @@ class Stage:
         """Return the path at which the outsider reaches a unit's certificates, or "" while no unit is up."""
         for unit in units:
             with contextlib.suppress(Failed):
-                return f"/proc/{self._ask('enter', unit=unit)['pid']}/root/var/lib/ha-controller/tls"
+                return str(self.deployment.tls_dir(unit))
         return ""
 
     def unit_of(self, controller_id: str) -> str:
         """Return the unit that runs this controller. Controller ids and unit numbers may differ."""
-        units = self._published(next(iter(self.units()), ""), "units")
+        units = self.deployment.published("units")
         if controller_id not in units:
             raise Failed(f"the charm names no unit for controller {controller_id}")
         return units[controller_id]
-
-    def _published(self, unit: str, key: str) -> dict[str, str]:
-        """Return a map from the application's databag, as `unit` reads it. The charm's leader writes it."""
-        if not unit:
-            return {}
-        shown = self._ask("show-unit", unit=unit)
-        for relation in shown[unit].get("relation-info", []):
-            if relation["endpoint"] == "db-cluster":
-                return dict(json.loads(relation.get("application-data", {}).get(key, "{}")))
-        return {}
 
     # Waiting
 
@@ -321,11 +219,6 @@ class Stage:
     def evidence(self) -> Iterator[str]:
         """Yield the status and the logs that help to explain a failure. Never raises."""
         with contextlib.suppress(Failed, ValueError, KeyError):
-            for name, unit in self.units().items():
-                workload = unit["workload-status"]
-                yield f"{name}: {workload['current']}: {workload.get('message', '')}"
-                yield from self._on(name, "sh", "-c", "hactl status 2>&1 || true").splitlines()
-                yield from self._on(name, "journalctl", "-u", _SERVICE, "-n", "10").splitlines()
-        with contextlib.suppress(Failed):
-            yield from self.juju("debug-log", "--limit", "40").splitlines()
+            yield from (f"{name}: {unit.status}: {unit.message}" for name, unit in self.deployment.units().items())
+            yield from self.deployment.logs()
         yield from (f"refused: {a.reason}" for a in self.attempts()[-3:] if a.reason)

@@ -22,7 +22,7 @@ _COMMAND_SECONDS = 60.0
 class Visitors:
     """The agents and the client of one run. Agents live until `end`.
 
-    `inside` returns the command line that runs a command in the run's namespaces.
+    `inside` returns the command line that runs a command where it reaches the units.
     """
 
     def __init__(self, folder: Path, inside: Callable[[Sequence[str]], list[str]]) -> None:
@@ -56,6 +56,11 @@ class Visitors:
         """Log the client in. Return the id of the controller that accepted it, or "" if none did."""
         done = self._hactl(["show-controller", "--format", "json"])
         return str(json.loads(done.stdout)["controller-id"]) if done.returncode == 0 else ""
+
+    def know(self, address: str) -> bool:
+        """Return whether the client and all agents have stored this address of a controller."""
+        files = [self._folder / "client/controllers.yaml", *(home / "agent.conf" for home, _ in self._agents)]
+        return all(f"{address}:" in file.read_text() for file in files)
 
     def end(self) -> None:
         """Kill all agents, and remove their files and the client's."""

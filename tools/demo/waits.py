@@ -1,11 +1,12 @@
-"""What the demo waits for: states of the units, the cluster, the agents and the cloud."""
+"""What the demo waits for: states of the units, the cluster and the agents."""
 
 from __future__ import annotations
 
 import time
 from collections.abc import Callable
 
-from demo import history, machine_log
+from demo import history
+from demo.deployment import Failed
 from demo.stage import Stage
 
 # Deadlines. They are generous, because they only end a failed wait.
@@ -19,15 +20,37 @@ class Waits:
     def __init__(self, stage: Stage) -> None:
         self._stage = stage
 
-    def until_active(self, count: int) -> None:
+    def until_active(self, count: int, *, are_new: bool = True) -> None:
+        """A failed hook or service of new units ends the wait. After a fault, Juju and systemd may repair those."""
+
         def fact() -> tuple[bool, str]:
+            if are_new:
+                self._require_no_failed_start()
             units = self._stage.units()
-            states = {name: unit["workload-status"]["current"] for name, unit in units.items()}
+            states = {name: unit.status for name, unit in units.items()}
             active = [s for s in states.values() if s == "active"]
             return len(units) == len(active) == count, ", ".join(f"{n} {s}" for n, s in sorted(states.items()))
 
         plural = "unit" if count == 1 else "units"
         self._stage.until(f"{count} active {plural}", fact, HOOKS_SECONDS)
+
+    def until_waiting_for_address(self, unit: str) -> str:
+        """Wait until the unit's worker says that it has no address to bind. Return its words."""
+        reasons: list[str] = []
+
+        def fact() -> tuple[bool, str]:
+            self._require_no_failed_start()
+            if (status := self._stage.hactl(unit)) is None:
+                return False, f"controllerd of {unit} does not answer yet"
+            reasons.extend(wait.reason for wait in status.waits if wait.for_ == "bind-address")
+            return bool(reasons), status.reason
+
+        self._stage.until(f"{unit} to wait for its address", fact, HOOKS_SECONDS)
+        return reasons[0]
+
+    def _require_no_failed_start(self) -> None:
+        if problem := self._stage.deployment.start_problem():
+            raise Failed(f"the deploy has failed: {problem}")
 
     def until_roles(self, what: str, wanted: dict[str, int]) -> None:
         self._stage.until(
@@ -92,13 +115,10 @@ class Waits:
 
     def has_status(self, unit: str, wanted: str) -> Callable[[], tuple[bool, str]]:
         def fact() -> tuple[bool, str]:
-            workload = self._stage.units()[unit]["workload-status"]
-            return workload["current"] == wanted, f"{workload['current']}: {workload.get('message', '')}"
+            shown = self._stage.units()[unit]
+            return shown.status == wanted, f"{shown.status}: {shown.message}"
 
         return fact
-
-    def message(self, unit: str) -> str:
-        return str(self._stage.units()[unit]["workload-status"].get("message", ""))
 
     def gone(self, unit: str) -> Callable[[], tuple[bool, str]]:
         def fact() -> tuple[bool, str]:
@@ -133,25 +153,27 @@ class Waits:
         there = controllers_of(self._stage.visitors.agents())
         return all(there), f"{sum(map(bool, there))} of {len(there)} agents are connected"
 
-    def until_taken_over(self, moment: float) -> machine_log.Takeover:
-        """Wait until another controller sends a request to the cloud."""
-        found: list[machine_log.Takeover] = []
+    def all_known(self) -> tuple[bool, str]:
+        """An agent hears of new controllers by itself, and a client when it logs in."""
+        self._stage.visitors.client()
+        addresses = self._stage.deployment.published("db-bind-addresses").values()
+        unknown = [address for address in addresses if not self._stage.visitors.know(address)]
+        return not unknown, f"they have not stored {', '.join(unknown)}"
+
+    def until_one_unit(self, what: str, find: Callable[[], list[str]], other_than: str | None = None) -> str:
+        """Wait until `find` returns exactly one unit, which is not `other_than`. Return that unit."""
+        found: list[str] = []
 
         def fact() -> tuple[bool, str]:
-            if (taken := machine_log.takeover(self._stage.cloud_log(), moment)) is not None:
-                found.append(taken)
-            return bool(found), "no other controller has called the cloud yet"
+            found[:] = find()
+            return len(found) == 1 and other_than not in found, f"it is at {', '.join(found) or 'no controller'}"
 
-        self._stage.until("another controller to take over", fact, RECOVER_SECONDS)
-        return found[-1]
+        self._stage.until(what, fact, RECOVER_SECONDS)
+        return found[0]
 
     def started(self, unit: str, count: int) -> tuple[bool, str]:
         states = [machine["state"] for machine in self._stage.machines(unit)]
         return states.count("started") >= count, f"{states.count('started')} of {len(states)} machines started"
-
-    def no_instance(self) -> tuple[bool, str]:
-        there = sum(life.ended is None for life in machine_log.lives(self._stage.cloud_log()))
-        return there == 0, f"{there} are still there"
 
 
 def controllers_of(agents: list[tuple[str, int]]) -> list[str]:
