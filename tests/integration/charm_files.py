@@ -61,6 +61,19 @@ def s3_provider(packed: Path, folder: Path) -> Path:
     return _support_charm(packed, folder, "s3provider")
 
 
+def signer(packed: Path, folder: Path) -> Path:
+    authority = ROOT / "tests" / "support" / "charms" / "signer" / "src" / "companyca.py"
+    return _support_charm(packed, folder, "signer", {"src/companyca.py": authority.read_bytes()})
+
+
+def collector(packed: Path, folder: Path, *, is_subordinate: bool = False) -> Path:
+    """Return a consumer of metrics. A real agent of COS is a subordinate, which localjuju cannot deploy."""
+    if not is_subordinate:
+        return _support_charm(packed, folder, "collector")
+    requires = {"cos-agent": {"interface": "cos_agent", "scope": "container"}}
+    return _support_charm(packed, folder, "collector", subordinate=True, requires=requires)
+
+
 def django_site(packed: Path, folder: Path) -> Path:
     """Return the charm of a Django site, with the Django of `.venv` and the manual's settings."""
     source = ROOT / "tests" / "support" / "charms" / "djangosite"
@@ -81,12 +94,14 @@ def _is_unused(file: importlib.metadata.PackagePath) -> bool:
     return is_translation or not {"__pycache__", "gis", "static"}.isdisjoint(file.parts)
 
 
-def _support_charm(packed: Path, folder: Path, name: str, more: Mapping[str, bytes] | None = None) -> Path:
+def _support_charm(
+    packed: Path, folder: Path, name: str, more: Mapping[str, bytes] | None = None, **changes: object
+) -> Path:
     source = ROOT / "tests" / "support" / "charms" / name
     described = yaml.safe_load((source / "charmcraft.yaml").read_text())
     metadata = {k: v for k, v in described.items() if k in ("name", "summary", "description", "requires", "provides")}
     files = {f"{key}.yaml": yaml.safe_dump(described[key]).encode() for key in {"actions", "config"} & set(described)}
-    files["metadata.yaml"] = yaml.safe_dump(metadata).encode()
+    files["metadata.yaml"] = yaml.safe_dump(metadata | changes).encode()
     files["src/charm.py"] = (source / "src" / "charm.py").read_bytes()
     return _copy(packed, folder / f"{described['name']}.charm", ("src", *_DESCRIPTIONS), {**files, **(more or {})})
 

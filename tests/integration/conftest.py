@@ -43,8 +43,9 @@ def waits() -> dict[str, float]:
     return {"timeout": 120, "idle_period": 1} if ON_LOCALJUJU else {"timeout": 1200, "idle_period": 15}
 
 
-async def packed(ops_test: OpsTest) -> Path:
-    """Return the charm: CHARM_PATH, or what charmcraft packs now."""
+@pytest_asyncio.fixture(scope="module")
+async def built_charm(ops_test: OpsTest) -> Path:
+    """The charm for pytest-operator: CHARM_PATH, or what charmcraft packs now."""
     if given := os.environ.get("CHARM_PATH"):
         return Path(given)
     # build_charm removes the folder `build` of the sources. Ours has more than charmcraft's leavings.
@@ -54,11 +55,11 @@ async def packed(ops_test: OpsTest) -> Path:
 
 
 @pytest_asyncio.fixture(scope="module")
-async def app(ops_test: OpsTest, waits: dict[str, float]) -> Application:
+async def app(ops_test: OpsTest, built_charm: Path, waits: dict[str, float]) -> Application:
     """Three active units of the charm. Those that the model has already are used."""
     model = ops_test.model
     if APP not in model.applications:
-        await model.deploy(await packed(ops_test), application_name=APP, num_units=UNITS)
+        await model.deploy(built_charm, application_name=APP, num_units=UNITS)
     elif missing := UNITS - len(model.applications[APP].units):
         await model.applications[APP].add_unit(missing)
     await model.wait_for_idle(apps=[APP], status="active", raise_on_error=True, wait_for_exact_units=UNITS, **waits)
@@ -103,6 +104,13 @@ def three_units(charm_file: Path) -> Iterator[Deployment]:
         yield deployment
 
 
+@pytest.fixture(scope="module")
+def one_unit(charm_file: Path) -> Iterator[Deployment]:
+    with deployed(charm_file) as deployment:
+        deployment.deploy(1)
+        yield deployment
+
+
 @pytest.fixture
 def other_model() -> Iterator[jubilant.Juju]:
     with jubilant.temp_model() as juju:
@@ -124,6 +132,6 @@ def _model(item: pytest.Function) -> str | None:
     shared = getattr(item, "funcargs", {})
     if "ops_test" in shared:
         return shared["ops_test"].model_full_name
-    if found := shared.get("deployment") or shared.get("three_units"):
+    if found := shared.get("deployment") or shared.get("three_units") or shared.get("one_unit"):
         return found.juju.model
     return shared["juju"].model if "juju" in shared else None

@@ -37,7 +37,8 @@ class Deployment:
 
     def start_writing(self) -> None:
         """Create the table. From now on, each active unit gets a writer as soon as `units` has seen it."""
-        self.hactl(max(self.units()), "sql", "--write", "--yes", "CREATE TABLE acknowledged (key TEXT PRIMARY KEY)")
+        create = "CREATE TABLE IF NOT EXISTS acknowledged (key TEXT PRIMARY KEY)"
+        self.hactl(max(self.units()), "sql", "--write", "--yes", create)
         self._writes = True
         self.check_rows()
 

@@ -41,6 +41,10 @@ class Containers:
         """Return the command line that runs a program on the unit's machine as root, without Juju."""
         return ["lxc", "exec", self._containers[unit], "--", *words]
 
+    def outside(self, words: Sequence[str]) -> list[str]:
+        """Return the command line that runs a program on this machine, where it reaches every unit."""
+        return list(words)
+
     def power_off(self, *units: str) -> None:
         lxc("stop", "--force", *(self._containers[unit] for unit in units))
 
@@ -62,6 +66,16 @@ class Containers:
 
     def deploy_with_two_networks(self, charm: os.PathLike[str], app: str, units: int) -> str:
         """Deploy the charm on machines with a second network card. Return that card's subnet."""
+        subnet = self._add_second_card()
+        self._juju.deploy(charm, app, num_units=units)
+        return subnet
+
+    def add_unit_with_two_networks(self, app: str) -> None:
+        self._add_second_card()
+        self._juju.add_unit(app)
+
+    def _add_second_card(self) -> str:
+        """Give the model's machines a second network card, and return its subnet. Only new machines configure it."""
         profiles = json.loads(lxc("profile", "list", "--format", "json"))
         (profile,) = (one["name"] for one in profiles if self._juju.show_model().short_name in one["name"])
         used = {
@@ -73,7 +87,6 @@ class Containers:
             subnet = str(ipaddress.ip_network(address, strict=False)) if "/" in address else None
             if subnet and subnet in known and network["name"] not in used:
                 lxc("profile", "device", "add", profile, "eth1", "nic", "name=eth1", f"network={network['name']}")
-                self._juju.deploy(charm, app, num_units=units)
                 return subnet
         pytest.skip("LXD has only one network: run `lxc network create second`")
 
@@ -93,6 +106,9 @@ class Hosts:
 
     def command(self, unit: str, words: Sequence[str]) -> list[str]:
         return self._client.on_unit(unit, words)
+
+    def outside(self, words: Sequence[str]) -> list[str]:
+        return self._client.inside(words)
 
     def power_off(self, *units: str) -> None:
         """Freeze the services and cut the network. A host of localjuju boots again as soon as it is killed."""
@@ -114,3 +130,6 @@ class Hosts:
     def deploy_with_two_networks(self, charm: os.PathLike[str], app: str, units: int) -> str:
         self._client.call("deploy", path=str(charm), name=app, units=units, extra_address=[self._SECOND])
         return self._SECOND
+
+    def add_unit_with_two_networks(self, app: str) -> None:
+        self._client.call("add-unit", app=app, extra_address=[self._SECOND])

@@ -1,4 +1,4 @@
-"""An application of 0.5.0 keeps its database through a refresh. The operator then restores, hands over and drops it."""
+"""An application's database through a refresh from 0.5.0, both restores, a hand-over and a drop."""
 
 import json
 from pathlib import Path
@@ -40,6 +40,28 @@ def test_an_application_with_the_released_library_keeps_database_and_credential(
     deployment.check_rows()
 
 
+def test_an_application_waits_while_a_whole_restore_has_taken_its_database(deployment: Deployment, tmp_path: Path):
+    juju, unit = deployment.juju, f"{APP}/0"
+    juju.deploy(deployment.charm, APP)
+    juju.deploy(charm_files.notebook(deployment.charm, tmp_path), "notes")
+    deployment.settle(1)
+    older = deployment.action(unit, "create-backup")["file"]
+    relate(deployment, "notes", "app-notes")
+    add_note(deployment, "notes", "saved")
+    newer = deployment.action(unit, "create-backup")["file"]
+
+    deployment.action(unit, "restore-backup", file=older, apply=unit)
+
+    until("the status names the database", lambda: "app-notes is missing" in deployment.message(unit))
+    until("the application waits", lambda: not juju.status().apps["notes"].is_active)
+    assert [row["state"] for row in listed(deployment).values()] == ["missing"]
+
+    deployment.action(unit, "restore-backup", file=newer, apply=unit)
+
+    wait_for(deployment, "notes", "app-notes")
+    assert add_note(deployment, "notes", "later") == "saved later"
+
+
 def restore_after_a_mistake(deployment: Deployment) -> str:
     unit = max(deployment.units())
     backup = deployment.action(unit, "create-backup")["file"]
@@ -78,7 +100,7 @@ def wait_for(deployment: Deployment, application: str, database: str) -> None:
         return [unit.workload_status.message for unit in units] == [database]
 
     deployment.wait(f"{application} has {database}", has_it)
-    deployment.settle(3)  # Each controller writes the grant in a hook of its own.
+    deployment.settle(len(deployment.units()))  # Each controller writes the grant in a hook of its own.
 
 
 def add_note(deployment: Deployment, application: str, text: str) -> str:

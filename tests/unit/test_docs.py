@@ -50,8 +50,8 @@ def test_a_link_to_a_section_finds_its_heading(page):
 
 
 def test_each_test_in_the_table_of_jujus_design_exists():
-    named = set(re.findall(r"<br>`(test_\w+)`", (ROOT / "docs/explanation/controller-ha.md").read_text()))
-    files = [path for suite in ("unit", "functional") for path in (ROOT / "tests" / suite).rglob("test_*.py")]
+    named = set(re.findall(r"`(test_\w+)`", (ROOT / "docs/explanation/controller-ha.md").read_text()))
+    files = (ROOT / "tests").rglob("test_*.py")
     defined = {name for path in files for name in re.findall(r"def (test_\w+)", path.read_text())}
 
     assert named
