@@ -19,12 +19,13 @@ CHANGES: Final = "CHANGES"
 # Sets the connection's last_insert_rowid() to its argument.
 FUNCTION: Final = "ha_controller_set_rowid"
 SET_ROWID: Final = f"SELECT {FUNCTION}(?) WHERE last_insert_rowid() = 0"
-# Sets it to 0, unless a trigger, a view or a default may read it. The result is the value that has stayed.
-CLEAR_ROWID: Final = (
+# Sets it to 0, unless a trigger, a view or a default may read it. The result is the value that has stayed, or NULL.
+CLEAR_UNREAD_ROWID: Final = (
     "SELECT CASE WHEN last_insert_rowid() = 0 OR EXISTS (SELECT 1 FROM (SELECT sql FROM main.sqlite_schema UNION ALL"
-    " SELECT sql FROM temp.sqlite_schema) WHERE instr(lower(sql), 'last_insert_rowid'))"
+    " SELECT sql FROM temp.sqlite_schema) WHERE sql LIKE '%last_insert_rowid%')"
     f" THEN last_insert_rowid() ELSE {FUNCTION}(0) END AS kept"
 )
+CLEAR_ROWID: Final = f"SELECT {FUNCTION}(0)"
 READ_ROWID: Final = "SELECT last_insert_rowid()"
 CLEAR_CHANGES: Final = f"DELETE FROM {MARKS} WHERE 0"
 

@@ -29,10 +29,10 @@ _MAX_WRITE_BYTES: Final = 48 << 10
 # The first round trip carries so many writes, and each further one twice as many as the last one has completed.
 _FIRST_WRITES: Final = 16
 # A group takes no further writes once it has run this long, because other processes wait for the write lock.
-FULL_SECONDS = 0.25
+FULL_SECONDS = 0.15
 # A group is given up after half of the time that its most urgent call has left, but within these limits.
 _MIN_SECONDS: Final = 0.1
-MAX_SECONDS = 1.0
+MAX_SECONDS = 0.5
 _MAX_ATTEMPTS: Final = 3
 # After a group has failed, there is none for so long. The statements may be slow, or the leader too old for groups.
 _PAUSE_SECONDS: Final = 5.0

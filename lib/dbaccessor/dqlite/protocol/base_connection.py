@@ -17,6 +17,7 @@ from dbaccessor import errors
 from dbaccessor.dqlite.protocol import pipeline, wire
 from dbaccessor.dqlite.protocol.calls import LEADER, MEMBERS, STILL_LEADS, Call, Query, encode, encode_query
 from dbaccessor.dqlite.protocol.results import Result, Rows, Sink
+from dbaccessor.dqlite.protocol.upserts import EarlierRowid
 from dbaccessor.dqlite.protocol.wire import Member, RequestType, Value
 from dbaccessor.dqlite.protocol.wire_connection import WireConnection
 from dbaccessor.dqlite.workarounds import interrupts
@@ -53,9 +54,9 @@ class BaseConnection(WireConnection):
         self.anchor: Anchor | None = None  # The newest mark at the time `anchored_at`.
         self.anchored_at = 0.0
         self.expires_at = math.inf  # After this time, its pool closes it instead of keeping it.
+        self.earlier_rowid = EarlierRowid()
         self._token = token
         self._is_enlarged = False
-        self._can_clear_rowid = False
         self._knows_schema = False  # Whether the schema was refreshed since the transaction began.
 
     async def prepare(self, database: str, *, writes: bool, deadline_seconds: float) -> None:
@@ -84,7 +85,7 @@ class BaseConnection(WireConnection):
     async def _separate_rowids(self, seconds: float) -> None:
         try:
             await self.ask_rows(encode_query(counters.SET_ROWID, (0,)), seconds)
-            self._can_clear_rowid = True
+            self.earlier_rowid.can_clear = True
         except errors.Refused as error:
             if counters.FUNCTION not in str(error):
                 raise
@@ -147,6 +148,7 @@ class BaseConnection(WireConnection):
         request = pipeline.LOCK if locks else Call(statement, values).request
         if statement.kind is Kind.CONTROL:
             self._knows_schema = False
+            self.earlier_rowid.forget_schema()
         async with self.conversation(True, deadline_seconds):
             self.send(request)
             answer = await self.receive()
@@ -159,6 +161,7 @@ class BaseConnection(WireConnection):
     async def lock_and_query(self, query: bytes, *, deadline_seconds: float) -> Rows | errors.Refused:
         """Take the write lock, and run one of our own short queries in the same round trip. Return its outcome."""
         self._knows_schema = False
+        self.earlier_rowid.forget_schema()
         async with self.conversation(True, deadline_seconds):
             self.send(pipeline.LOCK + query)
             locked = await self.receive()
@@ -260,13 +263,12 @@ class BaseConnection(WireConnection):
             after = pipeline.RELEASE
         elif statement.uses_schema and not (in_transaction and self._knows_schema):
             before = pipeline.REFRESH
-        rowid_query = b""
-        if statement.wants_own_rowid:
-            rowid_query = pipeline.ask_for_earlier_rowid(statement, can_clear=self._can_clear_rowid)
+        if statement.verb in ("CREATE", "ALTER", "ROLLBACK"):
+            self.earlier_rowid.forget_schema()
         async with self.conversation(False, seconds, is_statement=True):
             try:
                 self.queries_behind = statement.kind is Kind.READ or statement.returning
-                answers = await pipeline.run_between(self, before, call, after, sink, sent, rowid_query)
+                answers = await pipeline.run_between(self, before, call, after, sink, sent, self.earlier_rowid)
                 self.queries_behind = False
                 self._knows_schema |= bool(before)
             except BaseException:

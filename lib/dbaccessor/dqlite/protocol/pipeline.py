@@ -14,7 +14,6 @@ Outside a transaction, a query whose columns depend on the schema runs between H
 
 from __future__ import annotations
 
-import dataclasses
 from collections.abc import Callable
 from typing import Any, Final, NamedTuple
 
@@ -22,9 +21,10 @@ from dbaccessor import errors
 from dbaccessor.dqlite.protocol import wire
 from dbaccessor.dqlite.protocol.calls import MEMBERS, Call, encode_query
 from dbaccessor.dqlite.protocol.results import Result, Rows, Sink, TypedResult
+from dbaccessor.dqlite.protocol.upserts import EarlierRowid
 from dbaccessor.dqlite.protocol.wire import Member
 from dbaccessor.dqlite.protocol.wire_connection import WireConnection
-from dbaccessor.sql import counters, nul_text, wide_rows
+from dbaccessor.sql import nul_text, wide_rows
 from dbaccessor.sql.statements import Statement
 from dbaccessor.sql.wide_rows import Width
 
@@ -60,18 +60,19 @@ async def run_between(
     after: bytes,
     sink: Sink | None,
     sent: Callable[[], None] | None,
-    rowid_query: bytes,
+    earlier_rowid: EarlierRowid,
 ) -> tuple[Result | errors.DbAccessorError, tuple[Member, ...]]:
     """Return the statement's outcome, and with `sent` also the members. Call this inside a conversation.
 
     The requests `before` must succeed, and so must `after`, which is one request or empty. `sent` is called once the
-    statement is sent. `rowid_query` is empty, or comes from `ask_for_earlier_rowid`.
+    statement is sent.
     """
     plan: _Plan | errors.Refused = _Plan(call.request)
     if call.statement.needs_description:
         plan = await _plan(connection, before, call)
         before = ()
     request = plan.request if isinstance(plan, _Plan) else b""
+    rowid_query = earlier_rowid.query_before(call.statement) if call.statement.wants_own_rowid else b""
     # The types come last: if their query failed and ended the transaction, a write behind it would commit by itself.
     types = encode_query(wide_rows.TYPES_QUERY, (call.sql,)) if call.statement.wants_types else b""
     # The node lists the members first, and then runs the query, which fails if the node has stepped down.
@@ -81,7 +82,7 @@ async def run_between(
         sent()
         members = connection.expect(await connection.receive(), wire.Members, changes=False).members
     await _read_success(connection, before)
-    earlier_rowid = (await connection.read_rows()).scalar() if rowid_query else None
+    rowid_answer = (await connection.read_rows()).scalar() if rowid_query else None
     outcome: Result | errors.DbAccessorError
     try:
         outcome = await connection.read_result(call.statement, plan.columns, sink) if isinstance(plan, _Plan) else plan
@@ -89,23 +90,14 @@ async def run_between(
         if connection.querying or not connection.usable:
             raise
         outcome = nul_text.explain(error)
-    if earlier_rowid and isinstance(outcome, Result) and outcome._rowid.value == earlier_rowid:
-        outcome = dataclasses.replace(outcome, last_insert_id=0)
+    if rowid_query and isinstance(outcome, Result):
+        outcome = earlier_rowid.correct(outcome, rowid_answer)
     if types:
         outcome = await _read_types(connection, outcome)
     if after and not isinstance(released := await connection.receive(), wire.Result):
         result_of(outcome)  # An error that has ended the transaction says more than "no such savepoint".
         connection.expect(released, wire.Result, changes=False)
     return outcome, members
-
-
-def ask_for_earlier_rowid(upsert: Statement, *, can_clear: bool) -> bytes:
-    """Return a query for the rowid that the node will report if this upsert only updates.
-
-    If possible, the query sets that rowid to 0, because a new row may have the same one as a row of another table.
-    """
-    may_clear = can_clear and counters.ROWID not in upsert.called_counters
-    return encode_query(counters.CLEAR_ROWID if may_clear else counters.READ_ROWID, ())
 
 
 async def _read_types(

@@ -71,3 +71,17 @@ def test_the_trigger_of_an_upsert_with_asyncio_reads_the_id_of_the_last_insert(e
                     assert (await tx.query("SELECT a FROM other")).scalar() == seen_id
 
     asyncio.run(story())
+
+
+@pytest.mark.parametrize("in_same_transaction", [True, False])
+def test_a_trigger_that_is_newer_than_an_upsert_reads_the_id_of_the_last_insert(empty, in_same_transaction):
+    with contextlib.closing(dbaccessor.connect(**empty)) as db:
+        db.executescript(TABLES)
+        assert [db.execute(UPSERT, [name]).lastrowid for name in "ab"] == [1, 2]
+        db.execute("CREATE TRIGGER note BEFORE INSERT ON t BEGIN UPDATE other SET a = last_insert_rowid(); END")
+        if not in_same_transaction:
+            db.commit()
+        db.execute("INSERT INTO other (rowid) VALUES (7)")
+
+        assert db.execute(UPSERT, ["a"]).lastrowid is None
+        assert db.execute("SELECT a FROM other").scalar() == 7

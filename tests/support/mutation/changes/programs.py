@@ -95,7 +95,7 @@ CHANGES = (
     ),
     Change(
         "an upsert that only updates reports the id of an earlier statement's row",
-        "dbaccessor.sql.counters:CLEAR_ROWID",
+        "dbaccessor.sql.counters:CLEAR_UNREAD_ROWID",
         "'SELECT 0'",
         "tests/functional/dbaccessor/dbapi/test_upserts.py::test_an_upsert_with_asyncio_has_an_id_only_if_it_inserts",
     ),
