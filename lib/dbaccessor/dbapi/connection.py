@@ -46,6 +46,7 @@ def exclusive(method: _Method) -> _Method:
     def locked(self: Connection, *arguments: Any, **keywords: Any) -> Any:
         self._check_open()
         with self._lock:
+            self._last_thread = threading.get_ident()
             transactions = self._transactions
             if transactions.is_waiting:  # Each call would take the other's answer, even for a COMMIT.
                 raise exceptions.ProgrammingError(_INTERRUPTED)
@@ -76,6 +77,7 @@ class Connection(Extensions):
     """Whether this is a connection of `dbaccessor.sqlite3`, or one with the option of this name."""
 
     _pid = 0
+    _last_thread = 0  # The exit finalizes no user of this connection while that thread is within a transaction.
     _rules_class: ClassVar[type[Rules]] = OwnRules
     _runner_class: ClassVar[type[Runner]] = Runner
     _translate = staticmethod(exceptions.translate)

@@ -14,9 +14,10 @@ import ctypes
 import gc
 import io
 import sys
+import threading
 import types
 from collections.abc import Callable, Iterator
-from typing import Final
+from typing import Any, Final
 
 from dbaccessor.standalone.program import references
 
@@ -53,7 +54,7 @@ class _LastCall:
 def finalize_database_users() -> None:
     """Finalize the objects and generators that can reach a database. The interpreter does not do it a second time."""
     if held := list(references.variables_of_threads()):
-        gc.collect()  # An object that no module reaches afterwards may be on a thread's stack, as in a `with`.
+        _collect_garbage()  # An object that no module reaches afterwards may be on a thread's stack, as in a `with`.
     candidates = _candidates()
     nearby = [each for _, each in references.search(candidates, _used_unless_large, _MAX_DISTANCE).values()]
     referrers = collections.defaultdict(list)
@@ -65,7 +66,7 @@ def finalize_database_users() -> None:
     users = sorted((each for each in candidates if id(each) in distances), key=lambda user: -distances[id(user)][0])
     if users and held:
         in_use = references.search(held, _used_by)
-        connections = [each for each in nearby if id(each) in in_use and _is_connection(each)]
+        connections = [each for each in nearby if _is_connection(each) and (id(each) in in_use or _is_halfway(each))]
         in_use |= references.search(connections, lambda each: referrers[id(each)])
         free = references.search([sys.modules], gc.get_referents).keys() - in_use.keys()
         if names := {type(user).__qualname__ for user in users if id(user) not in free}:
@@ -80,6 +81,21 @@ def flush_standard_streams() -> None:
     for stream in (sys.stdout, sys.stderr):
         with contextlib.suppress(Exception):  # The interpreter flushes again, and then reports the error.
             stream.flush()
+
+
+def _collect_garbage() -> None:
+    """Keep the connections meanwhile. One would otherwise roll back before its owner's `__del__` has committed."""
+    kinds = {id(type(each)): each for each in gc.get_objects()}
+    connection_kinds = {key for key, example in kinds.items() if _is_connection(example)}
+    kinds.clear()
+    _connections = [each for each in gc.get_objects() if id(type(each)) in connection_kinds]
+    gc.collect()
+
+
+def _is_halfway(connection: Any) -> bool:
+    """Return whether a thread that still runs has left a transaction open on one of our connections."""
+    others = sys._current_frames().keys() - {threading.get_ident()}
+    return getattr(connection, "_last_thread", 0) in others and connection._transactions.is_open
 
 
 def _candidates() -> list[object]:

@@ -51,9 +51,12 @@ def variables_of_threads() -> Iterator[object]:
 
 def _named_by(code: types.CodeType, variables: dict[str, Any]) -> list[object]:
     names = code.co_names
+
+    def attributes(value: object) -> list[object]:
+        return [vars(value)[name] for name in names if name in vars(value)] if type(value) is types.ModuleType else []
+
     named = [variables[name] for name in names if name in variables]
-    modules = [vars(each) for each in (*named, *map(sys.modules.get, names)) if type(each) is types.ModuleType]
-    return named + [module[name] for module in modules for name in names if name in module]
+    return [each for _, each in search([*named, *map(sys.modules.get, names)], attributes).values()]
 
 
 def is_library(value: object) -> bool:

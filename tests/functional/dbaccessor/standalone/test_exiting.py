@@ -134,6 +134,23 @@ has_read = threading.Event()
 threading.Thread(target=poll, daemon=True).start()
 has_read.wait()
 """
+# The owner of the connection is garbage in a cycle, and younger than the connection.
+CYCLE = """
+import gc, sys, threading, time
+import dbaccessor
+
+class Store:
+    def __init__(self, db):
+        self.db, self.cycle = db, self
+        db.executescript("CREATE TABLE last (what); BEGIN; INSERT INTO last VALUES ('first')")
+    def __del__(self):
+        self.db.execute("INSERT INTO last VALUES ('last')")
+        self.db.commit()
+
+gc.disable()
+Store(dbaccessor.connect("data", sys.argv[1]))
+threading.Thread(target=time.sleep, args=(60,), daemon=True).start()
+"""
 # Each thread is in the middle of a transaction, which a finalizer would commit. The first one is on the cluster.
 HALFWAY = """
 import asyncio, contextlib, sqlite3, sys, threading, time
@@ -188,6 +205,15 @@ def in_a_global():
     begin(everywhere.db)
     time.sleep(60)
 
+def in_a_nested_module():
+    begin(asyncio.events.store.db)
+    time.sleep(60)
+
+def under_a_computed_name():
+    globals()["hidden"].db.execute("BEGIN")
+    halfway.release()
+    time.sleep(60)
+
 async def in_a_task(store):
     begin(store.db)
     await asyncio.sleep(60)
@@ -198,8 +224,12 @@ def start(target, *arguments):
 
 halfway = threading.Semaphore(0)
 everywhere, sharing, of_task = Store(connect()), Store(connect()), Store(connect())
-for target in in_a_variable, in_a_generator, only_on_the_stack, in_a_global:
+asyncio.events.store = Store(connect())
+for target in in_a_variable, in_a_generator, only_on_the_stack, in_a_global, in_a_nested_module:
     start(target)
+if "gevent" not in sys.modules:
+    hidden = Store(dbaccessor.connect("data", sys.argv[1]))
+    start(under_a_computed_name)
 start(work, sharing.db)
 loop = asyncio.new_event_loop()
 loop.create_task(in_a_task(of_task))
@@ -260,6 +290,12 @@ def test_nothing_that_a_running_thread_uses_is_finalized(tmp_path, head):
     assert rows == []
     assert "finalized" not in errors
     assert has_facts(errors, "Store", "generator", "join")
+
+
+def test_garbage_stores_its_whole_transaction_beside_a_thread(tmp_path):
+    errors, rows = stored_by(CYCLE, tmp_path)
+
+    assert not errors and sorted(rows) == ["first", "last"]
 
 
 def test_nothing_is_finalized_in_a_program_without_a_cluster():
