@@ -46,7 +46,7 @@ _UNUSED_SECONDS: Final = 30.0
 # On a machine where many processes start together, the first attempt can take this long.
 _FIRST_ATTEMPT_SECONDS: Final = 10.0
 _LEADER_LIMITS: Final = Limits(wait_seconds=10.0, statement_seconds=10.0, idle_seconds=10.0)
-_DETACHED: Final = LocalReads(on=False, reason="this process is not connected to the replica yet")
+DETACHED: Final = LocalReads(on=False, reason="this process is not connected to the replica yet")
 _FORKED: Final = "this process was forked during a local read"
 
 
@@ -61,7 +61,7 @@ class Attachment:
     """
 
     def __init__(self, state_dir: Path, client: Client, on_detach: Callable[[], None]) -> None:
-        self.state = _DETACHED
+        self.state = DETACHED
         self.client_with_same_build: ReplicaClient | None = None
         self.used_at = 0.0
         self._state_dir = state_dir
@@ -143,7 +143,7 @@ class Attachment:
     def _detach(self) -> None:
         replica_client = self._replica_client
         self._replica_client = None
-        self.state = _DETACHED
+        self.state = DETACHED
         if replica_client is not None:
             replica_client.close()
         self._on_detach()

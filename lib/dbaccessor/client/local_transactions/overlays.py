@@ -11,7 +11,7 @@ from typing import Final
 from dbaccessor import errors
 from dbaccessor.client.aio.namespaces import CONTROLLER
 from dbaccessor.client.core.leader_check import BESIDE_SECONDS, MIN_VOTERS
-from dbaccessor.client.local_reads import shared_state
+from dbaccessor.client.local_reads import attachment, shared_state
 from dbaccessor.client.local_reads.connection_pool import PooledConnection
 from dbaccessor.client.local_reads.reader import LocalReader
 from dbaccessor.client.local_reads.replica_client import APPLIER_SECONDS, ReplicaClient
@@ -29,6 +29,8 @@ log = logging.getLogger("dbaccessor.localtransactions")  # The manual names this
 # The leader cannot run a query that calls the program's own functions. A transaction that may have one is *patient*:
 # it waits for the replica, until so long after that was first missed. Any other transaction goes to the leader at once.
 _PATIENCE_SECONDS: Final = 5.0
+# This holds instead until the replica `is_needed`, because many programs never call the functions that they define.
+_FIRST_PATIENCE_SECONDS: Final = 1.0
 _PATIENCE_UNDER_LOCK_SECONDS: Final = 1.0
 _RETRY_SECONDS: Final = 0.002
 PAUSE_SECONDS: Final = 60.0
@@ -66,11 +68,13 @@ class Overlays:
         while (replica_client := self.reader.use_replica()) is None or replica_client.is_member_silent():
             state = self.reader.state
             reason = f"reads are not local: {state.reason or 'the replica is withdrawn, or does not answer'}"
+            is_gone = not state.on and state is not attachment.DETACHED
+            may_wait = is_patient and (self.is_needed or not is_gone)
             if state.lasting and state is not outdated:
-                if not (is_patient and _is_outdated(state, route, deadline)):
+                if not (may_wait and _is_outdated(state, route, deadline)):
                     raise sqlite3.NotSupportedError(reason)
                 outdated = state
-            if not is_patient or time.monotonic() >= deadline or not self._wait():
+            if not may_wait or time.monotonic() >= deadline or not self._wait():
                 raise NotYet(reason)
         return replica_client
 
@@ -137,7 +141,7 @@ class Overlays:
         """Pause for a moment, or return False if the transaction must wait no longer."""
         now = time.monotonic()
         self._missed_at = min(self._missed_at, now)
-        if now >= self._missed_at + _PATIENCE_SECONDS:
+        if now >= self._missed_at + (_PATIENCE_SECONDS if self.is_needed else _FIRST_PATIENCE_SECONDS):
             return False
         time.sleep(_RETRY_SECONDS)
         return True

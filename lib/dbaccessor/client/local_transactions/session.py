@@ -44,12 +44,12 @@ class ReplicaSession(LocalSession):
         transaction.check_alive()
         if transaction.work is None and transaction.is_deferred:
             return "a deferred transaction reads on the leader until its first write"
-        self._overlays.is_needed = True
+        self._overlays.is_needed |= substitute is None
         if transaction.work is None:
             self.run(_TAKE_LOCK, ())
         work = transaction.work
         assert isinstance(work, ReplicaTransaction)
-        if work.has_missed_replica:
+        if work.has_missed_replica and substitute is None:
             self._guarded(self._continue_with, work.replay_on_replica)
         if not work.is_on_replica:
             reason = f"this transaction runs on the leader, because {work.obstacle}"
@@ -63,9 +63,8 @@ class ReplicaSession(LocalSession):
         return outcome
 
     def _make_work(self) -> ReplicaTransaction:
-        is_patient = self.has_definitions and self._overlays.is_needed
         self._last_work = ReplicaTransaction(
-            self._route, self._overlays, foreign_keys=self.foreign_keys, is_patient=is_patient
+            self._route, self._overlays, foreign_keys=self.foreign_keys, is_patient=self.has_definitions
         )
         return self._last_work
 

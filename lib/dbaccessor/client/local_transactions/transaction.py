@@ -34,6 +34,7 @@ _OLD_LEADER: Final = "the leader has an earlier version, or a distribution's lib
 _LOST: Final = "it has lost its first connection to the leader"
 # Each write has run on the replica in a tenth of this time. The leader may be slower, and compiles each one again.
 _MAX_WRITE_SECONDS: Final = 10 * overlay.MAX_CPU_SECONDS
+_MAX_UNSENT_SECONDS: Final = leader_requests.MAX_WRITES * overlay.MAX_CPU_SECONDS
 
 
 class QueryWithDefinitions(Call):
@@ -124,6 +125,9 @@ class ReplicaTransaction(ReplayableTransaction[SyncConnection]):
             pooled.connection.close()
             self._overlay = None
 
+    def _has_full_patience(self) -> bool:
+        return self._is_patient and self._overlays.is_needed
+
     def _find_replica(self) -> None:
         self._replica_client = None
         self.has_missed_replica = False
@@ -131,7 +135,7 @@ class ReplicaTransaction(ReplayableTransaction[SyncConnection]):
             self._replica_client = self._overlays.find_replica(self._session_route, is_patient=self._is_patient)
         except sqlite3.Error as error:
             self._leave_replica_after(error)
-            self.has_missed_replica = not self._is_patient
+            self.has_missed_replica = not self._has_full_patience()
 
     async def _lock(self, connection: SyncConnection, deadline: float) -> None:
         """Take the write lock, and ask the leader for its state in the same round trip."""
@@ -179,7 +183,7 @@ class ReplicaTransaction(ReplayableTransaction[SyncConnection]):
         except sqlite3.Error as error:
             self.close_overlay()
             self._leave_replica_after(error)
-            self.has_missed_replica = self.is_obstacle_passing and not self._is_patient
+            self.has_missed_replica = self.is_obstacle_passing and not self._has_full_patience()
             if self._is_patient and (replica_client.is_closed or replica_client.is_member_silent()):
                 self._begin_again()  # It then waits without the lock.
 
@@ -300,7 +304,8 @@ class ReplicaTransaction(ReplayableTransaction[SyncConnection]):
 
     def _unsent_seconds(self) -> float:
         """Return the time in which the leader must compile and run the unsent writes."""
-        return len(self._unsent) * min(self._session_route.limits.statement_seconds, _MAX_WRITE_SECONDS)
+        seconds_each = min(self._session_route.limits.statement_seconds, _MAX_WRITE_SECONDS)
+        return min(len(self._unsent) * seconds_each, _MAX_UNSENT_SECONDS)
 
     async def _send_writes(self, connection: SyncConnection) -> None:
         """Let the leader catch up with the replica, without a commit."""

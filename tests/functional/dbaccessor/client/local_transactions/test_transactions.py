@@ -3,6 +3,7 @@
 import contextlib
 import logging
 import os
+import re
 import sqlite3
 import subprocess
 import sys
@@ -21,6 +22,7 @@ from dbaccessor.client import last_write
 from dbaccessor.client.local_reads.replica_client import ReplicaClient
 from dbaccessor.client.local_transactions import leader_requests, overlay, overlays
 from dbaccessor.client.sync.connection import SyncConnection
+from dbaccessor.status import LocalReads
 from message_facts import has_facts, with_facts
 from plugins import library_version
 
@@ -429,6 +431,7 @@ def without_replica(site, monkeypatch):
     site.db._session._overlays.is_needed = False
     with monkeypatch.context() as patch:
         patch.setattr(site.db._session.reader, "use_replica", lambda: None)
+        patch.setattr(type(site.db._session.reader), "state", LocalReads(on=False, reason="it cannot be reached"))
         patch.setattr(overlays.Overlays, "_wait", lambda _: pytest.fail("the transaction waits"))
         yield
 
@@ -441,6 +444,13 @@ def test_a_transaction_waits_for_the_replica_only_once_it_calls_a_function(site,
         assert site.db.execute("SELECT twice(title) FROM page WHERE id = 2").scalar() == "newsnews"
 
     assert site.titles() == ["home", "news"]
+
+
+def test_a_regexp_for_which_the_member_stands_in_waits_for_no_replica(site, monkeypatch):
+    site.db.create_function("regexp", 2, lambda pattern, text: bool(re.search(pattern, text)))
+    with without_replica(site, monkeypatch), site.db.transaction():
+        site.db.execute(ADD, ("news",))
+        assert site.db.execute("SELECT id FROM page WHERE title REGEXP '^n'").fetchall() == [(2,)]
 
 
 def test_a_transaction_fails_if_its_reads_change_while_it_waits_for_the_replica(site, monkeypatch):
