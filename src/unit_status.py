@@ -91,7 +91,7 @@ def after_loss(previous: PreviousCluster | None, status: Status | None, today: d
         return None
     return (
         f"new, empty cluster since {previous.ended}: the data of cluster {previous.uuid[:8]} left with its last unit;"
-        " to get it back, attach its storage to a new unit, or restore a backup"
+        " to get it back, deploy a new application with its storage, or restore a backup"
     )
 
 

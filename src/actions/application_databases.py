@@ -116,7 +116,9 @@ class DatabaseActions(ops.Object):
                 ) from error
             application = "APPLICATION" if receiver is None else receiver.owner.partition("@")[0]
             hand_over = f"hand-over-database database={name} application={application}"
-            if request := (receiver or restored).request:
+            request = (receiver or restored).request
+            # The default request is the application's name, so it would not fit another application.
+            if request and (receiver is not None or request != restored.known_as):
                 hand_over += f" request={shlex.quote(request)}"
             event.set_results(
                 {
@@ -174,7 +176,7 @@ class DatabaseActions(ops.Object):
         found = records.read()
         record = last_successor({each.name: each for each in (*found, *self._absent(found))}, database)
         related = {relation.app.name for relation in self.model.relations[client_relation.ENDPOINT]}
-        return record if record.owner.partition("@")[0] in related else None
+        return record if record is not None and record.owner.partition("@")[0] in related else None
 
     def _users(self) -> dict[str, list[str]]:
         """Return the applications that have a credential, by database."""

@@ -205,6 +205,8 @@ def _settle(
                 if not isinstance(decision, Record) or decision.name != requester.current:
                     _withdraw(charm.model, accesses, relation.id)
                 if isinstance(decision, Record):
+                    if decision.name not in stored:
+                        _warn_of_a_possible_rename(requester, found, accesses)
                     _store(decision, stored)
                     _provide(charm, relation, requester, decision.name, accesses)
                 else:
@@ -239,6 +241,19 @@ def _explain(
         f"{requester.title} may be the owner of {' or '.join(decision.databases[:3])}: {when}{command}"
         f" database={likeliest}, or database={NEW}"
     )
+
+
+def _warn_of_a_possible_rename(requester: Requester, found: Sequence[Record], accesses: Mapping[int, Access]) -> None:
+    """Without the charm's name, a renamed application looks like a new one."""
+    used = {access.database for access in accesses.values()}
+    unused = (each for each in found if each.owner and each.model == requester.model and each.name not in used)
+    if names := [each.name for each in unused if "" in (each.charm, requester.charm)]:
+        logger.warning(
+            "%s gets an empty database. If it had %s under another name, run hand-over-database application=%s",
+            requester.title,
+            " or ".join(names),
+            requester.name,
+        )
 
 
 def _report(relation: ops.Relation, error: Exception, status: HookStatus) -> None:

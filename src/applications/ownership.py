@@ -136,6 +136,7 @@ def decide(
     for requester in keepers:
         is_shared = any(other.current == requester.current for other in keepers if other != requester)
         decisions[requester.relation] = table.keep(requester, is_shared=is_shared)
+    table.reserve_missing(ordered)
     # All certain owners come first, so that their databases raise no doubt about the others.
     for step in (table.find, table.find_or_create):
         for requester in ordered:
@@ -253,6 +254,12 @@ class _Table:
         shared_by = (*record.requests, requester.request) if is_shared else record.shared_by
         return self._give(requester.record(record.name, shared_by))
 
+    def reserve_missing(self, requesters: Collection[Requester]) -> None:
+        """Count a missing database as in use while its owner waits for it, so that it raises no doubt about others."""
+        for record in self._missing:
+            if record.name not in self._records and any(_has_lost(requester, record) for requester in requesters):
+                self._in_use.add(record.name)
+
     def find(self, requester: Requester) -> Record | Duplicate | None:
         """Return the application's database for this name. One that 0.5.0 has created is for the application's own."""
         owned = self._owned(requester)
@@ -269,11 +276,13 @@ class _Table:
     def find_or_create(self, requester: Requester) -> Decision:
         if (found := self.find(requester)) is not None:
             return found
-        had = self._earlier_databases(requester)
+        lost = [requester.current] if requester.current else []
+        lost += [record.name for record in self._missing if _has_lost(requester, record)]
+        had = lost + [record.name for record in self._missing if self._may_be_owner(record, requester)]
         doubts = [
             record
             for record in self._records.values()
-            if self._may_be_owner(record, requester)
+            if (self._may_be_owner(record, requester) and (not lost or _fits_request(record, requester)))
             or (record.name in had and record.is_whole and record.name not in self._in_use)
         ]
         if doubts:
@@ -283,18 +292,6 @@ class _Table:
             return Missing(had[0])
         taken = {*self._records, *(record.name for record in self._missing)}
         return self._give(requester.record(new_name(requester, taken)))
-
-    def _earlier_databases(self, requester: Requester) -> list[str]:
-        """Return the databases that the requester has lost, and then those that it may have lost."""
-        certain = [requester.current] if requester.current else []
-        possible = []
-        for record in self._missing:
-            is_same_relation = (record.owner, record.relation) == (requester.owner, requester.relation)
-            if is_same_relation or (is_same_application(record, requester) and requester.request in record.requests):
-                certain.append(record.name)
-            elif self._may_be_owner(record, requester):
-                possible.append(record.name)
-        return certain + possible
 
     def _may_be_owner(self, record: Record, requester: Requester) -> bool:
         """Return whether the requester may be the owner after a new name, a new deployment or a move."""
@@ -326,18 +323,24 @@ class _Table:
         return record
 
 
-def _likelihood(record: Record, requester: Requester) -> tuple[bool, ...]:
-    """Rank a candidate. The default request is the application's name, so two defaults count as the same request."""
+def _has_lost(requester: Requester, missing: Record) -> bool:
+    is_same_relation = (missing.owner, missing.relation) == (requester.owner, requester.relation)
+    return is_same_relation or (is_same_application(missing, requester) and requester.request in missing.requests)
+
+
+def _is_same_request(record: Record, requester: Requester) -> bool:
+    """The default request is the application's name, so two defaults count as the same request."""
     was_default = not record.requests or record.known_as in record.requests
-    are_defaults = was_default and requester.request == requester.application
-    is_same_request = are_defaults or requester.request in record.requests
-    return (
-        is_same_request,
-        record.known_as == requester.application,
-        bool(record.owner),
-        not record.successor,
-        record.is_whole,
-    )
+    return (was_default and requester.request == requester.application) or requester.request in record.requests
+
+
+def _fits_request(record: Record, requester: Requester) -> bool:
+    return not record.requests or _is_same_request(record, requester)
+
+
+def _likelihood(record: Record, requester: Requester) -> tuple[bool, ...]:
+    is_namesake = record.known_as == requester.application
+    return _is_same_request(record, requester), is_namesake, bool(record.owner), not record.successor, record.is_whole
 
 
 def _claim(text: str) -> str:

@@ -7,7 +7,8 @@ step, an incomplete database is listed as such, and a drop removes it. A restore
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Mapping
+import re
+from collections.abc import Iterable, Mapping
 from pathlib import Path
 from typing import Final
 
@@ -49,10 +50,7 @@ async def restore(databases: Databases, file: str, database: str, name: str, con
     async with loading.open_source(Path(file), database) as source:
         saved = await asyncio.to_thread(application_databases.read_from_backup, Path(file))
         if not saved:
-            # The backup of a single database has no records. Today's say whether it may have been abandoned by then.
-            saved = {each.name: each for each in await application_databases.records(databases)}
-            if database in saved and not saved[database].is_whole:
-                del saved[database]  # It was dropped after the backup.
+            saved = _infer_records(await application_databases.records(databases), database, source.manifest.made)
         begun = choose_source(saved, database, confirm).copied(name, source.manifest.made)
         await controller.run(lambda tx: _reserve(tx, begun))
         await databases.create(name, provided=lambda tx: application_databases.replace(tx, Change(begun, begun)))
@@ -60,6 +58,19 @@ async def restore(databases: Databases, file: str, database: str, name: str, con
     done = msgspec.structs.replace(begun, state="ready")
     await controller.run(lambda tx: application_databases.replace(tx, Change(begun, done)), deadline_seconds=60)
     return done
+
+
+def _infer_records(today: Iterable[Record], database: str, made: str) -> dict[str, Record]:
+    """Return records for the backup of a single database, which has none.
+
+    The database counts as abandoned only if its successor is older than the backup. The name of a copy has its time.
+    """
+    found = {record.name: record for record in today}
+    record = found.get(database, Record(name=database))
+    copied = re.search(r"\.(\d{8})t(\d{6})$", record.successor)
+    was_abandoned = copied is not None and copied[1] + copied[2] < re.sub(r"\D", "", made)[:14]
+    found[database] = msgspec.structs.replace(record, state="ready", note=record.note if was_abandoned else "")
+    return found
 
 
 def choose_source(saved: Mapping[str, Record], database: str, confirm: str) -> Record:
@@ -72,10 +83,12 @@ def choose_source(saved: Mapping[str, Record], database: str, confirm: str) -> R
         )
     if record.successor and confirm != database:
         successor = last_successor(saved, database)
-        remedy = f"give database={successor.name}" if successor.is_whole else "find today's with list-databases"
+        remedy = "look for today's database in list-databases"
+        if successor is not None:
+            remedy = f"give database={successor.name} and a backup that has it"
         raise errors.Refused(
-            f"{record.known_as} has abandoned {database} for {successor.name}: {remedy}, or add confirm={database} to"
-            " restore the abandoned data"
+            f"{database} was abandoned for {record.successor} before this backup: {remedy}, or add confirm={database}"
+            " to restore the abandoned data"
         )
     return record
 

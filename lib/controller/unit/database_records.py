@@ -89,11 +89,22 @@ class Change(msgspec.Struct, frozen=True):
     after: Record
 
 
-def last_successor(records: Mapping[str, Record], name: str) -> Record:
-    """Return the database that has taken the place of `name` after all hand-overs. That may be `name` itself."""
-    record = records.get(name, Record(name=name))
+def last_successor(records: Mapping[str, Record], name: str) -> Record | None:
+    """Return the database that serves the owner and request of `name` now, perhaps `name` itself; None if unknown."""
+    first = last = records.get(name, Record(name=name))
+    if not first.successor:
+        return first
     for _ in records:
-        if not record.successor:
-            break
-        record = records.get(record.successor, Record(name=record.successor))
-    return record
+        last = records.get(last.successor, last)
+    # A database on the way may have gone to another application since.
+    fitting = [record for record in records.values() if _serves_instead(record, first)]
+    if last in fitting:
+        return last
+    return fitting[0] if len(fitting) == 1 and first.requests else None
+
+
+def _serves_instead(record: Record, abandoned: Record) -> bool:
+    """A database that 0.6.0 has abandoned has no request."""
+    model = abandoned.note.partition(_REPLACED)[0].partition("@")[2]
+    is_same_request = not abandoned.requests or not set(abandoned.requests).isdisjoint(record.requests)
+    return bool(record.owner) and (record.known_as, record.model) == (abandoned.known_as, model) and is_same_request

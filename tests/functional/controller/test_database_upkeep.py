@@ -162,14 +162,14 @@ def test_a_restored_database_remembers_its_application(cluster, tmp_path):
 @library_version.patched
 def test_a_restore_of_an_abandoned_database_names_the_last_successor_and_needs_a_word(cluster, tmp_path, is_whole):
     backup = str(tmp_path / "all.tar") if is_whole else backup_of(tmp_path, "CREATE TABLE item (n)")
-    names = ("app-shop", "app-shop.1", "app-shop.2")
+    names = ("app-shop", "app-shop.20250101t000000", "app-shop.2")
 
     async def play(accessor, databases):
         for name in names:
             await application_databases.add(databases, name, "shop")
         for name, successor in itertools.pairwise(names):
             # This is the note that 0.6.0 has stored.
-            after = Record(name=name, application="shop", request="orders", note=f"shop had it before {successor}")
+            after = Record(name=name, application="shop", note=f"shop had it before {successor}")
             await application_databases.update(databases, [Change(Record(name=name, owner="shop"), after)])
         await database_upkeep.drop(databases, after)
         await accessor.backup(tmp_path / "all.tar")
@@ -178,7 +178,22 @@ def test_a_restore_of_an_abandoned_database_names_the_last_successor_and_needs_a
             await database_upkeep.restore(databases, backup, "app-shop", NEW)
         copy = await database_upkeep.restore(databases, backup, "app-shop", NEW, confirm="app-shop")
 
-        assert (copy.state, copy.request, copy.successor) == ("ready", "orders", "")
+        assert (copy.state, copy.successor) == ("ready", "")
+
+    on_one_node(cluster, play)
+
+
+def test_a_backup_without_records_from_before_the_hand_over_needs_no_word(cluster, tmp_path):
+    backup = backup_of(tmp_path, "CREATE TABLE item (n)")
+    after = Record(name="app-shop", owner="shop", request="orders").abandoned("app-shop.20260102t000000", "shop")
+
+    async def play(_, databases):
+        await application_databases.add(databases, "app-shop", "shop")
+        await application_databases.update(databases, [Change(Record(name="app-shop", owner="shop"), after)])
+
+        copy = await database_upkeep.restore(databases, backup, "app-shop", NEW)
+
+        assert (copy.application, copy.request) == ("shop", "orders")
 
     on_one_node(cluster, play)
 

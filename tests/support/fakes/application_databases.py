@@ -45,7 +45,8 @@ class FakeDatabases:
         return {"result": None}
 
     def _restore(self, asked):
-        return self.records.setdefault(asked["name"], Record(name=asked["name"], note=asked["database"]))
+        copy = self.records.get(asked["database"], Record(name=asked["database"])).copied(asked["name"], "then")
+        return self.records.setdefault(copy.name, msgspec.structs.replace(copy, state="ready"))
 
     def _drop(self, asked):
         name = asked["record"]["name"]

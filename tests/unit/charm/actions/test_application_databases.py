@@ -216,3 +216,12 @@ def test_the_next_command_of_a_restore_names_application_and_request(model, tmp_
     restored = model.run("restore-database", file=str(tmp_path / "backup.tar"), database=database)
 
     assert restored["next"].endswith(" application=shop request=reports")
+
+
+def test_the_next_command_without_a_receiver_fits_any_application(model, tmp_path):
+    (tmp_path / "backup.tar").touch()
+    model.relate(without=[SHOP])
+
+    restored = model.run("restore-database", file=str(tmp_path / "backup.tar"), database="app-shop")
+
+    assert restored["next"].endswith(" application=APPLICATION")

@@ -135,6 +135,16 @@ def test_a_new_relation_gets_the_old_database_with_a_new_credential(machine, ser
     assert bag(served)["secret-tls"] not in {secret.id for secret in out.secrets}
 
 
+def test_the_log_warns_that_a_new_application_without_a_charms_name_may_be_a_renamed_one(machine, served):
+    mail = testing.Relation("controller", remote_app_name="mail", remote_app_data={"database": "mail"})
+
+    out = again(machine, served, relations={*served.get_relations("db-cluster"), mail})
+
+    assert bag(out, mail)["database"] == "app-mail"
+    warnings = " ".join(line.message for line in machine.context.juju_log if line.level == "WARNING")
+    assert has_facts(warnings, "app-shop", "hand-over-database application=mail")
+
+
 def test_a_lost_secret_is_replaced(machine, served):
     lost = served.get_secret(id=bag(served)["secret-tls"])
 

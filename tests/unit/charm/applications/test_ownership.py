@@ -6,8 +6,8 @@ import random
 import pytest
 
 from applications import ownership
-from applications.ownership import Duplicate, Granted, Uncertain
-from controller.unit.database_records import Record
+from applications.ownership import Duplicate, Granted, Missing, Uncertain
+from controller.unit.database_records import Record, last_successor
 from dbaccessor.client.aio.namespaces import check_name
 
 _RELATIONS = itertools.count()
@@ -27,8 +27,8 @@ def asks_as_released(name="shop", *, model="", current="", database="shop"):
     )
 
 
-def outcomes(records, *requesters, busy=()):
-    decisions = ownership.decide(requesters, records, busy)
+def outcomes(records, *requesters, busy=(), missing=()):
+    decisions = ownership.decide(requesters, records, busy, missing=missing)
     found = (decisions[requester.relation] for requester in requesters)
     return [decision.name if isinstance(decision, Record) else decision for decision in found]
 
@@ -194,6 +194,31 @@ def test_a_copy_for_the_same_request_is_likelier_than_an_abandoned_database():
     ]
 
     assert outcomes(records, asks()) == [Uncertain(("app-shop.3", "app-shop", "app-shop.2"))]
+
+
+def test_a_missing_database_whose_owner_waits_raises_no_doubt_about_others():
+    shop, blog = asks(database="main"), asks("blog", charm="blog", database="main")
+
+    found = outcomes([], shop, blog, asks("staging"), missing=[shop.record("app-shop")])
+
+    assert found == [Missing("app-shop"), "app-blog", "app-staging"]
+
+
+def test_another_requests_database_is_not_advised_in_place_of_a_missing_one():
+    reports = asks(database="reports")
+
+    found = outcomes([LOCAL.abandoned("app-shop.2", "shop")], reports, missing=[reports.record("app-shop.1")])
+
+    assert found == [Missing("app-shop.1")]
+
+
+@pytest.mark.parametrize("other", [asks("staging"), asks(database="reports"), asks("remote-a", model="m")])
+def test_a_database_that_has_gone_to_another_owner_or_request_is_no_successor(other):
+    records = {"app-shop": LOCAL.abandoned("app-shop.1", "shop"), "app-shop.1": other.record("app-shop.1")}
+    assert last_successor(records, "app-shop") is None
+
+    records["app-shop.2"] = asks().record("app-shop.2")
+    assert last_successor(records, "app-shop").name == "app-shop.2"
 
 
 def test_a_databag_that_reads_as_empty_erases_no_record():

@@ -126,7 +126,8 @@ class History(RuleBasedStateMachine):
             saved = database_upkeep.choose_source(records, source, "")
         except errors.Refused:
             assert source in abandoned or not records[source].is_whole
-            assert last_successor(records, source).name not in abandoned
+            successor = last_successor(records, source)
+            assert successor is None or successor.name not in abandoned
             saved = database_upkeep.choose_source(records, source, source)
         else:
             assert source not in abandoned
