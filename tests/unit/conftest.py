@@ -26,6 +26,8 @@ def _is_long(config: pytest.Config) -> bool:
 def pytest_configure(config: pytest.Config) -> None:
     """Load the profile before any module with a property is imported: decorators read it then."""
     config.addinivalue_line("markers", "properties: tries properties in its own way; a long run selects it as well")
+    # After `gc.freeze`, Hypothesis on Python 3.14 does not find the owner of its own generator.
+    config.addinivalue_line("filterwarnings", "ignore:It looks like `register_random` was passed")
     many = _is_long(config)
     settings.register_profile(
         "unit",

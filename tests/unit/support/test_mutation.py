@@ -39,7 +39,9 @@ def test_a_known_bad_change_uses_only_names_of_its_module():
         table = symtable.symtable(code, change.where, "exec")
         defined = {symbol.get_name() for symbol in table.get_symbols() if symbol.is_local()}
 
-        assert set(global_names(table)) - defined - {"__file__", *dir(builtins)} == set(), change.breaks
+        assert (
+            set(global_names(table)) - defined - {"__file__", "__conditional_annotations__", *dir(builtins)} == set()
+        ), change.breaks
 
 
 def global_names(table):

@@ -28,7 +28,9 @@ class SharedQuery(Generic[_T]):
             self._next = asyncio.create_task(self._run_after(self._running))
             # Retrieve the exception, or asyncio would log it as never retrieved if all callers have been cancelled.
             self._next.add_done_callback(lambda done: done.cancelled() or done.exception())
-        return await asyncio.shield(self._next)
+        query = self._next
+        await asyncio.wait({query})  # Python 3.14's `shield` would log the failure after its caller was cancelled.
+        return query.result()
 
     def cancel(self) -> None:
         """Cancel the queries for good. Callers that wait get CancelledError."""

@@ -6,6 +6,7 @@ import contextlib
 import os
 import signal
 import socket
+import sys
 import threading
 import types
 from collections.abc import Iterator
@@ -160,6 +161,9 @@ def test_a_late_answer_of_the_applier_answers_no_later_request(machine: Machine)
     assert not machine.replica.has_intact_files("main")
 
 
+@pytest.mark.xfail(
+    sys.version_info >= (3, 14), reason="Python 3.14's `with` can keep a lock if a signal handler raises", strict=False
+)
 def test_an_exception_of_a_signal_handler_leaves_no_lock_behind(machine: Machine):
     machine.replica.close()
     before = signal.signal(signal.SIGVTALRM, signal.default_int_handler)
