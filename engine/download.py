@@ -10,7 +10,6 @@ import tempfile
 import time
 import urllib.request
 from collections.abc import Callable, Iterable
-from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 from engine import sources
@@ -27,13 +26,11 @@ _DOWNLOAD_SECONDS = 600
 
 def obtain_all(wanted: Iterable[Source], cache: Path) -> dict[Source, Files]:
     """Return the verified files of each source. Raises as `obtain` does, but names every source that is missing."""
-    with ThreadPoolExecutor() as pool:  # Behind a firewall, the timeouts would otherwise add up.
-        results = {source: pool.submit(obtain, source, cache) for source in wanted}
     files = {}
     missing = []
-    for source, result in results.items():
+    for source in wanted:
         try:
-            files[source] = result.result()
+            files[source] = obtain(source, cache)
         except Unavailable as reason:
             missing.append(str(reason))
     if missing:

@@ -68,7 +68,7 @@ def _require_a_fallback(reason: Unavailable) -> None:
         sys.exit(
             f"engine: cannot be built, because {reason}. This machine has no libdqlite >= 1.18 either, so no member"
             " could start. Fix the cause, or install what scripts/wheel builds on another machine. To install without"
-            f" a library, as a client may, set HA_CONTROLLER_LIBDQLITE={recipe.LIBRARY} for pip."
+            " a library, as a client may, set HA_CONTROLLER_LIBDQLITE=none for pip."
         )
 
 

@@ -19,7 +19,8 @@ ROOT = Path(__file__).parents[1]
 _OTHER_PACKAGES = ("libatomic1", "libxxhash0")
 
 
-def build_wheel(scratch: Path) -> Path:
+def build_wheel(scratch: Path) -> tuple[Path, bool]:
+    """Return the wheel, and whether it has the engine."""
     environment = dict(os.environ)
     notices = []
     given = os.environ.get("HA_CONTROLLER_LIBDQLITE")
@@ -46,7 +47,7 @@ def build_wheel(scratch: Path) -> Path:
     _run(environment, "auditwheel", "repair", "--wheel-dir", scratch / "out", plain)
     (repaired,) = (scratch / "out").iterdir()
     _check_sqlite(repaired, scratch / "unpacked")
-    return repaired
+    return repaired, recipe.is_installed(scratch / "unpacked")
 
 
 def build_sdist(scratch: Path) -> Path:
@@ -86,12 +87,14 @@ def _check_sqlite(wheel: Path, folder: Path) -> None:
 
 def _build_both(scratch: Path) -> None:
     """Only the wheel's path goes to standard output, for `pip install "$(scripts/wheel)"`."""
-    wheel = shutil.copy(build_wheel(scratch), ROOT / "build")
+    wheel, has_engine = build_wheel(scratch)
     try:
+        if not has_engine:
+            raise Unavailable("the engine was not built")
         print(f"wheel: the sdist is {shutil.copy(build_sdist(scratch), ROOT / 'build')}", file=sys.stderr)
     except Unavailable as reason:
         print(f"wheel: no sdist was built, because {reason}", file=sys.stderr)
-    print(wheel)
+    print(shutil.copy(wheel, ROOT / "build"))
 
 
 if __name__ == "__main__":

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import io
 import shutil
+import tarfile
 from pathlib import Path
 
 from engine import cache, download, recipe, sources
@@ -22,5 +24,16 @@ def assemble(target: Path) -> None:
     archives = target / download.BUNDLED.relative_to(_ROOT)
     archives.mkdir(exist_ok=True)
     with cache.lock():
-        for source in download.obtain_all(sources.ALL, cache.folder()):
-            shutil.copy(cache.folder() / source.archive_name, archives)
+        for source, files in download.obtain_all(sources.ALL, cache.folder()).items():
+            if source.folders:  # The other files of these archives are not verified, and some have other licences.
+                _pack(files, archives / source.archive_name)
+            else:
+                shutil.copy(cache.folder() / source.archive_name, archives)
+
+
+def _pack(files: sources.Files, target: Path) -> None:
+    with tarfile.open(target, "w") as archive:
+        for name, content in sorted(files.items()):
+            entry = tarfile.TarInfo(f"{target.stem}/{name}")
+            entry.size = len(content)
+            archive.addfile(entry, io.BytesIO(content))

@@ -19,9 +19,6 @@ from pathlib import Path
 from typing import IO
 from xml.etree import ElementTree
 
-from dbaccessor.dqlite import native
-from dbaccessor.status import UNPATCHED
-
 LOG = Path("build/test.log")
 JUNIT = Path("build/junit")  # tox.ini has pytest write ENVIRONMENT.xml there.
 TOX = Path(sys.executable).with_name("tox")
@@ -31,6 +28,10 @@ POLL_SECONDS = 0.2
 TERMINAL_SECONDS = 1
 LOG_SECONDS = 60
 _ERROR_LENGTH = 400
+# These factors of tox choose a distribution's libdqlite.
+_UNPATCHED_FACTORS = {"system", "debian13"}
+_UNPATCHED = "libdqlite is unpatched in this run: docs/reference/unpatched-libdqlite.md says what is lost"
+_ASK_IF_PINNED = "from dbaccessor.dqlite import native; print(native.load().pinned)"
 
 # tox's own lines: "unit: commands[0]> …" first, then "unit: OK ✔ in 7 seconds". The last environment's result stands
 # in the summary only: "  unit: OK (7 seconds)".
@@ -151,6 +152,13 @@ def _reason(skipped: ElementTree.Element) -> str:
     return " ".join(reason.split())
 
 
+def is_unpatched(ran: Sequence[Environment]) -> bool:
+    """Another process loads the library, because the code under test may be broken."""
+    if any(_UNPATCHED_FACTORS.intersection(environment.name.split("-")) for environment in ran):
+        return True
+    return subprocess.run([sys.executable, "-c", _ASK_IF_PINNED], capture_output=True, check=False).stdout == b"False\n"
+
+
 def total(ran: Sequence[Environment]) -> Tests:
     """Add up all tests. An environment that failed without a failed test, as lint does, counts as one."""
     tests = [tests_of(environment) or Tests() for environment in ran]
@@ -227,8 +235,8 @@ def main(arguments: Sequence[str]) -> int:
         return status
     print(f"\n{table(ran)}\n" if len(ran) > 1 else "")
     print("".join(f"{line}\n" for line in skip_reasons(ran)), end="")
-    if not native.load().pinned:
-        print(UNPATCHED)
+    if is_unpatched(ran):
+        print(_UNPATCHED)
     if failed := [environment.name for environment in ran if environment.outcome == "FAILED"]:
         print("".join(f"{line}\n" for environment in ran for line in failures(environment)), end="")
         print(f"FAILED: {', '.join(failed)}")

@@ -28,6 +28,7 @@ jobs:
       - run: setpriv --no-new-privs scripts/demo --quick
       - run: sudo apt-get update && sudo apt-get install -y --no-install-recommends nftables
       - run: sudo sysctl kernel.apparmor_restrict_unprivileged_userns=0
+      - run: .venv/bin/python -m localjuju.prerequisites
       - run: scripts/test --quick
       - run: scripts/demo --quick
 

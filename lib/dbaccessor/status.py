@@ -22,7 +22,7 @@ NOT_HA = "not HA: may lose 0"  # How `Cluster.advice` begins if the cluster is h
 PROVIDER_ADVICE = "see `hactl machines`"
 UNPATCHED = (
     "libdqlite is unpatched, so a statement or a full disk can crash a member:"
-    " docs/reference/unpatched-libdqlite.md says what else is lost, and how to get the engine"
+    " docs/reference/unpatched-libdqlite.md in the project's source says what else is lost, and how to get the engine"
 )
 
 _VOTERS = 3

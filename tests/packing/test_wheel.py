@@ -125,8 +125,14 @@ def metadata(wheel):
         return email.message_from_string(archive.read(name).decode())
 
 
+def sdist_beside(wheel):
+    return wheel.with_name(f"dbaccessor-{metadata(wheel)['Version']}.tar.gz")
+
+
 def test_twine_accepts_the_wheel_and_it_names_its_licences(wheel, tmp_path):
-    subprocess.run([installed(tmp_path, "twine"), "-m", "twine", "check", "--strict", wheel], check=True)
+    subprocess.run(
+        [installed(tmp_path, "twine"), "-m", "twine", "check", "--strict", wheel, sdist_beside(wheel)], check=True
+    )
 
     said = metadata(wheel)
     assert "LGPL-3.0-only" in said["License-Expression"]
@@ -232,9 +238,7 @@ def install_offline(requirement, wheel, folder, **environment):
 
 @pytest.mark.needs("namespaces")
 def test_the_sdist_builds_the_engine_without_a_network_and_runs_the_readme(wheel, tmp_path):
-    sdist = wheel.with_name(f"dbaccessor-{metadata(wheel)['Version']}.tar.gz")
-
-    python, done = install_offline(sdist, wheel, tmp_path)
+    python, done = install_offline(sdist_beside(wheel), wheel, tmp_path)
 
     assert done.returncode == 0, done.stderr
     assert recipe.is_installed(*tmp_path.glob("venv/lib/*/site-packages"))

@@ -5,7 +5,6 @@ from __future__ import annotations
 import subprocess
 import sys
 from pathlib import Path
-from types import SimpleNamespace
 
 import pytest
 
@@ -54,7 +53,7 @@ def test_summary_counts_each_reason_for_a_skip_and_names_an_unpatched_library(tm
 
     monkeypatch.chdir(tmp_path)
     monkeypatch.setattr(testrun, "follow", follow)
-    monkeypatch.setattr(testrun.native, "load", lambda: SimpleNamespace(pinned=pinned))
+    monkeypatch.setattr(testrun, "_ASK_IF_PINNED", f"print({pinned})")
 
     testrun.main([])
 

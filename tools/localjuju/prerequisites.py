@@ -42,7 +42,10 @@ def problem() -> str | None:
     path = f"{SYSTEM_PATH}:{os.environ.get('PATH', '')}"
     if missing := [program for program in _PACKAGES if not shutil.which(program, path=path)]:
         packages = " ".join(sorted({_PACKAGES[program] for program in missing}))
-        return f"this machine lacks {', '.join(missing)}. As root, run: apt-get install {packages}"
+        return (
+            f"this machine lacks {', '.join(missing)}. Namespaces must be permitted too (docs/contribute/localjuju.md)."
+            f" As root, run: apt-get install {packages}"
+        )
     is_root = os.geteuid() == 0
     user = [] if is_root else ["--map-root-user"]
     done = subprocess.run(

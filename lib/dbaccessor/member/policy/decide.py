@@ -260,12 +260,10 @@ def _join(view: View, conf: ControllerConf, *, resuming: bool) -> Join | Wait:
             remedy = (
                 f"start one of the others; if all have put their data aside, use {_recover(view)} with those folders"
             )
+        elif conf.bootstrapped and conf.mode is Mode.STANDALONE and not resuming:
+            remedy = f"the other members must start too{remedies.of(conf).bootstrap}"
         elif conf.bootstrapped:
-            remedy = (
-                "start one of the others"
-                if resuming
-                else f"the other members must start too{remedies.of(conf).bootstrap}"
-            )
+            remedy = f"start one of the others{'' if resuming else remedies.of(conf).bootstrap}"
         else:
             remedy = "the controller that bootstraps the cluster must run; see its status"
         told = f" (no answer from {silent})" if silent else ""
