@@ -29,7 +29,7 @@ def test_a_known_bad_change_names_what_exists(change: Change):
     else:
         code = mutation.module_file(ROOT, change.where).read_text()
         assert re.search(rf"(def|class) {name}\b|^(    )?{name}\b.* = ", code, re.M)
-    assert f"def {test}(" in (ROOT / file).read_text()
+    assert f"def {test.partition('[')[0]}(" in (ROOT / file).read_text()
 
 
 def test_a_known_bad_change_uses_only_names_of_its_module():
