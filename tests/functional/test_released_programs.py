@@ -1,0 +1,81 @@
+"""A program sees today what it saw on each release, and its work costs no more.
+
+The programs are in `programs.compared`. tests/golden/released-differences.txt has the accepted differences.
+"""
+
+import re
+import statistics
+from pathlib import Path
+
+import pytest
+
+from dbaccessor.dqlite import native
+from samples import job_files, releases
+from scenarios import compared_versions
+
+pytestmark = [*releases.BUILDING, pytest.mark.skipif(not native.load().pinned, reason="the releases run on an engine")]
+
+RELEASES = [name for name, commit in releases.COMMITS.items() if commit in releases.WITH_A_RECIPE]
+ACCEPTED = Path(__file__).parents[1] / "golden" / "released-differences.txt"
+OPTIONS = {"plain": {}, "autocommit": {"autocommit": True}, "stand-in": {"like_sqlite3": True}}
+BESIDE = ["beside plain"]
+BOTH = [*BESIDE, "related plain"]
+EACH_KIND = [*BOTH, "beside stand-in", "related autocommit"]
+WAYS = {
+    "statements": EACH_KIND,
+    "callbacks": EACH_KIND,
+    "threads": BOTH,
+    "coroutines": BOTH,
+    "redirects": BOTH,
+    "crowds": ["related plain"],
+    "exits": BESIDE,
+    "failovers": BESIDE,
+}
+
+
+@pytest.fixture(scope="module")
+def libraries():
+    with job_files.open_folder() as root:
+        for name in RELEASES:
+            (root / name).mkdir()
+            releases.unpack(releases.COMMITS[name], root / name, "lib")
+        yield {**{name: root / name / "lib" for name in RELEASES}, "today": releases.ROOT / "lib"}
+
+
+def agrees(today, released):
+    """A busy machine adds to some rounds of a count, so today's best round is compared with a typical released one."""
+    if isinstance(today, dict):
+        return min(today["counts"]) <= statistics.median(released["counts"]) + today["slack"]
+    return today == released
+
+
+def check(facts):
+    """Fail with each difference that is not accepted. `facts` has those of each version."""
+    lines = [line.split(" | ") for line in ACCEPTED.read_text().splitlines() if line and not line.startswith("#")]
+    found = []
+    assert facts["today"]
+    for key in sorted(set().union(*facts.values())):
+        seen = {version: noted.get(key) for version, noted in facts.items()}
+        differing = {release for release in RELEASES if not agrees(seen["today"], seen[release])}
+        accepted = [set(versions.split()) for versions, pattern, _reason in lines if re.search(pattern, key)]
+        if differing and not any(differing <= versions for versions in accepted):
+            found += [key, *(f"    {version}: {fact}" for version, fact in seen.items())]
+    if found:
+        pytest.fail("\n".join(found), pytrace=False)
+
+
+@pytest.mark.parametrize("module", WAYS)
+def test_programs_see_what_they_saw_on_each_release(libraries, tmp_path_factory, module):
+    facts = {version: {} for version in libraries}
+
+    for version, library in libraries.items():
+        with compared_versions.Members(tmp_path_factory.mktemp(module), library) as members:
+            for place, kind in map(str.split, WAYS[module]):
+                noted = members.run(module, place, OPTIONS[kind])
+                facts[version] |= {f"{place} {kind} {key}": fact for key, fact in noted.items()}
+
+    check(facts)
+
+
+def test_jobs_see_what_they_saw_on_each_release(libraries):
+    check({version: compared_versions.run_jobs(library) for version, library in libraries.items()})
