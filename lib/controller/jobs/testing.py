@@ -7,6 +7,7 @@ import datetime
 import inspect
 import logging
 import tempfile
+import threading
 import time
 from collections.abc import Awaitable, Mapping
 from pathlib import Path
@@ -19,6 +20,11 @@ from controller.jobs.run import Outcome, Run
 from controller.jobs.sqlite_channel import SqliteChannel
 
 log = logging.getLogger(__name__)
+
+_THREADS_LEFT = (
+    "the job has returned while its threads still run (%s). A unit waits for them, but in this test they lose their"
+    " database: wait for them in the job, for example in a `with` block of their pool"
+)
 
 
 class Harness:
@@ -87,6 +93,7 @@ class Harness:
             model=model if definition.per_model else None,
         )
         self._previous = "failed"  # This stays if the function raises.
+        earlier_threads = set(threading.enumerate())
         try:
             with run.checking_writes():
                 result = self._job.call(run)
@@ -96,6 +103,8 @@ class Harness:
             while self._channels:
                 self._channels.pop().close()
         self._previous = "succeeded"
+        if names := sorted(each.name for each in set(threading.enumerate()) - earlier_threads if not each.daemon):
+            log.warning(_THREADS_LEFT, ", ".join(names))
 
     def _open_session(self) -> JobSession:
         channel = SqliteChannel(self._file)

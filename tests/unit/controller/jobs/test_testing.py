@@ -1,4 +1,5 @@
 import datetime
+import threading
 
 import pytest
 
@@ -84,3 +85,17 @@ def test_patches_run_once_on_a_file_and_all_or_none(tmp_path):
     with pytest.raises(ValueError, match="0001-patch.sql has changed"):
         tables("CREATE TABLE a (m)")
     assert tables(first) == ["a"]
+
+
+def test_a_thread_that_the_job_leaves_behind_is_named_in_a_warning(caplog):
+    is_over = threading.Event()
+
+    @job(cron="@daily")
+    def mails(run):
+        threading.Thread(target=is_over.wait, args=(60,), name="sender").start()
+
+    with Harness(mails) as harness:
+        harness.run()
+    is_over.set()
+
+    assert "sender" in caplog.text
