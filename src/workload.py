@@ -300,7 +300,10 @@ def ask_for_hook(charm_dir: Path, unit: str) -> None:
     try:
         # juju-exec waits until this hook has ended. So the hook must not wait for juju-exec, which then becomes a child
         # of init.
-        os.posix_spawnp(command[0], command, environment, file_actions=silent, setsid=True)
+        try:
+            os.posix_spawnp(command[0], command, environment, file_actions=silent, setsid=True)
+        except NotImplementedError:  # conda's Python, on which localjuju may run the charm, lacks `setsid`.
+            os.posix_spawnp(command[0], command, environment, file_actions=silent, setpgroup=0)
     except OSError as error:
         logger.debug("cannot start juju-exec: %s", error)
 
