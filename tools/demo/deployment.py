@@ -61,6 +61,9 @@ class Deployment(Protocol):
     def published(self, key: str) -> dict[str, str]:
         """Return a map from the application's databag."""
 
+    def db_state(self) -> str:
+        """Return the newest db-state that has reached the application's databag."""
+
     def state_dir(self, unit: str) -> Path:
         """Return the path at which this process reaches the unit's state directory."""
 

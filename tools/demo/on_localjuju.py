@@ -111,13 +111,19 @@ class OnLocaljuju:
         return None
 
     def published(self, key: str) -> dict[str, str]:
+        return dict(json.loads(self._databag().get(key, "{}")))
+
+    def db_state(self) -> str:
+        return self._databag().get("db-state", "")
+
+    def _databag(self) -> dict[str, str]:
         unit = next(iter(self.units()), "")
         if not unit:
             return {}
         shown = self._ask("show-unit", unit=unit)
         for relation in shown[unit].get("relation-info", []):
             if relation["endpoint"] == "db-cluster":
-                return dict(json.loads(relation.get("application-data", {}).get(key, "{}")))
+                return dict(relation.get("application-data", {}))
         return {}
 
     def cloud(self) -> str:

@@ -113,6 +113,10 @@ class OnLoopback:
     def published(self, key: str) -> dict[str, str]:
         return dict(json.loads(self._app.dump()[key]))
 
+    def db_state(self) -> str:
+        self._publish()
+        return self._app.db_state
+
     def state_dir(self, unit: str) -> Path:
         return Path(self._cluster.state_dir(unit_number(unit)))
 

@@ -52,7 +52,8 @@ class Story:
     def _leader_and_follower(self) -> tuple[str, str]:
         self._waits.until_roles("three voters", {"voter": 3})
         leader = self._waits.settled_leader()
-        follower = next(u for u in sorted(self._stage.units(), key=unit_number) if u != leader)
+        # The role of a controller that has just returned may still change, so take the one that has run longest.
+        follower = min(self._stage.units().keys() - {leader}, key=self._deployment.service_started)
         self._waits.until_healthy(follower)
         return leader, follower
 
@@ -124,6 +125,7 @@ class Story:
     def _go_on_alone(self, leader: str, survivor: str) -> None:
         victims = [unit for unit in self._stage.units() if unit != survivor]
         epoch = self._epoch(leader)
+        self._waits.until_published_as_voter(survivor)
         self._rest()
         end = self._stage.last_index(leader)
         self._stage.until(

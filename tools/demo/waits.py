@@ -5,6 +5,7 @@ from __future__ import annotations
 import time
 from collections.abc import Callable
 
+from dbaccessor.state.identity import DbState
 from demo import history
 from demo.deployment import Failed
 from demo.stage import Stage
@@ -61,6 +62,17 @@ class Waits:
             ),
             HOOKS_SECONDS,
         )
+
+    def until_published_as_voter(self, unit: str) -> None:
+        """A controller goes on alone only if the databag names it as a voter. A killed one loses that role."""
+
+        def fact() -> tuple[bool, str]:
+            state = DbState.parse(self._stage.deployment.db_state())
+            units = self._stage.deployment.published("units")
+            voters = [units.get(voter, voter) for voter in state.voters] if state else []
+            return unit in voters, f"it names {', '.join(voters) or 'none'}"
+
+        self._stage.until(f"the databag to name {unit} as a voter", fact, HOOKS_SECONDS)
 
     def roles_since(self, wanted: dict[str, int]) -> float:
         """Return when the outsider first saw these roles, after it had last seen others."""
