@@ -16,8 +16,6 @@ from pathlib import Path
 
 import pytest
 
-from dbaccessor.support import linux
-
 # Runs a program as a shell's child. As a child of this Python, it would count as a worker, and its member would linger.
 SHELL = ("sh", "-c", '"$@"; exit $?', "sh")
 _END_SECONDS = 20
@@ -51,6 +49,8 @@ def send(folder: Path, number: int) -> None:
 
 def kill(folder: Path) -> None:
     """Kill these members, and wait until they have released their locks. A program that lives starts a new one."""
+    from dbaccessor.support import linux  # Programs on released versions import this module, and lack that one.
+
     while pids := below(folder):
         for pid in pids:
             with contextlib.suppress(ProcessLookupError), open(linux.pidfd_open(pid)) as process:
