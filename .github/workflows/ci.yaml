@@ -251,4 +251,4 @@ jobs:
         env:
           GH_TOKEN: ${{ github.token }}
         run: gh run download "$GITHUB_RUN_ID" --repo "$GITHUB_REPOSITORY" --pattern 'wheel-*'
-      - run: pipx run --spec 'twine>=6.1' twine upload --non-interactive --skip-existing wheel-*/*.whl wheel-x86_64/*.tar.gz
+      - run: pipx run --spec 'twine>=6.1' twine upload --non-interactive --skip-existing wheel-*/*.whl
