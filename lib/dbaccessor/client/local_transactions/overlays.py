@@ -29,7 +29,7 @@ log = logging.getLogger("dbaccessor.localtransactions")  # The manual names this
 # The leader cannot run a query that calls the program's own functions. A transaction that may have one is *patient*:
 # it waits for the replica, until so long after that was first missed. Any other transaction goes to the leader at once.
 _PATIENCE_SECONDS: Final = 5.0
-# This holds instead until the replica `is_needed`, because many programs never call the functions that they define.
+# Many programs never call the functions that they define. So the wait is shorter until a transaction has called one.
 _FIRST_PATIENCE_SECONDS: Final = 1.0
 _PATIENCE_UNDER_LOCK_SECONDS: Final = 1.0
 _RETRY_SECONDS: Final = 0.002

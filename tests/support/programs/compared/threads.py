@@ -32,7 +32,7 @@ def writers_behind_a_lock(connect):
                     with holder.transaction():
                         holder.execute(_RAISE)
                         waiting = [pool.submit(db.execute, sql) for db in writers]
-                        time.sleep(0.3)
+                        time.sleep(0.3)  # No documented call shows that a write waits, so the counts have slack.
                     for write in waiting:
                         write.result()
                 connections.append(facts.count_connections())
