@@ -2,6 +2,8 @@
 
 Arguments: the program, and a client's arguments as JSON. It prints a line after each step, until stdin ends. Then it
 checks that the database has each step exactly once. A warning in a log counts as an error.
+
+The file `moves.log` gets a line for each transaction that the replica leaves to the leader.
 """
 
 import contextlib
@@ -20,9 +22,8 @@ import dbaccessor
 
 
 def url(client):
-    return f"sqlite+dbaccessor:///{client['database']}?" + urllib.parse.urlencode(
-        {k: client[k] for k in ("members", "tls")}
-    )
+    options = {name: value for name, value in client.items() if name != "database"}
+    return f"sqlite+dbaccessor:///{client['database']}?{urllib.parse.urlencode(options)}"
 
 
 def steps():
@@ -121,6 +122,45 @@ def langgraph(client):
         assert len(list(graph.get_state_history(thread))) == 3 * count
 
 
+def dbos(client):
+    for name in [name for name in os.environ if name.startswith("DBOS")]:
+        del os.environ[name]  # Without a key or an endpoint, DBOS contacts no service.
+    from dbos import DBOS
+
+    DBOS(config={"name": "orders", "system_database_url": url(client), "enable_otlp": False, "log_level": "WARNING"})
+    reserve = DBOS.step()(note)
+
+    @DBOS.workflow()
+    def ship(n):
+        return f"parcel {n}"
+
+    @DBOS.workflow()
+    def order(n):
+        reserve(n)
+        DBOS.set_event("price", n)
+        assert DBOS.recv("payment", timeout_seconds=120) == n
+        return shipping.enqueue(ship, n).get_result(polling_interval_sec=0.1)
+
+    DBOS.launch()
+    shipping = DBOS.register_queue("shipping", polling_interval_sec=0.1)
+    wanted = []
+    for n in steps():
+        handle = DBOS.start_workflow(order, n)
+        DBOS.send(handle.workflow_id, n, "payment")
+        assert handle.get_result() == f"parcel {n}"
+        assert DBOS.get_event(handle.workflow_id, "price") == n
+        wanted.append(n)
+    assert [workflow.status for workflow in DBOS.list_workflows()] == ["SUCCESS"] * 2 * len(wanted)
+    DBOS.destroy()
+    assert wanted == _ran
+
+
+def log_moves():
+    logger = logging.getLogger("dbaccessor.localtransactions")
+    logger.setLevel(logging.DEBUG)
+    logger.addHandler(logging.FileHandler("moves.log"))
+
+
 def main():
     complaints = []
 
@@ -132,6 +172,7 @@ def main():
 
     make = logging.getLogRecordFactory()
     logging.setLogRecordFactory(record)
+    log_moves()
     globals()[sys.argv[1]](json.loads(sys.argv[2]))
     assert not complaints, complaints
 
