@@ -1,14 +1,20 @@
-"""Applies a patch from `git diff --unified=0` at exactly its line numbers, so that a build needs no `patch` program."""
+"""Applies a patch at exactly its line numbers, so that a build needs no `patch` program.
+
+A patch has no context lines. Instead, its `index` lines have git's checksum of each file before and after the change.
+"""
 
 from __future__ import annotations
 
+import hashlib
 import re
 
 from engine.errors import BuildError
 from engine.sources import Files
 
-_FILE = re.compile(rb"^--- a/(\S+)\n\+\+\+ b/\1\n", re.MULTILINE)
-_HUNK = re.compile(rb"^@@ -\d+(?:,(\d+))? \+(\d+)(?:,(\d+))? @@.*\n((?:-.*\n)*)((?:\+.*\n)*)", re.MULTILINE)
+_SECTION = re.compile(rb"^diff --git .*\n", re.MULTILINE)
+_HEADER = re.compile(rb"index (\w{40})\.\.(\w{40}) \d+\n--- a/(\S+)\n\+\+\+ b/\3\n")
+_HUNK = re.compile(rb"^@@ -\S+ \+(\d+)\S* @@.*\n((?:-.*\n)*)((?:\+.*\n)*)", re.MULTILINE)
+_REMEDY = "write patches with scripts/patches (docs/contribute/patches.md)"
 
 
 def apply_all(patches: Files, files: Files) -> Files:
@@ -19,23 +25,41 @@ def apply_all(patches: Files, files: Files) -> Files:
 
 
 def apply(name: str, patch: bytes, files: Files) -> Files:
-    """Return the patched files. Raises BuildError if the patch does not fit."""
-    _description, *sections = _FILE.split(patch)
+    """Return the patched files. Raises BuildError unless the patch was made for exactly these files."""
+    _description, *sections = _SECTION.split(patch)
     if not sections:
-        raise BuildError(f"{name} changes no file: write it with `git diff --unified=0`, with Unix line ends")
+        raise BuildError(f"{name} changes no file: {_REMEDY}")
     patched = dict(files)
-    for path, hunks in zip(map(bytes.decode, sections[::2]), sections[1::2], strict=True):
+    for section in sections:
+        header = _HEADER.match(section)
+        if header is None:
+            raise BuildError(f"{name} must change existing files, and have checksums and Unix line ends: {_REMEDY}")
+        before, after, path = map(bytes.decode, header.groups())
         if path not in patched:
             raise BuildError(f"{name} changes {path}, which the source lacks: SQLite's patches go into patches/sqlite")
-        lines = patched[path].splitlines(keepends=True)
-        for old_count, new_start, new_count, minus, plus in _HUNK.findall(hunks):
-            removed = [line[1:] for line in minus.splitlines(keepends=True)]
-            added = [line[1:] for line in plus.splitlines(keepends=True)]
-            # A hunk that adds nothing names the line before it.
-            start = int(new_start) - bool(added)
-            is_whole = (len(removed), len(added)) == (int(old_count or 1), int(new_count or 1))
-            if not is_whole or lines[start : start + len(removed)] != removed:
-                raise BuildError(f"{name} does not fit {path}:{start + 1}: write it again with `git diff --unified=0`")
-            lines[start : start + len(removed)] = added
-        patched[path] = b"".join(lines)
+        if checksum_of(patched[path]) != before:
+            raise BuildError(f"{name} was made for another text of {path}, or after other patches: {_REMEDY}")
+        result = _apply_hunks(section, patched[path])
+        if result is None or checksum_of(result) != after:
+            raise BuildError(f"{name} has hunks for {path} that do not agree with its checksums: {_REMEDY}")
+        patched[path] = result
     return patched
+
+
+def checksum_of(content: bytes) -> str:
+    """Return what `git hash-object` prints."""
+    return hashlib.sha1(b"blob %d\0%b" % (len(content), content), usedforsecurity=False).hexdigest()
+
+
+def _apply_hunks(section: bytes, content: bytes) -> bytes | None:
+    """Return the new content, or None if a hunk removes lines that are not there."""
+    lines = content.splitlines(keepends=True)
+    for new_start, minus, plus in _HUNK.findall(section):
+        removed = [line[1:] for line in minus.splitlines(keepends=True)]
+        added = [line[1:] for line in plus.splitlines(keepends=True)]
+        # A hunk that adds nothing names the line before it.
+        start = int(new_start) - bool(added)
+        if lines[start : start + len(removed)] != removed:
+            return None
+        lines[start : start + len(removed)] = added
+    return b"".join(lines)

@@ -16,7 +16,8 @@ LINES = st.lists(st.sampled_from(["a\n", "b\n", "\n", "--i;\n", "++i;\n", "@@\n"
 
 def diff(old, new, name="x.c", context=0):
     lines = difflib.unified_diff(old, new, f"a/{name}", f"b/{name}", n=context)
-    return f"diff --git a/{name} b/{name}\n{''.join(lines)}".encode()
+    before, after = (patching.checksum_of("".join(text).encode()) for text in (old, new))
+    return f"diff --git a/{name} b/{name}\nindex {before}..{after} 100644\n{''.join(lines)}".encode()
 
 
 @given(LINES, LINES)
@@ -34,12 +35,16 @@ def test_a_diff_turns_the_old_files_into_the_new_ones(first, second):
         diff(["b\n"], ["c\n"]),
         diff(["a\n", "b\n"], ["a\n", "c\n"], context=1),
         b"",
+        diff(["b\n"], ["b\n", "c\n"]),
+        diff(["a\n", "b\n"], ["a\n", "c\n"]).replace(b"\n+c", b"\n+d"),
+        diff(["a\n", "b\n"], ["a\n", "c\n"]).replace(b"\n-b", b"\n-d"),
+        re.sub(rb"index .*\n", b"", diff(["a\n", "b\n"], ["a\n"])),
         diff(["a\n"], []).replace(b"\n", b"\r\n"),
     ],
-    ids=["other line", "context", "empty", "CRLF"],
+    ids=["other line", "context", "empty", "only adds", "edited plus", "edited minus", "no checksum", "CRLF"],
 )
 def test_a_patch_that_does_not_fit_is_refused_by_name(patch):
-    with pytest.raises(BuildError, match="0007.patch .*git diff --unified=0"):
+    with pytest.raises(BuildError, match="0007.patch .*scripts/patches"):
         patching.apply("0007.patch", patch, {"x.c": b"a\nb\n"})
 
 
