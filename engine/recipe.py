@@ -22,7 +22,7 @@ _HERE = Path(__file__).parent
 
 # What a statement or a stored schema can use in Debian's SQLite, on which released versions ran.
 _SQLITE_FEATURES = ("--fts3", "--fts4", "--fts5", "--rtree", "--dbstat", "--update-limit", "--column-metadata")
-_SQLITE_FLAGS = (
+SQLITE_FLAGS = (
     "-DSQLITE_ENABLE_FTS3_PARENTHESIS",
     "-DSQLITE_ENABLE_PREUPDATE_HOOK",
     "-DSQLITE_ENABLE_STMTVTAB",
@@ -87,11 +87,8 @@ def build_shared_sqlite() -> Path:
 
 def build_parts() -> tuple[Path, list[Path]]:
     """Return the folders with the engine's patched sources and objects: that of libdqlite, and those that it needs."""
-    toolchain.check()
-    with cache.lock():
-        files = download.obtain_all(sources.ALL, cache.folder())
-        dependencies = _compile_dependencies(files, ())
-        return _compile_libdqlite(files[sources.LIBDQLITE], dependencies, ()), dependencies
+    *dependencies, libdqlite = (cache.folder() / name for name in build().with_name("parts").read_text().split())
+    return libdqlite, dependencies
 
 
 def is_installed(packages: Path) -> bool:
@@ -126,6 +123,7 @@ def _build_engine(target: Path, begin: progress.Say, variant: Variant) -> None:
     dependencies = _compile_dependencies(files, variant)
     begin(f"compiling {sources.LIBDQLITE} (step 3 of 3)")
     parts = [*dependencies, _compile_libdqlite(files[sources.LIBDQLITE], dependencies, variant)]
+    (target / "parts").write_text("\n".join(part.name for part in parts))
     (target / "exports").write_text(_EXPORTS)
     objects = [file for part in parts for file in sorted(part.glob("*.o"))]
     # With -Bsymbolic, libdqlite calls this SQLite even if the process has loaded another one.
@@ -174,10 +172,10 @@ def _compile(part: str, files: Files, names: list[str], flags: list[str]) -> Pat
 
 
 def _compile_sqlite(files: Files, variant: Variant) -> Path:
-    """Return a folder with sqlite3.o and include/sqlite3.h."""
+    """Return a folder with sqlite3.o and include/sqlite3.h, and include/sqlite3.c for checking the appendix."""
     appendix = (_HERE / "sqlite_appendix.c").read_bytes()
     patches = _read("patches/sqlite/*.patch")
-    flags = " ".join((*toolchain.CFLAGS, *_SQLITE_FLAGS, *variant))
+    flags = " ".join((*toolchain.CFLAGS, *SQLITE_FLAGS, *variant))
     configure = ("./configure", "--disable-tcl", "--disable-readline", *_SQLITE_FEATURES, f"CFLAGS={flags}")
 
     def make(target: Path) -> None:
@@ -188,11 +186,11 @@ def _compile_sqlite(files: Files, variant: Variant) -> Path:
             _write(patching.apply_all(patches, files), source)
             toolchain.run(source, *configure)
             toolchain.run(source, "make", "TOP=.", "sqlite3.c")
+            _write({f"include/{file}": (source / file).read_bytes() for file in ("sqlite3.c", "sqlite3.h")}, target)
             with (source / "sqlite3.c").open("ab") as amalgamation:
                 amalgamation.write(appendix)
             toolchain.run(source, "make", "TOP=.", "sqlite3.o")
             shutil.copy(source / "sqlite3.o", target)
-            _write({"include/sqlite3.h": (source / "sqlite3.h").read_bytes()}, target)
 
     return cache.fill(cache.entry("sqlite", sources.SQLITE.checksum, configure, appendix, *patches.items()), make)
 

@@ -74,7 +74,8 @@ void dbaccessor_list_estimates(sqlite3 *db, void (*take)(void *, int root_page, 
 		for (const Index *index = table->pIndex; index != 0; index = index->pNext) {
 			take(context, table->tnum, position++, index->tnum);
 			take(context, table->tnum, position++, index->szIdxRow);
-			take(context, table->tnum, position++, index->hasStat1 | index->bUnordered << 1 | index->noSkipScan << 2);
+			take(context, table->tnum, position++,
+			     index->hasStat1 | index->bUnordered << 1 | index->noSkipScan << 2);
 			for (int column = 0; column <= index->nKeyCol; column++) {
 				take(context, table->tnum, position++, index->aiRowLogEst[column]);
 			}

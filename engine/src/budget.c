@@ -267,7 +267,9 @@ static void stop(void *data)
 /* SQLite takes these settings only before its first use, which may be a local read. */
 __attribute__((constructor)) static void configure_sqlite(void)
 {
-	static const sqlite3_mem_methods methods = { allocate, release, reallocate, size_of, round_up, start, stop, NULL };
+	static const sqlite3_mem_methods methods = {
+		allocate, release, reallocate, size_of, round_up, start, stop, NULL
+	};
 	sqlite3_config(SQLITE_CONFIG_MALLOC, &methods);
 	/* A sort would map its temporary files, past the budget. */
 	sqlite3_config(SQLITE_CONFIG_MMAP_SIZE, (sqlite3_int64)0, (sqlite3_int64)0);

@@ -96,7 +96,6 @@ int dbaccessor_violates_deferred_keys(sqlite3 *db);
 
 /* client_sql.c */
 int client_sql_set_up(struct client *client, sqlite3 *db, int64_t max_pages);
-int client_sql_run_own(struct client *client, sqlite3 *db, const char *sql);
 
 /* confinement.c */
 int confinement_set_up(struct client *client, sqlite3 *db);
@@ -127,6 +126,15 @@ void client_reads_remove(struct client *client);
 /* Note whether the client reads. Call this whenever a statement starts or ends. */
 void client_reads_update(struct client *client);
 void client_reads_end_if_asked(struct client *client);
+
+/* Run a statement that the client itself may not send. */
+static inline int client_sql_run_own(struct client *client, sqlite3 *db, const char *sql)
+{
+	client->runs_own_sql = true;
+	int code = sqlite3_exec(db, sql, NULL, NULL, NULL);
+	client->runs_own_sql = false;
+	return code;
+}
 
 static inline bool holds_write_lock(const struct client *client)
 {

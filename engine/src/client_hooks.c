@@ -119,7 +119,8 @@ static int on_submit(struct gateway *gateway, raft_io_async_work_cb done)
 			value_bytes = database_bytes;
 		}
 		/* SQLite lowers this to its own maximum. */
-		sqlite3_limit(gateway->leader->conn, SQLITE_LIMIT_LENGTH, value_bytes > INT_MAX ? INT_MAX : (int)value_bytes);
+		sqlite3_limit(gateway->leader->conn, SQLITE_LIMIT_LENGTH,
+			      value_bytes > INT_MAX ? INT_MAX : (int)value_bytes);
 		budget_cover_database(database_bytes);
 	}
 	client_transactions_note_position(client);
@@ -169,17 +170,19 @@ static void explain_refusal(struct client *client, int *code, const char **messa
 			 MAX_STACK_BYTES >> 20);
 		break;
 	case REFUSED_FOR_OWN_MEMORY:
-		snprintf(client->message, sizeof client->message,
-			 "the statement needs more memory than the leader's limit of %lld MiB for all statements: check its"
-			 " joins, aggregates and recursions, or raise max-value-mib on all members, which raises this limit",
-			 limit_mib);
+		snprintf(
+		    client->message, sizeof client->message,
+		    "the statement needs more memory than the leader's limit of %lld MiB for all statements: check its"
+		    " joins, aggregates and recursions, or raise max-value-mib on all members, which raises this limit",
+		    limit_mib);
 		break;
 	case REFUSED_FOR_OTHERS_MEMORY:
 		*code = SQLITE_INTERRUPT; /* A client repeats the transaction after this code. */
-		snprintf(client->message, sizeof client->message,
-			 "other connections use the leader's limit of %lld MiB of memory for all statements: run fewer large"
-			 " statements at once, or raise max-value-mib on all members, which raises this limit",
-			 limit_mib);
+		snprintf(
+		    client->message, sizeof client->message,
+		    "other connections use the leader's limit of %lld MiB of memory for all statements: run fewer large"
+		    " statements at once, or raise max-value-mib on all members, which raises this limit",
+		    limit_mib);
 		break;
 	}
 	*message = client->message;

@@ -49,7 +49,8 @@ void client_reads_update(struct client *client)
 		     (client->is_running || sqlite3_txn_state(leader->conn, "main") != SQLITE_TXN_NONE);
 
 	if (!reads && !client->is_running && leader->exec != NULL && leader->exec->status == RAFT_OK) {
-		client->was_ended = false; /* The read has finished by itself, so the client's next one is not to blame. */
+		/* The read has finished by itself, so the client's next one is not to blame. */
+		client->was_ended = false;
 	}
 	pthread_mutex_lock(&lock);
 	if (!reads) {
@@ -83,12 +84,14 @@ EXPORT size_t dbaccessor_list_clients(struct client_state *states, size_t capaci
 	queue *item;
 
 	pthread_mutex_lock(&lock);
-	QUEUE_FOREACH(item, &open_clients)
-	{
+	QUEUE_FOREACH(item, &open_clients) {
 		const struct client *client = QUEUE_DATA(item, struct client, open_queue);
 		if (count < capacity) {
 			states[count] = (struct client_state){
-				client->id, client->read, VfsFrameCount(client->file), client->is_running,
+				client->id,
+				client->read,
+				VfsFrameCount(client->file),
+				client->is_running,
 			};
 		}
 		count++;
@@ -103,8 +106,7 @@ EXPORT void dbaccessor_end_read(uint64_t read)
 	queue *item;
 
 	pthread_mutex_lock(&lock);
-	QUEUE_FOREACH(item, &open_clients)
-	{
+	QUEUE_FOREACH(item, &open_clients) {
 		struct client *client = QUEUE_DATA(item, struct client, open_queue);
 		if (client->read == read) {
 			client->read_to_end = read;

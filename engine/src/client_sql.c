@@ -9,12 +9,12 @@
  * rows in an upgrade, and members would disagree. */
 #define REAL_DIGITS 15
 
-#define PRAGMAS                                                                                                \
-	/* Keep all changed pages in memory until COMMIT, because libdqlite cannot take back a part of those   \
-	 * that were written earlier. Unlike OFF, a number lets temporary tables go to disk. */                \
-	"PRAGMA main.cache_spill = 2147483647;"                                                                \
-	/* Overwrite deleted rows only in pages that are written anyway, so that emptying a table is small. */ \
-	"PRAGMA secure_delete = FAST;"                                                                         \
+/* `cache_spill` keeps all changed pages in memory until COMMIT, because libdqlite cannot take back a part of those
+ * that were written earlier. Unlike OFF, a number lets temporary tables go to disk.
+ * `secure_delete` overwrites deleted rows only in pages that are written anyway, so that emptying a table is small. */
+#define PRAGMAS                                 \
+	"PRAGMA main.cache_spill = 2147483647;" \
+	"PRAGMA secure_delete = FAST;"          \
 	"PRAGMA max_page_count = %lld"
 
 /* SQLite asks `must_end` after this many instructions. */
@@ -48,8 +48,8 @@ static int before_commit(void *data)
 	}
 	/* The commit copies the changed pages, which now become the database's. */
 	budget_suspend();
-	bool is_refused =
-	    client->account->refusal != NOT_REFUSED || dbaccessor_written_bytes(client->db) > budget_transaction_bytes();
+	bool is_refused = client->account->refusal != NOT_REFUSED ||
+			  dbaccessor_written_bytes(client->db) > budget_transaction_bytes();
 	client_transactions_end(client, !is_refused);
 	return is_refused;
 }
@@ -62,7 +62,8 @@ static void after_rollback(void *client)
 
 /* Keep all free pages, because a member of 0.5.0 or earlier overwrites its heap in the snapshot of a database that has
  * shrunk. SQLite asks this only under `auto_vacuum = FULL`, which imports kept up to version 0.4.0. */
-static unsigned count_pages_to_vacuum(void *data, const char *schema, unsigned pages, unsigned free_pages, unsigned size)
+static unsigned count_pages_to_vacuum(void *data, const char *schema, unsigned pages, unsigned free_pages,
+				      unsigned size)
 {
 	(void)data, (void)schema, (void)pages, (void)free_pages, (void)size;
 	return 0;
@@ -149,21 +150,13 @@ static const struct {
 	{ "ha_controller_token", 1, take_reader_token },
 	{ "ha_controller_writer_token", 1, take_writer_token },
 	{ "ha_controller_columns", 1, describe_columns },
+	/* The same function, for the declared types. */
 	{ "ha_controller_columns", 2, describe_columns },
 	{ "ha_controller_check_deferred", 0, check_deferred },
 	{ OUTCOME_FUNCTION, 0, shared_commit_report_outcome },
 	{ "ha_controller_set_rowid", 1, set_rowid },
 	{ "ha_controller_admit_reader", 0, admit_reader },
 };
-
-/* Run a statement that the client itself may not send. */
-int client_sql_run_own(struct client *client, sqlite3 *db, const char *sql)
-{
-	client->runs_own_sql = true;
-	int code = sqlite3_exec(db, sql, NULL, NULL, NULL);
-	client->runs_own_sql = false;
-	return code;
-}
 
 int client_sql_set_up(struct client *client, sqlite3 *db, int64_t max_pages)
 {

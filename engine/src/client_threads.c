@@ -35,8 +35,7 @@ static struct load load_for(const struct client *client)
 	struct load load = { 0 };
 	queue *item;
 
-	QUEUE_FOREACH(item, &running)
-	{
+	QUEUE_FOREACH(item, &running) {
 		const struct client *other = QUEUE_DATA(item, struct client, thread_queue);
 		bool shares_lane = other->lane == client->lane;
 		load.in_all++;
@@ -61,8 +60,7 @@ static struct client *choose_next(void)
 	unsigned fewest = UINT_MAX;
 	queue *item;
 
-	QUEUE_FOREACH(item, &waiting)
-	{
+	QUEUE_FOREACH(item, &waiting) {
 		struct client *client = QUEUE_DATA(item, struct client, thread_queue);
 		if (client->gateway->leader->aborting) {
 			return client;

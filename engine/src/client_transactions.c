@@ -13,7 +13,8 @@ void client_transactions_note_position(struct client *client)
 	raft_index last_commit = client->gateway->leader->db->read_index;
 	raft_index last_change = raft->configuration_committed_index;
 	raft_index needed = last_commit > last_change ? last_commit : last_change;
-	bool is_certain = last_commit != 0 && raft->configuration_uncommitted_index == 0 && needed <= raft->last_applied;
+	bool is_certain = last_commit != 0 && raft->configuration_uncommitted_index == 0 &&
+			  needed <= raft->last_applied;
 
 	client->term = raft->current_term;
 	client->needed_index = is_certain ? needed : 0;
@@ -75,7 +76,8 @@ int client_transactions_set_up(struct client *client, sqlite3 *db)
 		code = sqlite3_create_function(db, "ha_controller_watch", 0, flags, client, watch_changes, NULL, NULL);
 	}
 	if (code == SQLITE_OK) {
-		code = sqlite3_create_function(db, "ha_controller_expect", 2, flags, client, expect_changes, NULL, NULL);
+		code = sqlite3_create_function(db, "ha_controller_expect", 2, flags, client, expect_changes, NULL,
+					       NULL);
 	}
 	return code;
 }

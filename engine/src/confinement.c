@@ -13,13 +13,17 @@
 
 /* The pragmas that dbaccessor.sql.statements accepts, and those that the client or SQLite's modules send. */
 static const char *const PRAGMAS_WITH_ANY_VALUE[] = {
-	"application_id", "defer_foreign_keys", "foreign_key_check", "foreign_key_list", "foreign_keys",
-	"index_info", "index_list", "index_xinfo", "integrity_check", "legacy_alter_table", "quick_check",
-	"recursive_triggers", "secure_delete", "table_info", "table_list", "table_xinfo", "user_version", NULL,
+	"application_id",     "defer_foreign_keys", "foreign_key_check",
+	"foreign_key_list",   "foreign_keys",	    "index_info",
+	"index_list",	      "index_xinfo",	    "integrity_check",
+	"legacy_alter_table", "quick_check",	    "recursive_triggers",
+	"secure_delete",      "table_info",	    "table_list",
+	"table_xinfo",	      "user_version",	    NULL,
 };
 static const char *const PRAGMAS_WITHOUT_VALUE[] = {
-	"collation_list", "compile_options", "data_version", "database_list", "encoding", "freelist_count",
-	"function_list", "module_list", "page_count", "page_size", "pragma_list", "schema_version", NULL,
+	"collation_list", "compile_options", "data_version", "database_list", "encoding",
+	"freelist_count", "function_list",   "module_list",  "page_count",    "page_size",
+	"pragma_list",	  "schema_version",  NULL,
 };
 /* With a value, these change what later statements do. Shared commits compare `foreign_keys` themselves. */
 static const char *const SETTINGS[] = {
@@ -45,9 +49,11 @@ static bool is_allowed(const struct client *client, int action, const char *firs
 	case SQLITE_DETACH:
 		return false;
 	case SQLITE_PRAGMA:
-		return is_among(first, PRAGMAS_WITH_ANY_VALUE) || (second == NULL && is_among(first, PRAGMAS_WITHOUT_VALUE));
+		return is_among(first, PRAGMAS_WITH_ANY_VALUE) ||
+		       (second == NULL && is_among(first, PRAGMAS_WITHOUT_VALUE));
 	case SQLITE_FUNCTION:
-		return !is_among(second, DENIED_FUNCTIONS) && !(client->is_confined && sqlite3_stricmp(second, FUNCTION) == 0);
+		return !is_among(second, DENIED_FUNCTIONS) &&
+		       !(client->is_confined && sqlite3_stricmp(second, FUNCTION) == 0);
 	default: /* An action that a later SQLite adds is refused. */
 		return action <= SQLITE_RECURSIVE;
 	}
@@ -67,13 +73,15 @@ static bool is_shareable(int action, const char *first, const char *second)
 	case SQLITE_PRAGMA: /* Full-text indexes send these. */
 		return second == NULL && is_among(first, PRAGMAS_WITHOUT_VALUE);
 	case SQLITE_FUNCTION:
-		return sqlite3_strlike("ha_controller_%", second, 0) != 0 || sqlite3_stricmp(second, OUTCOME_FUNCTION) == 0;
+		return sqlite3_strlike("ha_controller_%", second, 0) != 0 ||
+		       sqlite3_stricmp(second, OUTCOME_FUNCTION) == 0;
 	default:
 		return false;
 	}
 }
 
-static int authorize(void *data, int action, const char *first, const char *second, const char *schema, const char *view)
+static int authorize(void *data, int action, const char *first, const char *second, const char *schema,
+		     const char *view)
 {
 	(void)schema, (void)view;
 	struct client *client = data;
@@ -136,7 +144,8 @@ static void permit_vacuum(sqlite3_context *context, int count, sqlite3_value **a
 
 	client->may_vacuum = !client->is_confined &&
 			     sqlite3_prepare_v2(client->db, sql, -1, &statement, NULL) == SQLITE_OK &&
-			     sqlite3_step(statement) == SQLITE_ROW && sqlite3_column_int(statement, 0) <= MAX_VACUUM_PAGES;
+			     sqlite3_step(statement) == SQLITE_ROW &&
+			     sqlite3_column_int(statement, 0) <= MAX_VACUUM_PAGES;
 	sqlite3_finalize(statement);
 	if (!client->may_vacuum) {
 		sqlite3_result_error(context, "only a controller may shrink a database, and only an empty one", -1);

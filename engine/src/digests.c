@@ -12,7 +12,8 @@
 
 /* engine/sqlite_appendix.c */
 int dbaccessor_has_random_rowid(sqlite3 *db);
-void dbaccessor_list_estimates(sqlite3 *db, void (*take)(void *, int root_page, int position, int value), void *context);
+void dbaccessor_list_estimates(sqlite3 *db, void (*take)(void *, int root_page, int position, int value),
+			       void *context);
 
 /* Each step is reversible, so two inputs that differ in one word never have the same digest. */
 static uint64_t add_word(uint64_t digest, uint64_t word)

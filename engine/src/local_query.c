@@ -141,22 +141,22 @@ static int on_compare(void *definition, int left_size, const void *left, int rig
 static void set_result(sqlite3_context *context, struct mp_value value)
 {
 	switch (value.type) {
-		case SQLITE_INTEGER:
-			sqlite3_result_int64(context, value.integer);
-			break;
-		case SQLITE_FLOAT:
-			sqlite3_result_double(context, value.real);
-			break;
-		case SQLITE_TEXT:
-			sqlite3_result_text64(context, value.data, value.size, SQLITE_TRANSIENT, SQLITE_UTF8);
-			break;
-		case SQLITE_BLOB:
-			sqlite3_result_blob64(context, value.data, value.size, SQLITE_TRANSIENT);
-			break;
-		case SQLITE_NULL:
-			break;
-		default:
-			sqlite3_result_error(context, "user-defined function has no result", -1);
+	case SQLITE_INTEGER:
+		sqlite3_result_int64(context, value.integer);
+		break;
+	case SQLITE_FLOAT:
+		sqlite3_result_double(context, value.real);
+		break;
+	case SQLITE_TEXT:
+		sqlite3_result_text64(context, value.data, value.size, SQLITE_TRANSIENT, SQLITE_UTF8);
+		break;
+	case SQLITE_BLOB:
+		sqlite3_result_blob64(context, value.data, value.size, SQLITE_TRANSIENT);
+		break;
+	case SQLITE_NULL:
+		break;
+	default:
+		sqlite3_result_error(context, "user-defined function has no result", -1);
 	}
 }
 
@@ -246,18 +246,18 @@ static int prepare(struct connection *c, struct mp_value sql)
 static int bind_value(sqlite3_stmt *statement, int position, struct mp_value value)
 {
 	switch (value.type) {
-		case SQLITE_INTEGER:
-			return sqlite3_bind_int64(statement, position, value.integer);
-		case SQLITE_FLOAT:
-			return sqlite3_bind_double(statement, position, value.real);
-		case SQLITE_TEXT:
-			return sqlite3_bind_text64(statement, position, value.data, value.size, SQLITE_TRANSIENT, SQLITE_UTF8);
-		case SQLITE_BLOB:
-			return sqlite3_bind_blob64(statement, position, value.data, value.size, SQLITE_TRANSIENT);
-		case SQLITE_NULL:
-			return sqlite3_bind_null(statement, position);
-		default:
-			return SQLITE_MISMATCH;
+	case SQLITE_INTEGER:
+		return sqlite3_bind_int64(statement, position, value.integer);
+	case SQLITE_FLOAT:
+		return sqlite3_bind_double(statement, position, value.real);
+	case SQLITE_TEXT:
+		return sqlite3_bind_text64(statement, position, value.data, value.size, SQLITE_TRANSIENT, SQLITE_UTF8);
+	case SQLITE_BLOB:
+		return sqlite3_bind_blob64(statement, position, value.data, value.size, SQLITE_TRANSIENT);
+	case SQLITE_NULL:
+		return sqlite3_bind_null(statement, position);
+	default:
+		return SQLITE_MISMATCH;
 	}
 }
 

@@ -55,7 +55,8 @@ EXPORT int dbaccessor_transaction_clear_rowid(struct handle *h)
 }
 
 /* Do what dbaccessor_query_run does with a new request, within the limits of `t`. Then update `t`. */
-EXPORT int dbaccessor_transaction_run(struct handle *h, struct transaction *t, const unsigned char *request, int max_rows)
+EXPORT int dbaccessor_transaction_run(struct handle *h, struct transaction *t, const unsigned char *request,
+				      int max_rows)
 {
 	sqlite3 *db = local_query_database(h);
 	if (db == NULL) {

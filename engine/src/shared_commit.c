@@ -205,7 +205,8 @@ static void note_failure(struct client *host, int code)
 	bool has_message = sqlite3_extended_errcode(host->db) == code;
 
 	host->share.error = code;
-	snprintf(host->message, sizeof host->message, "%s", has_message ? sqlite3_errmsg(host->db) : sqlite3_errstr(code));
+	snprintf(host->message, sizeof host->message, "%s",
+		 has_message ? sqlite3_errmsg(host->db) : sqlite3_errstr(code));
 	leader_exec_result(exec_of(host), RAFT_ERROR);
 }
 

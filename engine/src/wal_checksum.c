@@ -6,8 +6,8 @@
 #include <string.h>
 
 /* Continue the two sums over `data`. The result has the first sum in its upper half. */
-__attribute__((visibility("default")))
-uint64_t dbaccessor_wal_checksum(const char *data, size_t size, uint32_t first, uint32_t second)
+__attribute__((visibility("default"))) uint64_t dbaccessor_wal_checksum(const char *data, size_t size, uint32_t first,
+									uint32_t second)
 {
 	uint32_t words[2];
 

@@ -19,8 +19,8 @@ struct input {
 };
 
 __attribute__((visibility("default"))) size_t dbaccessor_convert_rows(const unsigned char *rows, size_t size,
-								       size_t columns, unsigned char *output,
-								       size_t capacity);
+								      size_t columns, unsigned char *output,
+								      size_t capacity);
 
 /* Take so many bytes, and the padding to a whole word. Return NULL if the input is shorter. */
 static const unsigned char *take(struct input *in, uint64_t size)
@@ -80,23 +80,23 @@ static bool convert_value(struct input *in, int type, struct mp_writer *w)
 		return false;
 	}
 	switch (type) {
-		case SQLITE_INTEGER:
-		case UNIXTIME:
-			mp_put_head(w, MP_INT64, word, WORD);
-			return true;
-		case SQLITE_FLOAT:
-			mp_put_head(w, MP_FLOAT64, word, WORD);
-			return true;
-		case SQLITE_BLOB:
-			return put_bytes(w, MP_BIN32, take(in, word), (size_t)word);
-		case SQLITE_NULL:
-			mp_put_head(w, MP_NIL, 0, 0);
-			return true;
-		case BOOLEAN:
-			mp_put_head(w, word != 0 ? MP_TRUE : MP_FALSE, 0, 0);
-			return true;
-		default:
-			return false;
+	case SQLITE_INTEGER:
+	case UNIXTIME:
+		mp_put_head(w, MP_INT64, word, WORD);
+		return true;
+	case SQLITE_FLOAT:
+		mp_put_head(w, MP_FLOAT64, word, WORD);
+		return true;
+	case SQLITE_BLOB:
+		return put_bytes(w, MP_BIN32, take(in, word), (size_t)word);
+	case SQLITE_NULL:
+		mp_put_head(w, MP_NIL, 0, 0);
+		return true;
+	case BOOLEAN:
+		mp_put_head(w, word != 0 ? MP_TRUE : MP_FALSE, 0, 0);
+		return true;
+	default:
+		return false;
 	}
 }
 

@@ -17,9 +17,9 @@
 #include <sys/uio.h>
 #include <unistd.h>
 
-#define REAL(name) \
-	({ \
-		static __typeof__(name) *real; \
+#define REAL(name)                                        \
+	({                                                \
+		static __typeof__(name) *real;            \
 		real ?: (real = dlsym(RTLD_NEXT, #name)); \
 	})
 
@@ -92,9 +92,9 @@ static int fault(const char *kind, int fd, const char *name)
 	return rule->error;
 }
 
-#define WRAP(type, name, parameters, arguments, kind, fd, file) \
-	type name parameters \
-	{ \
+#define WRAP(type, name, parameters, arguments, kind, fd, file)           \
+	type name parameters                                              \
+	{                                                                 \
 		return fault(kind, fd, file) ? -1 : REAL(name) arguments; \
 	}
 
@@ -102,7 +102,8 @@ WRAP(ssize_t, write, (int fd, const void *b, size_t n), (fd, b, n), "write", fd,
 WRAP(ssize_t, writev, (int fd, const struct iovec *v, int n), (fd, v, n), "write", fd, "")
 WRAP(ssize_t, pwrite64, (int fd, const void *b, size_t n, off64_t at), (fd, b, n, at), "write", fd, "")
 WRAP(ssize_t, pwritev64, (int fd, const struct iovec *v, int n, off64_t at), (fd, v, n, at), "write", fd, "")
-WRAP(ssize_t, pwritev64v2, (int fd, const struct iovec *v, int n, off64_t at, int f), (fd, v, n, at, f), "write", fd, "")
+WRAP(ssize_t, pwritev64v2, (int fd, const struct iovec *v, int n, off64_t at, int f), (fd, v, n, at, f), "write", fd,
+     "")
 WRAP(int, fsync, (int fd), (fd), "sync", fd, "")
 WRAP(int, fdatasync, (int fd), (fd), "sync", fd, "")
 WRAP(int, ftruncate64, (int fd, off64_t size), (fd, size), "truncate", fd, "")
