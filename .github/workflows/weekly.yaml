@@ -1,4 +1,4 @@
-# The tox environments that take too long for each push. Also start this workflow by hand before a release.
+# Runs `scripts/test -m release`, with one job for each environment. Also start this workflow by hand before a release.
 name: Weekly
 
 on:
@@ -9,29 +9,30 @@ on:
 permissions: {}
 
 jobs:
+  list:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 10
+    permissions:
+      contents: read
+    outputs:
+      environments: ${{ steps.list.outputs.environments }}
+    steps:
+      - uses: actions/checkout@de0fac2e4500dabe0009e67214ff5f5447ce83dd # v6.0.2
+        with:
+          persist-credentials: false
+      # `machines` has a job of its own.
+      - id: list
+        shell: bash
+        run: |
+          names=$(pipx run tox list -m release --no-desc | jq -Rnc '[inputs] - ["machines"]')
+          echo "environments=$names" >>"$GITHUB_OUTPUT"
+
   test:
+    needs: list
     strategy:
       fail-fast: false
       matrix:
-        environment:
-          - long
-          - mutation
-          - soak
-          - sanitizer
-          - libdqlite
-          - conformance
-          - programs
-          - interop
-          - deploy
-          - charmcraft
-          - minimums
-          - py313
-          - py314
-          - functional-system
-          - debian13
-          - e2e-3
-          - cluster-3
-          - lxd
+        environment: ${{ fromJSON(needs.list.outputs.environments) }}
     runs-on: ubuntu-24.04
     # As in ci.yaml, the tests run on Debian 12, as root. The runner's conda supplies what Debian 12 lacks.
     container:
@@ -46,7 +47,7 @@ jobs:
       ENVIRONMENT: ${{ matrix.environment }}
       CREATE: /usr/share/miniconda/bin/conda create --yes --quiet --override-channels --channel conda-forge
     steps:
-      - run: apt-get update && apt-get install -y --no-install-recommends ca-certificates git systemd
+      - run: apt-get update && apt-get install -y --no-install-recommends ca-certificates git mmdebstrap python3-apt systemd
       - uses: actions/checkout@de0fac2e4500dabe0009e67214ff5f5447ce83dd # v6.0.2
         with:
           persist-credentials: false
@@ -63,14 +64,14 @@ jobs:
       - name: Install the programs that read the example's files for containers
         if: matrix.environment == 'deploy'
         run: |
-          apt-get install -y --no-install-recommends buildah mmdebstrap
+          apt-get install -y --no-install-recommends buildah
           $CREATE --prefix /opt/containers docker-compose kubernetes-client kubernetes-server etcd
           echo /opt/containers/bin >>"$GITHUB_PATH"
           $CREATE --prefix /opt/python3.14t python-freethreading=3.14
           ln -s /opt/python3.14t/bin/python3.14t /usr/local/bin/
       - name: Install LXD
         if: matrix.environment == 'lxd'
-        run: apt-get install -y --no-install-recommends lxd lxd-client mmdebstrap squashfs-tools
+        run: apt-get install -y --no-install-recommends lxd lxd-client squashfs-tools
       - run: scripts/test -e "$ENVIRONMENT"
 
   # These tests need an LXD that is prepared as in docs/how-to/lxd.md.

@@ -47,7 +47,7 @@ def started(folder, *words, **environment):
             demo.kill()
 
 
-@pytest.mark.slow
+@pytest.mark.long  # `scripts/test --quick` runs it too.
 @pytest.mark.timeout(300)
 def test_quick_demo_shows_each_part_of_the_design_and_leaves_nothing(folder):
     with started(folder, "--quick", "--json", folder / "out.json") as demo:

@@ -105,3 +105,10 @@ def test_pytest_operator_and_what_it_breaks_stay_apart():
     assert "pytest-operator" not in pins("tests/requirements.txt")
     assert "pytest-asyncio" not in pins("tests/requirements.txt")
     assert tuple(map(int, pins("tests/integration/requirements.txt")["pytest"].split(".")[:2])) < (9, 2)
+
+
+def test_tox_pins_the_frozen_pytest():
+    pinned = set(re.findall(r"(pytest[\w-]*)==(\S+)", (ROOT / "tox.ini").read_text()))
+
+    assert pinned
+    assert pinned <= pins("tests/requirements.txt").items()
