@@ -28,9 +28,12 @@ import shlex
 import signal
 import sys
 from collections import Counter
+from collections.abc import Iterable
 from itertools import chain
 from pathlib import Path
 from typing import Any, TypeVar
+
+from prometheus_client.metrics_core import Metric
 
 from controller import __version__, logs, node, schema
 from controller.apiserver import apiserver
@@ -86,64 +89,72 @@ _T = TypeVar("_T")
 
 
 class Daemon:
-    """The dependency engine, sockets and signal handlers for one state directory. Create it inside its event loop."""
+    """The dependency engine, sockets and signal handlers for one state directory. Create it inside its event loop.
+
+    The parts are created from the bottom up. A part that needs a later one gets a method of this class.
+    """
 
     def __init__(
         self, state_dir: Path, start_permit: Path | None, library: native.Library, folder: Folder, launcher: Launcher
     ) -> None:
-        loop = asyncio.get_running_loop()
-        self._loop = loop
-        notifier = Notifier(shlex.split(os.environ.get("HA_CONTROLLER_NOTIFY", "")))
-        admission = Admission(folder, lambda package, only_missing: self._health.bounce(package, only_missing))
-        admission.prepare()
-        self._plugins, model_plugins = (Plugins(group, None, admission.isolation) for group in loader.GROUPS)
-        self._health: Health = Health(lambda: self._engine, (self._plugins, model_plugins))
-        self._node = own = Node(state_dir, start_permit, notifier.ask, self._workers)
-        self._drain = Drain(state_dir, self._jobs, lambda: own.worker.charm_hooks.notify())
+        self._loop = asyncio.get_running_loop()
+        self._state_dir = state_dir
+        self._code = os.environ.get("HA_CONTROLLER_CODE", "")
         self._told_to_stop = asyncio.Event()
-        code = os.environ.get("HA_CONTROLLER_CODE", "")
+        self._starts: Counter[tuple[str, ...]] = Counter()
+
+        self._create_plugins(folder)
+        self._create_node(start_permit)
+        self._create_routes(library)
+        self._create_engine(folder, launcher)
+
+    def _create_plugins(self, folder: Folder) -> None:
+        self._admission = Admission(folder, self._bounce)
+        self._admission.prepare()
+        plugins = tuple(Plugins(group, None, self._admission.isolation) for group in loader.GROUPS)
+        self._plugins, self._model_plugins = plugins
+        self._health = Health(self._get_engine, plugins)
+
+    def _create_node(self, start_permit: Path | None) -> None:
+        self._notifier = Notifier(shlex.split(os.environ.get("HA_CONTROLLER_NOTIFY", "")))
+        self._node = Node(self._state_dir, start_permit, self._notifier.ask, self._workers)
+        self._drain = Drain(self._state_dir, self._jobs, lambda: self._node.worker.charm_hooks.notify())
+
+    def _create_routes(self, library: native.Library) -> None:
+        worker = self._node.worker
         facts = {
-            "code": code,
+            "code": self._code,
             "version": __version__,
             "dqlite_version": library.version,
             "dqlite_proven": library.proven,
             "dqlite_patched": library.pinned,
         }
         node_routes = NodeRoutes(
-            own.worker,
-            loop,
-            facts,
-            self.report,
-            lambda: chain(
-                metrics.collect(self._engine.report(), self._starts),
-                of_backups(backup_times.read(state_dir)),
-                metrics.of_jobs([jobs.status_of(job) for job in jobs.jobs()] if (jobs := self._jobs()) else []),
-            ),
-            self._address_notes,
-            self._leave,
+            worker, self._loop, facts, self.report, self._metrics, self._address_notes, self._leave
         )
         control = {
             **node_routes.control(),
             **self._drain.handlers(),
-            **DatabaseRoutes(own.worker, loop, __version__, library.version).routes(),
-            **routes.handlers(worker_routes.ROUTES, lambda name: self._engine.output(name), loop, node_routes.status),
+            **DatabaseRoutes(worker, self._loop, __version__, library.version).routes(),
+            **routes.handlers(worker_routes.ROUTES, self._output, self._loop, node_routes.status),
         }
-        control_sockets = Sockets(state_dir, node_routes.configchange(), auditing.audited(control, state_dir))
-        self._starts: Counter[tuple[str, ...]] = Counter()
-        pages = Sources(node_routes.unwell, node_routes.metrics, node_routes.report, node_routes.status)
+        self._sockets = Sockets(self._state_dir, node_routes.configchange(), auditing.audited(control, self._state_dir))
+        self._pages = Sources(node_routes.unwell, node_routes.metrics, node_routes.report, node_routes.status)
+
+    def _create_engine(self, folder: Folder, launcher: Launcher) -> None:
         table = manifolds.controller_manifolds(
-            own,
-            control_sockets,
-            notifier,
-            pages,
-            model_plugins,
-            lambda worker: self._starts.update([("model", worker)]),
+            self._node,
+            self._sockets,
+            self._notifier,
+            self._pages,
+            self._model_plugins,
+            on_model_start=lambda worker: self._starts.update([("model", worker)]),
         )
         operating = manifolds.operating_manifolds(
-            own, code, self._health, folder, admission, self._drain.request, self._restart
+            self._node, self._code, self._health, folder, self._admission, self._drain.request, self._restart
         )
-        self._engine: Engine = Engine(
-            self._plugins.merge({**table, **operating, **manifolds.job_manifolds(own, launcher)}),
+        self._engine = Engine(
+            self._plugins.merge({**table, **operating, **manifolds.job_manifolds(self._node, launcher)}),
             is_fatal=lambda error: isinstance(error, Fatal),
             on_start=lambda worker: self._starts.update([("controller", worker)]),
             abandon_seconds=lambda name: math.inf if name == node.NAME else _ABANDON_SECONDS,
@@ -204,6 +215,23 @@ class Daemon:
         if not outcome.done:
             self._engine.let_go(domain_schema.NAME)
         return outcome
+
+    def _get_engine(self) -> Engine:
+        return self._engine
+
+    def _output(self, name: str) -> object:
+        return self._engine.output(name)
+
+    def _bounce(self, package: str, only_missing: bool) -> None:
+        self._health.bounce(package, only_missing)
+
+    def _metrics(self) -> Iterable[Metric]:
+        jobs = self._jobs()
+        return chain(
+            metrics.collect(self._engine.report(), self._starts),
+            of_backups(backup_times.read(self._state_dir)),
+            metrics.of_jobs([jobs.status_of(job) for job in jobs.jobs()] if jobs else []),
+        )
 
     def _workers(self) -> Workers:
         packages = self._running(installer.NAME, installer.Installer)

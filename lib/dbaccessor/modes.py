@@ -34,6 +34,7 @@ class Rule(enum.Enum):
     COUNT_UNLISTED_MEMBERS = enum.auto()
     FORGET_UNLISTED_ADDRESSES = enum.auto()
     TAKE_ID_FROM_LEADER = enum.auto()
+    AVOID_STOPPING_MEMBERS = enum.auto()
 
 
 RULES: Final[Mapping[Rule, tuple[Mode, ...]]] = {
@@ -53,6 +54,8 @@ RULES: Final[Mapping[Rule, tuple[Mode, ...]]] = {
     Rule.COUNT_UNLISTED_MEMBERS: (Mode.STANDALONE,),
     Rule.FORGET_UNLISTED_ADDRESSES: (Mode.STANDALONE,),
     Rule.TAKE_ID_FROM_LEADER: (Mode.STANDALONE,),
+    # A member outlives its program for a moment, so a new cluster can meet the last one at the same addresses.
+    Rule.AVOID_STOPPING_MEMBERS: (Mode.STANDALONE,),
 }
 
 # `serve` on a unit's directory keeps the charm's mode. But its list comes from `members`, so these rules hold as well.

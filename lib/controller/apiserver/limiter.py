@@ -24,7 +24,7 @@ class Limiter:
     @contextlib.asynccontextmanager
     async def turn(self, rank: float) -> AsyncIterator[None]:
         """Wait for a turn, which lasts as long as the `with` block. Callers with the same rank keep their order."""
-        if self._free > (rank > 0):
+        if self._has_turn_for(rank):
             self._free -= 1
         else:
             given: asyncio.Future[None] = asyncio.get_running_loop().create_future()
@@ -40,9 +40,13 @@ class Limiter:
         finally:
             self._pass_on()
 
+    def _has_turn_for(self, rank: float) -> bool:
+        reserved = 1 if rank > 0 else 0
+        return self._free > reserved
+
     def _pass_on(self) -> None:
         self._free += 1
-        while self._waiting and self._free > (self._waiting[0][0] > 0):
+        while self._waiting and self._has_turn_for(rank=self._waiting[0][0]):
             given = heapq.heappop(self._waiting)[2]
             if not given.done():
                 given.set_result(None)

@@ -1,4 +1,8 @@
-"""Rewords our messages for their reader. Jobs import this module, so it uses only the standard library."""
+"""Rewords our messages for their reader. Jobs import this module, so it uses only the standard library.
+
+The source of a message says "controller", so search for that word where a user of the library reports "member". The
+writer cannot choose the word: hactl and `dbaccessor status` show the same status, which may come from an older version.
+"""
 
 from __future__ import annotations
 

@@ -71,7 +71,7 @@ def test_status_and_history_follow_a_switchover_a_restart_and_a_forced_reconfigu
     assert not [log.name for log in cluster.root.glob("*.log") if "hunter2" in log.read_text()]
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_a_failing_worker_degrades_the_status_on_every_controller(cluster: Cluster, installed):
     installed("failing", FAILING, ("ha_controller.model_manifolds", "manifolds"))
     cluster.form(2)

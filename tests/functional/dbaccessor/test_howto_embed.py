@@ -343,7 +343,7 @@ def test_running_members_drop_a_departed_one_without_a_restart(inventory: Invent
     inventory.assert_all_see(four)
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_tls_cluster_forms_serves_outside_connector_and_last_member_goes_on_alone(
     inventory: Inventory,
 ):

@@ -11,6 +11,7 @@ import select
 import socket
 import ssl
 import time
+from typing import cast
 
 from dbaccessor.support import interruptions
 
@@ -30,10 +31,10 @@ class Stream:
         self._socket = connected
         self._descriptor = connected.fileno()
         self._pid = os.getpid()
-        # `poll` does not see the bytes that TLS has decrypted already.
-        self._count_decrypted = getattr(connected, "pending", int)
+        # gevent replaces the class SSLSocket, so `isinstance` would depend on the order of imports.
+        self._tls_socket = cast("ssl.SSLSocket", connected) if hasattr(connected, "pending") else None
         # The program may have restored the default action of SIGPIPE. TLS takes no flags.
-        self._send_flags = 0 if hasattr(connected, "pending") else socket.MSG_NOSIGNAL
+        self._send_flags = socket.MSG_NOSIGNAL if self._tls_socket is None else 0
 
     def close(self) -> None:
         """End the connection, even if a forked child has inherited the socket. In a child, close only its copy."""
@@ -65,7 +66,7 @@ class Stream:
     def receive(self, max_bytes: int, seconds: float) -> bytes:
         """Return the next bytes, or none if none arrive in time."""
         deadline = time.monotonic() + seconds
-        while self._count_decrypted() or self._wait_for(select.POLLIN, deadline - time.monotonic()):
+        while self._has_decrypted_bytes() or self._wait_for(select.POLLIN, deadline - time.monotonic()):
             try:
                 data = self._socket.recv(max_bytes)
             except OSError as error:
@@ -83,6 +84,10 @@ class Stream:
                 raise Disconnected("no answer in time")
             data += more
         return data
+
+    def _has_decrypted_bytes(self) -> bool:
+        """`poll` does not see the bytes that TLS has decrypted already."""
+        return self._tls_socket is not None and self._tls_socket.pending() > 0
 
     def _wait_for(self, event: int, seconds: float) -> bool:
         poll = select.poll()

@@ -277,7 +277,8 @@ def _join(view: View, conf: ControllerConf, *, resuming: bool) -> Join | Wait:
             f"decide which data counts, with {_recover(view)}",
         )
     # A new member that took the epoch of a cluster which is stopping for good would wait for that cluster for ever.
-    stopping = {p.name for p in members if p.retiring} if conf.mode is Mode.STANDALONE and not resuming else set()
+    avoids_stopping = conf.has_rule(Rule.AVOID_STOPPING_MEMBERS) and not resuming
+    stopping = {p.name for p in members if p.retiring} if avoids_stopping else set()
     for peer in members:
         if peer.leader and peer.epoch is not None and peer.epoch == newest and not stopping & {peer.name, peer.leader}:
             verb = "resumes joining" if resuming else "joins"

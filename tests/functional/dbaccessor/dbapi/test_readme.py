@@ -50,7 +50,8 @@ def test_three_members_count_their_visits(tmp_path):
         assert member_processes.below(tmp_path) == []
 
 
-@pytest.mark.parametrize("n", ["1", pytest.param("2", marks=pytest.mark.long)])
+@pytest.mark.long
+@pytest.mark.parametrize("n", ["1", "2"])
 def test_one_member_alone_says_that_the_others_must_start(tmp_path, n):
     with start(n, tmp_path, shell=()) as member:
         try:

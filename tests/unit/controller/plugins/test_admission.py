@@ -62,15 +62,17 @@ class Process:
     def with_new(self, name):
         return Release("2", (*(w for w in self.release.wheels if w.name != name), Wheel(name, "2", "other", 1)))
 
-    def admitted(self):
+    def admitted_packages(self):
         self.packages["of-the-environment"].admit()
-        return "".join(name for name in "ab" if self._admits(name))
+        return {name for name in "ab" if self._admits(name)}
 
-    async def after(self, **changes):
+    async def change_rollout(self, **changes):
         self.store.rollout = replace(self.store.rollout, **changes)
+        await self.wait_for_poll()
+
+    async def wait_for_poll(self):
         self.bounced.clear()
         await asyncio.sleep(1.5)
-        return self.admitted()
 
     def _admits(self, name):
         try:
@@ -93,20 +95,24 @@ def play(tmp_path, monkeypatch):
 
 @pytest.mark.parametrize(("changed", "left"), [("a", "b"), ("lib-a", "b"), ("b", "a"), ("unasked", ""), ("new", "ab")])
 def test_a_package_runs_only_while_its_wheels_are_installed(play, changed, left):
-    async def story(own):
-        assert own.admitted() == ""
-        assert await own.after(candidate=own.with_new(changed)) == "ab"
+    async def story(process):
+        assert process.admitted_packages() == set()
+        await process.change_rollout(candidate=process.with_new(changed))
+        assert process.admitted_packages() == {"a", "b"}
 
-        assert await own.after(installed=own.with_new(changed), candidate=None) == left
-        assert own.bounced == [(name, False) for name in "ab" if name not in left]
+        await process.change_rollout(installed=process.with_new(changed), candidate=None)
+        assert process.admitted_packages() == set(left)
+        assert process.bounced == [(name, False) for name in "ab" if name not in left]
 
     play(story)
 
 
 def test_a_candidate_runs_only_until_it_is_rejected(play):
-    async def story(own):
-        assert await own.after(installed=own.with_new("a"), candidate=own.release) == "ab"
-        assert await own.after(candidate=None) == "b"
+    async def story(process):
+        await process.change_rollout(installed=process.with_new("a"), candidate=process.release)
+        assert process.admitted_packages() == {"a", "b"}
+        await process.change_rollout(candidate=None)
+        assert process.admitted_packages() == {"b"}
 
     play(story, on_trial=True)
 
@@ -124,41 +130,47 @@ def test_a_models_manifold_patches_as_carefully_as_any_other(play):
 
 
 def test_a_folder_of_0_3_runs_once_its_release_is_found_installed(play):
-    async def story(own):
-        assert await own.after(installed=own.with_new("a")) == ""
-        assert await own.after(installed=own.release) == "ab"
-        assert await own.after(installed=own.with_new("a")) == "b"
+    async def story(process):
+        await process.change_rollout(installed=process.with_new("a"))
+        assert process.admitted_packages() == set()
+        await process.change_rollout(installed=process.release)
+        assert process.admitted_packages() == {"a", "b"}
+        await process.change_rollout(installed=process.with_new("a"))
+        assert process.admitted_packages() == {"b"}
 
     play(story, of_0_3=True)
 
 
 def test_nothing_starts_on_an_old_reading(play):
-    async def story(own):
-        await own.after()
-        own.store.answers.clear()
+    async def story(process):
+        await process.wait_for_poll()
+        process.store.answers.clear()
         await asyncio.sleep(5)
-        assert own.admitted() == ""
+        assert process.admitted_packages() == set()
 
-        own.store.answers.set()
-        assert await own.after() == "ab"
-        assert own.bounced == [("a", True), ("b", True)]
+        process.store.answers.set()
+        await process.wait_for_poll()
+        assert process.admitted_packages() == {"a", "b"}
+        assert process.bounced == [("a", True), ("b", True)]
 
     play(story)
 
 
 def test_crashes_of_all_controllers_add_up_and_switch_the_package_off(play):
-    async def story(own):
-        assert await own.after(crashes={own.release.wheels[0].sha256: (1.0, 2.0)}) == "b"
-        assert "to switch it on, install a again" in own.packages["a"].switched_off
+    async def story(process):
+        await process.change_rollout(crashes={process.release.wheels[0].sha256: (1.0, 2.0)})
+        assert process.admitted_packages() == {"b"}
+        assert "to switch it on, install a again" in process.packages["a"].switched_off
 
-        assert await own.after(crashes={}) == "ab"
+        await process.change_rollout(crashes={})
+        assert process.admitted_packages() == {"a", "b"}
 
     play(story, crashes={"a": [3.0], "b": [4.0]})
 
 
 def test_a_package_that_crashes_before_the_database_is_reached_is_not_imported(play):
-    async def story(own):
-        assert "crashes.json, and restart controllerd" in own.packages["a"].import_problem
-        assert own.packages["b"].import_problem is None
+    async def story(process):
+        assert "crashes.json, and restart controllerd" in process.packages["a"].import_problem
+        assert process.packages["b"].import_problem is None
 
     play(story, crashes={"a": [1.0, 2.0, 3.0], "b": [1.0, 2.0]})
