@@ -1,4 +1,4 @@
-"""Each limit of docs/reference/database.md holds on a real member at its value, and is refused just above it.
+"""Each limit of SQL in docs/reference/limits.md holds on a real member at its value, and is refused just above it.
 
 The numbers are written out, so that a changed constant cannot leave the manual behind.
 """
