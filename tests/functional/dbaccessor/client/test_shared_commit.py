@@ -299,7 +299,7 @@ def test_a_statement_waits_for_an_earlier_transaction_of_its_process(empty, db):
                 await tx.execute("INSERT INTO t VALUES (?)", [(await tx.query("SELECT n FROM counter")).scalar()])
                 tx._work.connection.close()
                 later = asyncio.create_task(database.execute(ADD))
-                await asyncio.wait([later], timeout=0.3)
+                await asyncio.to_thread(wait_until, lambda: later.done() or database._writers.measured.queue)
             await later
 
     asyncio.run(story())
