@@ -20,6 +20,12 @@ sqlite3_int64 dbaccessor_written_bytes(sqlite3 *db)
 	return page_bytes * sqlite3PcachePagecount(pager->pPCache);
 }
 
+/* Return whether COMMIT may write a page of the main database. A virtual table can keep its changes until then. */
+int dbaccessor_has_changes(sqlite3 *db)
+{
+	return sqlite3BtreePager(db->aDb[0].pBt)->eState >= PAGER_WRITER_CACHEMOD || db->nVTrans > 0;
+}
+
 /* Return whether COMMIT would fail on a deferred foreign key. SQLITE_DBSTATUS_DEFERRED_FKS misses a negative count,
  * which arises when the transaction gives a parent to rows that had none before it. */
 int dbaccessor_violates_deferred_keys(sqlite3 *db)
@@ -56,6 +62,15 @@ int dbaccessor_has_random_rowid(sqlite3 *db)
 	return db->pPreUpdate->op == SQLITE_INSERT && db->pPreUpdate->pCsr->useRandomRowid;
 }
 
+/* Within a pre-update hook, return whether a module is writing the pages of a full-text index, which FTS5 keeps in
+ * these two tables. */
+int dbaccessor_writes_index_pages(sqlite3 *db)
+{
+	const char *table = db->pPreUpdate->pTab->zName;
+	int is_nested = db->nVdbeExec > 1;
+	return is_nested && (sqlite3_strglob("*_data", table) == 0 || sqlite3_strglob("*_idx", table) == 0);
+}
+
 /* Pass `take` the numbers on which this connection bases its query plans, table by table, and in any order of tables.
  * A connection reads the statistics only with the schema, so those of two connections can differ after an ANALYZE. */
 void dbaccessor_list_estimates(sqlite3 *db, void (*take)(void *, int root_page, int position, int value), void *context)
@@ -84,11 +99,27 @@ void dbaccessor_list_estimates(sqlite3 *db, void (*take)(void *, int root_page, 
 }
 
 /* What a statement's effect can depend on, besides the database and its values. The client's overlay.py has the same. */
-#define DEPENDS_ON_MOMENT 1
+#define DEPENDS_ON_CONNECTION 1
 #define DEPENDS_ON_HOST 2
 #define DEPENDS_ON_MODULE 4
+#define DEPENDS_ON_FTS5 8
 
-static int dependencies_of_function(const FuncDef *function, int must_be_pure)
+/* The result of these follows from their arguments and from inputs, which src/inputs.c sees. */
+static int depends_only_on_inputs(const FuncDef *function)
+{
+	static void (*const known[])(sqlite3_context *, int, sqlite3_value **) = {
+		randomFunc,   randomBlob,   juliandayFunc, unixepochFunc, dateFunc,  timeFunc,
+		datetimeFunc, strftimeFunc, timediffFunc,  ctimeFunc,	  cdateFunc, ctimestampFunc,
+	};
+	for (int n = 0; n < ArraySize(known); n++) {
+		if (function->xSFunc == known[n]) {
+			return 1;
+		}
+	}
+	return 0;
+}
+
+static int dependencies_of_function(const FuncDef *function)
 {
 	if ((function->funcFlags & SQLITE_FUNC_BUILTIN) == 0) {
 		return DEPENDS_ON_HOST;
@@ -99,7 +130,7 @@ static int dependencies_of_function(const FuncDef *function, int must_be_pure)
 	}
 	int is_constant = (function->funcFlags & (SQLITE_FUNC_CONSTANT | SQLITE_FUNC_SLOCHNG)) == SQLITE_FUNC_CONSTANT;
 	int is_aggregate = function->xFinalize != 0;
-	return is_constant || is_aggregate || must_be_pure ? 0 : DEPENDS_ON_MOMENT;
+	return is_constant || is_aggregate || depends_only_on_inputs(function) ? 0 : DEPENDS_ON_CONNECTION;
 }
 
 static int dependencies_of_collation(const CollSeq *collation)
@@ -110,31 +141,27 @@ static int dependencies_of_collation(const CollSeq *collation)
 }
 
 /* A module runs statements of its own, which the bytecode does not show. Those for JSON have none. */
-static int opens_module(const VdbeOp *op)
+static int dependencies_of_module(const Module *module)
 {
 	static const char *const json[] = { "json_each", "json_tree", "jsonb_each", "jsonb_tree" };
-	if (op->opcode != OP_VOpen) {
-		return 0;
-	}
 	for (int n = 0; n < ArraySize(json); n++) {
-		if (sqlite3StrICmp(op->p4.pVtab->pMod->zName, json[n]) == 0) {
+		if (sqlite3StrICmp(module->zName, json[n]) == 0) {
 			return 0;
 		}
 	}
-	return 1;
+	return sqlite3StrICmp(module->zName, "fts5") == 0 ? DEPENDS_ON_FTS5 : DEPENDS_ON_MODULE;
 }
 
 static int dependencies_of_program(const VdbeOp *ops, int count, int is_write)
 {
 	int found = 0;
 	for (const VdbeOp *op = ops; op < ops + count; op++) {
-		if (op->opcode == OP_VUpdate || (is_write && opens_module(op))) {
-			found |= DEPENDS_ON_MODULE;
+		if (op->opcode == OP_VUpdate || (is_write && op->opcode == OP_VOpen)) {
+			found |= dependencies_of_module(op->p4.pVtab->pMod);
 		} else if (op->p4type == P4_FUNCCTX) {
-			/* In an index, a check or a generated column, SQLite itself refuses 'now' and 'localtime'. */
-			found |= dependencies_of_function(op->p4.pCtx->pFunc, op->opcode == OP_PureFunc);
+			found |= dependencies_of_function(op->p4.pCtx->pFunc);
 		} else if (op->p4type == P4_FUNCDEF) {
-			found |= dependencies_of_function(op->p4.pFunc, 0);
+			found |= dependencies_of_function(op->p4.pFunc);
 		} else if (op->p4type == P4_COLLSEQ) {
 			found |= dependencies_of_collation(op->p4.pColl);
 		} else if (op->p4type == P4_KEYINFO) {
@@ -155,4 +182,30 @@ int dbaccessor_dependencies(sqlite3_stmt *statement)
 		found |= dependencies_of_program(trigger->aOp, trigger->nOp, !machine->readOnly);
 	}
 	return found;
+}
+
+static int has_or_fail(const VdbeOp *ops, int count)
+{
+	for (const VdbeOp *op = ops; op < ops + count; op++) {
+		int is_halt = op->opcode == OP_Halt || op->opcode == OP_HaltIfNull;
+		if ((is_halt && op->p2 == OE_Fail) || (op->opcode == OP_VUpdate && op->p5 == OE_Fail)) {
+			return 1;
+		}
+	}
+	return 0;
+}
+
+/* Return whether a statement that has violated a constraint within a transaction has certainly left no change. */
+int dbaccessor_is_undone(sqlite3_stmt *statement, int has_changed_rows)
+{
+	int has_module = dbaccessor_dependencies(statement) & (DEPENDS_ON_MODULE | DEPENDS_ON_FTS5);
+	if (!has_changed_rows && !has_module) {
+		return 1;
+	}
+	const Vdbe *machine = (const Vdbe *)statement;
+	int may_keep_changes = !machine->usesStmtJournal || has_or_fail(machine->aOp, machine->nOp);
+	for (const SubProgram *trigger = machine->pProgram; trigger != 0; trigger = trigger->pNext) {
+		may_keep_changes |= has_or_fail(trigger->aOp, trigger->nOp);
+	}
+	return !may_keep_changes;
 }

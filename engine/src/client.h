@@ -26,6 +26,7 @@ enum path { PATH_LEADER, PATH_MOVED, PATH_REPLICA, PATH_SHARED, PATH_COUNT };
 
 #define MAX_GUESTS 63
 #define MAX_OUTCOME_BYTES 200
+#define CHANGES_FUNCTION "ha_controller_has_changes"
 #define OUTCOME_FUNCTION "ha_controller_shared_outcome"
 
 /* A client's part in a shared commit, until its request is answered. It belongs to shared_commit.c. */
@@ -37,11 +38,10 @@ struct share {
 
 	/* Only the host has these. */
 	int error;
+	bool is_unchanged; /* Its write has changed nothing, and has no mark. */
 	uint64_t began_at;
 	uint64_t limit_milliseconds;
 	raft_io_async_work_cb done;
-	char outcome[MAX_OUTCOME_BYTES]; /* That of the write that runs, if it has RETURNING. */
-	int outcome_bytes;
 	unsigned guest_count;
 	unsigned included_guests;
 	struct client *guests[MAX_GUESTS];
@@ -73,6 +73,9 @@ struct client {
 	enum path path;
 
 	struct share share;
+	/* That of the shared write that runs, if it has RETURNING. Without a mark, it stays until the next one. */
+	char outcome[MAX_OUTCOME_BYTES];
+	int outcome_bytes;
 
 	/* These belong to the thread of the loop (client_threads.c). */
 	queue thread_queue;
@@ -92,6 +95,7 @@ struct client {
 extern struct python python;
 
 /* engine/sqlite_appendix.c */
+int dbaccessor_has_changes(sqlite3 *db);
 int dbaccessor_violates_deferred_keys(sqlite3 *db);
 
 /* client_sql.c */

@@ -121,6 +121,13 @@ static void check_deferred(sqlite3_context *context, int count, sqlite3_value **
 	}
 }
 
+/* See lib/dbaccessor/sql/marks.py. */
+static void report_changes(sqlite3_context *context, int count, sqlite3_value **arguments)
+{
+	(void)count, (void)arguments;
+	sqlite3_result_int(context, dbaccessor_has_changes(sqlite3_context_db_handle(context)));
+}
+
 /* See lib/dbaccessor/sql/counters.py. */
 static void set_rowid(sqlite3_context *context, int count, sqlite3_value **arguments)
 {
@@ -153,6 +160,7 @@ static const struct {
 	/* The same function, for the declared types. */
 	{ "ha_controller_columns", 2, describe_columns },
 	{ "ha_controller_check_deferred", 0, check_deferred },
+	{ CHANGES_FUNCTION, 0, report_changes },
 	{ OUTCOME_FUNCTION, 0, shared_commit_report_outcome },
 	{ "ha_controller_set_rowid", 1, set_rowid },
 	{ "ha_controller_admit_reader", 0, admit_reader },

@@ -31,6 +31,7 @@ static const char *const SETTINGS[] = {
 };
 /* fts3_tokenizer() takes an address in memory. optimize() writes within a query, which is not replicated. */
 static const char *const DENIED_FUNCTIONS[] = { "fts3_tokenizer", "load_extension", "optimize", NULL };
+static const char *const FUNCTIONS_OF_MARKS[] = { CHANGES_FUNCTION, OUTCOME_FUNCTION, NULL };
 
 static bool is_among(const char *name, const char *const *names)
 {
@@ -73,8 +74,7 @@ static bool is_shareable(int action, const char *first, const char *second)
 	case SQLITE_PRAGMA: /* Full-text indexes send these. */
 		return second == NULL && is_among(first, PRAGMAS_WITHOUT_VALUE);
 	case SQLITE_FUNCTION:
-		return sqlite3_strlike("ha_controller_%", second, 0) != 0 ||
-		       sqlite3_stricmp(second, OUTCOME_FUNCTION) == 0;
+		return sqlite3_strlike("ha_controller_%", second, 0) != 0 || is_among(second, FUNCTIONS_OF_MARKS);
 	default:
 		return false;
 	}

@@ -12,6 +12,7 @@
 
 /* engine/sqlite_appendix.c */
 int dbaccessor_has_random_rowid(sqlite3 *db);
+int dbaccessor_writes_index_pages(sqlite3 *db);
 void dbaccessor_list_estimates(sqlite3 *db, void (*take)(void *, int root_page, int position, int value),
 			       void *context);
 
@@ -65,6 +66,12 @@ static void add_change(void *data, sqlite3 *db, int operation, const char *schem
 {
 	(void)schema;
 	struct changes *changes = data;
+
+	/* FTS5 writes these whenever it empties its buffer, also for a statement that the leader never gets. The texts
+	 * and their rowids are in other tables. */
+	if (dbaccessor_writes_index_pages(db)) {
+		return;
+	}
 	uint64_t digest = add_word((uint64_t)changes->digest, (uint64_t)operation);
 
 	digest = add_bytes(digest, table, strlen(table));

@@ -2,10 +2,12 @@
  * lib/dbaccessor/client/local_transactions/overlay.py is the caller, and has all rules. */
 
 #include "digests.h"
+#include "inputs.h"
 #include "local_query.h"
 
 /* engine/sqlite_appendix.c */
 int dbaccessor_dependencies(sqlite3_stmt *statement);
+int dbaccessor_is_undone(sqlite3_stmt *statement, int has_changed_rows);
 int dbaccessor_violates_deferred_keys(sqlite3 *db);
 
 /* Python owns this memory. */
@@ -26,6 +28,9 @@ struct transaction {
 	int dependencies;
 	bool violates_deferred_keys;
 	bool is_open;
+	bool is_undone; /* It has violated a constraint, and the transaction goes on without any of its changes. */
+	bool has_set_rowid;
+	struct recording recording;
 };
 
 /* Call this after BEGIN, when the connection has loaded the present schema. */
@@ -40,7 +45,7 @@ EXPORT int dbaccessor_transaction_begin(struct handle *h, struct transaction *t)
 	t->build = digests_of_build();
 	t->estimates = digests_of_estimates(db);
 	t->violates_deferred_keys = false;
-	return SQLITE_OK;
+	return inputs_record(db, &t->recording);
 }
 
 /* Call this before an upsert. If that only updates, it then reports 0, and not the rowid of an earlier insert. */
@@ -62,6 +67,11 @@ EXPORT int dbaccessor_transaction_run(struct handle *h, struct transaction *t, c
 	if (db == NULL) {
 		return SQLITE_MISUSE;
 	}
+	int64_t earlier_digest = t->changes.digest;
+	int64_t earlier_rowid = sqlite3_last_insert_rowid(db);
+	t->recording.size = 0;
+	t->recording.used = 0;
+
 	int usual_bytes = sqlite3_limit(db, SQLITE_LIMIT_LENGTH, t->max_value_bytes);
 	int usual_expression_depth = sqlite3_limit(db, SQLITE_LIMIT_EXPR_DEPTH, t->max_expression_depth);
 	int usual_trigger_depth = sqlite3_limit(db, SQLITE_LIMIT_TRIGGER_DEPTH, t->max_trigger_depth);
@@ -71,10 +81,16 @@ EXPORT int dbaccessor_transaction_run(struct handle *h, struct transaction *t, c
 	sqlite3_limit(db, SQLITE_LIMIT_TRIGGER_DEPTH, usual_trigger_depth);
 
 	t->is_open = !sqlite3_get_autocommit(db);
-	if (code == SQLITE_DONE) {
+	t->is_undone = (code & 0xFF) == SQLITE_CONSTRAINT && t->is_open &&
+		       dbaccessor_is_undone(local_query_last_statement(h), t->changes.digest != earlier_digest);
+	if (t->is_undone) {
+		t->changes.digest = earlier_digest;
+	}
+	if (code == SQLITE_DONE || t->is_undone) {
 		/* The bytecode is read afterwards, because a step may compile the statement again. */
 		t->dependencies = dbaccessor_dependencies(local_query_last_statement(h));
 		t->last_rowid = sqlite3_last_insert_rowid(db);
+		t->has_set_rowid = t->last_rowid != earlier_rowid;
 		t->changed_rows = sqlite3_changes(db);
 		t->violates_deferred_keys = dbaccessor_violates_deferred_keys(db);
 	}

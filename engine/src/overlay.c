@@ -217,7 +217,9 @@ static void register_vfs(void)
 	sqlite3_vfs_register(&vfs, 0);
 }
 
-__attribute__((visibility("default"))) void dbaccessor_register_overlay(void)
+/* Raise this name's number with any change to `struct transaction` in local_transaction.c. A program of another version
+ * then misses the function, and leaves its transactions to the leader. */
+__attribute__((visibility("default"))) void dbaccessor_register_overlay_v2(void)
 {
 	static pthread_once_t once = PTHREAD_ONCE_INIT;
 	pthread_once(&once, register_vfs);

@@ -26,6 +26,8 @@
 /* Beyond these limits it is rolled back, because one write would delay the others, or endanger their replication. */
 #define MAX_MILLISECONDS 250
 #define MAX_BYTES (16 << 20)
+/* This flag in the row count tells a client that no majority has seen its write, so it must confirm the leader. */
+#define UNCHANGED (UINT64_C(1) << 62)
 
 static uint64_t now_milliseconds(void)
 {
@@ -94,8 +96,8 @@ static int run_returning(struct client *host, sqlite3_stmt *statement)
 	}
 	int size = sqlite3_str_length(outcome);
 	if (code == SQLITE_DONE && sqlite3_str_errcode(outcome) == SQLITE_OK && size <= MAX_OUTCOME_BYTES) {
-		memcpy(host->share.outcome, sqlite3_str_value(outcome), (size_t)size);
-		host->share.outcome_bytes = size;
+		memcpy(host->outcome, sqlite3_str_value(outcome), (size_t)size);
+		host->outcome_bytes = size;
 	} else if (code == SQLITE_DONE || code == SQLITE_ROW) {
 		code = SQLITE_FORMAT;
 	}
@@ -107,7 +109,7 @@ void shared_commit_report_outcome(sqlite3_context *context, int count, sqlite3_v
 {
 	(void)count, (void)arguments;
 	const struct client *host = sqlite3_user_data(context);
-	sqlite3_result_blob(context, host->share.outcome, host->share.outcome_bytes, SQLITE_TRANSIENT);
+	sqlite3_result_blob(context, host->outcome, host->outcome_bytes, SQLITE_TRANSIENT);
 }
 
 static int run_statement(struct client *host, sqlite3_stmt *statement, struct tuple_decoder *values)
@@ -132,7 +134,7 @@ static int run_statements(struct client *host, struct client *client)
 
 	values.cursor = &cursor;
 	sqlite3_set_last_insert_rowid(host->db, 0);
-	host->share.outcome_bytes = 0;
+	host->outcome_bytes = 0;
 	host->runs_shared_sql = true;
 	for (bool is_first = true; code == SQLITE_DONE && *sql != '\0'; is_first = false) {
 		sqlite3_stmt *statement;
@@ -224,8 +226,13 @@ static int run_transaction(struct raft_io_async_work *work)
 		return code;
 	}
 	code = run_statements(host, host);
-	if (code == SQLITE_OK && host->share.guest_count > 0 && !run_guests(host)) {
-		code = SQLITE_ABORT;
+	/* Without a change, nothing goes to raft, so the guests would get no answer. */
+	host->share.is_unchanged = code == SQLITE_OK && !dbaccessor_has_changes(host->db);
+	if (!host->share.is_unchanged) {
+		if (code == SQLITE_OK && host->share.guest_count > 0 && !run_guests(host)) {
+			code = SQLITE_ABORT;
+		}
+		host->outcome_bytes = 0;
 	}
 	if (code == SQLITE_OK) {
 		code = client_sql_run_own(host, host->db, "COMMIT");
@@ -374,7 +381,7 @@ void shared_commit_count(struct client *client, uint64_t *last_insert_id, uint64
 {
 	if (client->share.is_included) {
 		*last_insert_id = client->share.last_insert_id;
-		*rows_affected = client->share.rows_affected;
+		*rows_affected = client->share.rows_affected | (client->share.is_unchanged ? UNCHANGED : 0);
 	}
 	client->share = (struct share){ 0 };
 }

@@ -102,9 +102,10 @@ class Batch:
             self.rows_affected += self._run(self._statement, rows.pop(0)).rows_affected
             if self._fits_series is None:
                 self._fits_series = not self._run(statements.read(_MAY_END_TRANSACTION), ()).returned.scalar()
-            if self._fits_series and (count := self._transactions.run_series(self._statement, rows)) is not None:
-                self.rows_affected += count
-                return
+            if self._fits_series:
+                results = self._transactions.run_series(self._statement, rows)
+                self.rows_affected += sum(result.rows_affected for result in results)
+                rows = rows[len(results) :]
         for values in rows:
             self.rows_affected += self._run(self._statement, values).rows_affected
 

@@ -240,16 +240,15 @@ class Transactions:
             self._record.has_inserted = True
         return result
 
-    def run_series(self, statement: Statement, rows: Sequence[tuple[Value, ...]]) -> int | None:
-        """Repeat the write of the last `run` for each row. Return the sum of their counts, or None if none has run."""
+    def run_series(self, statement: Statement, rows: Sequence[tuple[Value, ...]]) -> list[Result]:
+        """Repeat the write of the last `run` for each row. Return the results of the first rows, which have run."""
         if not isinstance(self._session, SeriesOfWrites):
-            return None
+            return []
         statement = statement.with_rowid if statement.is_upsert else statement
-        if (results := self.wait_for(self._session.run_series, statement, rows)) is None:
-            return None
+        results = self.wait_for(self._session.run_series, statement, rows) or []
         for result in results:
             self._record.has_inserted |= self.counters.note(statement, result)
-        return sum(result.rows_affected for result in results)
+        return results
 
     def query(self, sql: str, *values: Value) -> Rows:
         return self.run(statements.read(sql), values).returned

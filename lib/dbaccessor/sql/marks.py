@@ -13,6 +13,9 @@ from typing import Final, NamedTuple
 
 from dbaccessor.sql.internal_tables import MARKS
 
+# Returns 1 if the open transaction has anything to commit, and otherwise 0. A node before 0.7.0 lacks it.
+CHANGES_FUNCTION: Final = "ha_controller_has_changes"
+
 KEPT = 10_000
 # Delete this many at once, because each deletion writes one more page.
 _SURPLUS: Final = 500
@@ -64,20 +67,28 @@ class Mark:
         """The values for FIND."""
         return self.anchor.number, self.anchor.id, self.id
 
-    def insert(self, *, void: bool = False, inserted: str = "last_insert_rowid()") -> str:
-        """Return the statements that insert the mark, with the counts of the statement before them."""
+    def insert(self, *, void: bool = False, inserted: str = "last_insert_rowid()", if_changed: bool = False) -> str:
+        """Return the statements that insert the mark, with the counts of the statement before them.
+
+        With `if_changed`, a transaction that has changed nothing gets no mark, because repeating it does no harm.
+        """
         number, anchor_id, oldest = self.anchor
         is_anchored = f"max(mark_number = {number} AND mark_id = {anchor_id})"
         is_free = f"{is_anchored} AND NOT max(mark_id = {self.id})"
         if self.after is not None and not void:
             earlier = f"mark_number > {self.after[0]} AND mark_id = {self.after[2]} AND changed IS NOT NULL"
             is_free += f" AND EXISTS (SELECT 1 FROM {MARKS} WHERE {earlier})"
+        both_marks = f"mark_number >= {number} AND mark_id IN ({anchor_id}, {self.id})"
         counts = "NULL, NULL" if void else f"changes(), {inserted}"
+        is_needed = f"{CHANGES_FUNCTION}()" if if_changed else "1"
         # INSERT … SELECT would open a savepoint. A full-text index then writes its pages, which overwrites changes().
+        # So a mark that is not needed gets the number of the newest one, and that conflict skips it.
         sql = (
-            f"INSERT INTO {MARKS} VALUES ((SELECT max(mark_number) + 1 FROM {MARKS}),"
-            f" (SELECT iif({is_free}, {self.id}, NULL) FROM {MARKS} WHERE mark_number >= {number}), {counts})"
+            f"INSERT INTO {MARKS} VALUES ((SELECT max(mark_number) + {is_needed} FROM {MARKS}),"
+            f" (SELECT iif({is_free}, {self.id}, NULL) FROM {MARKS} WHERE {both_marks}), {counts})"
         )
+        if if_changed:
+            sql += " ON CONFLICT DO NOTHING"
         if number - oldest > KEPT + _SURPLUS:
-            sql += f"; DELETE FROM {MARKS} WHERE mark_number < {number - KEPT}"
+            sql += f"; DELETE FROM {MARKS} WHERE mark_number < {number - KEPT} AND {is_needed}"
         return sql

@@ -180,9 +180,10 @@ CONFINE_FUNCTION: Final = "ha_controller_confine"
 GRANT_FUNCTION: Final = "ha_controller_grant"
 WATCH_FUNCTION: Final = "ha_controller_watch"
 EXPECT_FUNCTION: Final = "ha_controller_expect"
+TIME_FUNCTION: Final = "ha_controller_time"
 _OWN_FUNCTIONS: Final = (
     *(CONFINE_FUNCTION, TOKEN_FUNCTION, WRITER_TOKEN_FUNCTION, wide_rows.FUNCTION, counters.FUNCTION),
-    *(GRANT_FUNCTION, WATCH_FUNCTION, EXPECT_FUNCTION),
+    *(GRANT_FUNCTION, WATCH_FUNCTION, EXPECT_FUNCTION, TIME_FUNCTION),
 )
 # FTS3's optimize() writes, and fts3_tokenizer() takes an address in the node's memory.
 _FUNCTIONS: Final = frozenset(map(str.upper, ("optimize", "fts3_tokenizer", *_OWN_FUNCTIONS)))

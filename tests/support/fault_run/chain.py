@@ -26,7 +26,7 @@ SCHEMA = """
         seat REFERENCES seat DEFERRABLE INITIALLY DEFERRED
     );
     CREATE TABLE seat (id INTEGER PRIMARY KEY, token TEXT NOT NULL);
-    CREATE TABLE lottery (drawn DEFAULT (random()));
+    CREATE TABLE lottery (drawn DEFAULT (random() || strftime(' %f')));
     INSERT INTO link (token, position) VALUES ('first', 0);
 """
 COLUMNS = ("id", "token", "position", "previous", "made_up")
@@ -77,10 +77,15 @@ def _add_link(db: dbapi.Connection, choose: random.Random, token: str, newest: l
     with contextlib.suppress(_TakenBack), db.transaction():
         db.execute(insert, ("taken back", position + 2, token))
         raise _TakenBack
-    if choose.random() < 0.2:
+    if choose.random() < 0.3:
+        with contextlib.suppress(dbapi.IntegrityError):
+            db.execute(f"INSERT {_FAILING['SQLITE_CONSTRAINT_CHECK']}", {"token": "refused"})
+    if choose.random() < 0.3:
         made_up = db.execute("REPLACE INTO lottery (rowid) VALUES (1) RETURNING drawn").fetchone()[0]
     else:
         made_up = choose.random()
+    if choose.random() < 0.2:
+        db.execute("SELECT sqlite_version()")  # Only the leader answers this.
     db.execute("UPDATE link SET made_up = ? WHERE id = ?", (made_up, rowid))
     row = db.execute(f"SELECT {', '.join(COLUMNS)} FROM link WHERE id = ?", (rowid,)).fetchone()
     return dict(zip(COLUMNS, row, strict=True))
@@ -96,9 +101,12 @@ def _is_on_replica(db: dbapi.Connection) -> bool:
 
 
 def write_alone(db: dbapi.Connection, choose: random.Random, record: Record) -> None:
-    """Add a link in autocommit mode, or run a statement that must fail with its own error, and store nothing."""
+    """Add a link in autocommit mode, or run a statement that must store nothing."""
     if choose.random() < 0.3:
         _fail(db, choose, record)
+        return
+    if choose.random() < 0.2:
+        _read_by_empty_write(db, record)
         return
     with _recorded("link alone", record) as line:
         if choose.random() < 0.3:
@@ -108,6 +116,15 @@ def write_alone(db: dbapi.Connection, choose: random.Random, record: Record) -> 
             cursor = db.execute(f"INSERT {_INTO} {_NEXT}", line)
             assert cursor.rowcount == 1, cursor.rowcount
             line["saw"] = {"id": cursor.lastrowid}
+
+
+def _read_by_empty_write(db: dbapi.Connection, record: Record) -> None:
+    """This write changes no page, so a deposed leader could answer it."""
+    empty_write = "UPDATE link SET token = token WHERE id = (SELECT max(id) FROM link) RETURNING id, position"
+    with _recorded("link only read", record) as line:
+        rowid, position = db.execute(empty_write).fetchone()
+        (token,) = db.execute("SELECT token FROM link WHERE id = ?", (rowid,)).fetchone()
+        line["read"] = line["read again"] = [position, token]
 
 
 def _fail(db: dbapi.Connection, choose: random.Random, record: Record) -> None:

@@ -179,6 +179,8 @@ _OTHERS = (
     "INSERT INTO missing VALUES (1)",
     "INSERT INTO search VALUES ('a ' || :label)",
     "INSERT INTO page (body) VALUES ('a page ' || :label)",
+    "INSERT {conflict} INTO page VALUES (NULL, 'a ' || :label), (:id, 'b')",
+    "UPDATE search SET body = :name || ' a' WHERE rowid = :id",
     "DELETE FROM search WHERE rowid = :id",
     "ANALYZE",
     "ANALYZE skew",

@@ -4,6 +4,7 @@ All that is not made up must equal sqlite3's. A made-up value must stay what it 
 RETURNING, in `lastrowid`, in a query of its transaction, and for other connections after the commit.
 """
 
+import asyncio
 import collections
 import contextlib
 import os
@@ -23,6 +24,13 @@ _OBJECTS = """
 """
 _BEGINNINGS = ("BEGIN", "BEGIN IMMEDIATE", "SAVEPOINT outermost", "a write")
 _SHOWN_STEPS = 40
+
+
+async def _start_watches(arguments):
+    """Their triggers stay, and give each change a random tag."""
+    async with await dbaccessor.connect_async(**arguments) as database:
+        for table in ("item", "tag", "default_instant"):
+            await database.watch(table).start()
 
 
 class TransactionTwins(contextlib.ExitStack):
@@ -47,6 +55,8 @@ class TransactionTwins(contextlib.ExitStack):
         self._remote = self._open(stand_in.connect(**remote, isolation_level=None))
         self._ours = self._open((stand_in.connect if like_sqlite3 else dbaccessor.connect)(**local))
         self._create_schema()
+        if self._choose.random() < 0.7:
+            asyncio.run(_start_watches(remote))
         for db in (self._theirs, self._remote, self._ours):
             db.execute("PRAGMA foreign_keys = ON")
             db.create_function("twice", 1, lambda number: 2 * number)

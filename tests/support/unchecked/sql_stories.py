@@ -83,6 +83,10 @@ def watched_changes(r: random.Random) -> Steps:
     statements = (
         "SELECT 1 WHERE ha_controller_expect(?, ?)",
         "UPDATE watched SET a = ha_controller_watch() || ha_controller_grant() || ha_controller_expect(0, 7)",
+        "SELECT 1 WHERE ha_controller_watch(?, ?)",
+        "SELECT 1 WHERE ha_controller_watch(randomblob(20), ha_controller_time() + 1000)",
+        "UPDATE watched SET a = datetime('now', '+1 day') || randomblob(9) || ha_controller_watch(a, 0) || random()",
+        "UPDATE watched SET a = ha_controller_has_changes() || time('now', 'localtime')",
         "REPLACE INTO watched (a, c) VALUES (?, 2)",
         "UPDATE watched SET c = c + 2, a = ?",
         "DELETE FROM watched",

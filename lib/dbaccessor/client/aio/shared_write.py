@@ -82,6 +82,8 @@ class SharedWrite(contextlib.ExitStack):
                 raise
             finally:
                 self._work.release(close=True)
+        if self._work.has_skipped_mark:
+            self._order.note_skipped_mark(self._turn)
         if result:
             self._request.answered()
         return result

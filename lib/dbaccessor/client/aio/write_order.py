@@ -21,6 +21,7 @@ from dbaccessor.sql.marks import Anchor, Mark
 
 # A group's search for a leader ends at its first call's deadline too, and that error names the reason.
 _GRACE_SECONDS = 0.05
+_GROUPS_SECONDS = 1.0
 
 
 @dataclass(eq=False)
@@ -101,6 +102,11 @@ class WriteOrder:
         turn.mark = Mark(anchor, after=None if turn.after is None else turn.after.key)
         self._announce()
         return turn.mark
+
+    def note_skipped_mark(self, turn: Turn) -> None:
+        """Note that a write has changed nothing. The leader has refused those behind it, so prefer groups for now."""
+        if self._turns[-1] is not turn:
+            self.window.narrow(_GROUPS_SECONDS)
 
     async def fall_back(self, turn: Turn, deadline: float) -> None:
         """Note that nothing of this call is committed, and wait until the earlier ones have ended."""

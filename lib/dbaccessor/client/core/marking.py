@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import contextlib
 import logging
-from typing import Any
+from typing import Any, Final
 
 from dbaccessor import errors
 from dbaccessor.client.core.route import Route
@@ -23,6 +23,8 @@ log = logging.getLogger(__name__)
 
 # The search for a mark begins at its anchor, so the anchor must be recent.
 _ANCHOR_SECONDS = 0.5
+# The leader adds this flag to the row count of a shared write that has stored nothing, not even its mark.
+UNCHANGED: Final = 1 << 62
 
 
 async def lock(route: Route[Any], connection: BaseConnection, deadline: float) -> None:
@@ -84,10 +86,11 @@ async def commit_alone(connection: BaseConnection, call: Call, mark: Mark, deadl
 async def commit_and_find(
     connection: BaseConnection, request: Request, mark: Mark, deadline_seconds: float
 ) -> wire.Result:
-    """Send a request that commits `mark`, and return what that mark holds."""
-    for found, changed, inserted in (
-        await connection.commit_and_query(request, marks.FIND, mark.key, deadline_seconds)
-    ).rows:
+    """Send a request that commits `mark`. Return what that mark holds, or else counts with the flag UNCHANGED."""
+    counts, stored = await connection.commit_and_query(request, marks.FIND, mark.key, deadline_seconds)
+    if counts.rows_affected & UNCHANGED:
+        return counts
+    for found, changed, inserted in stored.rows:
         if found == mark.id:
             return wire.Result(inserted, changed)
     raise errors.Indefinite("the statement's mark is missing")

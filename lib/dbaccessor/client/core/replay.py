@@ -47,6 +47,7 @@ class ReplayableTransaction(Generic[_C]):
     def __init__(self, route: Route[_C], *, replays: bool, read_only: bool = False, foreign_keys: bool = True) -> None:
         self.connection: _C | None = None
         self.replays = replays
+        self.has_skipped_mark = False  # Whether the statement of `commit_shared` has changed nothing.
         self._route = route
         self._leader_check = route.leader_check
         self.read_only = read_only
@@ -56,6 +57,7 @@ class ReplayableTransaction(Generic[_C]):
         self._wrote = False
         self._temporary = False
         self._must_confirm = False
+        self._group_has_changed_rows = False
         self._lost_commits = 0
 
     @property
@@ -86,7 +88,10 @@ class ReplayableTransaction(Generic[_C]):
         return outcome
 
     async def run_series(self, calls: Sequence[Call]) -> list[Result] | None:
-        """Do what `series.run` does, after the transaction's first write. Any exception ends the transaction."""
+        """Do what `series.run` does, after the transaction's first write. Any exception ends the transaction.
+
+        A subclass may run only the first calls, and then returns fewer results.
+        """
         results = await self.persist(self._run_series, calls)
         for call, result in zip(calls, results or (), strict=False):
             self._journal.add(call, result)
@@ -96,7 +101,9 @@ class ReplayableTransaction(Generic[_C]):
         """Do what `group.run` does, in a transaction without `replays`. Only the commit confirms the outcomes."""
         self._wrote = True
         self._must_confirm = True
-        return await self.persist(group.run, calls, self._leader_check.left(deadline))
+        outcomes = await self.persist(group.run, calls, self._leader_check.left(deadline))
+        self._group_has_changed_rows |= any(isinstance(each, Result) and each.rows_affected for each in outcomes)
+        return outcomes
 
     async def run_first(self, connection: _C, call: Call, wait_seconds: float) -> Outcome:
         """Run and confirm the first statement. After a refusal, ask the connection whether the transaction goes on."""
@@ -139,9 +146,10 @@ class ReplayableTransaction(Generic[_C]):
         """Try to commit a statement for which `sharing.is_possible`, and release the connection.
 
         None means that nothing was done, and that the statement must run in a transaction, which can confirm its error.
-        A success needs no confirmation: the mark changes a page, so the commit needs a majority. Unless the connection
-        `is_recent`, a query goes first, which the voters confirm unless `has_quorum`. That notices a dead leader, or
-        one without its quorum, without leaving the write in doubt.
+        A success needs a confirmation only if it has changed no page, because any other commit needs a majority.
+
+        Unless the connection `is_recent`, a query goes first, which the voters confirm unless `has_quorum`. That
+        notices a dead leader, or one without its quorum, without leaving the write in doubt.
         """
         self.connection = connection
         if not is_recent:
@@ -159,8 +167,18 @@ class ReplayableTransaction(Generic[_C]):
         if connection.anchor is not None:
             mark = make_mark(connection.anchor)
             counts = await self._commit_shared(connection, call, mark, answer_seconds, limit_seconds)
+        if counts is not None and counts.rows_affected & marking.UNCHANGED:
+            counts = await self._confirm_unchanged(connection, counts)
         self.release()
         return None if counts is None else sharing.read_result(call.statement, counts)
+
+    async def _confirm_unchanged(self, connection: _C, counts: wire.Result) -> wire.Result:
+        self.has_skipped_mark = True
+        try:
+            return await sharing.confirm_unchanged(self._route, connection, counts)
+        except errors.DbAccessorError as error:
+            self.release(close=True)
+            raise errors.NotReady(f"nothing was committed: {error}", code=error.code) from error
 
     async def _commit_shared(
         self, connection: _C, call: Call, mark: Mark, seconds: float, limit_seconds: float
@@ -290,8 +308,9 @@ class ReplayableTransaction(Generic[_C]):
         mark = Mark(connection.anchor) if self._wrote and connection.anchor is not None else None
         try:
             if mark is not None:
+                mark_sql = await self._prepare_mark(connection, mark, deadline)
                 try:
-                    await self._commit_with(connection, mark.insert(), self._leader_check.left(deadline))
+                    await self._commit_with(connection, mark_sql, self._leader_check.left(deadline))
                     return
                 except errors.Refused as error:
                     # The transaction may have dropped our table, or filled the database.
@@ -310,6 +329,16 @@ class ReplayableTransaction(Generic[_C]):
                 raise doubt from error
             if mark is None or await self._resolve(connection, mark, doubt) is None:
                 raise errors.NotReady(f"nothing was committed: {doubt}", code=error.code) from error
+
+    async def _prepare_mark(self, connection: _C, mark: Mark, deadline: float) -> str:
+        """Return the SQL of the mark. The leader may skip that only if the transaction's outcomes are confirmed.
+
+        A group that has changed rows saves that confirmation: its mark changes a page, which needs a majority.
+        """
+        may_skip = connection.skips_marks and not self._group_has_changed_rows
+        if may_skip and self._must_confirm:
+            await self._leader_check.confirm(connection, deadline=deadline)
+        return mark.insert(if_changed=may_skip)
 
     async def _commit_with(self, connection: _C, mark_sql: str, deadline_seconds: float) -> None:
         await marking.commit_with(connection, mark_sql, deadline_seconds)

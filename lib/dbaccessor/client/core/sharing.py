@@ -7,13 +7,14 @@ parts between NUL: the rows' integers followed by the rowid, and then the name a
 from __future__ import annotations
 
 import math
-from typing import Final
+from typing import Any, Final
 
 from dbaccessor import errors
 from dbaccessor.client.core import marking
+from dbaccessor.client.core.route import Route
 from dbaccessor.dqlite.protocol import wire
 from dbaccessor.dqlite.protocol.base_connection import SHARING_FUNCTION, BaseConnection
-from dbaccessor.dqlite.protocol.calls import Call, encode
+from dbaccessor.dqlite.protocol.calls import Call, Query, encode
 from dbaccessor.dqlite.protocol.results import Result, Rows, TypedResult
 from dbaccessor.sql import tokens
 from dbaccessor.sql.marks import Mark
@@ -24,6 +25,7 @@ LOCK_WAIT_SECONDS: Final = 1.0
 # The node's code for rows that do not fit into a mark.
 _SQLITE_FORMAT: Final = 24
 _MAX_UNSHARED: Final = 1000
+_LAST_OUTCOME: Final = Query(f"SELECT {SHARING_FUNCTION}()")
 
 
 def is_possible(connection: BaseConnection, statement: Statement) -> bool:
@@ -35,10 +37,14 @@ async def commit(
 ) -> wire.Result:
     """Commit the statement in one round trip, and return what its mark holds. An error leaves no transaction open.
 
-    The node ends a statement that runs for `limit_seconds`, unless that is 0.
+    The node ends a statement that runs for `limit_seconds`, unless that is 0. If the counts have the flag
+    `marking.UNCHANGED`, call `confirm_unchanged` next.
     """
     returning = call.statement.returning
-    mark_sql = mark.insert(inserted=f"{SHARING_FUNCTION}()") if returning else mark.insert()
+    mark_sql = mark.insert(
+        inserted=f"{SHARING_FUNCTION}()" if returning else "last_insert_rowid()",
+        if_changed=connection.skips_marks and mark.after is None,  # Within a chain, the next write needs this mark.
+    )
     sql = f"BEGIN IMMEDIATE; SHARE {math.ceil(limit_seconds * 1000)} {_without_last_comment(call.sql)}; {mark_sql}"
     request = wire.Request(wire.RequestType.EXEC_SQL, (0, sql), call.params, wire.SHARES)
     if returning:
@@ -58,6 +64,19 @@ async def _commit_returning(
         if error.code == _SQLITE_FORMAT and len(connection.unshared) < _MAX_UNSHARED:
             connection.unshared.add(hash(call.sql))
         raise
+
+
+async def confirm_unchanged(route: Route[Any], connection: BaseConnection, counts: wire.Result) -> wire.Result:
+    """Return what the mark of a write would hold that has changed nothing. Raises the errors of a query.
+
+    No majority has seen that write, so a deposed leader may have answered it. A confirmed query on the same connection
+    rules that out, because a node that steps down closes the connection's database.
+    """
+    deadline = route.wait_deadline()
+    outcome = await route.leader_check.run(connection, _LAST_OUTCOME, deadline, route.leader_check.left(deadline))
+    if isinstance(outcome, errors.Refused):
+        raise outcome
+    return wire.Result(outcome.returned.scalar() or counts.last_insert_id, counts.rows_affected & ~marking.UNCHANGED)
 
 
 def _without_last_comment(sql: str) -> str:

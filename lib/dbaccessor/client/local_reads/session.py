@@ -19,6 +19,7 @@ from dbaccessor.sql.statements import Kind, Statement
 from dbaccessor.sql.values import Value
 
 _RETRY_SECONDS: Final = 0.002
+_RECOUNT_SECONDS: Final = 0.05  # The pause between attempts that ask the leader for its voters.
 # A query that the leader could answer instead waits only this long for the replica.
 _SHORT_WAIT_SECONDS: Final = 2.0
 # `statements.read` would refuse the internal function in this query. So it parses a stand-in, which also has one
@@ -107,7 +108,7 @@ class LocalSession(Session):
                 if substitute is not None:
                     return reason
                 raise errors.NotReady(f"this query needs the replica, which is not ready: {reason}")
-            time.sleep(_RETRY_SECONDS)
+            time.sleep(_RECOUNT_SECONDS if state.lasting else _RETRY_SECONDS)
 
     def _read_replica(self, query: LocalQuery, moment: float, leader_sql: str) -> Result | None:
         """Return a result that includes every commit before `moment`, or None if the replica cannot answer now."""

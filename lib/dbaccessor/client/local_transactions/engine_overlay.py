@@ -5,7 +5,7 @@ from __future__ import annotations
 import ctypes
 import functools
 import sqlite3
-from ctypes import c_bool, c_int, c_int64
+from ctypes import c_bool, c_int, c_int64, c_ubyte
 from pathlib import Path
 from typing import Final
 
@@ -17,15 +17,34 @@ from dbaccessor.dqlite import library_file
 from dbaccessor.sql.values import Value
 
 # The bits of `State.dependencies`, which engine/sqlite_appendix.c finds in a statement's bytecode.
-DEPENDS_ON_MOMENT: Final = 1  # The time, chance, or a counter of the connection.
+DEPENDS_ON_CONNECTION: Final = 1  # A counter of the connection, or its build of SQLite.
 DEPENDS_ON_HOST: Final = 2  # A function or collation that SQLite itself does not implement.
-DEPENDS_ON_MODULE: Final = 4  # It is a write, and uses a virtual table.
+DEPENDS_ON_MODULE: Final = 4  # It is a write, and uses a virtual table of another module than FTS5.
+DEPENDS_ON_FTS5: Final = 8
+
+# One of the bits of `Recording.used`. The others stand for the time and for chance.
+USES_TIME_ZONE: Final = 4
+MAX_RECORDED_BYTES: Final = 64 << 10
 
 
 class Changes(ctypes.Structure):
     """`struct changes` in engine/src/digests.h."""
 
     _fields_ = (("digest", c_int64), ("has_random_rowid", c_bool))
+
+
+class Recording(ctypes.Structure):
+    """`struct recording` in engine/src/inputs.h."""
+
+    _fields_ = (
+        ("supplier", ctypes.c_void_p),
+        ("clock_offset", c_int64),
+        ("latest_time", c_int64),
+        ("size", c_int64),
+        ("used", c_int),
+        ("has_leaders_clock", c_bool),
+        ("data", c_ubyte * MAX_RECORDED_BYTES),
+    )
 
 
 class State(ctypes.Structure):
@@ -43,6 +62,9 @@ class State(ctypes.Structure):
         ("dependencies", c_int),
         ("violates_deferred_keys", c_bool),
         ("is_open", c_bool),
+        ("is_undone", c_bool),
+        ("has_set_rowid", c_bool),
+        ("recording", Recording),
     )
 
 
@@ -51,9 +73,9 @@ def load() -> ctypes.CDLL | None:
     """Return the engine, or None if this process has a distribution's libdqlite, or an earlier version's engine."""
     path = library_file.path()
     engine = None if path == library_file.SONAME else engine_sqlite.load(path)
-    if engine is None or not hasattr(engine, "dbaccessor_transaction_clear_rowid"):
+    if engine is None or not hasattr(engine, "dbaccessor_register_overlay_v2"):
         return None
-    engine.dbaccessor_register_overlay()
+    engine.dbaccessor_register_overlay_v2()
     return engine
 
 

@@ -2,25 +2,33 @@
 
 from __future__ import annotations
 
+import functools
 import struct
+import time
 from collections.abc import Sequence
 from typing import Final, NamedTuple
 
 from dbaccessor.dqlite.protocol import wire
 from dbaccessor.dqlite.protocol.calls import Call
+from dbaccessor.sql import counters
 from dbaccessor.sql.internal_tables import MARKS
-from dbaccessor.sql.statements import EXPECT_FUNCTION, GRANT_FUNCTION, WATCH_FUNCTION
+from dbaccessor.sql.statements import EXPECT_FUNCTION, GRANT_FUNCTION, TIME_FUNCTION, WATCH_FUNCTION
 from dbaccessor.sql.values import Value
 
 # One request carries at most this much. A longer transaction sends its writes in parts, so that COMMIT stays quick.
 MAX_WRITES: Final = 1000
 MAX_WRITE_BYTES: Final = 1 << 20
+MAX_INPUT_BYTES: Final = 512 << 10  # They travel as one value, which a leader may limit to 1 MiB.
 
-# This query follows BEGIN IMMEDIATE in the same round trip.
-ASK_FOR_GRANT: Final = wire.encode(
-    wire.Request(wire.RequestType.QUERY_SQL, (0, f"SELECT {GRANT_FUNCTION}()"), mark=wire.ASKS_FOR_GRANT)
-)
 _GRANT: Final = struct.Struct("<3Q2q")
+
+
+@functools.cache
+def ask_for_grant(*, with_time: bool) -> bytes:
+    """Return the query that follows BEGIN IMMEDIATE in the same round trip."""
+    leaders_time = f"{TIME_FUNCTION}()" if with_time else "NULL"
+    sql = f"SELECT {GRANT_FUNCTION}(), {leaders_time}"
+    return wire.encode(wire.Request(wire.RequestType.QUERY_SQL, (0, sql), mark=wire.ASKS_FOR_GRANT))
 
 
 class Grant(NamedTuple):
@@ -30,6 +38,8 @@ class Grant(NamedTuple):
     - `log_index`: a committed index. No later entry changes this database or the members.
     - `max_pages`: the size at which the database is full
     - `build` and `estimates`: digests of its SQLite, and of what its query planner knows (engine/src/digests.h)
+    - `clock_offset`: the microseconds from our monotonic clock to its wall clock, or None for a leader before 0.7.0.
+      The grant has taken time to arrive, so this is slightly too low.
     """
 
     term: int
@@ -37,53 +47,83 @@ class Grant(NamedTuple):
     max_pages: int
     build: int
     estimates: int
+    clock_offset: int | None
 
     @classmethod
-    def decode(cls, answer: object) -> Grant | None:
+    def decode(cls, answer: object, leaders_time: object) -> Grant | None:
         """Return None if the leader is changing the members, or has answered in a later version's format."""
         if not isinstance(answer, bytes) or len(answer) != _GRANT.size:
             return None
-        return cls._make(_GRANT.unpack(answer))
+        # Unlike `time.monotonic`, this is the engine's clock even in a program whose tests replace the time.
+        own_time = time.clock_gettime_ns(time.CLOCK_MONOTONIC) // 1000
+        clock_offset = leaders_time - own_time if isinstance(leaders_time, int) else None
+        return cls._make((*_GRANT.unpack(answer), clock_offset))
+
+
+class Effect(NamedTuple):
+    """What a write has done on the replica.
+
+    - `digest`: that of all changes since the last request
+    - `inputs`: the times and random bytes that this write has used (engine/src/inputs.h)
+    - `is_undone`: it has violated a constraint, and has left no change. It may still have set the `rowid`.
+    """
+
+    digest: int
+    inputs: bytes = b""
+    is_undone: bool = False
+    rowid: int | None = None
 
 
 class UnsentWrites:
     """The writes and savepoints that have run on the replica, and that the leader has not seen yet."""
 
     def __init__(self) -> None:
-        self._calls: list[Call] = []
+        self.latest_time = 0
+        """The latest time that any statement has used, also a query. The leader's clock must have reached it."""
+        self._writes: list[tuple[str, Sequence[Value]]] = []
+        self._inputs = bytearray()
         self._bytes = 0
         self._digest = 0
 
     def __len__(self) -> int:
-        return len(self._calls)
+        return len(self._writes)
 
     def has_room_for(self, calls: Sequence[Call]) -> bool:
         size = sum(len(call.request) for call in calls)
-        return len(self._calls) + len(calls) <= MAX_WRITES and self._bytes + size <= MAX_WRITE_BYTES
+        has_room = len(self) + len(calls) <= MAX_WRITES and self._bytes + size <= MAX_WRITE_BYTES
+        return has_room and len(self._inputs) <= MAX_INPUT_BYTES
 
-    def obstacle(self, calls: Sequence[Call]) -> str | None:
-        """Return why these calls, which have one statement, cannot be added."""
-        if not self.has_room_for(calls):
+    def obstacle(self, call: Call) -> str | None:
+        """Return why this call cannot be added."""
+        if not self.has_room_for([call]):
             return f"a write and its values have more than {MAX_WRITE_BYTES >> 20} MiB"
-        if MARKS in calls[0].sql.lower():  # The commit's own mark may then fail, which only the leader can tell.
+        if MARKS in call.sql.lower():  # The commit's own mark may then fail, which only the leader can tell.
             return "a statement changes the table of commit marks"
-        _, opening, rest = calls[0].sql.rpartition("/*")
+        _, opening, rest = call.sql.rpartition("/*")
         if opening and "*/" not in rest:  # It would hide the rest of the request, with the check and COMMIT.
             return "a statement may end within a comment"
         return None
 
-    def add(self, calls: Sequence[Call], digest: int) -> None:
-        """`digest` covers the changes of all calls so far."""
-        self._calls += calls
-        self._bytes += sum(len(call.request) for call in calls)
-        self._digest = digest
+    def add(self, call: Call, effect: Effect) -> None:
+        self._digest = effect.digest
+        if not effect.is_undone:
+            self._writes.append((call.sql, call.params))
+            self._inputs += effect.inputs
+            self._bytes += len(call.request)
+            return
+        # The leader gets only what the failure does to the counters, which a statement may read after a move.
+        self._writes.append((counters.CLEAR_CHANGES, ()))
+        if effect.rowid is not None:
+            self._writes.append((f"SELECT 1 WHERE {counters.FUNCTION}(?)", (effect.rowid,)))
 
     def encode(self, *, commits: bool) -> tuple[str, list[Value]]:
         """Return statements that repeat the writes, and that fail unless these make the same changes, and their values.
 
         The leader stops a request at its first error. Its functions stand behind WHERE, because they must yield no row.
         """
-        writes = "".join(f"{call.sql}\n;" for call in self._calls)
-        sql = f"SELECT 1 WHERE {WATCH_FUNCTION}(); {writes} SELECT 1 WHERE {EXPECT_FUNCTION}(?, {commits:d})"
-        values = [value for call in self._calls for value in call.params]
-        return sql, [*values, self._digest]
+        inputs: list[Value] = [bytes(self._inputs), self.latest_time] if self._inputs or self.latest_time else []
+        watch = f"{WATCH_FUNCTION}(?, ?)" if inputs else f"{WATCH_FUNCTION}()"
+        writes = "".join(f"{sql}\n;" for sql, _ in self._writes)
+        sql = f"SELECT 1 WHERE {watch}; {writes} SELECT 1 WHERE {EXPECT_FUNCTION}(?, {commits:d})"
+        values = [value for _, of_write in self._writes for value in of_write]
+        return sql, [*inputs, *values, self._digest]

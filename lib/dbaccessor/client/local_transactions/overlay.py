@@ -14,12 +14,14 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Final
 
-from dbaccessor.client.local_reads import replica_connection
+from dbaccessor import errors
+from dbaccessor.client.core.journal import Outcome
+from dbaccessor.client.local_reads import replica_connection, sqlite_errors
 from dbaccessor.client.local_reads.guard import Guard
 from dbaccessor.client.local_reads.queries import Definitions, Part, PartWithInvalidText, RowsWithValidText
 from dbaccessor.client.local_transactions import engine_overlay
 from dbaccessor.client.local_transactions.engine_overlay import EngineOverlay
-from dbaccessor.client.local_transactions.leader_requests import Grant
+from dbaccessor.client.local_transactions.leader_requests import Effect, Grant
 from dbaccessor.dqlite import udf_loader
 from dbaccessor.dqlite.protocol import pipeline, wire
 from dbaccessor.dqlite.protocol.calls import Call
@@ -27,6 +29,7 @@ from dbaccessor.dqlite.protocol.results import NO_ROWS, Result, TypedResult
 from dbaccessor.sql import wide_rows
 from dbaccessor.sql.rows import Rows
 from dbaccessor.sql.statements import Kind, Statement
+from dbaccessor.support import interruptions
 
 # These limits lie far below any that a leader can have. So what succeeds here also succeeds there, and a statement that
 # comes near a limit runs on the leader, which reports the error at once, and not at COMMIT.
@@ -47,9 +50,10 @@ _SETTINGS: Final = (
 )
 _CALLS_HOST: Final = "a statement uses a function or a collation that SQLite itself does not implement"
 _OBSTACLES: Final = {
-    engine_overlay.DEPENDS_ON_MOMENT: "a statement uses the time, chance or a date function, or its schema does",
+    engine_overlay.DEPENDS_ON_CONNECTION: "a statement asks about its connection, or its schema does",
     engine_overlay.DEPENDS_ON_HOST: _CALLS_HOST,
-    engine_overlay.DEPENDS_ON_MODULE: "a write uses a virtual table",
+    engine_overlay.DEPENDS_ON_MODULE: "a write uses a virtual table of another module than FTS5",
+    engine_overlay.DEPENDS_ON_FTS5: "a write uses a full-text index, and the leader has an earlier version",
 }
 
 
@@ -110,9 +114,11 @@ class Overlay:
         self._yield_at = 0.0
         self._estimates: int | None = None
         self._has_converted_columns = True
+        self._has_old_leader = True  # One of 0.6.0 takes no inputs, and its digest covers the pages of an FTS5 index.
         self._cpu_seconds_left = 0.0
         self._sqlite = EngineOverlay(path, self._guard)
         self._state = self._sqlite.state
+        self._recording = self._state.recording
         try:
             for setting in _SETTINGS:
                 self._sqlite.query(setting)
@@ -122,10 +128,17 @@ class Overlay:
             raise
 
     @property
-    def digest(self) -> int:
-        """The digest of all rows that the transaction has changed since it began, or since `note_sent`."""
-        digest: int = self._state.changes.digest
-        return digest
+    def effect(self) -> Effect:
+        """What the last write has done. The digest begins with the transaction, or with `note_sent`."""
+        state = self._state
+        if state.is_undone:
+            return Effect(state.changes.digest, is_undone=True, rowid=state.last_rowid if state.has_set_rowid else None)
+        return Effect(state.changes.digest, bytes(memoryview(self._recording.data)[: self._recording.size]))
+
+    @property
+    def latest_time(self) -> int:
+        """The latest of the leader's times that the transaction has used, in microseconds since 1970, or 0."""
+        return int(self._recording.latest_time)
 
     @property
     def violates_deferred_keys(self) -> bool:
@@ -163,8 +176,8 @@ class Overlay:
         if self._state.estimates != grant.estimates:
             raise OtherEstimates("the leader's query planner has other statistics")
 
-    def run(self, call: Call) -> Result:
-        """Return the result that the leader would give. Call `obstacle_in` first. Also raises DbAccessorError."""
+    def run(self, call: Call) -> Outcome:
+        """Return the outcome that the leader would give. Call `obstacle_in` first. Also raises DbAccessorError."""
         self._let_others_run()
         with self._busy:
             return self._run(call)
@@ -217,6 +230,9 @@ class Overlay:
         self._sqlite.query(pipeline.REFRESH_SQL)
         self._limit_size(grant.max_pages - _MARK_PAGES)
         self._sqlite.note_begin()
+        self._has_old_leader = grant.clock_offset is None
+        self._recording.has_leaders_clock = not self._has_old_leader
+        self._recording.clock_offset = grant.clock_offset or 0
         if self._state.estimates != self._estimates:  # They include the schema's version.
             self._has_converted_columns = bool(self._sqlite.query(replica_connection.FIND_CONVERTED_COLUMNS))
             self._sqlite.authorize()  # This also discards the cached statements that open no table.
@@ -224,7 +240,7 @@ class Overlay:
         self._guard.allows_all = False
         self._cpu_seconds_left = MAX_CPU_SECONDS
 
-    def _run(self, call: Call) -> Result:
+    def _run(self, call: Call) -> Outcome:
         is_query = call.statement.kind is Kind.READ
         # A query may use the functions of frameworks, as a local read does. But the leader lacks the program's own.
         may_call_python = is_query and not self._definitions
@@ -239,12 +255,16 @@ class Overlay:
             if not is_query:
                 self._guard.check_time()
                 self._cpu_seconds_left -= time.thread_time() - began_at
+        except sqlite3.OperationalError as error:
+            interruptions.pass_on(error)
+            refusal = sqlite_errors.to_client_error(error)
+            if not (self._state.is_undone and isinstance(refusal, errors.ConstraintFailed)):
+                raise
+            self._check_repeatable(is_query=is_query, may_call_python=may_call_python)
+            return refusal
         finally:
             self._guard.cpu_deadline = math.inf
-        if self._state.dependencies:
-            self._check_dependencies(may_call_python=may_call_python)
-        if self._state.changes.has_random_rowid:
-            raise sqlite3.NotSupportedError("a table has used its largest rowid, so SQLite draws new ones at random")
+        self._check_repeatable(is_query=is_query, may_call_python=may_call_python)
         if isinstance(rows, PartWithInvalidText) or len(columns) > wide_rows.MAX_COLUMNS:
             raise sqlite3.NotSupportedError("only the leader gives this statement's result")
         return self._make_result(call.statement, rows, columns)
@@ -265,10 +285,33 @@ class Overlay:
         self._state.max_expression_depth = expression_depth
         self._state.max_trigger_depth = trigger_depth
 
+    def _check_repeatable(self, *, is_query: bool, may_call_python: bool) -> None:
+        """Raise NotSupportedError unless the last statement would have done the same on the leader."""
+        if self._state.dependencies:
+            self._check_dependencies(may_call_python=may_call_python)
+        if self._recording.used:
+            self._check_inputs(is_query=is_query)
+        if self._state.changes.has_random_rowid:
+            raise sqlite3.NotSupportedError("a table has used its largest rowid, so SQLite draws new ones at random")
+
+    def _check_inputs(self, *, is_query: bool) -> None:
+        if self._recording.used & engine_overlay.USES_TIME_ZONE:
+            raise sqlite3.NotSupportedError("a statement uses the leader's time zone, through 'localtime' or 'utc'")
+        if self._has_old_leader:
+            raise sqlite3.NotSupportedError(
+                "a statement uses the time or chance, and the leader has an earlier version"
+            )
+        if not is_query and self._recording.size > (limit := engine_overlay.MAX_RECORDED_BYTES):
+            raise sqlite3.NotSupportedError(f"a write draws more than {limit >> 10} KiB of random bytes")
+
     def _check_dependencies(self, *, may_call_python: bool) -> None:
+        dependencies = self._state.dependencies
+        if may_call_python:
+            dependencies &= ~engine_overlay.DEPENDS_ON_HOST
+        if not self._has_old_leader:
+            dependencies &= ~engine_overlay.DEPENDS_ON_FTS5
         for dependency, obstacle in _OBSTACLES.items():
-            is_permitted = may_call_python and dependency == engine_overlay.DEPENDS_ON_HOST
-            if self._state.dependencies & dependency and not is_permitted:
+            if dependencies & dependency:
                 raise sqlite3.NotSupportedError(obstacle)
 
     def _make_result(self, statement: Statement, rows: Part, columns: tuple[str, ...]) -> Result:

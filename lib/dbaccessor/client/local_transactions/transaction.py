@@ -108,11 +108,11 @@ class ReplicaTransaction(ReplayableTransaction[SyncConnection]):
                 self._leave_replica(obstacle)
             else:
                 self._enter_replica(connection, lock)
-        if (results := self._run_on_replica(connection, [call])) is None:
+        if (outcome := self._run_on_replica(connection, call)) is None:
             return await super().run_first(connection, call, wait_seconds)
         self._note(call)
-        self._journal.add(call, results[0])
-        return results[0]
+        self._journal.add(call, outcome)
+        return outcome
 
     def release(self, *, close: bool = False) -> None:
         self._release_overlay()
@@ -153,14 +153,15 @@ class ReplicaTransaction(ReplayableTransaction[SyncConnection]):
         witness_terms: dict[str, int] = {}
         replica_client.ask_witnesses(witness_terms)  # This goes before the lock, because a witness may be frozen.
         answer = await connection.lock_and_query(
-            leader_requests.ASK_FOR_GRANT, deadline_seconds=self._leader_check.left(deadline)
+            leader_requests.ask_for_grant(with_time=connection.takes_inputs),
+            deadline_seconds=self._leader_check.left(deadline),
         )
         if isinstance(answer, errors.Refused):
             if GRANT_FUNCTION not in str(answer):  # The error may have ended the transaction.
                 raise errors.NotReady(str(answer))
             connection.lacks_grants = True
             self._leave_replica(_OLD_LEADER)
-        elif (grant := Grant.decode(answer.scalar())) is None or connection.anchor is None:
+        elif (grant := Grant.decode(*answer.rows[0])) is None or connection.anchor is None:
             self._leave_replica("the members are changing, or the database is full", is_passing=True)
         else:
             self._lock_for_replica = _Lock(replica_client, grant, witness_terms)
@@ -193,14 +194,14 @@ class ReplicaTransaction(ReplayableTransaction[SyncConnection]):
             self._has_begun_again = True
             raise errors.NotReady(self.obstacle)
 
-    def _run_on_replica(self, connection: SyncConnection, series: Sequence[Call]) -> list[Result] | None:
-        """Run calls that have one statement. Return None if the transaction must go on at the leader, without them."""
+    def _run_on_replica(self, connection: SyncConnection, call: Call) -> Outcome | None:
+        """Return None if the transaction must go on at the leader, without this call."""
         if (pooled := self._overlay) is None:
             return None
-        statement = series[0].statement
+        statement = call.statement
         obstacle = overlay.obstacle_in(statement)
         if obstacle is None and statement.kind is not Kind.READ:
-            obstacle = self._unsent.obstacle(series)
+            obstacle = self._unsent.obstacle(call)
         if obstacle is None and not connection.usable:
             obstacle = _LOST
         if obstacle is not None:
@@ -208,13 +209,14 @@ class ReplicaTransaction(ReplayableTransaction[SyncConnection]):
             return None
         connection.used_at = time.monotonic()  # The transaction is not idle.
         try:
-            results = [pooled.connection.run(call) for call in series]
+            outcome = pooled.connection.run(call)
         except (sqlite3.Error, errors.DbAccessorError) as error:
             self._leave_replica_after(error)
             return None
+        self._unsent.latest_time = pooled.connection.latest_time
         if statement.kind is not Kind.READ:
-            self._unsent.add(series, pooled.connection.digest)
-        return results
+            self._unsent.add(call, pooled.connection.effect)
+        return outcome
 
     def _run_with_definitions(self, connection: SyncConnection, query: QueryWithDefinitions) -> Outcome:
         def note_activity() -> bool:
@@ -238,6 +240,7 @@ class ReplicaTransaction(ReplayableTransaction[SyncConnection]):
             outcome = error
         if not isinstance(outcome, Result | errors.Refused):
             raise errors.NotReady(f"nothing was committed: {outcome}", code=errors.NOT_RESENT)
+        self._unsent.latest_time = pooled.connection.latest_time
         if not pooled.connection.is_in_transaction:
             self._leave_replica(f"a query has failed: {outcome}")
         return outcome
@@ -269,23 +272,31 @@ class ReplicaTransaction(ReplayableTransaction[SyncConnection]):
             if call.substitute is None or (self.is_on_replica and connection.usable):
                 return self._run_with_definitions(connection, call)
             call = call.substitute
-        if (results := await self._run_or_move(connection, [call])) is not None:
-            return results[0]
+        await self._check_leader(connection)
+        await self._make_room_for(connection, [call])
+        if (outcome := self._run_on_replica(connection, call)) is not None:
+            return outcome
+        await self._send_writes(connection)
         return await super()._run(connection, call)
 
     async def _run_series(self, connection: SyncConnection, calls: Sequence[Call]) -> list[Result] | None:
-        if (results := await self._run_or_move(connection, calls)) is not None:
-            return results
-        return await super()._run_series(connection, calls)
-
-    async def _run_or_move(self, connection: SyncConnection, series: Sequence[Call]) -> list[Result] | None:
-        """Return the results from the replica, or None once the leader is ready to run the calls instead."""
+        """Stop before a call that fails. The caller then runs it alone, and gets its error."""
         await self._check_leader(connection)
-        if series[0].statement.kind is not Kind.READ and not self._unsent.has_room_for(series):
-            await self._send_writes(connection)
-        if (results := self._run_on_replica(connection, series)) is None:
-            await self._send_writes(connection)
+        await self._make_room_for(connection, calls)
+        results: list[Result] = []
+        for call in calls:
+            if (outcome := self._run_on_replica(connection, call)) is None:
+                await self._send_writes(connection)
+                return results + (await super()._run_series(connection, calls[len(results) :]) or [])
+            if isinstance(outcome, errors.Refused):
+                break
+            results.append(outcome)
         return results
+
+    async def _make_room_for(self, connection: SyncConnection, calls: Sequence[Call]) -> None:
+        """Send the leader the earlier writes, unless these calls fit into the same request."""
+        if calls[0].statement.kind is not Kind.READ and not self._unsent.has_room_for(calls):
+            await self._send_writes(connection)
 
     async def _check_leader(self, connection: SyncConnection) -> None:
         """At any sign of a new leader, send the old one a request. That notices a loss as a statement would."""
@@ -332,7 +343,7 @@ class ReplicaTransaction(ReplayableTransaction[SyncConnection]):
 
     async def _end_reading(self, connection: SyncConnection) -> None:
         """Free the write lock. The queries have read one confirmed state, so they hold even if the lock was lost."""
-        sql, values = UnsentWrites().encode(commits=True)
+        sql, values = self._unsent.encode(commits=True)
         try:
             await marking.commit_with(connection, sql, self._leader_check.left(self._route.wait_deadline()), values)
         except errors.DbAccessorError:

@@ -74,7 +74,10 @@ class Session:
         return outcome
 
     def run_series(self, statement: Statement, rows: Sequence[tuple[Value, ...]]) -> list[Result] | None:
-        """Run a write that has just succeeded in this transaction again, for each row. None means that none has run."""
+        """Run a write that has just succeeded in this transaction again, for each row.
+
+        Return the results of the first rows, which have run. None means that none has.
+        """
         return self._guarded(self._run_series, [Call(statement, values) for values in rows])
 
     def commit(self) -> None:

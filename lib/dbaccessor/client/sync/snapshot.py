@@ -22,7 +22,7 @@ from dbaccessor.client.core.replay import ReplayableTransaction
 from dbaccessor.client.sync.connection import SyncConnection
 from dbaccessor.client.sync.route import SessionRoute
 from dbaccessor.client.sync.writer import ROLLBACK_SECONDS
-from dbaccessor.dqlite.protocol.calls import Call, Query
+from dbaccessor.dqlite.protocol.calls import Call, Query, encode_query
 from dbaccessor.dqlite.protocol.wire import Value
 from dbaccessor.dqlite.workarounds import reader_gate
 from dbaccessor.dqlite.workarounds.reader_gate import Verdict
@@ -43,7 +43,7 @@ def _own_query(sql: str, values: tuple[Value, ...] = ()) -> Call:
 
 
 LAST_COMMIT: Final = Query(marks.LAST_COMMIT)
-_DATA_VERSION: Final = _own_query("PRAGMA data_version")
+_DATA_VERSION: Final = encode_query("PRAGMA data_version", ())
 _ADMIT: Final = _own_query(f"SELECT {reader_gate.FUNCTION}()")
 
 
@@ -183,9 +183,7 @@ class Snapshot:
         after = None
         if (connection := self._take_connection()) is not None and connection.name == leader:
             with contextlib.suppress(errors.DbAccessorError):
-                before = _value_of(await self._ask(connection, _DATA_VERSION))
-                await connection.execute("ROLLBACK", deadline_seconds=ROLLBACK_SECONDS)
-                after = _value_of(await self._ask(connection, _DATA_VERSION))
+                before, after = await connection.query_around_rollback(_DATA_VERSION, ROLLBACK_SECONDS)
                 self._route.release(connection)
         self.close()
         return before is not None and before == after

@@ -22,7 +22,7 @@ from dbaccessor.dqlite.protocol.wire import Member, RequestType, Value
 from dbaccessor.dqlite.protocol.wire_connection import WireConnection
 from dbaccessor.dqlite.workarounds import interrupts
 from dbaccessor.sql import counters, statements, wide_rows
-from dbaccessor.sql.marks import Anchor
+from dbaccessor.sql.marks import CHANGES_FUNCTION, Anchor
 from dbaccessor.sql.parameters import Parameters
 from dbaccessor.sql.statements import Kind
 from dbaccessor.sql.wide_rows import Width
@@ -31,6 +31,7 @@ KEEP_PAGES = wire.Request(RequestType.EXEC_SQL, (0, "PRAGMA cache_spill = OFF"))
 # The protocol does not say whether a transaction is open. But if one is, BEGIN fails with these words.
 PROBE_TRANSACTION = wire.Request(RequestType.EXEC_SQL, (0, "BEGIN"))
 IN_TRANSACTION = "within a transaction"
+_ROLLBACK = Call(statements.read("ROLLBACK"), ()).request
 # Only a node that can share a commit has this function (engine/src/shared_commit.c).
 SHARING_FUNCTION = "ha_controller_shared_outcome"
 
@@ -48,6 +49,8 @@ class BaseConnection(WireConnection):
         self.begins_apart = False  # libdqlite 1.18.1 refuses parameters in a request with several statements.
         self.lacks_grants = False  # Whether the node cannot serve a transaction that runs on the replica.
         self.shares_commits = False
+        self.skips_marks = False  # Whether the node can leave out the mark of a transaction that has changed nothing.
+        self.takes_inputs = False  # Whether the node can repeat writes with a replica's times and random bytes.
         self.unshared: set[int] = set()  # The hashes of statements whose RETURNING has not fitted into a mark.
         self.foreign_keys = True
         self.has_settings = False  # Whether a caller's pragma may have outlasted its transaction.
@@ -64,7 +67,7 @@ class BaseConnection(WireConnection):
         try:
             await self.open_database(database, deadline_seconds=deadline_seconds)
             if writes:
-                self.shares_commits = await self._offers_shared_commits(deadline_seconds)
+                await self._detect_features(deadline_seconds)
                 if not self.shares_commits:  # Otherwise the node is our engine, which always keeps the pages.
                     await self.allow_partial_rollback(deadline_seconds=deadline_seconds)
                 await self._separate_rowids(deadline_seconds)
@@ -73,14 +76,18 @@ class BaseConnection(WireConnection):
             self.close()
             raise
 
-    async def _offers_shared_commits(self, seconds: float) -> bool:
+    async def _detect_features(self, seconds: float) -> None:
+        """Call a function of 0.6.0's engine, and one of 0.7.0's. SQLite's error names the first that is missing."""
         try:
-            await self.ask_rows(encode_query(f"SELECT {SHARING_FUNCTION}()", ()), seconds)
+            await self.ask_rows(encode_query(f"SELECT {SHARING_FUNCTION}(), {CHANGES_FUNCTION}()", ()), seconds)
         except errors.Refused as error:
-            if SHARING_FUNCTION not in str(error):
+            self.shares_commits = CHANGES_FUNCTION in str(error)
+            if not self.shares_commits and SHARING_FUNCTION not in str(error):
                 raise
-            return False
-        return True
+        else:
+            self.shares_commits = True
+            self.skips_marks = True
+            self.takes_inputs = True
 
     async def _separate_rowids(self, seconds: float) -> None:
         try:
@@ -177,6 +184,20 @@ class BaseConnection(WireConnection):
                 self.close()  # The caller would otherwise keep a connection that may have the lock.
                 raise
 
+    async def query_around_rollback(self, query: bytes, deadline_seconds: float) -> tuple[Value, Value]:
+        """End a read transaction. In the same round trip, get the value of a short query before and after that."""
+        self._knows_schema = False
+        async with self.conversation(False, deadline_seconds):
+            try:
+                self.send(query + _ROLLBACK + query)
+                before = await self.read_rows()
+                self.expect(await self.receive(), wire.Result, changes=False)
+                after = await self.read_rows()
+            except BaseException:
+                self.close()  # Answers may be pending.
+                raise
+        return before.scalar(), after.scalar()
+
     async def run(self, call: Call, *, deadline_seconds: float | None = None) -> Result:
         """Run a statement in the transaction that `execute` has begun. The rows are in `Result.returned`."""
         outcome, _ = await self._perform(call, deadline_seconds, in_transaction=True)
@@ -184,17 +205,17 @@ class BaseConnection(WireConnection):
 
     async def commit_and_query(
         self, commit: wire.Request, sql: str, values: tuple[Value, ...], deadline_seconds: float
-    ) -> Rows:
-        """Send a request that commits, and one of our own short queries behind it. Return the query's rows."""
+    ) -> tuple[wire.Result, Rows]:
+        """Send a request that commits, and one of our own short queries behind it. Return both answers."""
         data = encode(commit) + encode_query(sql, values)
         async with self.conversation(True, deadline_seconds, is_statement=True):
             self.send(data)
             committed = await self.receive()
             if isinstance(committed, wire.Failure):
                 await self.receive()
-            self.expect(committed, wire.Result, changes=True)
+            counts = self.expect(committed, wire.Result, changes=True)
             try:
-                return await self.read_rows()
+                return counts, await self.read_rows()
             except errors.DbAccessorError as error:
                 raise errors.Indefinite(f"the result of a commit did not arrive: {error}", code=error.code) from error
 

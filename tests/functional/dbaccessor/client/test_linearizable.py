@@ -7,12 +7,14 @@ import signal
 from collections.abc import Awaitable, Callable
 from pathlib import Path
 from typing import Any
+from unittest import mock
 
 import pytest
 
 from clusters.loopback import Cluster
 from clusters.rows import retry_transaction
 from dbaccessor import errors
+from dbaccessor.client.aio import shared_write
 from dbaccessor.client.aio.database import Consistency, Database, Transaction
 from dbaccessor.client.aio.leader_check import AsyncLeaderCheck
 from dbaccessor.client.aio.voter_poll import Round
@@ -200,6 +202,12 @@ async def updating_to_the_same(where: Database) -> int:
     return await where.run(update, deadline_seconds=20)
 
 
+async def sharing_an_empty_write(where: Database) -> int:
+    with mock.patch.object(shared_write, "_RECENT_SECONDS", 60):  # Otherwise a confirmed query would go first.
+        result = await where.execute("UPDATE t SET v = v RETURNING v", deadline_seconds=20)
+    return int(result.returned.scalar())
+
+
 @pytest.mark.parametrize("count", [1, 2, pytest.param(5, marks=pytest.mark.long)])
 def test_clusters_of_other_sizes_read_and_write(cluster: Cluster, count: int):
     cluster.form(count)
@@ -258,6 +266,7 @@ def test_five_members_serve_no_stale_read(cluster: Cluster):
         (True, reading("linearizable")),
         # What these read is confirmed afterwards, so it is not even as old as the moment at which they began.
         (False, writing_nothing),
+        pytest.param(False, sharing_an_empty_write, marks=pytest.mark.long),
         pytest.param(False, updating_to_the_same, marks=pytest.mark.long),
         pytest.param(False, reading_in_a_transaction, marks=pytest.mark.long),
     ],

@@ -125,6 +125,13 @@ def test_waiting_statements_get_their_own_results(db, together):
     assert outcomes == [(2, 2, []), (1, 3, []), (1, None, []), (0, None, [])]
 
 
+def test_statements_behind_one_that_changes_nothing_commit_once(db, together):
+    outcomes = together("UPDATE counter SET n = n RETURNING n", "DELETE FROM t WHERE 0", ADD, f"{ADD} RETURNING n")
+
+    assert outcomes == [(1, None, [(0,)]), (0, None, []), (1, None, []), (1, None, [(2,)])]
+    assert content(db) == (2, [])
+
+
 def test_a_failing_statement_changes_nothing_and_the_others_commit_once(db, together):
     first, failed, *others = together(ADD, "INSERT OR ROLLBACK INTO t VALUES (1), (1)", ADD, ADD)
 

@@ -5,7 +5,9 @@ from mutation.change import Change
 _CODE = "dbaccessor.client.local_transactions"
 _TEST = "tests/functional/dbaccessor/client/local_transactions/test_transactions.py"
 _PROOF = "tests/unit/dbaccessor/client/local_reads/test_replica_client.py"
-_MOVES = f"{_TEST}::test_a_statement_that_the_leader_could_run_differently_moves_the_transaction"
+_REPEATS = "tests/functional/dbaccessor/client/local_transactions/test_repeatable.py"
+_EMPTY = "tests/functional/dbaccessor/client/test_empty_writes.py"
+_MOVES = f"{_REPEATS}::test_a_statement_that_the_leader_could_run_differently_moves_the_transaction"
 
 CHANGES = (
     Change(
@@ -21,15 +23,53 @@ CHANGES = (
         f"{_PROOF}::test_a_witness_in_a_newer_term_forbids_the_transaction",
     ),
     Change(
-        "a write that uses the time or chance runs on the replica",
+        "a write that uses a function of the C library runs on the replica",
         f"{_CODE}.overlay:Overlay._check_dependencies",
         "lambda *_, **__: None",
         _MOVES,
     ),
     Change(
+        "a transaction on the replica uses the program's time zone",
+        f"{_CODE}.overlay:Overlay._check_inputs",
+        "lambda *_, **__: None",
+        _MOVES,
+    ),
+    Change(
+        "the leader accepts a time that lies ahead of its clock",
+        "engine/src/inputs.c",
+        old="return time <= now;",
+        instead="return true;",
+        test=f"{_REPEATS}::test_the_leader_stores_no_time_that_its_clock_has_not_reached",
+    ),
+    Change(
+        "the leader never gets the rows that a failed statement has kept",
+        "engine/src/local_transaction.c",
+        old="t->changes.digest != earlier_digest",
+        instead="false",
+        test=f"{_REPEATS}::test_an_error_comes_at_its_statement_and_the_transaction_goes_on",
+    ),
+    Change(
+        "a deposed leader may answer a shared write that changes nothing",
+        "dbaccessor.client.core.sharing:confirm_unchanged",
+        """
+async def changed(route, connection, counts):
+    return wire.Result(0, 0)
+""",
+        f"{_EMPTY}::test_an_empty_write_does_not_succeed_without_the_voters",
+    ),
+    Change(
+        "a deposed leader may answer a group that changes nothing",
+        "dbaccessor.client.core.replay:ReplayableTransaction._prepare_mark",
+        """
+async def changed(self, connection, mark, deadline):
+    return mark.insert(if_changed=True)
+""",
+        f"{_EMPTY}::test_an_empty_write_does_not_succeed_without_the_voters",
+    ),
+    Change(
         "a statement's open comment hides the rest of the commit",
         f"{_CODE}.leader_requests:UnsentWrites.obstacle",
-        "lambda self, calls: None",
+        "lambda self, call: None",
         _MOVES,
     ),
     Change(
@@ -40,7 +80,7 @@ def changed(self, *, commits):
     sql, values = original(self, commits=commits)
     return sql.replace(f"WHERE {EXPECT_FUNCTION}", f"WHERE 0 AND {EXPECT_FUNCTION}"), values
 """,
-        f"{_TEST}::test_the_leader_refuses_writes_that_change_other_values_than_on_the_replica",
+        f"{_REPEATS}::test_the_leader_refuses_writes_that_change_other_values_than_on_the_replica",
     ),
     Change(
         "a transaction moves to the leader without its earlier writes",
@@ -49,7 +89,7 @@ def changed(self, *, commits):
 async def changed(self, connection):
     pass
 """,
-        f"{_TEST}::test_an_error_comes_at_its_statement_and_the_transaction_goes_on",
+        f"{_REPEATS}::test_an_error_comes_at_its_statement_and_the_transaction_goes_on",
     ),
     Change(
         "the replica plans a write with other statistics than the leader",
@@ -79,7 +119,7 @@ def changed(self, deadline):
         "engine/src/digests.c",
         old="return add_word(digest, (uint64_t)sqlite3_value_int64(value));",
         instead="return digest;",
-        test=f"{_TEST}::test_the_leader_refuses_writes_that_change_other_values_than_on_the_replica",
+        test=f"{_REPEATS}::test_the_leader_refuses_writes_that_change_other_values_than_on_the_replica",
     ),
     Change(
         "an overlay keeps the pages of its last transaction",

@@ -1,7 +1,6 @@
 """Transactions on the replica of one of three members under TLS. tests/cluster has the fault runs."""
 
 import contextlib
-import logging
 import os
 import re
 import sqlite3
@@ -15,79 +14,17 @@ import pytest
 
 import dbaccessor
 from clusters import replica_writer
-from clusters.embedded_members import Members
+from clusters.replica_site import ADD, COUNT_TO, SCHEMA, content
 from clusters.replica_writer import obstacle
 from dbaccessor import dbapi
 from dbaccessor.client import last_write
 from dbaccessor.client.local_reads.replica_client import ReplicaClient
 from dbaccessor.client.local_transactions import leader_requests, overlay, overlays
-from dbaccessor.client.sync.connection import SyncConnection
 from dbaccessor.status import LocalReads
 from message_facts import has_facts, with_facts
 from plugins import library_version
 
 pytestmark = library_version.patched
-
-SCHEMA = """
-CREATE TABLE page (id INTEGER PRIMARY KEY, title TEXT UNIQUE, views DEFAULT 0, shout AS (upper(title)));
-CREATE TABLE tag (page REFERENCES page ON DELETE CASCADE, name, weight REAL, PRIMARY KEY (name, page)) WITHOUT ROWID;
-CREATE TABLE link (target REFERENCES page DEFERRABLE INITIALLY DEFERRED);
-CREATE TABLE history (page, title);
-CREATE TRIGGER remember AFTER UPDATE OF title ON page BEGIN INSERT INTO history VALUES (old.id, old.title); END;
-CREATE TABLE made_up (id INTEGER PRIMARY KEY, at DEFAULT CURRENT_TIMESTAMP, token DEFAULT (random()));
-CREATE TABLE raffle (name);
-CREATE TRIGGER draw AFTER INSERT ON raffle BEGIN INSERT INTO history VALUES (0, hex(randomblob(8))); END;
-CREATE VIEW lucky AS SELECT random() AS number;
-CREATE TABLE crowded (id INTEGER PRIMARY KEY);
-INSERT INTO crowded VALUES (9223372036854775807);
-CREATE VIRTUAL TABLE search USING fts5(body);
-INSERT INTO page (title) VALUES ('home');
-"""
-TABLES = ("page", "tag", "link", "history", "made_up", "raffle", "crowded", "search")
-ADD = "INSERT INTO page (title) VALUES (?)"
-COUNT_TO = "WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n LIMIT {})"
-
-
-@pytest.fixture(scope="module")
-def three(tmp_path_factory):
-    with Members(tmp_path_factory.mktemp("three"), block=113) as members:
-        members.form(local_reads=True)
-        yield members
-
-
-class Site:
-    """A database, with a connection `db` on a follower's machine, and `remote` on none."""
-
-    def __init__(self, members):
-        self.leader = members.leader()
-        self.directory = members.root / str((self.leader + 1) % 3)
-        self.name, self.remote = replica_writer.new_database(members, SCHEMA)
-        self.db = self.connect(foreign_keys=True)
-
-    def connect(self, **options):
-        return replica_writer.connect(self.directory, self.name, **options)
-
-    def titles(self):
-        return [title for (title,) in self.remote.execute("SELECT title FROM page ORDER BY id")]
-
-
-@pytest.fixture
-def site(three, caplog):
-    yield Site(three)
-    warnings = [record for record in caplog.get_records("call") if record.levelno >= logging.WARNING]
-    assert not [record.getMessage() for record in warnings if record.name == overlays.log.name]
-
-
-@pytest.fixture
-def round_trips(monkeypatch):
-    sent, send = [], SyncConnection.send
-    monkeypatch.setattr(SyncConnection, "send", lambda self, data: (sent.append(data), send(self, data)))
-    monkeypatch.setattr("dbaccessor.client.core.marking._ANCHOR_SECONDS", 3600)
-    return sent
-
-
-def content(db):
-    return {table: db.execute(f"SELECT * FROM {table}").fetchall() for table in TABLES}
 
 
 def save_pages(db):
@@ -167,42 +104,6 @@ def test_concurrent_transactions_lose_no_update(site):
     assert site.remote.execute("SELECT views FROM page").scalar() == 30
 
 
-MOVES = {
-    "INSERT INTO made_up DEFAULT VALUES": "chance",
-    "INSERT INTO raffle VALUES ('a')": "chance",
-    "INSERT INTO history SELECT 1, number FROM lucky": "chance",
-    "UPDATE page SET views = julianday('now', 'subsec')": "the time",
-    "SELECT datetime('now')": "the time",
-    "UPDATE page SET views = sin(id)": "function",
-    "INSERT INTO crowded DEFAULT VALUES": "largest rowid",
-    "INSERT INTO search VALUES ('some words')": "virtual table",
-    "INSERT INTO history SELECT rowid, body FROM search": "virtual table",
-    "CREATE INDEX IF NOT EXISTS by_views ON page (views)": "CREATE",
-    "PRAGMA table_info(page)": "PRAGMA",
-    "SELECT sqlite_version()": "asks about",
-    "DELETE FROM schema_commit_mark WHERE changed IS NULL": "commit marks",
-    "UPDATE page SET views = 7 /* without an end": "comment",
-    "INSERT INTO history VALUES (1, zeroblob(2000000))": "too big",
-    f"{COUNT_TO.format(6)} INSERT INTO history SELECT i, zeroblob(900000) FROM n": "full",
-    f"{COUNT_TO.format(20000)} SELECT i FROM n": "large result",
-}
-
-
-def test_a_statement_that_the_leader_could_run_differently_moves_the_transaction(site):
-    for number, (sql, reason) in enumerate(MOVES.items()):
-        with site.db.transaction():
-            site.db.execute(ADD, (f"before {number}",))
-            assert obstacle(site.db) is None
-            site.db.execute(sql).fetchall()
-            assert has_facts(obstacle(site.db) or "", reason), sql
-            site.db.execute(ADD, (f"after {number}",))
-            seen = content(site.db)
-        assert content(site.remote) == seen, sql
-        site.remote.execute("DELETE FROM history")
-
-    assert len(site.titles()) == 1 + 2 * len(MOVES)
-
-
 def test_the_rows_of_a_generator_travel_in_parts(site, round_trips, monkeypatch):
     monkeypatch.setattr(leader_requests, "MAX_WRITES", 50)
     with site.db.transaction():
@@ -232,16 +133,6 @@ def test_a_statement_with_few_but_slow_steps_ends_at_its_deadline(site):
     with pytest.raises(dbapi.Unavailable, match="committed: the query did not end in time"):
         db.execute(f"{COUNT_TO.format(1500)} SELECT sum(length(hex(zeroblob(twice(1) * 2000000 + i)))) FROM n")
     db.rollback()
-
-
-def test_an_error_comes_at_its_statement_and_the_transaction_goes_on(site):
-    with site.db.transaction():
-        site.db.execute(ADD, ("news",))
-        with pytest.raises(dbapi.IntegrityError, match="page.title"):
-            site.db.execute("INSERT OR FAIL INTO page (title) VALUES ('kept'), ('news')")
-        site.db.execute(ADD, ("shop",))
-
-    assert site.titles() == ["home", "news", "kept", "shop"]
 
 
 def test_a_deferred_foreign_key_fails_the_commit_which_can_be_repeated(site):
@@ -318,8 +209,8 @@ def test_a_python_function_reads_the_writes_of_its_transaction(site):
             "newsnews",
             1,
         )
-        site.db.execute("INSERT INTO made_up DEFAULT VALUES")
-        with pytest.raises(dbapi.NotSupportedError, match=with_facts("twice", "leader", "chance")):
+        site.db.execute("CREATE INDEX by_views ON page (views)")
+        with pytest.raises(dbapi.NotSupportedError, match=with_facts("twice", "leader", "CREATE")):
             site.db.execute("SELECT twice(1)")
 
     assert site.titles() == ["home", "news"]
@@ -534,29 +425,6 @@ def test_a_transaction_that_has_used_a_python_function_is_not_replayed(site):
         site.db.commit()
 
     assert site.titles() == ["home"]
-
-
-@pytest.mark.parametrize("end", ["COMMIT", "SELECT random()"])
-@pytest.mark.parametrize(
-    "write", ["UPDATE page SET views = random()", "INSERT INTO tag VALUES (1, hex(randomblob(8)), 0)"]
-)
-def test_the_leader_refuses_writes_that_change_other_values_than_on_the_replica(three, monkeypatch, caplog, write, end):
-    site = Site(three)
-    before = content(site.remote)
-    monkeypatch.setattr(site.db._session._overlays, "_paused_until", 0)  # This ends the pause after the test.
-    site.db.execute("BEGIN")
-    with monkeypatch.context() as patch:
-        patch.setattr(overlay.Overlay, "_check_dependencies", lambda *_, **__: None)
-        site.db.execute(f"{write} RETURNING *")
-    with pytest.raises(dbapi.Unavailable, match="nothing was committed"):
-        site.db.execute(end)
-    site.db.rollback()
-
-    assert content(site.remote) == before
-    assert has_facts(caplog.text, "disagree", "other rows or values")
-    with site.db.transaction():
-        site.db.execute(write)
-        assert has_facts(obstacle(site.db), "disagreed")
 
 
 @pytest.mark.parametrize("machine", ["follower", pytest.param("leader", marks=pytest.mark.long)])
