@@ -19,7 +19,10 @@ from applications import client_relation, databases, ownership, records, remembe
 from applications.ownership import Requester
 from backup import archives
 from controller.unit.database_records import Record, State, last_successor
-from controller.unit.failure import Failure
+from controller.unit.failure import Failure, InDoubt
+
+# A unit changes this key of its peer databag to give the leader unit a hook. No unit reads it.
+_RESTORED_KEY = "restored-database"
 
 
 class Listed(msgspec.Struct, frozen=True, rename="kebab", kw_only=True):
@@ -83,6 +86,11 @@ class DatabaseActions(ops.Object):
             if asked.database == databases.NEW:
                 name = ownership.new_name(requester, {record.name for record in (*found, *missing)})
                 target = records.create(requester.record(name))
+            elif any(record.name == asked.database for record in self._absent(found)):
+                raise Failure(
+                    f"{asked.database} is missing: copy it from a backup with restore-database and hand the copy over,"
+                    f" or give database={databases.NEW} for an empty one"
+                )
             else:
                 target = _find(found, asked.database)
                 if not target.is_whole:
@@ -107,10 +115,13 @@ class DatabaseActions(ops.Object):
                 raise Failure(f"{self._charm.unit.name} has no file {file}: copy it there with `juju scp`")
             name = f"{ownership.stem(asked.database)}.{datetime.datetime.now(datetime.UTC):%Y%m%dt%H%M%S}"
             receiver = self._receiver(asked.database)
-            event.log(f"restoring {asked.database} into the new database {name}")
+            was_leader = self._charm.unit.is_leader()
+            event.log(f"reading {asked.database} from {file}")
             try:
                 restored = records.restore(file, asked.database, name, asked.confirm)
             except Failure as error:
+                if not isinstance(error, InDoubt) and not _may_exist(name):
+                    raise
                 raise Failure(
                     f"{error}. No other database has changed. If list-databases shows {name}, drop it"
                 ) from error
@@ -127,6 +138,12 @@ class DatabaseActions(ops.Object):
                     "next": f"juju run {self._charm.app.name}/leader {hand_over}",
                 }
             )
+            # The leader unit's status must offer the copy to an application that waits. A unit that has become the
+            # leader during the restore has read outdated databags, and gets a hook anyway.
+            if was_leader:
+                self._reconcile(event)
+            elif (peers := self.model.get_relation(db_cluster.ENDPOINT)) is not None:
+                db_cluster.write(peers.data[self._charm.unit], {_RESTORED_KEY: name})
 
     def drop_database(self, event: ops.ActionEvent) -> None:
         asked = event.load_params(parameters.DropDatabase)
@@ -204,6 +221,13 @@ def _find(found: Sequence[Record], name: str) -> Record:
     if name not in present:
         raise Failure(f"no application's database is called {name}: list-databases shows them")
     return present[name]
+
+
+def _may_exist(name: str) -> bool:
+    try:
+        return any(record.name == name for record in records.read())
+    except Failure:
+        return True
 
 
 def _choose(requesters: Sequence[Requester], asked: parameters.HandOverDatabase) -> Requester:

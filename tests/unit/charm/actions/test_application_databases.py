@@ -7,9 +7,12 @@ import pytest
 from ops import testing
 
 import paths
+from applications import records
 from controller.unit.database_records import Record
+from controller.unit.failure import Failure, InDoubt
 from dbaccessor.network.tls import grants
 from fakes.charm_machine import FOUNDED, OWN, SECRET, relation, state
+from message_facts import has_facts
 
 
 def asking(name, **fields):
@@ -225,3 +228,48 @@ def test_the_next_command_without_a_receiver_fits_any_application(model, tmp_pat
     restored = model.run("restore-database", file=str(tmp_path / "backup.tar"), database="app-shop")
 
     assert restored["next"].endswith(" application=APPLICATION")
+
+
+def test_the_status_offers_a_restored_copy_at_once(model, tmp_path):
+    (tmp_path / "backup.tar").touch()
+    model.records.clear()
+    model.relate()
+
+    restored = model.run("restore-database", file=str(tmp_path / "backup.tar"), database="app-shop")
+
+    assert f"database={restored['database']}" in model.state.unit_status.message
+
+
+def test_a_restore_on_another_unit_gives_the_leader_unit_a_hook(model, tmp_path):
+    (tmp_path / "backup.tar").touch()
+    model.state = dataclasses.replace(model.state, leader=False)
+
+    restored = model.run("restore-database", file=str(tmp_path / "backup.tar"), database="app-shop")
+
+    (peers,) = model.state.get_relations("db-cluster")
+    assert restored["database"] in peers.local_unit_data.values()
+
+
+def test_the_hand_over_of_a_missing_database_names_the_remedies(model):
+    model.records.clear()
+
+    refusal = model.refusal("hand-over-database", database="app-shop", application="shop")
+
+    assert has_facts(refusal, "missing", "restore-database", "database=new")
+
+
+@pytest.mark.parametrize(
+    ("error", "has_begun", "advises"), [(Failure, False, False), (Failure, True, True), (InDoubt, False, True)]
+)
+def test_a_failed_restore_advises_a_drop_only_if_a_copy_may_exist(model, monkeypatch, error, has_begun, advises):
+    def restore(_file, _database, name, _confirm):
+        if has_begun:
+            model.records[name] = Record(name=name, state="restoring")
+        raise error("the reason")
+
+    monkeypatch.setattr(records, "restore", restore)
+
+    with pytest.raises(testing.ActionFailed, match="the reason") as failed:
+        model.run("restore-database", file=__file__, database="app-shop")
+
+    assert ("drop" in failed.value.message) == advises
