@@ -28,6 +28,7 @@ from hook_facts import Facts
 logger = logging.getLogger(__name__)
 
 _ASIDE = "aside"
+_DATA = "dqlite"
 _STORAGES = "storages.json"
 _NOT_MOVED = (_ASIDE, _STORAGES, "lost+found")
 
@@ -86,8 +87,12 @@ def status(facts: Facts, node: Status | None) -> ops.StatusBase | None:
             # A leader has all that was committed in its epoch. A member left only after the others had its writes.
             is_covered = old.has_left or old.epoch == cluster.epoch
             if old.cluster_uuid and not (old.cluster_uuid == cluster.uuid and is_covered):
-                remedy = "go back to it with `hactl recover`, or move it away"
-                return ops.BlockedStatus(f"{folder} may hold writes that the cluster lacks: {remedy}")
+                # Recovery refuses the identity of another cluster. Without it, the data gets this cluster's.
+                source = folder if old.cluster_uuid == cluster.uuid else folder / _DATA
+                return ops.BlockedStatus(
+                    f"{folder} may hold writes that the cluster lacks: move it away, or first replace all of the"
+                    f" cluster's data with it: juju run {facts.unit} recover-cluster force=true from={source}"
+                )
         return None
     known = _read(_STORAGES, dict[str, str])
     here = {old.controller_id for old in aside.values()}

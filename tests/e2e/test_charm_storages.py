@@ -75,3 +75,40 @@ def test_redeploy_on_storages_keeps_rows_or_names_the_missing_storage(client: Cl
         for unit in range(count) if serves else ():
             found = client.exec(f"{NEW}/{unit}", ["hactl", "sql", "SELECT * FROM kept_first, kept_second, kept_third"])
             assert found.stdout.split()[-3:] == ["first", "second", "third"], found
+
+
+@pytest.mark.long
+@pytest.mark.timeout(600)
+def test_the_command_in_the_status_recovers_a_storage_of_another_cluster(client: Client):
+    unit = f"{APP}/2"
+
+    def message(status) -> str:
+        return status["applications"][APP]["units"][unit]["workload-status"].get("message", "")
+
+    def run(command: str) -> dict[str, str]:
+        target, action, *words = command.partition("juju run ")[2].split()
+        params = dict(word.split("=") for word in words)
+        done = client.call("run", unit=target, action=action, params=params, wait_seconds=90, deadline_seconds=100)
+        assert done[target]["status"] == "completed", done
+        return done[target]["results"]
+
+    client.call("deploy", path=str(ROOT), name=APP, units=1, storage={"data": "lxd,1G"})
+    client.wait(lambda status: charm_run.has_voters(status, 1), 120, "one voter")
+    write(client, 0, "first")
+    client.call("remove-unit", units=[f"{APP}/0"])
+    client.wait(lambda status: not status["applications"][APP].get("units"), 120, "no unit")
+    client.call("add-unit", app=APP)
+    client.wait(lambda status: charm_run.has_voters(status, 1), 120, "an empty cluster")
+    client.call("add-unit", app=APP, attach_storage=["data/0"])
+    advice = message(client.wait(lambda status: "may hold writes" in message(status), 120, "the advice"))
+
+    run(run(advice)["next"])
+
+    assert client.exec(unit, ["mv", advice.split()[0], "/var/lib/old-data"]).returncode == 0
+    client.call("run", unit=unit, action="start-service", deadline_seconds=70)  # This updates the status.
+    client.wait(lambda status: has_members(status, 2), 120, "two members")
+    for number in (1, 2):
+        write(client, number, f"later_{number}")
+        assert (
+            client.exec(f"{APP}/{number}", ["hactl", "sql", "SELECT * FROM kept_first"]).stdout.split()[-1] == "first"
+        )
