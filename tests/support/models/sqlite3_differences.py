@@ -145,7 +145,7 @@ DIFFERENCES = {
     "counters": Difference(_has_stale_counters, _sql("INSERT INTO item (name) VALUES ('new'), ('a')")),
     "eager-queries": Difference(_calls(").rowcount"), [f"cursor.execute('{_DELETE} RETURNING name').rowcount"]),
     "snapshots": Difference(_refused("snapshot was lost"), [*_sql("BEGIN"), _lose_leader, *_sql("SELECT * FROM tag")]),
-    "empty-writes": Difference(_is_empty_write, _sql("CREATE TABLE IF NOT EXISTS item (id)")),
+    "empty-writes": Difference(_is_empty_write, _sql("BEGIN", "CREATE TABLE IF NOT EXISTS item (id)")),
     "or-fail": Difference(_has_failed_in_part, ["db.executescript('INSERT OR FAIL INTO item (id) VALUES (3), (1)')"]),
     "interrupted-statement": Difference(_calls("ctrl_c"), [*_sql(_DELETE), _commit_after_ctrl_c]),
     "failed-commit": Difference(_calls("without_leader"), [*_sql(_DELETE), _commit_without_leader]),
