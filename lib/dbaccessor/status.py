@@ -124,11 +124,12 @@ class Workers(msgspec.Struct, frozen=True):
 
 
 class DatabaseSize(msgspec.Struct, frozen=True, rename="kebab"):
-    """How much of a database is in use, and the size at which its writes fail."""
+    """How much of a database is in use, the size at which its writes fail, and how much its free pages take."""
 
     name: str
     size_bytes: int
     limit_bytes: int
+    free_bytes: int = 0
 
     @property
     def is_nearly_full(self) -> bool:
@@ -183,6 +184,7 @@ class Status(msgspec.Struct, frozen=True, rename="kebab", kw_only=True):
     log_frames: int | None = None
     disk_free_bytes: int | None = None
     nearly_full: Sequence[DatabaseSize] = []  # The fullest database comes first.
+    free_pages: Sequence[DatabaseSize] = []  # The database with the most comes first.
     certificate_expiry: str | None = None
     conf: Conf = Conf()
     cluster: Cluster | None = None

@@ -18,7 +18,7 @@ from controller.domain import application_databases
 from controller.node import Databases
 from controller.unit.database_records import PREFIX, Change, Record, last_successor
 from dbaccessor import errors
-from dbaccessor.backup import loading, shrinking
+from dbaccessor.backup import loading
 from dbaccessor.client.aio import namespaces
 from dbaccessor.client.aio.database import Transaction
 from dbaccessor.client.aio.namespaces import CONTROLLER
@@ -110,5 +110,4 @@ async def drop(databases: Databases, record: Record) -> None:
     controller = databases.database(CONTROLLER)
     await controller.run(lambda tx: application_databases.replace(tx, Change(record, dropping)))
     await databases.delete(name, deadline_seconds=_DROP_STEP_SECONDS)
-    await shrinking.shrink(databases.connector, name, deadline_seconds=_DROP_STEP_SECONDS)
     await controller.run(lambda tx: application_databases.replace(tx, Change(dropping, dropped)), deadline_seconds=60)

@@ -183,6 +183,9 @@ def _details(status: Status, now: datetime.datetime, verbose: bool, words: Words
         yield Line(f"configuration generation {generation}")
     if (reads := status.local_reads) is not None:
         yield Line("reads are local" if reads.on else f"reads go to the leader: {reads.reason}")
+    if status.free_pages:
+        amounts = ", ".join(f"{size.free_bytes >> 20} MiB in {size.name}" for size in status.free_pages)
+        yield Line(f"free pages, which take memory until new rows reuse them: {amounts}")
     if cluster is not None and verbose:
         yield Line(f"cluster {cluster.uuid}, epoch {cluster.epoch.number} ({cluster.epoch.tag})")
     if cluster is not None and cluster.log_ended_at:

@@ -107,6 +107,13 @@ class ClusterView:
         return {dqlite_id: answer.failure_domain for dqlite_id, answer in self.running.items()}
 
     @property
+    def others_can_shrink(self) -> bool:
+        """Return whether every other member has said in its last answer that a database may shrink."""
+        able = {answer.dqlite_id for answer in self.last_answers.values() if answer.can_shrink}
+        unable = {member.dqlite_id for member in self.members} - able
+        return self.identity is not None and unable == {self.identity.dqlite_id}
+
+    @property
     def rivals(self) -> list[str]:
         """Return the ids of the controllers that hold another history of this cluster, in an epoch of equal number."""
         me = self.identity

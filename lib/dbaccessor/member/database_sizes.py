@@ -1,7 +1,7 @@
 """Measures how full each database is, for the metrics and the status.
 
 Only the leader can open a database, so only the leader measures. It tells the other members which databases are nearly
-full (`Answer.nearly_full`). So every member can warn, and the warning outlasts a change of leader.
+full, and which have many free pages. So every member can warn, and the warning outlasts a change of leader.
 """
 
 from __future__ import annotations
@@ -13,6 +13,8 @@ from collections.abc import Callable
 from contextlib import closing
 from dataclasses import dataclass
 from typing import Final
+
+import msgspec
 
 from dbaccessor import errors
 from dbaccessor.client import retry
@@ -33,13 +35,16 @@ _QUERY_SECONDS: Final = 2.0
 # fullest ones, and the next few of the others.
 _FULLEST_PER_ROUND: Final = 4
 _OTHERS_PER_ROUND: Final = 12
-# The list is part of every answer to another member, so it has to stay short.
+# Both lists are part of every answer to another member, so they have to stay short.
 MAX_NEARLY_FULL: Final = 8
+_MAX_WITH_FREE_PAGES: Final = 4
+_MIN_LISTED_FREE_BYTES: Final = 1 << 20
 
 _NAMES: Final = "SELECT namespace FROM namespace_list"
-# Free pages do not count, because SQLite reuses them before the database grows.
+# Free pages do not count towards the limit, because SQLite reuses them before the database grows.
 _SIZE: Final = (
-    "SELECT (page_count - freelist_count) * page_size FROM pragma_page_count, pragma_freelist_count, pragma_page_size"
+    "SELECT (page_count - freelist_count) * page_size, freelist_count * page_size"
+    " FROM pragma_page_count, pragma_freelist_count, pragma_page_size"
 )
 
 
@@ -47,8 +52,8 @@ _SIZE: Final = (
 class DatabaseSizes:
     """Keeps the latest known sizes. `commit_index` returns None if the library does not tell it.
 
-    `known` has every measured database on the leader, and only the nearly full ones on another member.
-    `nearly_full` has the fullest first.
+    `known` has every measured database on the leader, and only those of the two lists on another member.
+    `nearly_full` has the fullest first, and `free_pages` the one with the most free pages.
     """
 
     connector: Connector
@@ -58,13 +63,14 @@ class DatabaseSizes:
     def __post_init__(self) -> None:
         self.known: dict[str, DatabaseSize] = {}
         self.nearly_full: tuple[DatabaseSize, ...] = ()
+        self.free_pages: tuple[DatabaseSize, ...] = ()
         # The commit index at each database's last measurement. The database that has waited longest comes first.
         self._measured_at: dict[str, int | None] = {}
 
     async def measure(self, name: str, *, deadline_seconds: float = _QUERY_SECONDS) -> DatabaseSize:
         """Ask the leader for the present size of a database that exists. Raises DbAccessorError."""
-        rows = await self._query(name, _SIZE, deadline_seconds)
-        return DatabaseSize(name, int(rows.scalar()), self._limits().get(name, size_limits.MAX_DATABASE_BYTES))
+        size_bytes, free_bytes = (await self._query(name, _SIZE, deadline_seconds)).one()
+        return DatabaseSize(name, size_bytes, self._limits().get(name, size_limits.MAX_DATABASE_BYTES), free_bytes)
 
     async def run(self) -> None:
         loop = asyncio.get_running_loop()
@@ -74,7 +80,8 @@ class DatabaseSizes:
             view = self.cluster_view()
             if view.leader_answer is not None:
                 self._measured_at.clear()
-                self._keep({size.name: size for size in view.leader_answer.nearly_full})
+                told = (*view.leader_answer.nearly_full, *view.leader_answer.free_pages)
+                self._keep({size.name: size for size in told})
             elif view.leading and loop.time() >= due:
                 due = ticks.following(loop.time(), ROUND_SECONDS)
                 await self.measure_round()
@@ -82,7 +89,7 @@ class DatabaseSizes:
     async def measure_round(self) -> None:
         """Measure the databases whose turn it is. Send no query if nothing was committed since all were measured."""
         index = self.commit_index()
-        sizes = {name: size.size_bytes for name, size in self.known.items()}
+        sizes = dict(self.known)
         if index is None or set(self._measured_at.values()) != {index}:
             await self._list_databases()
             for name in self._choose(index):
@@ -90,15 +97,15 @@ class DatabaseSizes:
                 del self._measured_at[name]
                 self._measured_at[name] = None
                 try:
-                    sizes[name] = (await self.measure(name)).size_bytes
+                    sizes[name] = await self.measure(name)
                     self._measured_at[name] = index
                 except errors.DbAccessorError as error:
                     log.debug("cannot measure the database %s: %s", name, error)
         limits = self._limits()  # A limit can change without a commit.
         self._keep(
             {
-                name: DatabaseSize(name, size_bytes, limits.get(name, size_limits.MAX_DATABASE_BYTES))
-                for name, size_bytes in sizes.items()
+                name: msgspec.structs.replace(size, limit_bytes=limits.get(name, size_limits.MAX_DATABASE_BYTES))
+                for name, size in sizes.items()
                 if name in self._measured_at
             }
         )
@@ -126,6 +133,8 @@ class DatabaseSizes:
         self.known = sizes
         nearly_full = sorted((size for size in sizes.values() if size.is_nearly_full), key=_share, reverse=True)
         self.nearly_full = tuple(nearly_full[:MAX_NEARLY_FULL])
+        most_free = sorted(sizes.values(), key=lambda size: size.free_bytes, reverse=True)[:_MAX_WITH_FREE_PAGES]
+        self.free_pages = tuple(size for size in most_free if size.free_bytes >= _MIN_LISTED_FREE_BYTES)
 
     def _limits(self) -> dict[str, int]:
         """Return the limits of the related applications' databases, in bytes."""

@@ -8,6 +8,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 
 from dbaccessor import __version__, timing
+from dbaccessor.dqlite import native
 from dbaccessor.dqlite.local_node import MemberFact
 from dbaccessor.dqlite.roles.manager import RoleManager
 from dbaccessor.member.cluster_view import ClusterView
@@ -83,7 +84,9 @@ class Monitor:
         """Update what this controller tells other controllers about itself."""
         running = self.node.running
         end = self._log_end.of(self.identity, running=self.node.running)
-        leader = self.cluster_view().leader if running else ""
+        view = self.cluster_view() if running else ClusterView()
+        leader = view.leader
+        can_shrink = running and native.load().pinned
         if leader:
             self._had_leader_at = time.monotonic()
         health = self.roles.health
@@ -104,6 +107,9 @@ class Monitor:
             version=__version__,
             workers=self.workers(),
             nearly_full=self.database_sizes.nearly_full,
+            free_pages=self.database_sizes.free_pages,
+            can_shrink=can_shrink,
+            all_can_shrink=can_shrink and view.others_can_shrink,
             copied=self._copied(),
             gave_up_data=self.identity is None and self.advertisement.cluster.name in self.roster.known.members.held,
             dropped=tuple(known.name for known in self.roster.known.dropped),

@@ -23,6 +23,7 @@ from dbaccessor.member.address_watch import AddressWatch
 from dbaccessor.member.commands import Commands
 from dbaccessor.member.commit_barrier import CommitBarrier
 from dbaccessor.member.database_sizes import DatabaseSizes
+from dbaccessor.member.deleted_databases import DeletedDatabases
 from dbaccessor.member.executor import Executor
 from dbaccessor.member.known_members import KnownMembers
 from dbaccessor.member.leader import local_leader
@@ -287,6 +288,9 @@ class Parts:
             self._wal,
             SnapshotWriting(self.store.data_dir, self.node.pace_snapshots),
             self.database_sizes,
+            DeletedDatabases(
+                databases=self.databases, cluster_view=self.cluster_view, commit_index=self.node.commit_index
+            ),
             *native.load().guards.watches(self.node.ask),
             Watchdog(lambda: self.node.local),
         )

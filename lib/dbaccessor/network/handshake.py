@@ -148,6 +148,9 @@ class Answer(msgspec.Struct, frozen=True, rename="kebab", kw_only=True):
     - `backup`: the digest of the backup from which the controller has begun its epoch, or "".
     - `had_leader`: true if the node has had a leader within the last ten seconds.
     - `nearly_full`: the databases that are close to their limits (`dbaccessor.member.database_sizes`).
+    - `free_pages`: the databases with the most free pages.
+    - `can_shrink`, `all_can_shrink`: true if this node is safe when a database shrinks, and if every member has said
+      so (`dbaccessor.client.aio.shrinking`).
     """
 
     accepted: bool
@@ -177,6 +180,9 @@ class Answer(msgspec.Struct, frozen=True, rename="kebab", kw_only=True):
     version: str = ""
     workers: Workers = Workers()
     nearly_full: tuple[DatabaseSize, ...] = ()
+    free_pages: tuple[DatabaseSize, ...] = ()
+    can_shrink: bool = False
+    all_can_shrink: bool = False
     # In the JSON, this field is still called "bereft-at", because earlier versions know only that name.
     log_end_without_leader: LastEntry | None = msgspec.field(default=None, name="bereft-at")
     entry: Entry | None = None

@@ -17,7 +17,7 @@ from controller.domain import application_databases, database_upkeep
 from controller.node import Databases
 from controller.unit.database_records import Change, Record
 from dbaccessor import errors
-from dbaccessor.backup import archive, shrinking, sql_dump, sqlite_files
+from dbaccessor.backup import archive, sql_dump, sqlite_files
 from dbaccessor.dqlite.protocol import wire
 from dbaccessor.dqlite.protocol.calls import encode_query
 from dbaccessor.dqlite.protocol.connection import Connection
@@ -310,7 +310,6 @@ def test_a_request_that_rests_on_an_outdated_record_changes_nothing(cluster):
             lambda: database_upkeep.drop(databases, seen),
             lambda: application_databases.update(databases, [Change(seen, Record(name="app-shop", owner="blog"))]),
             lambda: database_upkeep.drop(databases, Record(name="app-worker", state="unrecorded")),
-            lambda: shrinking.shrink(databases.connector, "app-shop", deadline_seconds=10),
         ):
             with pytest.raises(errors.Refused):
                 await request()

@@ -69,3 +69,6 @@ class OnHandles(Databases):
 
     def unlisted(self, name: str) -> Database:
         return self._handle(name)
+
+    async def _free_pages(self, name: str, deadline: float) -> None:
+        """That needs a connection of its own."""

@@ -53,13 +53,18 @@ class Served:
             place["local_reads"] = local_reads
         return {**place, "secret": str(self.root / "authority" / authority.FILE_NAME)}
 
-    def start(self, n):
+    def start(self, n, **more_variables):
         given = {**self.arguments(n), "database": self._databases}
         if self._has_metrics:
             given["metrics_listen"] = self.addresses[n]
         variables = {f"DBACCESSOR_{name.upper()}": value for name, value in given.items()}
         line = [sys.executable, "-m", "dbaccessor", "serve", "--log-level", "error"]
-        self._processes[n] = subprocess.Popen(line, env={**os.environ, **variables, **self._variables})
+        self._processes[n] = subprocess.Popen(
+            line, env={**os.environ, **variables, **self._variables, **more_variables}
+        )
+
+    def pid(self, n):
+        return self._processes[n].pid
 
     def stop(self, n):
         self._processes[n].terminate()

@@ -21,7 +21,7 @@ from weakref import WeakValueDictionary
 
 from dbaccessor import errors
 from dbaccessor.client import retry
-from dbaccessor.client.aio import schema
+from dbaccessor.client.aio import schema, shrinking
 from dbaccessor.client.aio.database import Connector, Database, Transaction
 from dbaccessor.client.aio.leader_check import AsyncLeaderCheck
 from dbaccessor.client.aio.pool import ConnectionBudget, Gate
@@ -225,7 +225,7 @@ class Databases:
         return hashlib.sha256("\n".join([str(self._epoch()), *(p.digest for p in patches)]).encode()).hexdigest()
 
     async def delete(self, name: str, *, deadline_seconds: float = 30) -> None:
-        """Delete the database: its row first, then its content. Idempotent. Raises Refused for "controller".
+        """Delete the database: its row, then its content, then its pages. Idempotent. Raises Refused for "controller".
 
         If this process is killed or the deadline passes, the next call completes the deletion.
         """
@@ -242,6 +242,11 @@ class Databases:
             elif left := await self._left_behind(name, deadline):
                 await self._clear(name, left, deadline)
             self.forget(name)
+            await self._free_pages(name, deadline)
+
+    async def _free_pages(self, name: str, deadline: float) -> None:
+        if not await shrinking.shrink(self.connector, name, deadline_seconds=retry.left(deadline) / 2):
+            await _idempotent(self.unlisted(CONTROLLER), lambda tx: shrinking.postpone(tx, name), deadline)
 
     async def _mark_content(self, name: str, incarnation: str, deadline: float) -> str:
         """Return the incarnation of the content that is to be deleted together with the row of `incarnation`.

@@ -156,7 +156,6 @@ class Applier:
 
     def _check_resources(self, more_bytes: int, database_count: int) -> None:
         """Ask the system whether there is room for so many more bytes, and databases. Raises _Obstacle."""
-        # The count never falls, because the node keeps even a deleted database.
         self._database_count = max(self._database_count, database_count)
         limit, _ = resource.getrlimit(resource.RLIMIT_NOFILE)
         if self._database_count * _FILE_LIMIT_PER_DATABASE > limit:

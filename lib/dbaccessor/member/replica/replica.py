@@ -33,7 +33,7 @@ class Replica:
     - `position`: the index of the last log entry that the files contain
     - `voters`: the names of the cluster's voters at that position
     - `members_index`: the index of the entry or snapshot from which `voters` was read
-    - `files`: the writer of each database, by the database's name
+    - `files`: the writer of each database, by the database's name. A deleted database has none
 
     `before_write` is called with the number of bytes that are about to be written, and the number of databases. It may
     raise an exception to prevent the write. The methods also raise Gap, OSError, ValueError and sqlite3.Error. After
@@ -48,6 +48,7 @@ class Replica:
         self.voters: frozenset[str] = frozenset()
         self.members_index = 0
         self.files: dict[str, WalFile] = {}
+        self._closed: dict[str, shared_state.Stamp] = {}
         self._raft_dir = raft_dir
         self._before_write = before_write
         self._log_tail = LogTail(raft_dir, position=0, recent=recent)
@@ -74,6 +75,7 @@ class Replica:
             if _belongs_in_replica(database) and path.stat().st_size > 0:
                 final_path = path.rename(shared_state.file_of(self.folder, database))
                 self.files[database] = WalFile(final_path)
+                self._close_if_deleted(database)
         shutil.rmtree(unpacked)
         self.position = index
         self.members_index = index
@@ -120,14 +122,38 @@ class Replica:
         """Write one transaction into each changed database, and move `position` to the last entry that was read."""
         page_count = sum(len(pages) for pages in changes.values())
         more_bytes = 2 * page_count * wal_file.PAGE_BYTES  # Each page goes into the log, and later into the database.
-        databases = self.files.keys() | filter(_belongs_in_replica, changes)
-        self._before_write(more_bytes, len(databases))
+        self._before_write(more_bytes, len(self.files))
         for database, pages in changes.items():
             if database in self.files:
                 self.files[database].commit(pages)
             elif _belongs_in_replica(database):
-                self._create(database, pages)
+                self._before_write(0, len(self.files) + 1)
+                if database in self._closed:
+                    self._reopen(database, pages)
+                else:
+                    self._create(database, pages)
+            self._close_if_deleted(database)
         self.position = self._log_tail.position
+
+    def _close_if_deleted(self, database: str) -> None:
+        """Give back the disk space and the descriptors of a database that has only its first page left.
+
+        The file stays, because a program may still have it open when the name is used again.
+        """
+        file = self.files.get(database)
+        if file is None or file.page_count > 1:
+            return
+        file.checkpoint()
+        if file.wal_bytes == 0:
+            self.files.pop(database).close()
+            self._closed[database] = shared_state.stamp_of(shared_state.file_of(self.folder, database))
+
+    def _reopen(self, database: str, pages: Pages) -> None:
+        path = shared_state.file_of(self.folder, database)
+        if shared_state.stamp_of(path) != self._closed.pop(database):
+            raise OSError(f"another program has changed {path}")
+        self.files[database] = WalFile(path)
+        self.files[database].commit(pages)
 
     def _create(self, database: str, pages: Pages) -> None:
         if wal_file.FIRST_PAGE not in pages:

@@ -170,12 +170,14 @@ class WalFile:
         self.wal_bytes = frame_count * _FRAME_BYTES
 
     def checkpoint_if_due(self) -> None:
-        """Move the pages of a long WAL into the database, and empty the WAL.
+        if self.wal_bytes >= self._checkpoint_at_bytes:
+            self.checkpoint()
+
+    def checkpoint(self) -> None:
+        """Move the pages of the WAL into the database, and empty the WAL.
 
         A query that still reads an older state prevents that. The WAL then keeps growing until the next attempt.
         """
-        if self.wal_bytes < self._checkpoint_at_bytes:
-            return
         self.check_unchanged()
         # SQLite needs the write lock to empty the WAL, but not to move the pages. So the slow step comes first, and
         # the lock is released only for a moment.

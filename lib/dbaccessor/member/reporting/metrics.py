@@ -145,7 +145,9 @@ def of_backups(times: BackupTimes) -> Iterator[Metric]:
 def _sizes(databases: Collection[DatabaseSize]) -> Iterator[Metric]:
     sizes = {database.name: database.size_bytes for database in databases}
     limits = {database.name: database.limit_bytes for database in databases}
+    free = {database.name: database.free_bytes for database in databases}
     yield gauge("db_size_bytes", "The part of a database that is in use.", sizes, "namespace")
+    yield gauge("db_free_bytes", "The free pages of a database, which take memory too.", free, "namespace")
     yield gauge("db_size_limit_bytes", "The size at which writes to a database fail.", limits, "namespace")
 
 

@@ -77,6 +77,7 @@ class StatusDocument:
             log_frames=self.wal.frames,
             disk_free_bytes=self.disk.free_bytes,
             nearly_full=list(self.database_sizes.nearly_full) if section is not None else [],
+            free_pages=list(self.database_sizes.free_pages) if section is not None else [],
             certificate_expiry=expiry.isoformat() if expiry is not None else None,
             conf=in_force,
             cluster=section,

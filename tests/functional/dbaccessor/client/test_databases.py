@@ -13,9 +13,11 @@ from clusters.loopback import Cluster
 from clusters.rows import retry_transaction
 from dbaccessor import errors
 from dbaccessor.accessor import DbAccessor
+from dbaccessor.client.aio import shrinking
 from dbaccessor.client.aio.database import Database, Transaction
 from dbaccessor.schema import Patch
 from dbaccessor.standalone.program import creation
+from plugins import library_version
 
 
 @pytest.fixture
@@ -292,5 +294,39 @@ def test_an_interrupted_creation_is_completed_or_deleted_whole(cluster: Cluster,
         for name in ("deleted", "reborn-deleted"):
             await databases.delete(name)
             assert await tables(name) == set()
+
+    on_one(cluster, play)
+
+
+@library_version.patched
+def test_a_deleted_database_gives_its_pages_back(cluster: Cluster):
+    async def play(accessor: DbAccessor) -> None:
+        await accessor.create_database("m")
+        await accessor.database("m").executescript(
+            "CREATE TABLE t (n INTEGER PRIMARY KEY AUTOINCREMENT, x); INSERT INTO t VALUES (1, zeroblob(1e6)); ANALYZE"
+        )
+
+        await accessor.delete_database("m")
+
+        assert await accessor._running.databases.unlisted("m").scalar("PRAGMA page_count") == 1
+
+    on_one(cluster, play)
+
+
+@pytest.mark.parametrize("looked_empty", [False, True])
+def test_a_late_shrink_keeps_the_rowids_of_a_recreated_database(cluster: Cluster, monkeypatch, looked_empty):
+    if looked_empty:
+        monkeypatch.setattr(shrinking, "_IS_NEEDED", "SELECT 1")
+
+    async def play(accessor: DbAccessor) -> None:
+        await accessor.create_database("m")
+        await accessor.database("m").executescript(
+            "CREATE TABLE t (x); INSERT INTO t VALUES (zeroblob(1e5)), (2); DELETE FROM t WHERE rowid = 1"
+        )
+
+        is_done = await shrinking.shrink(accessor._running.databases.connector, "m")
+
+        assert is_done != looked_empty
+        assert await accessor.database("m").scalar("SELECT rowid FROM t") == 2
 
     on_one(cluster, play)

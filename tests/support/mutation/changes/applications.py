@@ -122,8 +122,8 @@ CHANGES = (
     ),
     Change(
         "a dropped database keeps its pages",
-        "dbaccessor.backup.shrinking:shrink",
-        "lambda connector, name, deadline_seconds: asyncio.sleep(0)",
+        "dbaccessor.client.aio.shrinking:shrink",
+        "lambda connector, name, deadline_seconds: asyncio.sleep(0, True)",
         _UPKEEP + "test_an_interrupted_drop_gives_no_application_a_part_and_is_completed",
     ),
 )

@@ -312,6 +312,12 @@ def test_nearly_full_databases_are_named():
     assert "blog" in shown
 
 
+def test_free_pages_are_shown_with_their_database():
+    queue = {"name": "queue", "size-bytes": 4096, "limit-bytes": 5 << 30, "free-bytes": 290 << 20}
+
+    assert "290 MiB in queue" in text(**{"free-pages": [queue]})
+
+
 def test_member_that_its_disk_has_stopped_is_not_called_a_newcomer():
     disk = {"for": "disk", "since": "2026-11-22T10:00:00Z", "reason": "/var is full", "remedy": "free space"}
 

@@ -21,6 +21,7 @@ class Leader:
         self.sizes = {"controller": MIB, **sizes}
         self.commit_index = 1
         self.limits_mib = {}
+        self.free = {}
         self.opened = []
         self.dialer = SimpleNamespace(keyring=self)
         self.watch = DatabaseSizes(connector=self, cluster_view=None, commit_index=lambda: self.commit_index)
@@ -39,7 +40,7 @@ class Leader:
     async def query(self, sql, deadline_seconds):
         if "namespace_list" in sql:
             return Rows(("namespace",), tuple((name,) for name in self.sizes if name != "controller"))
-        return Rows(("size",), ((self.sizes[self.opened[-1]],),))
+        return Rows(("size", "free"), ((self.sizes[self.opened[-1]], self.free.get(self.opened[-1], 0)),))
 
     def close(self):
         pass
@@ -128,3 +129,18 @@ def test_only_the_fullest_are_told_to_other_members():
     leader.round()
 
     assert leader.nearly_full() == [f"app-{n}" for n in range(database_sizes.MAX_NEARLY_FULL)]
+
+
+def test_databases_with_many_free_pages_are_listed_until_rows_reuse_them():
+    leader = Leader(blog=MIB, queue=MIB, shop=MIB)
+    leader.free = {"blog": 2 * MIB, "queue": 290 * MIB, "shop": 4096}
+
+    leader.round()
+    assert [(size.name, size.free_bytes) for size in leader.watch.free_pages] == [
+        ("queue", 290 * MIB),
+        ("blog", 2 * MIB),
+    ]
+
+    leader.free = {}
+    leader.round()
+    assert leader.watch.free_pages == ()

@@ -34,11 +34,11 @@ def until(fact: Callable[[], object]) -> None:
 
 
 def creation(database: str, *, kind=1, version=1, command=2, is_commit=1, more=b"") -> bytes:
-    """A batch whose entry writes the first page of a database."""
+    """A batch whose entry writes a database with one table."""
     with contextlib.closing(sqlite3.connect(":memory:")) as db:
-        page = db.execute("PRAGMA user_version = 1").connection.serialize()
-    data = struct.pack("<BB6x8s12xB3xIH2xQ", version, command, database.encode(), is_commit, 1, len(page), 1)
-    data += page[:18] + b"\2\2" + page[20:] + more
+        pages = db.execute("CREATE TABLE t (x)").connection.serialize()
+    data = struct.pack("<BB6x8s12xB3xIH2xQQ", version, command, database.encode(), is_commit, 2, len(pages) // 2, 1, 2)
+    data += pages[:18] + b"\2\2" + pages[20:] + more
     head = struct.pack("<QQB3xI", 1, 1, kind, len(data))
     return struct.pack("<II", file_format.checksum([head]), file_format.checksum([data])) + head + data
 

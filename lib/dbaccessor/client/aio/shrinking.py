@@ -1,0 +1,57 @@
+"""Gives the pages of a deleted database back with a VACUUM, so that every member frees their memory.
+
+An unpatched libdqlite, and the engine up to 0.5.0, can crash in the snapshot of a database that has shrunk. So the
+leader must know that no member has one of those. Until then, the database's name waits in a table of the controller
+database, from which the leader takes it later (`dbaccessor.member.deleted_databases`).
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from contextlib import closing
+from typing import Final
+
+from dbaccessor import errors
+from dbaccessor.client import retry
+from dbaccessor.client.aio.transaction import Transaction
+from dbaccessor.client.connectors import Connector
+from dbaccessor.dqlite.protocol import wire
+
+log = logging.getLogger(__name__)
+
+POSTPONED: Final = "namespace_to_shrink"
+_MAX_SECONDS: Final = 5.0
+# The name may have been used again, and a VACUUM could change the rowids in the new tables.
+_HAS_NO_TABLES: Final = "NOT EXISTS (SELECT 1 FROM sqlite_schema WHERE name NOT GLOB 'sqlite_*')"
+_IS_NEEDED: Final = f"SELECT freelist_count > 0 AND {_HAS_NO_TABLES} FROM pragma_freelist_count"
+# The function permits one VACUUM (engine/src/confinement.c). Both are one request, because the caller could stall
+# between two. The query returns no row.
+_VACUUM: Final = wire.Request(
+    wire.RequestType.EXEC_SQL, (0, f"SELECT 1 WHERE iif({_HAS_NO_TABLES}, ha_controller_permit_vacuum(), 0); VACUUM")
+)
+
+
+async def shrink(connector: Connector, name: str, *, deadline_seconds: float = _MAX_SECONDS) -> bool:
+    """Try once to cut the free pages off a database without tables. Return False if that is still to be done."""
+    deadline = asyncio.get_running_loop().time() + min(deadline_seconds, _MAX_SECONDS)
+    dialer = connector.dialer
+    try:
+        with closing(await connector.to_leader(deadline=deadline)) as connection:
+            await connection.prepare(name, writes=True, deadline_seconds=retry.left(deadline))
+            if not (await connection.query(_IS_NEEDED, deadline_seconds=retry.left(deadline))).scalar():
+                return True
+            if not (await dialer.ask(dialer.address_of(connection.name))).all_can_shrink:
+                log.info("the deleted database %s keeps its memory until all members are known to be upgraded", name)
+                return False
+            await connection.ask(_VACUUM, wire.Result, retry.left(deadline), changes=True)
+    except (errors.DbAccessorError, OSError) as error:
+        log.info("the memory of the deleted database %s is freed later: %s", name, error)
+        return False
+    return True
+
+
+async def postpone(tx: Transaction, name: str) -> None:
+    """Leave the database to the leader. The token tells this deletion from an earlier one of the same name."""
+    await tx.execute(f"CREATE TABLE IF NOT EXISTS {POSTPONED} (namespace TEXT NOT NULL PRIMARY KEY, token INTEGER)")
+    await tx.execute(f"INSERT OR REPLACE INTO {POSTPONED} VALUES (?, random())", (name,))

@@ -1,0 +1,132 @@
+"""Three members give the memory of a deleted database back, but only when each of them survives that."""
+
+import contextlib
+import json
+import time
+from pathlib import Path
+
+import pytest
+
+import dbaccessor
+from clusters.served_members import Served
+from dbaccessor.client.local_reads import shared_state
+from dbaccessor.standalone import settings
+from dbaccessor.standalone.program import clusters
+from dbaccessor.state import status_socket
+from plugins import library_version
+from samples import releases
+
+pytestmark = library_version.patched
+
+
+@pytest.fixture
+def members(tmp_path):
+    with Served(tmp_path) as served, contextlib.ExitStack() as stack:
+        stack.callback(dbaccessor.close_all)
+        yield served
+
+
+def until(fact):
+    deadline = time.monotonic() + 60
+    while not fact():
+        assert time.monotonic() < deadline
+        time.sleep(0.1)
+
+
+def connect(members, database):
+    return dbaccessor.connect(**members.arguments(0), database=database, autocommit=True, wait_seconds=60)
+
+
+def fill(members, database, megabytes):
+    db = connect(members, database)
+    db.execute("CREATE TABLE t (x)")
+    for _ in range(megabytes):
+        db.execute("INSERT INTO t VALUES (randomblob(1e6))")
+    return db
+
+
+def delete(members, database):
+    clusters.get(settings.parse(**members.arguments(0))).delete(database)
+
+
+def on_leader(members, database, query):
+    client = clusters.get(settings.parse(**members.arguments(0))).client
+    return client.call(lambda: client.databases.unlisted(database).scalar(query))
+
+
+def open_files(members, n, part):
+    count = 0
+    for descriptor in Path(f"/proc/{members.pid(n)}/fd").iterdir():
+        with contextlib.suppress(OSError):
+            count += part in str(descriptor.readlink())
+    return count
+
+
+def test_the_replica_lets_go_of_a_deleted_database_and_serves_its_successor(members):
+    folders = set()
+    for megabytes in (2, 1, 3):
+        db = fill(members, "queue", megabytes)
+        db.create_function("only_here", 1, abs)
+        assert db.execute("SELECT only_here(count(*)) FROM t").scalar() == megabytes
+        assert open_files(members, 0, "queue.sqlite")
+
+        delete(members, "queue")
+
+        until(lambda: not any(open_files(members, n, "queue.sqlite") for n in range(3)))
+        (file,) = (members.root / "0" / shared_state.FOLDER).glob("*/queue.sqlite")
+        assert file.stat().st_size == 4096
+        folders.add(file.parent)
+    assert len(folders) == 1
+
+
+@pytest.mark.long
+def test_every_member_shows_the_free_pages_of_an_emptied_table(members):
+    def free_megabytes(n):
+        sizes = json.loads(status_socket.ask(members.root / str(n)))["free-pages"]
+        return {size["name"]: round(size["free-bytes"] / 1e6) for size in sizes}
+
+    fill(members, "queue", 5).execute("DELETE FROM t")
+
+    until(lambda: all(free_megabytes(n) == {"queue": 5} for n in range(3)))
+
+
+@pytest.mark.parametrize("release", releases.WITH_AN_ENGINE)
+def test_an_older_member_survives_deletions_and_its_upgrade_frees_their_memory(members, tmp_path, release):
+    def restart(n, **variables):
+        members.stop(n)
+        members.start(n, **variables)
+        members.leader()
+
+    def let_lead(n):
+        for _ in range(20):
+            if (leader := members.leader()) != n:
+                restart(leader)
+        assert members.leader() == n
+
+    def snapshots():
+        return set((tmp_path / "2" / "dqlite").glob("snapshot-*.meta"))
+
+    (tmp_path / "release").mkdir()
+    releases.unpack(releases.COMMITS[release], tmp_path / "release", "lib")
+    fill(members, "before", 2)
+    delete(members, "before")
+    until(lambda: on_leader(members, "before", "PRAGMA page_count") == 1)
+    restart(2, PYTHONPATH=str(tmp_path / "release" / "lib"))
+    assert json.loads(status_socket.ask(tmp_path / "2"))["version"] == release
+
+    fill(members, "as-follower", 5)
+    delete(members, "as-follower")
+    assert on_leader(members, "as-follower", "PRAGMA page_count") > 1000
+    let_lead(2)
+    fill(members, "as-leader", 5)
+    delete(members, "as-leader")
+    kept = fill(members, "main", 1)
+    earlier = snapshots()
+    until(lambda: kept.execute("UPDATE t SET x = randomblob(1e6)") and snapshots() - earlier)
+    assert on_leader(members, "as-leader", "PRAGMA page_count") > 1000
+
+    restart(2)
+
+    until(lambda: on_leader(members, "controller", "SELECT count(*) FROM namespace_to_shrink") == 0)
+    assert [on_leader(members, name, "PRAGMA page_count") for name in ("as-follower", "as-leader")] == [1, 1]
+    assert kept.execute("SELECT length(x) FROM t").scalar() == 1e6
