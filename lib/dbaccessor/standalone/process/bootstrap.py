@@ -3,7 +3,8 @@
 An empty disk proves nothing, because a member that has lost its disk looks like a new one. So only the member with the
 lowest id ever bootstraps, and only after every other member has answered that it belongs to no cluster either.
 
-A member that lists only itself has no member to ask, but commands may have added some. So it listens for their calls.
+A member that lists only itself has no member to ask, but commands may have added some, or its list may have been
+forgotten. So it listens for the calls of other members.
 """
 
 from __future__ import annotations
@@ -14,7 +15,7 @@ from collections.abc import Callable
 from pathlib import Path
 
 from dbaccessor import timing
-from dbaccessor.conf import Changes
+from dbaccessor.conf import Change, Changes
 from dbaccessor.member.policy import remedies
 from dbaccessor.member.proxy import listener
 from dbaccessor.member.proxy.proxy import Proxy
@@ -28,6 +29,11 @@ from dbaccessor.support.text import host_port
 _PAUSE_SECONDS = 0.1
 # A running member calls each listed address once in a round.
 _LISTEN_ROUNDS = 2
+_CALLED = (
+    "member {} of an existing cluster calls this address, so this member bootstraps no second one. To join, start it"
+    " with that cluster's `members` and `cluster`. For a new cluster, use another port, or first run `dbaccessor"
+    " remove-member` in the existing one"
+)
 
 
 async def may_bootstrap(settings: Settings, state_dir: Path, on_wait: Callable[[str], None]) -> bool:
@@ -69,17 +75,17 @@ def _knows_a_cluster(answer: Answer) -> bool:
 async def hear_cluster(settings: Settings, on_wait: Callable[[str], None]) -> Changes | None:
     """Return the changes of a cluster that calls, and counts this member. None if this member may bootstrap.
 
+    After the call of any other cluster that has not removed this member, the wait no longer ends by itself.
     Without a secret, all members are on one machine, and have no disks of their own to lose. That start is not delayed.
     """
     if len(settings.members) > 1 or settings.secret is None:
         return None
     loop = asyncio.get_running_loop()
-    local_id = settings.local_id
-    heard = asyncio.Queue[Changes]()
+    heard = asyncio.Queue[Hello]()
 
     def on_hello(hello: Hello) -> None:
-        if hello.controller_id and hello.changes is not None and _counts(hello, settings, local_id):
-            loop.call_soon_threadsafe(heard.put_nowait, hello.changes)
+        if hello.controller_id and hello.dqlite_id:  # Neither a client nor a member without data has both.
+            loop.call_soon_threadsafe(heard.put_nowait, hello)
 
     proxy = Proxy(_refuse, on_hello)
     times = timing.for_latency(settings.network_latency_ms)
@@ -89,19 +95,27 @@ async def hear_cluster(settings: Settings, on_wait: Callable[[str], None]) -> Ch
         await _listen(proxy, settings.listen_address, on_wait)
         on_wait("this member has no data, and listens for an existing cluster before it bootstraps one")
         with contextlib.suppress(TimeoutError):
-            return await asyncio.wait_for(heard.get(), _LISTEN_ROUNDS * (times.watch_seconds + times.ask_seconds))
+            async with asyncio.timeout(_LISTEN_ROUNDS * (times.watch_seconds + times.ask_seconds)) as limit:
+                while True:
+                    hello = await heard.get()
+                    own = _own_changes(hello, settings)
+                    if own and all(change.removed for change in own):
+                        continue
+                    if own and settings.means_cluster(hello.cluster_uuid):
+                        return hello.changes
+                    if limit.when() is not None:
+                        limit.reschedule(None)
+                        on_wait(_CALLED.format(hello.controller_id))
         return None
     finally:
         await proxy.stop()
 
 
-def _counts(hello: Hello, settings: Settings, local_id: str) -> bool:
-    """Return whether the caller's cluster has this member's name, and a member with its id or address."""
-    if not settings.means_cluster(hello.cluster_uuid) or hello.changes is None:
-        return False
+def _own_changes(hello: Hello, settings: Settings) -> list[Change]:
+    """Return what commands in the caller's cluster have done to a member with this one's id or address."""
     book = AddressBook(settings.port)
-    members = hello.changes.members.items()
-    return any(not c.removed and (i == local_id or book.is_same(c.address, settings.address or "")) for i, c in members)
+    members = hello.changes.members.items() if hello.changes is not None else ()
+    return [c for i, c in members if i == settings.local_id or book.is_same(c.address, settings.address or "")]
 
 
 async def _listen(proxy: Proxy, address: str, on_wait: Callable[[str], None]) -> None:

@@ -2,6 +2,7 @@
 
 import asyncio
 import os
+import time
 
 import pytest
 
@@ -15,6 +16,7 @@ from dbaccessor.network.tls import cert_files
 from dbaccessor.network.tls.tls_contexts import Keyring
 from dbaccessor.standalone import settings
 from dbaccessor.standalone.process import bootstrap
+from message_facts import has_facts
 
 ADDRESS = f"127.93.{os.getpid() % 250}.1"
 LATENCY_MS = 2000
@@ -68,3 +70,37 @@ def test_a_final_dot_in_only_one_list_does_not_stop_the_bootstrap(tmp_path, monk
     monkeypatch.setattr(bootstrap.Conversation, "ask", answer)
 
     assert asyncio.run(bootstrap.may_bootstrap(settings.parse(tmp_path, "db", "db.,db-2"), tmp_path, pytest.fail))
+
+
+@pytest.mark.parametrize(
+    ("caller", "changes", "founds"),
+    [
+        (Caller("embedded", Epoch(1, "id"), "b", 2), None, False),
+        (Caller("another", Epoch(1, "id"), "b", 2), Changes("id", {ADDRESS: Change(1, ADDRESS)}), False),
+        (Caller("embedded", Epoch(1, "id"), "b", 2), Changes("id", {ADDRESS: Change(2, ADDRESS, removed=True)}), True),
+        (Caller(controller_id="b"), None, True),
+    ],
+    ids=["list forgotten", "name forgotten", "removed", "caller without data"],
+)
+def test_member_that_a_cluster_calls_founds_no_second_one(tmp_path, monkeypatch, caller, changes, founds):
+    authority.found(secret := tmp_path / "secret")
+    authority.sign(secret, ADDRESS, tmp_path / "a")
+    authority.sign(secret, "b", tmp_path / "b")
+    given = settings.parse(tmp_path / "a", ADDRESS, None, secret=secret, network_latency_ms=LATENCY_MS)
+    dialer = Dialer(caller, AddressBook(), timing.for_latency(LATENCY_MS))
+    dialer.keyring = Keyring(tmp_path / "b" / cert_files.DIRECTORY)
+    dialer.changes = changes
+
+    async def story():
+        loop = asyncio.get_running_loop()
+        waits = asyncio.Queue()
+        hearing = asyncio.create_task(bootstrap.hear_cluster(given, waits.put_nowait))
+        await asyncio.wait_for(waits.get(), 30)
+        await asyncio.gather(dialer.ask(ADDRESS), return_exceptions=True)
+        if not founds:
+            assert has_facts(await asyncio.wait_for(waits.get(), 10), "member b", "`members`")
+        monkeypatch.setattr(loop, "time", lambda: time.monotonic() + 3600)
+        await asyncio.wait([hearing], timeout=30 if founds else 0.2)
+        return hearing.done() and hearing.result() is None
+
+    assert asyncio.run(story()) is founds
