@@ -56,6 +56,7 @@ class Connection(stand_in.Connection, metaclass=_AlsoStandard):
             return self
 
         target = _target(database, cluster)
+        target.local.note_opening()
         arguments = target.arguments | cluster
         target.check_imported(lambda: connecting.connect(**arguments, like_sqlite3=True))
         connecting.connect(

@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import logging
 import math
+import mmap
 import os
 from collections.abc import Callable, Iterator
 from pathlib import Path
@@ -34,6 +35,9 @@ class RedirectedPath:
         self._stamp = _stamp(path)
         self._has_own_file = marker.has_other_content(path)
         self._hold: marker.Hold | None = None
+        self._pid = os.getpid()
+        # Forked children share this byte, because only the workers of a server may connect.
+        self._was_opened: mmap.mmap | None = None
 
     def begin(self, has_tables: Callable[[], bool | None], member_since: float | None) -> None:
         """Let the file exist if the database has tables. `has_tables` returns None if the cluster does not answer.
@@ -41,6 +45,7 @@ class RedirectedPath:
         `member_since` is the time at which this machine's member was created, infinity for a new one, None without one.
         """
         self._is_active = True
+        self._was_opened = mmap.mmap(-1, 1)
         path = self._path
         with self._changing():
             if marker.has_other_content(path):
@@ -59,6 +64,18 @@ class RedirectedPath:
             elif not marker.is_marker(path):  # Another process may have connected meanwhile.
                 marker.block(path)
         self._has_existed = self._was_empty or bool(marker.size(path))
+
+    def note_opening(self) -> None:
+        if self._was_opened is not None:
+            self._was_opened[0] = True
+
+    def warn_if_never_opened(self) -> None:
+        if self._was_opened is not None and not self._was_opened[0] and self._pid == os.getpid():
+            log.warning(
+                "%s was redirected, but never opened: if the program has used a database, its writes are in a local"
+                " file, so give redirect that file's path",
+                self._path,
+            )
 
     def note_connection(self, has_tables: Callable[[], bool], *, creates: bool) -> bool:
         """Place the marker, as sqlite3 would create the file. Return False if the database does not exist."""
@@ -98,6 +115,7 @@ class RedirectedPath:
     def end(self) -> None:
         if self._is_active:
             self.check_file()
+            self.warn_if_never_opened()
             self._is_active = False
             if self._hold is not None:
                 self._hold.release()

@@ -21,8 +21,9 @@ from dbaccessor import errors
 from dbaccessor.client.sync import shield
 from dbaccessor.dbapi import connecting as dbapi_connecting
 from dbaccessor.dbapi import exceptions
+from dbaccessor.embedded import launcher
 from dbaccessor.sql import statements
-from dbaccessor.sqlite3 import connecting, files
+from dbaccessor.sqlite3 import connecting, files, open_files
 from dbaccessor.sqlite3.redirected_path import RedirectedPath
 from dbaccessor.standalone import DEFAULT_DATABASE, settings
 from dbaccessor.standalone.program import clusters
@@ -83,7 +84,11 @@ def redirect(
     The first connection raises OperationalError if the file has data and the database has none.
 
     If the file is missing, a marker takes its place, so that a process without the redirection fails.
+    Raises ProgrammingError if this process already has a database at that path open for writing.
     """
+    # A member's process runs the program's `sitecustomize` too, and would start member after member.
+    if launcher.VARIABLE in os.environ:
+        return Redirection([])
     try:
         cluster_options = {name: options[name] for name in options.keys() - _CONNECTION_OPTIONS}
         cluster = settings.parse(directory, address, members, **cluster_options)
@@ -142,6 +147,7 @@ def _has_tables(target: files.Target, deadline: float) -> bool | None:
 def _check_files() -> None:
     for target in tuple(files.redirected):
         target.local.check_file()
+        target.local.warn_if_never_opened()
 
 
 def _new_target(name: files.FileName, arguments: dict[str, Any], others: list[files.Target]) -> files.Target:
@@ -160,6 +166,7 @@ def _new_target(name: files.FileName, arguments: dict[str, Any], others: list[fi
             raise exceptions.ProgrammingError(
                 f"{path} and {other.path} would share the database {database}: give each its own `database`"
             )
+    open_files.require_closed(path)
     return files.Target(path, arguments, RedirectedPath(path))
 
 

@@ -6,13 +6,45 @@ import re
 import sqlite3
 import subprocess
 import sys
+import sysconfig
+import time
+import urllib.request
+import venv
 from pathlib import Path
 
 import pytest
 
+import dbaccessor
 from plugins import member_processes
 
 ROOT = Path(__file__).parents[4]
+NETWORK = f"127.80.{os.getpid() % 250}."
+# Like many applications, this one connects while it is imported.
+WIKI = """
+import sqlite3, sys
+db = sqlite3.connect("wiki.db", isolation_level=None)
+db.execute("CREATE TABLE IF NOT EXISTS visit (at)")
+
+def wsgi(_, start):
+    db.execute("INSERT INTO visit VALUES (1)")
+    start("204 No Content", [])
+    return []
+
+async def asgi(scope, _, send):
+    if scope["type"] == "http":
+        db.execute("INSERT INTO visit VALUES (1)")
+        await send({"type": "http.response.start", "status": 204})
+        await send({"type": "http.response.body"})
+
+app = asgi if "uvicorn" in sys.modules else wsgi
+"""
+
+
+def save_programs(folder, target):
+    page = (ROOT / folder / "sqlite3.md").read_text().replace("127.0.0.", NETWORK)
+    for name, program in re.findall(r'```python\n(?="""([\w.]+):)(.*?)```', page, re.DOTALL):
+        (target / name).write_text(program)
+    return page
 
 
 @pytest.mark.long
@@ -24,9 +56,7 @@ def test_a_program_moves_to_a_cluster_with_its_data(tmp_path, folder, has_starte
         line = [*member_processes.SHELL, sys.executable, *words]
         return subprocess.run(line, cwd=tmp_path, env=environment, text=True, capture_output=True, timeout=90)
 
-    page = (ROOT / folder / "sqlite3.md").read_text().replace("127.0.0.", f"127.80.{os.getpid() % 250}.")
-    for name, program in re.findall(r'```python\n(?="""([\w.]+):)(.*?)```', page, re.DOTALL):
-        (tmp_path / name).write_text(program)
+    page = save_programs(folder, tmp_path)
     with contextlib.closing(sqlite3.connect(tmp_path / "notes.db")) as file:
         file.executescript("CREATE TABLE note (text); INSERT INTO note VALUES ('old')")
 
@@ -39,3 +69,53 @@ def test_a_program_moves_to_a_cluster_with_its_data(tmp_path, folder, has_starte
     assert imported.returncode == 0, imported.stderr
     assert run("notes.py").stdout == "2\n"
     assert run("redirected.py").stdout == "[('old',), ('buy milk',)]\n"
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("command", ["gunicorn", "uvicorn", "python run_server.py"])
+def test_a_server_with_its_own_command_writes_to_the_cluster(tmp_path, command):
+    page = save_programs("docs/how-to", tmp_path)
+    (tmp_path / "wiki.py").write_text(WIKI)
+    name, *words = re.search(rf"^{command} .*", page, re.MULTILINE)[0].split()
+    line = [Path(sys.executable).with_name(name), *words, "--host" if name == "uvicorn" else "--bind", NETWORK + "1"]
+    environment = {**os.environ, "PYTHONPATH": str(ROOT / "lib"), "HOME": str(tmp_path)}
+    browser = urllib.request.build_opener(urllib.request.ProxyHandler({}))
+    deadline = time.monotonic() + 90
+    visits = 0
+
+    with subprocess.Popen(line, cwd=tmp_path, env=environment, stderr=subprocess.PIPE, text=True) as server:
+        try:
+            while visits < 10 and time.monotonic() < deadline and server.poll() is None:
+                with contextlib.suppress(OSError), browser.open(f"http://{NETWORK}1:8000", timeout=60):
+                    visits += 1
+                time.sleep(0.1)
+            stored = visits and dbaccessor.connect(tmp_path / "data").execute("SELECT count(*) FROM visit").scalar()
+        finally:
+            dbaccessor.close_all()
+            server.terminate()
+            said = server.communicate(timeout=60)[1]
+
+    assert stored == 10, said
+    assert "never opened" not in said
+
+
+@pytest.mark.long
+def test_a_redirect_at_the_start_of_python_does_nothing_in_the_member(tmp_path):
+    venv.create(tmp_path / "venv", symlinks=True)
+    (packages,) = tmp_path.glob("venv/lib/*/site-packages")
+    (packages / "early.pth").write_text(f"{ROOT / 'lib'}\n{sysconfig.get_path('purelib')}\nimport early\n")
+    # Without the rule, each member would start the next. So the third process stops that.
+    (packages / "early.py").write_text(f"""
+import dbaccessor.sqlite3
+with open({str(tmp_path / "starts")!r}, "a") as starts:
+    count = starts.write("x") and starts.tell()
+if count < 3:
+    dbaccessor.sqlite3.redirect("app.db", directory="data", address="{NETWORK}1")
+""")
+    program = "import sqlite3; print(type(sqlite3.connect('app.db').execute('CREATE TABLE t (a)')))"
+    line = [*member_processes.SHELL, tmp_path / "venv/bin/python", "-c", program]
+
+    done = subprocess.run(line, cwd=tmp_path, capture_output=True, text=True, timeout=90)
+
+    assert "dbaccessor" in done.stdout, done.stderr
+    assert (tmp_path / "starts").read_text() == "xx"

@@ -5,6 +5,7 @@ import os
 import sqlite3
 import subprocess
 import sys
+import tempfile
 from pathlib import Path
 from sqlite3 import connect as imported_earlier
 
@@ -14,6 +15,7 @@ import dbaccessor
 from dbaccessor import dbapi
 from dbaccessor.sqlite3 import marker, redirect, redirection
 from dbaccessor.standalone import member_client
+from message_facts import with_facts
 
 SETUP = "DROP TABLE IF EXISTS spare; DROP TABLE IF EXISTS t; CREATE TABLE t (a)"
 
@@ -304,3 +306,54 @@ def test_a_wrong_call_redirects_nothing(file, problem):
         redirect(file, "data")
 
     assert not is_replicated(sqlite3.connect("a.db"))
+
+
+@pytest.mark.parametrize("script", [SETUP, "PRAGMA journal_mode = WAL", "BEGIN; CREATE TABLE t (a)"])
+def test_redirect_is_refused_while_the_file_is_open(empty, script):
+    Path("link.db").symlink_to("app.db")
+    with contextlib.closing(sqlite3.connect("link.db")) as early:
+        early.executescript(script)
+
+        with pytest.raises(sqlite3.ProgrammingError, match=with_facts("app.db", "open")):
+            redirect({"other.db": "other", "app.db": "main"}, **empty)
+
+    assert not is_replicated(sqlite3.connect("other.db"))
+
+
+def test_an_earlier_connection_to_an_empty_file_cannot_write(empty):
+    with contextlib.closing(sqlite3.connect("app.db")) as early:
+        early.execute("SELECT * FROM sqlite_master").fetchall()
+
+        with redirect("app.db", **empty), pytest.raises(sqlite3.DatabaseError):
+            early.executescript(SETUP)
+
+
+def test_an_open_temporary_file_can_be_redirected(empty, tmp_path):
+    with tempfile.NamedTemporaryFile(dir=tmp_path) as file, redirect(file.name, **empty):
+        assert is_replicated(sqlite3.connect(file.name))
+
+
+@pytest.mark.filterwarnings("ignore::ResourceWarning")
+def test_neither_a_dropped_connection_nor_a_reader_prevents_redirect(empty, caplog):
+    fill(empty)
+    sqlite3.connect("app.db").executescript(SETUP)
+
+    with contextlib.closing(sqlite3.connect("file:app.db?mode=ro", uri=True)), redirect("app.db", **empty):
+        assert is_replicated(sqlite3.connect("app.db"))
+
+    assert "opened for reading" in caplog.text
+
+
+def test_the_exit_warns_of_a_path_that_neither_the_process_nor_its_child_has_opened(empty):
+    program = f"""
+import os, sqlite3, dbaccessor.sqlite3
+from pathlib import PosixPath
+dbaccessor.sqlite3.redirect({{"wrong.db": "wrong", "app.db": "main"}}, **{empty!r})
+os.wait() if os.fork() else sqlite3.connect("app.db").close()
+"""
+    environment = {**os.environ, "PYTHONPATH": str(Path(dbaccessor.__file__).parents[1])}
+
+    done = subprocess.run([sys.executable, "-c", program], env=environment, capture_output=True, text=True, timeout=90)
+
+    (warning,) = (line for line in done.stderr.splitlines() if "never opened" in line)
+    assert "wrong.db" in warning
