@@ -27,6 +27,7 @@ from dbaccessor.backup.archive import Manifest
 from dbaccessor.client import retry
 from dbaccessor.client.aio.database import Database
 from dbaccessor.client.aio.schema import Patch
+from dbaccessor.client.local_reads import library as sqlite_library
 from dbaccessor.dqlite import kernel_aio, native, udf_loader
 from dbaccessor.member.worker import Worker
 from dbaccessor.state import directory_lock, socket_server, sqlite_version, status_socket
@@ -67,6 +68,7 @@ class DbAccessor:
         self._stopping = self._cancelled_owner = False
         self._lock = contextlib.ExitStack()
         self._state_dir.mkdir(mode=0o700, parents=True, exist_ok=True)
+        sqlite_library.ensure_temporary_folder(self._state_dir)
         try:
             self._lock.enter_context(directory_lock.sole_owner(self._state_dir))
         except directory_lock.Owned as error:

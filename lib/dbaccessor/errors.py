@@ -85,6 +85,7 @@ FOREIGN_KEY: Final = CONSTRAINT | 3 << 8
 CORRUPT_VTAB: Final = 11 | 1 << 8
 CORRUPT_INDEX: Final = 11 | 3 << 8
 TOO_LARGE: Final = CONSTRAINT | 2 << 8  # SQLITE_CONSTRAINT_COMMITHOOK, see `dqlite.workarounds.size_limits`.
+NO_TEMPORARY_FOLDER: Final = IOERR | 25 << 8  # SQLITE_IOERR_GETTEMPPATH
 RUNAWAY: Final = IOERR | 100 << 8  # Ours: TOO_LARGE before the COMMIT. It comes from the node's guards.
 READER_ENDED: Final = IOERR | 101 << 8  # Ours, see `dqlite.workarounds.wal_watch`.
 NOT_RESENT: Final = IOERR | 110 << 8  # Ours: a slow statement has lost its leader. No retry loop may repeat it.
@@ -113,6 +114,10 @@ INCONSISTENT: Final = {
 _FULL = (
     "a database has at most 5 GiB, or the charm's application-database-mib if it is a related application's: delete"
     " rows, or move tables to another database; if it is smaller, make room in the leader's temporary directory"
+)
+_NO_TEMPORARY_FOLDER = (
+    "the transaction was rolled back, because SQLite has no folder for temporary files: set TMPDIR to a writable one,"
+    " for all members and for this program"
 )
 # libdqlite has this one text for all of raft's I/O errors.
 _RAFT_FAILURE = "leader exec failed"
@@ -171,6 +176,8 @@ def from_failure(code: int, text: str, *, changes: bool) -> DbAccessorError:
         return Refused(_READER_ENDED, code=code)
     if code == FULL:
         return Refused(f"{message}; {_FULL}", code=code)
+    if code == NO_TEMPORARY_FOLDER:
+        return Refused(f"{message}; {_NO_TEMPORARY_FOLDER}", code=code)
     if code in INCONSISTENT:  # The statement ended before any commit, and the connection is closed.
         return Refused(f"{message}; the transaction was rolled back: {INCONSISTENT[code]}", code=code)
     if code == ROW and not changes:  # libdqlite 1.18.1 has run the statement, but the connection is closed.

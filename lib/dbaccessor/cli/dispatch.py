@@ -15,6 +15,7 @@ from dbaccessor.backup.recover.force_new_cluster import CannotRecover
 from dbaccessor.cli import backups, interrupts, member_status, members, recovery, restores, serving, sql
 from dbaccessor.standalone import paths
 from dbaccessor.status import in_member_words
+from dbaccessor.support import temporary_files
 from dbaccessor.support.sanitize import plain
 from dbaccessor.support.text.reader import Unreadable
 
@@ -63,6 +64,7 @@ def _execute(options: argparse.Namespace) -> int:
     if options.command == "serve":
         serving.serve(options)
     directory: Path = options.directory
+    temporary_files.fall_back_to(directory)
     match options.command:
         case "status":
             show = member_status.watch if options.watch else member_status.show

@@ -109,7 +109,7 @@ def test_every_code_is_an_error_and_only_doubt_spoils_the_connection():
     for code in range(12_000):
         kind = type(errors.from_failure(code, "text", changes=True))
         assert kind in (errors.NotLeader, errors.NotReady, errors.Refused, errors.ConstraintFailed, errors.Indefinite)
-        assert errors.spoils_connection(code) == (kind is errors.Indefinite or code in (9, 12, 267, 779))
+        assert errors.spoils_connection(code) == (kind is errors.Indefinite or code in (9, 12, 267, 779, 6410))
 
 
 @pytest.mark.parametrize(
@@ -162,3 +162,10 @@ def test_a_failed_write_of_the_raft_log_names_the_disk_and_stays_indefinite():
 
     assert isinstance(error, errors.Indefinite)
     assert "its disk is full" in str(error)
+
+
+@pytest.mark.parametrize("changes", [False, True])
+def test_a_missing_temporary_folder_is_refused_and_not_retried(changes):
+    error = errors.from_failure(6410, "disk I/O error", changes=changes)
+
+    assert type(error) is errors.Refused and "TMPDIR" in str(error)

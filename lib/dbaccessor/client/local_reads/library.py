@@ -9,6 +9,7 @@ from __future__ import annotations
 import contextlib
 import functools
 from collections.abc import Callable
+from pathlib import Path
 from typing import Any, Final, Protocol
 
 from dbaccessor.client.local_reads import engine_sqlite
@@ -17,6 +18,7 @@ from dbaccessor.client.local_reads.queries import Part
 from dbaccessor.dqlite import library_file
 from dbaccessor.sql.statements import Statement
 from dbaccessor.sql.values import Value
+from dbaccessor.support import temporary_files
 
 # This query shows the version of SQLite, and the compile options that change results. Two libraries count as the same
 # build if they return the same row.
@@ -84,3 +86,11 @@ def reports_declared_types() -> bool:
     with contextlib.closing(connect(":memory:", 0, Guard())) as connection:
         connection.query("SELECT 1")
         return connection.declared_types() is not None
+
+
+def ensure_temporary_folder(state_dir: Path) -> None:
+    """Do what `temporary_files.fall_back_to` does, and the same for the chosen library, which a node uses too."""
+    if folder := temporary_files.fall_back_to(state_dir):
+        connect = chosen()
+        with contextlib.closing(connect(":memory:", 0, Guard())) as connection:
+            connection.query(temporary_files.pragma(folder))

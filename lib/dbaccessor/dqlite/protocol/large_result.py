@@ -52,7 +52,8 @@ class Spool:
             self._write(data)
         except OSError as error:  # A connection would take it for its own failure, and the query would be repeated.
             interruptions.pass_on(error)
-            raise errors.Refused(f"the result cannot be kept in {tempfile.gettempdir()}: {error.strerror}") from error
+            place = tempfile.tempdir or "TMPDIR"  # `gettempdir` fails if there is none.
+            raise errors.Refused(f"the result cannot be kept in {place}: {error.strerror}") from error
         self._sizes_in_file.append(len(data))
 
     def read(self) -> Iterator[Part]:

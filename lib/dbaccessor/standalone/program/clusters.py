@@ -10,6 +10,7 @@ import time
 from dataclasses import dataclass, field
 
 from dbaccessor import errors
+from dbaccessor.client.local_reads import library
 from dbaccessor.client.local_reads.reader import LocalReader
 from dbaccessor.client.local_transactions.overlays import Overlays
 from dbaccessor.client.sync import background_logs
@@ -32,6 +33,8 @@ class Cluster:
 
     def __init__(self, settings: Settings) -> None:
         background_logs.watch_loggers()
+        if settings.directory is not None:
+            library.ensure_temporary_folder(settings.directory)
         connector = settings.connector()
         self.settings = settings
         supervisor = Supervisor(settings, settings.directory) if settings.directory and settings.address else None
