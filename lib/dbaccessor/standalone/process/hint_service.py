@@ -11,11 +11,10 @@ import contextlib
 import functools
 import logging
 from pathlib import Path
-from typing import Final, assert_never
+from typing import assert_never
 from weakref import WeakValueDictionary
 
 from dbaccessor import errors
-from dbaccessor.accessor import DbAccessor
 from dbaccessor.client.aio.namespaces import CONTROLLER
 from dbaccessor.client.aio.shared_query import SharedQuery
 from dbaccessor.client.local_reads import library
@@ -30,13 +29,9 @@ from dbaccessor.state.socket_server import Caller
 
 log = logging.getLogger(__name__)
 
-_PAUSE_SECONDS: Final = 0.1
 
-
-async def run(accessor: DbAccessor, state_dir: Path) -> None:
+async def run(worker: Worker, state_dir: Path) -> None:
     """Answer until cancelled."""
-    while (worker := accessor._worker) is None:  # noqa: ASYNC110
-        await asyncio.sleep(_PAUSE_SECONDS)
     with contextlib.closing(Service(worker)) as service:
         try:
             async with socket_server.serving(state_dir, hint_socket.FILE_NAME, service.serve):

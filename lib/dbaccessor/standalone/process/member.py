@@ -23,6 +23,7 @@ from dbaccessor.dqlite import kernel_aio, native
 from dbaccessor.member import watchdog
 from dbaccessor.member.proxy import listener
 from dbaccessor.member.reporting.metrics import Metrics
+from dbaccessor.member.worker import Worker
 from dbaccessor.network import lookup
 from dbaccessor.standalone import messages, sockets
 from dbaccessor.standalone.messages import Ending, Hello, State
@@ -95,6 +96,7 @@ class Member:
         self._listens = False
         self.has_served = False
         self._accessor: DbAccessor | None = None
+        self._worker: Worker | None = None
         self._lock_file = (state_dir / sockets.LOCK).stat()
         # The abstract socket on which an unused member is asked to give its port up.
         self._port_socket = f"\0dbaccessor/{os.geteuid()}/{settings.listen_address}"[:100]
@@ -118,10 +120,10 @@ class Member:
 
     def metrics(self, more: Iterable[Metric]) -> bytes:
         """Return the page for Prometheus. Before the node exists, it shows a member without a leader."""
-        if self._accessor is None or self._accessor._worker is None:
+        if self._accessor is None or self._worker is None:
             status = Status(state="waiting", controller_id=self._settings.listed_id, version=__version__)
             return Metrics().text(status, more)
-        return self._accessor._worker.metrics.text(self._accessor.describe(), more)
+        return self._worker.metrics.text(self._accessor.describe(), more)
 
     async def run(
         self,
@@ -235,25 +237,29 @@ class Member:
 
         That is a member that has moved, and then lost its disk. It joins with a new Dqlite id, so with no vote.
         """
-        self._accessor = accessor = AccessorWithReplica(self._state_dir, self._settings.local_reads)
+        started = asyncio.Queue[Worker]()
+        accessor = AccessorWithReplica(self._state_dir, self._settings.local_reads, started.put_nowait)
+        self._accessor = accessor
+        self._worker = None
         async with asyncio.TaskGroup() as group:
-            commands = membership_service.run(accessor, self._state_dir, self._settings.departed, self._save)
-            hints = hint_service.run(accessor, self._state_dir)
-            parts = (commands, hints, accessor.keep_replica(), self._serve(accessor))
-            tasks = [group.create_task(part) for part in parts]
+            tasks = [group.create_task(accessor.keep_replica()), group.create_task(self._serve(accessor))]
+            worker = await started.get()
+            self._worker = worker
+            commands = membership_service.run(worker, self._state_dir, self._settings.departed, self._save)
+            tasks += [group.create_task(commands), group.create_task(hint_service.run(worker, self._state_dir))]
             while not self.has_served:
                 await asyncio.sleep(_TICK_SECONDS)
-                self._adopt_cluster_name(accessor)
-                real = accessor._worker.id_in_cluster if accessor._worker is not None else None
+                self._adopt_cluster_name(worker)
+                real = worker.id_in_cluster
                 if real and (renamed := self._settings.with_local_id(real)) and Store(self._state_dir).is_blank():
                     for task in tasks:
                         task.cancel()
                     return renamed
         raise AssertionError("the node runs until it is cancelled")
 
-    def _adopt_cluster_name(self, accessor: DbAccessor) -> None:
+    def _adopt_cluster_name(self, worker: Worker) -> None:
         """Let a member without data join a cluster in whose name an earlier version has left quotes or spaces."""
-        if (worker := accessor._worker) is None or worker.conf is None:
+        if worker.conf is None:
             return
         answers = worker.view.last_answers.values()
         names = {answer.cluster_uuid for answer in answers if self._settings.means_cluster(answer.cluster_uuid)}

@@ -17,7 +17,6 @@ from typing import Final, Protocol
 import msgspec
 
 from dbaccessor import errors
-from dbaccessor.accessor import DbAccessor
 from dbaccessor.client.aio.database import Transaction
 from dbaccessor.client.aio.namespaces import CONTROLLER
 from dbaccessor.conf import BadConf, Changes, ControllerConf
@@ -70,13 +69,11 @@ class Save(Protocol):
         """Write controller.conf with these changes. `nodeless` are the kept ids that the leader has no node of."""
 
 
-async def run(accessor: DbAccessor, state_dir: Path, departed: Collection[str], save: Save) -> None:
+async def run(worker: Worker, state_dir: Path, departed: Collection[str], save: Save) -> None:
     """Run until cancelled. Begin before the accessor serves, because its node may need the changes to get that far.
 
     `departed` is the member's argument.
     """
-    while (worker := accessor._worker) is None:  # noqa: ASYNC110
-        await asyncio.sleep(_PAUSE_SECONDS)
     await _Service(worker, state_dir, departed, save).run()
 
 

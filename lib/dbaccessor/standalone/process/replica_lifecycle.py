@@ -6,7 +6,7 @@ import asyncio
 import math
 import platform
 import shutil
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import Final
 
@@ -18,6 +18,7 @@ from dbaccessor.client.local_reads import shared_state
 from dbaccessor.dqlite import quorum
 from dbaccessor.dqlite.protocol.wire import Member, Role
 from dbaccessor.member.replica.applier import BUILDING, Applier
+from dbaccessor.member.worker import Worker
 from dbaccessor.status import Cluster, LocalReads, Status
 from dbaccessor.support import ticks
 
@@ -44,12 +45,20 @@ def find_obstacle(is_wanted: bool, members: Sequence[Member], local_id: int | No
 
 
 class AccessorWithReplica(DbAccessor):
-    """The accessor of a member's process. Run `keep_replica` concurrently with its block."""
+    """The accessor of a member's process. Run `keep_replica` concurrently with its block.
 
-    def __init__(self, state_dir: Path, is_wanted: bool) -> None:
+    `on_worker` gets the worker when it starts, which may be long before the block begins.
+    """
+
+    def __init__(self, state_dir: Path, is_wanted: bool, on_worker: Callable[[Worker], None]) -> None:
         super().__init__(state_dir, ready_seconds=math.inf)
         self._is_wanted = is_wanted
+        self._on_worker = on_worker
         self._applier: Applier | None = None
+
+    async def _run(self, worker: Worker) -> None:
+        self._on_worker(worker)
+        await super()._run(worker)
 
     def describe(self) -> Status:
         status = super().describe()
