@@ -108,5 +108,5 @@ class Members:
             process.kill()
             process.wait(30)
             member_processes.kill(self._directories[n])
-            process.stdin.close()
-            process.stdout.close()
+            for pipe in filter(None, (process.stdin, process.stdout)):
+                pipe.close()

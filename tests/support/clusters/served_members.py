@@ -1,6 +1,7 @@
-"""Three `dbaccessor serve` processes under TLS."""
+"""Starts `dbaccessor serve` for all tests: `serve` starts one member, and `Served` three under TLS."""
 
 import collections
+import contextlib
 import json
 import os
 import subprocess
@@ -12,8 +13,41 @@ from clusters import commit_paths
 from dbaccessor import authority
 from dbaccessor.standalone.program import supervisor
 from dbaccessor.state import status_socket
+from system import preloaded
 
 LIBRARY = str(Path(__file__).parents[3] / "lib")
+
+
+def serve(*words, variables=(), log=None, through=(), is_preloaded=False):
+    """Start `dbaccessor serve WORDS`, and return its process, which the caller must end.
+
+    `variables` are added to its environment, and its output is appended to the file `log`. `through` is a command that
+    runs it, such as nsenter. A preloaded process starts faster, but can use neither `through` nor LD_PRELOAD.
+    """
+    words = ["serve", *map(str, words)]
+    with contextlib.ExitStack() as files:
+        nothing = files.enter_context(open(os.devnull)).fileno()
+        output = files.enter_context(log.open("ab")).fileno() if log else 2
+        if is_preloaded:
+            assert not through
+            environment = preloaded.environment(**dict(variables))
+            return preloaded.start("dbaccessor", words, environment, (nothing, output, output))
+        line = [*through, sys.executable, "-m", "dbaccessor", *words]
+        environment = {**os.environ, "PYTHONPATH": LIBRARY, **dict(variables)}
+        return subprocess.Popen(line, env=environment, stdin=nothing, stdout=output, stderr=output)
+
+
+def status(directory):
+    """Return a member's status document, which is empty if the member does not answer."""
+    try:
+        return json.loads(status_socket.ask(directory))
+    except (OSError, ValueError):
+        return {}
+
+
+def is_ready(directory):
+    state = supervisor.ask(directory)
+    return state is not None and state.is_ready
 
 
 class Served:
@@ -58,10 +92,7 @@ class Served:
         if self._has_metrics:
             given["metrics_listen"] = self.addresses[n]
         variables = {f"DBACCESSOR_{name.upper()}": value for name, value in given.items()}
-        line = [sys.executable, "-m", "dbaccessor", "serve", "--log-level", "error"]
-        self._processes[n] = subprocess.Popen(
-            line, env={**os.environ, **variables, **self._variables, **more_variables}
-        )
+        self._processes[n] = serve("--log-level", "error", variables=variables | self._variables | more_variables)
 
     def pid(self, n):
         return self._processes[n].pid
@@ -89,11 +120,7 @@ class Served:
 
     def _leader_of(self, n):
         assert self._processes[n].poll() is None, f"member {n} has ended"
-        try:
-            cluster = json.loads(status_socket.ask(self.root / str(n)))["cluster"]
-        except (OSError, ValueError, KeyError):
-            return None
-        state = supervisor.ask(self.root / str(n))
-        if not (state and state.is_ready and cluster and cluster["health"] == "healthy"):
+        cluster = status(self.root / str(n)).get("cluster")
+        if not (is_ready(self.root / str(n)) and cluster and cluster["health"] == "healthy"):
             return None
         return next((member["address"].rpartition(":")[0] for member in cluster["members"] if member["leader"]), None)

@@ -9,26 +9,22 @@ from __future__ import annotations
 import collections
 import contextlib
 import itertools
-import json
 import os
 import signal
 import subprocess
-import sys
 import time
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
 import dbaccessor
+from clusters import served_members
 from dbaccessor import dbapi
 from dbaccessor.dqlite.raft import disk_log
 from dbaccessor.dqlite.raft.file_format import Listing
-from dbaccessor.standalone.program import supervisor
-from dbaccessor.state import status_socket
 from dbaccessor.state.store import Store
 from injection import freezing
 from injection.faulty_disk import Fault, FaultyDisk
 
-_LIBRARY = str(Path(__file__).parents[3] / "lib")
 _SECONDS = 60
 _CLUSTERS = itertools.count()
 # With a small database, a segment holds 20 such rows, and a snapshot follows every segment or two.
@@ -57,7 +53,7 @@ class Members:
             stack.callback(lambda: self.kill(*self._processes))
             self.start(*self.numbers)
             self.wait_until_healthy()
-            self.wait(lambda: (state := supervisor.ask(self.directory(0))) and state.is_ready, "the database exists")
+            self.wait(lambda: served_members.is_ready(self.directory(0)), "the database exists")
             self._db = stack.enter_context(contextlib.closing(self.connect()))
             self._db.executescript("CREATE TABLE t (n INTEGER PRIMARY KEY); CREATE TABLE filler (n PRIMARY KEY, b)")
             self._stack = stack.pop_all()
@@ -84,11 +80,10 @@ class Members:
 
     def start(self, *numbers: int) -> None:
         for n in numbers:
-            line = [sys.executable, "-m", "dbaccessor", "serve", str(self.directory(n)), "--log-level", "info"]
-            line += ["--address", self._addresses[n], "--members", ",".join(self._addresses)]
-            environment = {**os.environ, **self.disks[n].environment, "PYTHONPATH": _LIBRARY}
-            with (self._root / str(n) / "log").open("ab") as log:
-                self._processes[n] = subprocess.Popen(line, env=environment, stdout=log, stderr=log)
+            words = [self.directory(n), "--log-level", "info"]
+            words += ["--address", self._addresses[n], "--members", ",".join(self._addresses)]
+            log = self._root / str(n) / "log"
+            self._processes[n] = served_members.serve(*words, variables=self.disks[n].environment, log=log)
 
     def kill(self, *numbers: int) -> None:
         processes = [self._processes.pop(n) for n in numbers]
@@ -109,10 +104,7 @@ class Members:
         self._processes[n].send_signal(signal.SIGCONT)
 
     def status(self, n: int) -> dict:
-        try:
-            return json.loads(status_socket.ask(self.directory(n)))
-        except (OSError, ValueError):
-            return {}
+        return served_members.status(self.directory(n))
 
     def disk_problem(self, n: int) -> str:
         waits = self.status(n).get("waits", ())

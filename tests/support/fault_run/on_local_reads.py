@@ -22,11 +22,10 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
 
+from clusters import served_members
 from clusters.cut_cluster import CutCluster
 from dbaccessor import authority
 from dbaccessor.client.local_reads import shared_state
-from dbaccessor.standalone.program import supervisor
-from dbaccessor.state import status_socket
 from fault_run import bank_client, bank_verdict, chain, chain_verdict, migrations, orders
 
 _WAIT_SECONDS = 180
@@ -61,14 +60,20 @@ class Stage:
         options = "--secret", self.root / "secret" / authority.FILE_NAME, "--local-reads", "true", "--log-level", "info"
         self._starts[n] += 1
         is_released = n == 0 or (n > 1 and self._starts[n] % 2 == 0)
-        words = "dbaccessor", "serve", self._directory(n), *place, *options, "--database", f"main,{chain.DATABASE}"
-        if not is_released or self._release is None:
+        words = self._directory(n), *place, *options, "--database", f"main,{chain.DATABASE}"
+        variables = {}
+        if is_released and self._release is not None:
+            variables["PYTHONPATH"] = self._release
+        else:
             words += "--metrics-listen", bank_client.METRICS_HOST
-        self._members[n] = self._run(n, f"member-{n}", *words, packages=self._release if is_released else None)
+        log = self.root / f"member-{n}.log"
+        self._members[n] = served_members.serve(*words, variables=variables, log=log, through=self._on_host(n))
 
     def start_client(self, n: int) -> None:
         words = self._directory(n), self.root / f"history-{n}.jsonl", self.random.randrange(10**9)
-        self.clients[n] = self._run(n, f"client-{n}", "fault_run.bank_client", *words)
+        line = [*self._on_host(n), sys.executable, "-m", "fault_run.bank_client", *map(str, words)]
+        with (self.root / f"client-{n}.log").open("ab") as log:
+            self.clients[n] = subprocess.Popen(line, stdin=subprocess.PIPE, stdout=log, stderr=log)
 
     def ask(self, script: str, database: str = "main") -> Any:
         """Run statements in one transaction on the leader, and return the last one's rows."""
@@ -78,7 +83,7 @@ class Stage:
     def settle(self, seconds: float) -> bool:
         """Return whether all members are healthy and read locally within so many seconds."""
         deadline = time.monotonic() + seconds
-        while not all(self._is_well(n) and self._is_ready(n) for n in self.numbers):
+        while not all(self._is_well(n) and served_members.is_ready(self._directory(n)) for n in self.numbers):
             ended = {n: code for n, process in self._members.items() if (code := process.poll()) is not None}
             assert not ended, f"members have ended by themselves: {ended}"
             if time.monotonic() > deadline:
@@ -143,20 +148,12 @@ class Stage:
     def _directory(self, n: int) -> Path:
         return self.root / f"member-{n}"
 
-    def _is_ready(self, n: int) -> bool:
-        return (state := supervisor.ask(self._directory(n))) is not None and state.is_ready
-
     def _status(self, n: int) -> dict[str, Any]:
-        with contextlib.suppress(OSError, ValueError):
-            return dict(json.loads(status_socket.ask(self._directory(n))))
-        return {}
+        return served_members.status(self._directory(n))
 
-    def _run(self, n: int, name: str, *words: object, packages: str | None = None) -> subprocess.Popen[bytes]:
-        line = ["setpriv", "--pdeathsig", "KILL", "--", *self._hosts.enter(n), sys.executable, "-m", *map(str, words)]
-        if packages is not None:
-            line = ["env", f"PYTHONPATH={packages}", *line]
-        with (self.root / f"{name}.log").open("ab") as log:
-            return subprocess.Popen(line, stdin=subprocess.PIPE, stdout=log, stderr=log, start_new_session=True)
+    def _on_host(self, n: int) -> list[str]:
+        """Return the command that runs a program on this host, in its own session, until this process ends."""
+        return ["setsid", "setpriv", "--pdeathsig", "KILL", "--", *self._hosts.enter(n)]
 
     def _is_well(self, n: int) -> bool:
         """In a mixed cluster, a member may leave its reads to a leader with another SQLite."""

@@ -18,6 +18,7 @@ import pytest  # noqa: E402
 import yaml  # noqa: E402
 
 import dbaccessor  # noqa: E402
+from clusters import served_members  # noqa: E402
 from dbaccessor import authority, dbapi  # noqa: E402
 from dbaccessor.cli import entry_point  # noqa: E402
 from dbaccessor.state import backup_times  # noqa: E402
@@ -52,14 +53,14 @@ def why_not_ready(directory):
 
 
 def serve(stack, disk, address, members):
-    line = [sys.executable, "-m", "dbaccessor", "serve", disk / address, "--address", address]
-    line += ["--members", ",".join(members), "--secret", disk.parent / "secret" / authority.FILE_NAME]
+    words = [disk / address, "--address", address]
+    words += ["--members", ",".join(members), "--secret", disk.parent / "secret" / authority.FILE_NAME]
     variables = typed_commands.commands("monitor", "Prometheus for the library")
     if address != ADDRESSES[0]:  # The page also permits options.
-        line += ["--metrics-listen", address, "--backup-interval-hours", "24"]
+        words += ["--metrics-listen", address, "--backup-interval-hours", "24"]
         variables = []
-    environment = os.environ | dict(variable.split("=") for variable in variables)
-    member = stack.enter_context(subprocess.Popen(line, env=environment))
+    environment = dict(variable.split("=") for variable in variables)
+    member = stack.enter_context(served_members.serve(*words, variables=environment))
     stack.callback(member.kill)
     return member
 

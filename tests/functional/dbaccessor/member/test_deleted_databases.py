@@ -1,18 +1,16 @@
 """Three members give the memory of a deleted database back, but only when each of them survives that."""
 
 import contextlib
-import json
 import time
 from pathlib import Path
 
 import pytest
 
 import dbaccessor
-from clusters.served_members import Served
+from clusters.served_members import Served, status
 from dbaccessor.client.local_reads import shared_state
 from dbaccessor.standalone import settings
 from dbaccessor.standalone.program import clusters
-from dbaccessor.state import status_socket
 from plugins import library_version
 from samples import releases
 
@@ -82,7 +80,7 @@ def test_the_replica_lets_go_of_a_deleted_database_and_serves_its_successor(memb
 @pytest.mark.long
 def test_every_member_shows_the_free_pages_of_an_emptied_table(members):
     def free_megabytes(n):
-        sizes = json.loads(status_socket.ask(members.root / str(n)))["free-pages"]
+        sizes = status(members.root / str(n))["free-pages"]
         return {size["name"]: round(size["free-bytes"] / 1e6) for size in sizes}
 
     fill(members, "queue", 5).execute("DELETE FROM t")
@@ -112,7 +110,7 @@ def test_an_older_member_survives_deletions_and_its_upgrade_frees_their_memory(m
     delete(members, "before")
     until(lambda: on_leader(members, "before", "PRAGMA page_count") == 1)
     restart(2, PYTHONPATH=str(tmp_path / "release" / "lib"))
-    assert json.loads(status_socket.ask(tmp_path / "2"))["version"] == release
+    assert status(tmp_path / "2")["version"] == release
 
     fill(members, "as-follower", 5)
     delete(members, "as-follower")

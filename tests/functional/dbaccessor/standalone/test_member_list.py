@@ -9,12 +9,12 @@ import threading
 import pytest
 
 import dbaccessor
+from clusters import served_members
 from clusters.embedded_members import Members
 from dbaccessor import authority, dbapi, errors
 from dbaccessor.cli import entry_point
 from dbaccessor.standalone import command_socket
 from dbaccessor.state.store import Store
-from system import preloaded
 
 
 class Cluster(Members):
@@ -37,8 +37,8 @@ class Cluster(Members):
     def serve(self, n, members):
         """Start a member with `dbaccessor serve`, and without a program."""
         self._directories[n], secret = self.root / str(n), self.arguments(n)["secret"]
-        words = ["serve", str(self.root / str(n)), "--address", self.addresses[n], "--members", members]
-        self.processes[n] = preloaded.converse("dbaccessor", [*words, "--secret", secret], preloaded.environment())
+        words = [self.root / str(n), "--address", self.addresses[n], "--members", members]
+        self.processes[n] = served_members.serve(*words, "--secret", secret, is_preloaded=True)
 
     def run(self, command, n, *words, status=0):
         """Run a command on member `n`. A number among the words stands for that member's address."""

@@ -12,6 +12,7 @@ import urllib.request
 import pytest
 
 import dbaccessor
+from clusters import served_members
 from dbaccessor import authority, conf, dbapi, ownconf
 from dbaccessor.cli import entry_point
 from dbaccessor.standalone import wait_warnings
@@ -27,15 +28,11 @@ def serve(tmp_path):
     """Return a function that starts `dbaccessor serve`. All output goes to the file `said`."""
 
     def start(*words, **variables):
-        streams = nothing.fileno(), said.fileno(), said.fileno()
-        started.append(
-            preloaded.start("dbaccessor", ["serve", *map(str, words)], preloaded.environment(**variables), streams)
-        )
+        started.append(served_members.serve(*words, variables=variables, log=tmp_path / "said", is_preloaded=True))
         return started[-1]
 
     started = []
-    with open(os.devnull) as nothing, (tmp_path / "said").open("a") as said:
-        yield start
+    yield start
     dbaccessor.close_all()
     for process in started:
         process.kill()
