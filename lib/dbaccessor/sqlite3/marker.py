@@ -152,4 +152,6 @@ def _content() -> bytes:
         db.execute(f"PRAGMA application_id = {int.from_bytes(file_kinds.MARKER_APPLICATION_ID)}")
         db.execute("PRAGMA writable_schema = ON")
         db.execute("INSERT INTO sqlite_master VALUES ('table', ?, '', 0, 'no SQL')", (REASON,))
+        # A connection that has seen the empty file must notice that its schema has changed.
+        db.execute("PRAGMA schema_version = 1")
         return db.serialize()

@@ -76,7 +76,7 @@ def test_a_program_moves_to_a_cluster_with_its_data(tmp_path, folder, has_starte
 def test_a_server_with_its_own_command_writes_to_the_cluster(tmp_path, command):
     page = save_programs("docs/how-to", tmp_path)
     (tmp_path / "wiki.py").write_text(WIKI)
-    name, *words = re.search(rf"^{command} .*", page, re.MULTILINE)[0].split()
+    name, *words = re.search(rf"^{command} --.*", page, re.MULTILINE)[0].split()
     line = [Path(sys.executable).with_name(name), *words, "--host" if name == "uvicorn" else "--bind", NETWORK + "1"]
     environment = {**os.environ, "PYTHONPATH": str(ROOT / "lib"), "HOME": str(tmp_path)}
     browser = urllib.request.build_opener(urllib.request.ProxyHandler({}))
@@ -94,6 +94,7 @@ def test_a_server_with_its_own_command_writes_to_the_cluster(tmp_path, command):
             dbaccessor.close_all()
             server.terminate()
             said = server.communicate(timeout=60)[1]
+            member_processes.kill(tmp_path / "data")
 
     assert stored == 10, said
     assert "never opened" not in said
