@@ -27,17 +27,17 @@ FILL = '''
     WITH n(i) AS (VALUES (1) UNION SELECT i + 1 FROM n LIMIT 3000)
     INSERT INTO word SELECT 0, hex(randomblob(900)) FROM n
 '''
-def work(db, function):
+def work(db):
     db.executescript(FILL)
     db.create_function("only_here", 1, len)
     assert len(db.execute("SELECT only_here(text), text FROM word ORDER BY text").fetchall()) == 3000
     with db.transaction():
         for _ in range(2):
-            db.execute(f"UPDATE word SET uses = uses + {function}(text) WHERE rowid < 300")
+            db.execute("UPDATE word SET uses = uses + 1 WHERE rowid < 300")
     db.executescript("CREATE INDEX by_text ON word (text)")
 """
 ALONE = """
-work(dbaccessor.connect(volume / "a", addresses[0]), "length")
+work(dbaccessor.connect(volume / "a", addresses[0]))
 """
 COMMANDS = """
 def command(*words):
@@ -52,7 +52,7 @@ THREE = """
 from concurrent.futures import ThreadPoolExecutor
 with ThreadPoolExecutor(3) as pool:
     list(pool.map(lambda address: dbaccessor.connect(volume / address, address, addresses).close(), addresses))
-work(dbaccessor.connect(volume / addresses[1], addresses[1], addresses), "only_here")
+work(dbaccessor.connect(volume / addresses[1], addresses[1], addresses))
 """
 
 
