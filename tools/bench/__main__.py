@@ -16,7 +16,7 @@ from typing import Annotated, Any
 import typer
 from rich.console import Console
 
-from bench import busy_program, cutoff, etcd, growth, promises, scale, steal, table, wakeups
+from bench import busy_program, cutoff, etcd, growth, promises, scale, table
 from bench.cluster import BenchError, Cluster
 from bench.drivers import application, comparison, workloads
 from bench.numbers import ratio, spread
@@ -52,8 +52,6 @@ class Bench:
             for where, n in (("the leader", leader), ("another voter", follower)):
                 self.note("a fixed piece of work beside the reads, ms", pace.work_ms())
                 self._reads(cluster, n, where)
-            self._echo("")
-            self._awake(cluster, leader)
             for clients in (64, 256):
                 share = [clients // 3 + (n < clients % 3) for n in range(3)]
                 said = cluster.ask_all(
@@ -71,27 +69,6 @@ class Bench:
             self.note(f"{consistency} read on {where}, p50 ms", read["p50_ms"])
             self.note(f"{consistency} read on {where}, p99 ms", read["p99_ms"])
 
-    def _awake(self, cluster: Cluster, leader: int) -> None:
-        """Measure reads on the leader while no processor sleeps: the cost of a wake-up depends on the machine."""
-        try:
-            with wakeups.none_asleep():
-                self._reads(cluster, leader, "the leader, processors awake")
-                self._echo(", processors awake")
-        except OSError as error:
-            self.skipped["reads with the processors kept awake"] = str(error)
-
-    def _echo(self, how: str) -> None:
-        said = wakeups.echo(min(2, self._seconds))
-        self.note(f"a byte to another process and back{how}, p50 ms", said["p50_ms"])
-        self.note(f"a byte to another process and back{how}, p99 ms", said["p99_ms"])
-
-    def taken_away(self) -> None:
-        """Measure the processor time that the host and other programs take, while the bench itself is idle."""
-        said = steal.measure(min(2, self._seconds))
-        self.note("steal and jitter, gaps over 0.2 ms on each processor, per s", said["long_per_s"])
-        self.note("steal and jitter, time in gaps over 0.05 ms, %", said["lost_percent"])
-        self.note("time that other programs had, %", said["others_percent"])
-
     def tls(self, clear: Cluster, under_tls: Cluster) -> None:
         """Measure the single writer in clear and under TLS in turn, because the machine's speed changes over time."""
         for number in range(2 * self._rounds):
@@ -108,7 +85,7 @@ class Bench:
 
     def application(self, works: Sequence[str], round_trips_ms: Sequence[float]) -> None:
         self._round_trips_ms = round_trips_ms
-        plan = application.Plan(works, round_trips_ms, rounds=2 * self._rounds, seconds=self._seconds / 5)
+        plan = application.Plan(works, round_trips_ms, rounds=2 * self._rounds, seconds=0.5)
         with tempfile.TemporaryDirectory(prefix="ha-controller-bench-") as name:
             self.skipped |= application.measure(self.note, Path(name), plan)
 
@@ -328,7 +305,6 @@ def main(
 def _measure(bench: Bench, *, quick: bool) -> None:
     with tempfile.TemporaryDirectory(prefix="ha-controller-bench-") as name:
         folder = Path(name)
-        bench.taken_away()
         with Cluster(folder) as cluster:
             with Cluster(folder, tls=True) as under_tls:
                 bench.tls(cluster, under_tls)
@@ -337,7 +313,6 @@ def _measure(bench: Bench, *, quick: bool) -> None:
             bench.failover(cluster, 2 if quick else 8)
             bench.takeovers(cluster, 2 if quick else 6)
         bench.drivers()
-        bench.taken_away()
         bench.theirs(folder, ["l"] if quick else ["l", "xl", "l"])
         if quick:
             bench.skipped |= dict.fromkeys((promises.CUT_OFF, promises.GROWTH), "a quick run has no time for it")

@@ -22,9 +22,11 @@ from dbaccessor.accessor import DbAccessor
 from dbaccessor.client.aio.batch_writer import Batch
 from dbaccessor.client.aio.database import Transaction
 
-_PATCHES = (
-    schema.parse("0001-entry.sql", "CREATE TABLE entry (k TEXT NOT NULL PRIMARY KEY, v TEXT NOT NULL, n INTEGER);"),
+_TABLE = (
+    "CREATE TABLE entry (k TEXT NOT NULL PRIMARY KEY, v TEXT NOT NULL, n INTEGER,"
+    " created TEXT NOT NULL DEFAULT CURRENT_TIMESTAMP);"
 )
+_PATCHES = (schema.parse("0001-entry.sql", _TABLE),)
 _UPSERT = "INSERT INTO entry (k, v, n) VALUES (?, ?, 1) ON CONFLICT (k) DO UPDATE SET v = excluded.v, n = n + 1"
 _BATCH = Batch(
     write="INSERT INTO entry (k, v, n) SELECT value->>0, value->>1, 1 FROM json_each(?) WHERE true"

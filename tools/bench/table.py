@@ -17,13 +17,6 @@ from bench.promises import LARGE_MB, SMALL_MB, Promise, Verdict
 HEADINGS: Final[Mapping[str, Mapping[str, str]]] = {
     "This machine": {
         "a fixed piece of work beside the reads, ms": "a fixed piece of work, ms",
-        "steal and jitter, gaps over 0.2 ms on each processor, per s": "gaps over 0.2 ms, per s",
-        "steal and jitter, time in gaps over 0.05 ms, %": "time in gaps over 0.05 ms, %",
-        "time that other programs had, %": "time of other programs, %",
-        "a byte to another process and back, p50 ms": "a byte and back, p50 ms",
-        "a byte to another process and back, p99 ms": "a byte and back, p99 ms",
-        "a byte to another process and back, processors awake, p50 ms": "  processors awake, p50 ms",
-        "a byte to another process and back, processors awake, p99 ms": "  processors awake, p99 ms",
     },
     "One writer": {
         "single writer on the leader, per s": "on the leader, per s",
@@ -42,12 +35,6 @@ HEADINGS: Final[Mapping[str, Mapping[str, str]]] = {
         "read on the leader, p99, linearizable / unconfirmed": "linearizable / unconfirmed, p99",
         "linearizable read in clear, p50 ms": "in clear, p50 ms",
         "linearizable read under TLS, p50 ms": "under TLS, p50 ms",
-    },
-    "Reads, processors awake": {
-        "linearizable read on the leader, processors awake, p50 ms": "linearizable, p50 ms",
-        "linearizable read on the leader, processors awake, p99 ms": "linearizable, p99 ms",
-        "leader read on the leader, processors awake, p50 ms": "unconfirmed, p50 ms",
-        "leader read on the leader, processors awake, p99 ms": "unconfirmed, p99 ms",
     },
     "Reads on another voter": {
         "linearizable read on another voter, p50 ms": "linearizable, p50 ms",

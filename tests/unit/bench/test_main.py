@@ -35,7 +35,6 @@ class Said:
         self.cut_off = 2.5
         self.pause_ms = 200.0
         self.busy_ms = 11.0
-        self.stolen = {"long_per_s": 4.0, "lost_percent": 2.5, "others_percent": 60.0}
 
 
 class Members:
@@ -100,10 +99,7 @@ def said(monkeypatch: pytest.MonkeyPatch) -> Said:
 
     monkeypatch.setattr(command, "Cluster", lambda folder, tls=False: contextlib.nullcontext(Members(numbers)))
     monkeypatch.setattr(command, "time", SimpleNamespace(monotonic=time.monotonic, sleep=lambda seconds: None))
-    monkeypatch.setattr(command.wakeups, "none_asleep", contextlib.nullcontext)
-    monkeypatch.setattr(command.wakeups, "echo", lambda seconds: numbers.member)
     monkeypatch.setattr(command.pace, "work_ms", lambda: 0.5)
-    monkeypatch.setattr(command.steal, "measure", lambda seconds: numbers.stolen)
     monkeypatch.setattr(command.cutoff, "available", lambda: None)
     monkeypatch.setattr(command.cutoff, "measure", lambda: (2.0, numbers.cut_off))
     monkeypatch.setattr(command.growth, "measure", lambda note, folder: grow(numbers, note))

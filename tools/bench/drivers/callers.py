@@ -13,11 +13,15 @@ import psycopg
 import sqlalchemy
 
 import dbaccessor
+from bench.drivers.workloads import CREATED
 from dbaccessor.client.sync.connection import SyncConnection, finish
 from dbaccessor.dqlite.protocol import calls, wire
 from dbaccessor.dqlite.protocol.wire import Request, RequestType
 
-SCHEMA = ("CREATE TABLE item (id INTEGER PRIMARY KEY, n INTEGER NOT NULL)", "INSERT INTO item VALUES (1, 0)")
+SCHEMA = (
+    f"CREATE TABLE item (id INTEGER PRIMARY KEY, n INTEGER NOT NULL, {CREATED})",
+    "INSERT INTO item (id, n) VALUES (1, 0)",
+)
 _READ = "SELECT n FROM item WHERE id = ?"
 _WRITE = "UPDATE item SET n = n + 1 WHERE id = ?"
 _STATEMENT_SECONDS = 10

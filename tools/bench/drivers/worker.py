@@ -20,6 +20,7 @@ import psycopg
 import psycopg.rows
 
 import dbaccessor
+from bench.drivers import bursts
 from bench.drivers.workloads import THREADS, Operations, Workload
 
 OURS: Final = "dbaccessor"
@@ -87,6 +88,8 @@ def _serve(target: Target, number: int, stack: contextlib.ExitStack) -> None:
             from bench.drivers import pages  # This sets Django up.
 
             return [stack.enter_context(pages.showing(target.arguments(work.database)))]
+        if work.operation == "burst":
+            return [stack.enter_context(bursts.writing(target.arguments(work.database)))]
         callers = (
             operations(thread, work.database, on_leader=work.on_leader, named_rows=work.named_rows)
             for thread in range(work.threads)

@@ -13,29 +13,39 @@ BLOG: Final = "main"
 TABLES: Final = {"narrow": 1, "wide": 300}
 PROCESSES: Final = 4
 THREADS: Final = 4
+BURST_WRITES: Final = 200
+CREATED: Final = "created TIMESTAMP NOT NULL DEFAULT CURRENT_TIMESTAMP"
+VISIT_SQL: Final = "UPDATE item SET visits = visits + 1 WHERE id = ?"
 
 _STEPS_OF_LONG_TRANSACTION: Final = 10
 # How much one call of an operation adds to the column `visits` of `item`.
-VISITS: Final = {"visit": 1, "transact": 1, "transact_long": _STEPS_OF_LONG_TRANSACTION}
+VISITS: Final = {"visit": 1, "transact": 1, "transact_long": _STEPS_OF_LONG_TRANSACTION, "burst": BURST_WRITES}
 
 _ROWS_PER_WRITER: Final = 500
 _UP_TO: Final = "WITH RECURSIVE n (i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n WHERE i < {}) INSERT INTO"
+_BODY: Final = "word " * 40
 _BLOG_SCHEMA: Final = (
-    "CREATE TABLE author (id INTEGER PRIMARY KEY, name TEXT, visits INTEGER)",
-    "CREATE TABLE post (id INTEGER PRIMARY KEY, author_id INTEGER, title TEXT, body TEXT)",
-    "CREATE TABLE remark (id INTEGER PRIMARY KEY, post_id INTEGER, text TEXT, score DOUBLE PRECISION, flags INTEGER)",
+    f"CREATE TABLE author (id INTEGER PRIMARY KEY, name TEXT, visits INTEGER, {CREATED})",
+    f"CREATE TABLE post (id INTEGER PRIMARY KEY, author_id INTEGER, title TEXT, body TEXT, {CREATED})",
+    (
+        "CREATE TABLE remark (id INTEGER PRIMARY KEY, post_id INTEGER, text TEXT, score DOUBLE PRECISION,"
+        f" flags INTEGER, {CREATED})"
+    ),
     "CREATE INDEX remark_post ON remark (post_id)",
-    "CREATE TABLE reading (sensor INTEGER, unit TEXT, value DOUBLE PRECISION)",
-    f"{_UP_TO.format(200)} author SELECT i, 'author ' || i, 0 FROM n",
-    f"{_UP_TO.format(1000)} post SELECT i, i / 6 + 1, 'post ' || i, '{'word ' * 40}' FROM n",
-    f"{_UP_TO.format(10_000)} remark SELECT i, (i + 9) / 10, 'this is the text of remark ' || i, i / 3.0, i FROM n",
+    f"CREATE TABLE reading (sensor INTEGER, unit TEXT, value DOUBLE PRECISION, {CREATED})",
+    f"{_UP_TO.format(200)} author (id, name, visits) SELECT i, 'author ' || i, 0 FROM n",
+    f"{_UP_TO.format(1000)} post (id, author_id, title, body) SELECT i, i / 6 + 1, 'post ' || i, '{_BODY}' FROM n",
+    (
+        f"{_UP_TO.format(10_000)} remark (id, post_id, text, score, flags)"
+        " SELECT i, (i + 9) / 10, 'this is the text of remark ' || i, i / 3.0, i FROM n"
+    ),
     "ANALYZE",
 )
 _READINGS: Final = [(n, f"unit number {n}", n / 7) for n in range(500)]
 
 
 class Workload(NamedTuple):
-    """`operation` is a method of `Operations`, or "show_page". Each of `threads` in each of `processes` repeats it.
+    """`operation` is a method of `Operations`, "show_page" or "burst". Each thread of each process repeats it.
 
     Our callers run beside a follower. With `on_leader`, they do not read its replica. With `is_remote`, they run on
     another machine, as a related application does.
@@ -64,6 +74,7 @@ WORKLOADS: Final = {
     "16 writers' autocommit, 300 tables": Workload("visit", "wide", processes=PROCESSES, threads=THREADS),
     "16 writers' transactions, 1 table": Workload("transact", "narrow", processes=PROCESSES, threads=THREADS),
     "16 writers' transactions, 300 tables": Workload("transact", "wide", processes=PROCESSES, threads=THREADS),
+    f"burst of {BURST_WRITES} asyncio writes": Workload("burst", "narrow"),
     "executemany of 500 rows": Workload("insert_many"),
     "point read": Workload("read_row"),
     "point read beside a writer": Workload("read_row", beside_writer=True),
@@ -110,7 +121,7 @@ def _item_schema(tables: int, key: str) -> Iterator[str]:
     for table in ("item", *(f"other_{n}" for n in range(1, tables))):
         yield (
             f"CREATE TABLE {table} (id {key} PRIMARY KEY, owner INTEGER NOT NULL, name VARCHAR(100) NOT NULL,"
-            " note TEXT, visits INTEGER NOT NULL DEFAULT 0, state VARCHAR(20), score DOUBLE PRECISION, created TEXT)"
+            f" note TEXT, visits INTEGER NOT NULL DEFAULT 0, state VARCHAR(20), score DOUBLE PRECISION, {CREATED})"
         )
         for column in ("owner", "name"):
             yield f"CREATE INDEX {table}_{column} ON {table} ({column})"
@@ -132,7 +143,7 @@ class Operations:
         self._items = range(1 + writer * _ROWS_PER_WRITER, 1 + (writer + 1) * _ROWS_PER_WRITER)
 
     def visit(self) -> None:
-        self._run("UPDATE item SET visits = visits + 1 WHERE id = ?", random.choice(self._items))
+        self._run(VISIT_SQL, random.choice(self._items))
 
     def transact(self) -> None:
         with self._db.transaction():
@@ -144,8 +155,9 @@ class Operations:
                 self._run_five_statements()
 
     def insert_many(self) -> None:
+        sql = "INSERT INTO reading (sensor, unit, value) VALUES (?, ?, ?)".replace("?", self._mark)
         with self._db.transaction():
-            self._db.cursor().executemany("INSERT INTO reading VALUES (?, ?, ?)".replace("?", self._mark), _READINGS)
+            self._db.cursor().executemany(sql, _READINGS)
 
     def update_author(self) -> None:
         self._run("UPDATE author SET visits = visits + 1 WHERE id = 200")
@@ -163,7 +175,7 @@ class Operations:
         run("SELECT id, owner, name, note, visits, state, score, created FROM item WHERE id = ?", one).fetchone()
         run("SELECT id, name FROM item WHERE owner = ? LIMIT 3", other).fetchall()
         run("INSERT INTO item (owner, name, note) VALUES (?, ?, ?) RETURNING id", one, name, "a note").fetchone()
-        run("UPDATE item SET visits = visits + 1 WHERE id = ?", one)
+        run(VISIT_SQL, one)
         run("UPDATE item SET score = ? WHERE id = ?", random.random(), other)
 
     def _run(self, sql: str, *values: object) -> Any:
