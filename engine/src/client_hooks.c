@@ -7,12 +7,16 @@
 #include <stdlib.h>
 
 #include "client.h"
+#include "src/conn.h"
 #include "src/server.h"
+#include "src/utils.h"
 #include "src/vfs.h"
 
 /* As in lib/dbaccessor/errors.py. */
 #define RUNAWAY (SQLITE_IOERR | 100 << 8)
 #define READER_ENDED (SQLITE_IOERR | 101 << 8)
+/* As in lib/dbaccessor/dqlite/protocol/wire.py. */
+#define REFRESHES 5
 
 struct python python;
 
@@ -77,6 +81,21 @@ static void on_close(struct gateway *gateway)
 	client_reads_remove(gateway->host);
 }
 
+/* If a query's mark asks for it, load the present schema before the query is compiled. Return false after an error.
+ * lib/dbaccessor/dqlite/protocol/pipeline.py says why. */
+static bool refresh_schema(struct exec *exec)
+{
+	const struct conn *conn = CONTAINER_OF(exec->data, struct conn, gateway);
+	bool is_asked = conn->request.type == DQLITE_REQUEST_QUERY_SQL && conn->request.extra == REFRESHES;
+
+	if (is_asked && exec->stmt == NULL &&
+	    sqlite3_exec(exec->leader->conn, "SELECT 1 FROM sqlite_schema LIMIT 0", NULL, NULL, NULL) != SQLITE_OK) {
+		exec->status = RAFT_ERROR;
+		return false;
+	}
+	return true;
+}
+
 /* This runs in the thread pool. */
 static int run_within_budget(struct raft_io_async_work *work)
 {
@@ -89,7 +108,7 @@ static int run_within_budget(struct raft_io_async_work *work)
 	client->has_lost_transaction &= !is_in_transaction;
 	bool relies_on_transaction = is_in_transaction || client->has_lost_transaction;
 	budget_enter(client->account, db, &exec->leader->aborting);
-	int result = client->work(work);
+	int result = refresh_schema(exec) ? client->work(work) : SQLITE_ERROR;
 	budget_suspend();
 	if (client->account->refusal != NOT_REFUSED) {
 		/* SQLite may have undone all, a part or nothing, and may report another error, or none. */

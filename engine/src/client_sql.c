@@ -69,17 +69,19 @@ static unsigned count_pages_to_vacuum(void *data, const char *schema, unsigned p
 	return 0;
 }
 
-/* Clients name their connections for the sake of older leaders. This node only notes which ones are for writing. */
+/* Clients name their connections for the sake of older leaders. This node only notes which ones are for writing.
+ * The result 1 tells the client that this node knows the mark REFRESHES. */
 static void take_reader_token(sqlite3_context *context, int count, sqlite3_value **arguments)
 {
-	(void)context, (void)count, (void)arguments;
+	(void)count, (void)arguments;
+	sqlite3_result_int(context, 1);
 }
 
 static void take_writer_token(sqlite3_context *context, int count, sqlite3_value **arguments)
 {
-	(void)count, (void)arguments;
 	struct client *client = sqlite3_user_data(context);
 	client->is_declared_writer = true;
+	take_reader_token(context, count, arguments);
 }
 
 /* See lib/dbaccessor/sql/wide_rows.py. With a second argument, this returns the declared types instead of the names. */

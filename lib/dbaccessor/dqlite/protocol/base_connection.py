@@ -105,7 +105,8 @@ class BaseConnection(WireConnection):
         if self._token:
             self._only_reads = not writes
             with contextlib.suppress(errors.Refused):  # A node of an earlier version lacks the function.
-                await self.ask_rows(encode_query(interrupts.query(writes=writes), (self._token,)), deadline_seconds)
+                request = encode_query(interrupts.query(writes=writes), (self._token,))
+                self.refreshes_schema = (await self.ask_rows(request, deadline_seconds)).rows == ((1,),)
 
     async def allow_partial_rollback(self, *, deadline_seconds: float | None = None) -> None:
         """Make it safe to go on after ROLLBACK TO or a failed statement, also on a node without `sqlite_hooks`."""

@@ -9,6 +9,7 @@ only when a statement opens a table. That is too late in three cases:
 
 So REFRESH goes before a statement, in the same round trip. Within a transaction, the schema then stays as it is.
 A write transaction refreshes it in the request that takes the write lock, which saves a response.
+For the same reason, a query only carries the mark REFRESHES if the node knows that.
 Outside a transaction, a query whose columns depend on the schema runs between HOLD and RELEASE.
 """
 
@@ -25,7 +26,7 @@ from dbaccessor.dqlite.protocol.upserts import EarlierRowid
 from dbaccessor.dqlite.protocol.wire import Member
 from dbaccessor.dqlite.protocol.wire_connection import WireConnection
 from dbaccessor.sql import nul_text, wide_rows
-from dbaccessor.sql.statements import Statement
+from dbaccessor.sql.statements import Kind, Statement
 from dbaccessor.sql.wide_rows import Width
 
 Requests = tuple[bytes, ...]
@@ -70,6 +71,9 @@ async def run_between(
     plan: _Plan | errors.Refused = _Plan(call.request)
     if call.statement.needs_description:
         plan = await _plan(connection, before, call)
+        before = ()
+    elif before is REFRESH and connection.refreshes_schema and call.statement.kind is Kind.READ:
+        plan = _Plan(wire.with_mark(call.request, wire.REFRESHES))
         before = ()
     request = plan.request if isinstance(plan, _Plan) else b""
     rowid_query = earlier_rowid.query_before(call.statement) if call.statement.wants_own_rowid else b""

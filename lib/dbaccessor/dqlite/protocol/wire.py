@@ -36,13 +36,14 @@ _MAX_KNOWN = 4096  # Encoded statements are cached only up to this many characte
 # A request with more parameters than this uses schema 1, which stores their count in four bytes instead of one.
 _MAX_SHORT_PARAMETERS = 255
 
-# Values of `Request.mark`. Nodes ignore this field. The leader's proxy learns from it that a client asks for the write
-# lock of its database, or releases this lock.
+# Values of `Request.mark`. libdqlite ignores this field. The leader's proxy learns from it that a client asks for the
+# write lock of its database, or releases this lock.
 LOCKS: Final = 1
 UNLOCKS: Final = 2
 # This marks the query behind LOCKS with which a client learns the leader's state, to run a transaction on its replica.
 ASKS_FOR_GRANT: Final = 3
 SHARES: Final = 4  # The request waits for the lock, and has released it when it is answered.
+REFRESHES: Final = 5  # The engine loads the present schema before it compiles this query.
 # With this bit, the lower bits say for how many seconds a busy program may be silent in its transactions.
 BUSY_LIMIT: Final = 0x8000
 
@@ -151,6 +152,11 @@ def encode(request: Request) -> bytes:
             f"a request of {len(body)} bytes is larger than {MAX_BODY_BYTES}: store a large value in parts"
         )
     return HEADER.pack(len(body) // WORD, request.type, schema, request.mark) + body
+
+
+def with_mark(request: bytes, mark: int) -> bytes:
+    words, kind, schema, _ = HEADER.unpack_from(request)
+    return HEADER.pack(words, kind, schema, mark) + request[HEADER.size :]
 
 
 def _encode_fields(*fields: int | str) -> bytes:

@@ -44,6 +44,7 @@ class WireConnection:
         self.queries_behind = False  # Whether queries are sent behind the present request.
         self.asked_at = 0.0  # When the present request began.
         self.led_at = 0.0  # The last moment at which the node is known to have led.
+        self.refreshes_schema = False  # Whether the node knows the mark REFRESHES.
         self._only_reads = False
 
     # A driver has the next six methods, and may replace the three after them.

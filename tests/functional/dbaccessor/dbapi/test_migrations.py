@@ -10,6 +10,7 @@ import pytest
 import dbaccessor
 from dbaccessor import dbapi
 from dbaccessor.client.sync.connection import SyncConnection
+from dbaccessor.dqlite import native
 from dbaccessor.dqlite.protocol.connection import Connection
 
 WIDE = [f"{'w' * 200}{n}" for n in range(30)]
@@ -126,7 +127,8 @@ def test_a_plain_read_refreshes_the_schema_in_its_own_round_trip(db, monkeypatch
 
     db.execute("SELECT a FROM t")
 
-    assert [b"FROM t" in data for data in sent if b"sqlite_schema" in data] == [True]
+    # The engine needs no request for that.
+    assert [b"FROM t" in data for data in sent if b"sqlite_schema" in data] == ([] if native.load().pinned else [True])
 
 
 def test_each_value_goes_to_the_converter_of_its_own_type(db, empty, monkeypatch):

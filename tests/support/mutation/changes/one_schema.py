@@ -23,6 +23,12 @@ def changed(connection, before, call, after, *more):
         f"{_MIGRATIONS}::test_a_view_without_a_table_is_never_stale",
     ),
     Change(
+        "a query does not ask the engine for the present schema",
+        "dbaccessor.dqlite.protocol.wire:with_mark",
+        "lambda request, mark: request",
+        f"{_MIGRATIONS}::test_a_view_without_a_table_is_never_stale",
+    ),
+    Change(
         "a pooled connection refuses a value for a new column",
         "dbaccessor.dqlite.protocol.pipeline:LOCK",
         "_requests('BEGIN IMMEDIATE')[0]",
