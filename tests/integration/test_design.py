@@ -22,7 +22,8 @@ def test_the_design_from_one_unit_to_four_and_back(deployment: Deployment, tmp_p
         design.check_roles({"voter": 3})
 
         juju.cli("add-space", SPACE, design.add_ambiguous_unit())
-        juju.cli("bind", APP, f"db-cluster={SPACE}")
+        # Juju 4 also checks the unchanged bindings, whose space has just lost the only subnet of three units.
+        juju.cli("bind", "--force", APP, f"db-cluster={SPACE}")
         design.check_one_cluster(4)
         design.check_roles({"voter": 3, "stand-by": 1})
 
@@ -30,7 +31,7 @@ def test_the_design_from_one_unit_to_four_and_back(deployment: Deployment, tmp_p
         juju.remove_unit(f"{APP}/0")
         design.check_agent_conf(3)
 
-        juju.cli("bind", APP, f"management={SPACE}")
+        juju.cli("bind", "--force", APP, f"management={SPACE}")
         juju.config(APP, {"juju-mgmt-space": SPACE})
         design.check_management_space()
         design.check_last_good_address()
