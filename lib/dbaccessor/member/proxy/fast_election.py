@@ -15,9 +15,9 @@ from __future__ import annotations
 import asyncio
 import logging
 import time
-from collections.abc import Callable, Mapping, Sequence
-from contextlib import closing
-from dataclasses import dataclass
+from collections.abc import Callable, Collection, Mapping, Sequence
+from contextlib import ExitStack, closing, suppress
+from dataclasses import dataclass, field
 
 from dbaccessor.dqlite import native
 from dbaccessor.dqlite.local_node import LocalNode, MemberFact
@@ -25,6 +25,7 @@ from dbaccessor.dqlite.raft import requests
 from dbaccessor.dqlite.raft.disk_log import LastEntry
 from dbaccessor.network.dial import Conversation, Dialer, DialError
 from dbaccessor.network.raft_terms import Terms
+from dbaccessor.support import ticks
 from dbaccessor.support.majority import quorum
 
 log = logging.getLogger(__name__)
@@ -38,6 +39,8 @@ _LONG_SLEEP_STEPS = 4
 # To end a failed candidacy, `arrange` moves the node this many terms past the old leader's. The node uses one term for
 # each election, and will have used fewer than this by then.
 _TERMS = 10
+# `stay_connected` asks the other voters this often. A proxy closes a connection after 15 seconds without a question.
+_KEEPALIVE_SECONDS = 2.0
 
 
 def of_proven_library(dialer: Dialer, library: native.Library) -> FastElection | None:
@@ -68,6 +71,61 @@ class FastElection:
     """Chooses the next leader when the leader's process has ended or is silent. `dialer` reaches the other voters."""
 
     dialer: Dialer
+    # The idle conversations with the other voters, by address. A task removes one while it uses it.
+    _idle: dict[str, Conversation] = field(default_factory=dict)
+
+    async def stay_connected(self, current: Callable[[], Terms | None]) -> None:
+        """Under TLS, keep the connections open that an election needs. Runs until cancelled.
+
+        Otherwise two followers spend most of an election on four handshakes: two for raft, and two to compare logs.
+        """
+        probed: set[tuple[Terms, str]] = set()
+        try:
+            while True:
+                await ticks.next_tick(_KEEPALIVE_SECONDS)
+                terms = current()
+                if self.dialer.keyring is None or terms is None or terms.leading is None:
+                    self._hang_up()
+                    continue
+                with closing(LocalNode(terms.dqlite_id)) as node:
+                    followers = await self._ask_followers(node)
+                    # Probe only after a restart of either side, because the message counts as raft's sign of life.
+                    if new := [other for process, other in followers.items() if (terms, process) not in probed]:
+                        await _probe_connections(node, new)
+                        await asyncio.sleep(self.dialer.timing.reach_seconds)
+                        await _probe_connections(node, new)
+                    probed = {(terms, process) for process in followers}
+        finally:
+            self._hang_up()
+
+    async def _ask_followers(self, node: LocalNode) -> dict[str, MemberFact]:
+        """Return the other voters that follow this voter's leader, by process. Keep only their conversations."""
+        probe = await node.probe(self.dialer.timing.ask_seconds)
+        if probe is None or not probe.leader:
+            return {}
+        voters = {m.dqlite_id: m for m in probe.members if m.role == "voter" and m.name != probe.leader}
+        others = voters.values() if voters.pop(node.dqlite_id, None) is not None else ()
+        followers = {}
+        addresses = set()
+        for other in others:
+            with suppress(DialError), ExitStack() as cleanup:
+                conversation = cleanup.enter_context(closing(self._conversation_with(other)))
+                answer = await conversation.ask()
+                if (answer.dqlite_id, answer.leader) == (other.dqlite_id, probe.leader):
+                    cleanup.pop_all()
+                    self._idle[conversation.address] = conversation
+                    addresses.add(conversation.address)
+                    followers[answer.process] = other
+        self._hang_up(kept=addresses)
+        return followers
+
+    def _conversation_with(self, other: MemberFact) -> Conversation:
+        address = self.dialer.address_of(other.name)
+        return self._idle.pop(address, None) or Conversation(self.dialer, address)
+
+    def _hang_up(self, kept: Collection[str] = ()) -> None:
+        for address in self._idle.keys() - kept:
+            self._idle.pop(address).close()
 
     async def watch(self, current: Callable[[], Terms | None]) -> None:
         """Call `arrange` for each leader that becomes silent. `current` returns the node's terms. Runs until cancelled.
@@ -181,7 +239,7 @@ class FastElection:
     async def _log_end_of(self, other: MemberFact, old: MemberFact) -> LastEntry | None:
         """Wait until `other` has lost the old leader too. Return where its log ends, or None if it does not say."""
         pause_seconds = _PAUSE_SECONDS
-        with closing(Conversation(self.dialer, self.dialer.address_of(other.name))) as conversation:
+        with closing(self._conversation_with(other)) as conversation:
             while True:
                 try:
                     answer = await conversation.ask()

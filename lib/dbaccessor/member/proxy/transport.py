@@ -64,6 +64,7 @@ def create(
     proxy.thread.background.append(lambda: raft_guards.watch(traffic.asked, lambda: dialer.timing))
     if election is not None:
         proxy.thread.background.append(lambda: election.watch(terms))
+        proxy.thread.background.append(lambda: election.stay_connected(terms))
     return Transport(dialer, proxy, raft_dialer)
 
 

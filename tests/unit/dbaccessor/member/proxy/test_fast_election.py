@@ -11,6 +11,7 @@ from collections.abc import Callable
 from contextlib import closing
 from types import SimpleNamespace
 from typing import Any, cast
+from unittest import mock
 
 import pytest
 
@@ -358,3 +359,60 @@ def test_next_leader_clears_the_log_end():
     assert fast_election.log_end(terms) == LastEntry(3, 11)
     speaking(terms, 9, heartbeat(4))
     assert fast_election.log_end(terms) is None
+
+
+def stay_connected(node: Node, answers: list[Answering], monkeypatch: pytest.MonkeyPatch) -> int:
+    """Let the other voter give these answers, and then end the leader. Return the number of conversations."""
+    conversations = []
+
+    def converse(_dialer, address):
+        ask = mock.AsyncMock(side_effect=lambda: (answers.pop(0) if answers else leaderless())())
+        conversations.append(mock.Mock(address=address, ask=ask))
+        return conversations[-1]
+
+    async def run() -> None:
+        terms = Terms(node.dqlite_id)
+        terms.begin(1)
+        listener = Listener(terms, 11)
+        listener(memoryview(opening(11) + append_entries(TERM, 8)))
+        quick = dataclasses.replace(timing.for_latency(), reach_seconds=0)
+        dialer: Any = SimpleNamespace(timing=quick, ask=lambda _: refused(), address_of=controller_of, keyring=object())
+        election = FastElection(dialer)
+
+        async def next_tick(_seconds):
+            if not answers:
+                listener.end()
+                await election.arrange(terms)
+                raise EOFError
+
+        monkeypatch.setattr(fast_election.ticks, "next_tick", next_tick)
+        async with await asyncio.start_unix_server(node.serve, "\0" + local_node.bind_address(node.dqlite_id)[1:]):
+            with pytest.raises(EOFError):
+                await election.stay_connected(lambda: terms)
+            await asyncio.gather(*node.serving)
+
+    monkeypatch.setattr(fast_election, "Conversation", converse)
+    asyncio.run(run())
+    assert all(conversation.close.called for conversation in conversations)
+    return len(conversations)
+
+
+def following(process: str) -> Answering:
+    return lambda: Answer(accepted=True, dqlite_id=12, leader=LATE, process=process)
+
+
+@pytest.mark.parametrize(
+    ("answers", "conversations", "early_probes"),
+    [
+        pytest.param([following("a")] * 3, 1, 2, id="steady"),
+        pytest.param([following("a"), following("b")], 1, 4, id="restarted"),
+        pytest.param([refused], 2, 0, id="down"),
+        pytest.param([leaderless(leader=OTHER)], 2, 0, id="another leader"),
+    ],
+)
+def test_an_election_finds_the_connections_to_another_follower_open(answers, conversations, early_probes, monkeypatch):
+    node = Node()
+
+    assert stay_connected(node, list(answers), monkeypatch) == conversations
+    assert node.told.count((12, 3)) == early_probes + 2
+    assert node.leader == node.name
