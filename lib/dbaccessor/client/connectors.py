@@ -3,7 +3,7 @@
 All databases of a process share one connector, and so one search for the leader. The search asks all controllers again
 and again, with short pauses: long pauses would make a failover much longer. If each database searched for itself, the
 many questions would slow down the election. The search keeps its connections open, because a new TLS connection costs
-both sides a hundred times as much as an answer.
+both sides a hundred times as much as an answer. For the same reason, `to_member` takes them over.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ from dbaccessor.network.raft_terms import LocalTerms, RemoteTerms, Terms
 from dbaccessor.network.tls import tls_contexts
 from dbaccessor.network.tls.cert_files import BadCredentials
 from dbaccessor.state.hint_socket import Question
-from dbaccessor.state.identity import Epoch, dqlite_id_of
+from dbaccessor.state.identity import Epoch, controller_of, dqlite_id_of
 from dbaccessor.support.text import spelling
 
 _OWN_SECONDS = 0.2
@@ -248,14 +248,19 @@ class Connector:
     async def _connect(self, name: str, deadline: float, *, is_extra: bool) -> Connection:
         dialled_as, limit_seconds = self._dialer.caller, min(retry.left(deadline), 1.0)
         token = interrupts.new_token()
+        # For an application, the leader checks the room for an extra connection only at the first Hello.
+        reuse = None if is_extra else self._conversation_with(name)
         async with retry.in_time(deadline, f"{name} could not be reached in time"):
-            reader, writer = await self._dialer.open_client(name, token, is_extra)
+            reader, writer = await self._dialer.open_client(name, token, is_extra, reuse)
         return Connection(reader, writer, deadline_seconds=limit_seconds, name=name, dialled_as=dialled_as, token=token)
 
     async def to_terms(self, name: str, *, deadline: float) -> LocalTerms | RemoteTerms:
         """Return a link that asks for the raft terms of the node `name`. Raises DialError or NotReady."""
         async with retry.in_time(deadline, f"{name} could not be reached in time"):
-            return RemoteTerms(*await self._dialer.open_stream(name, "terms"))
+            return RemoteTerms(*await self._dialer.open_stream(name, "terms", reuse=self._conversation_with(name)))
+
+    def _conversation_with(self, name: str) -> Conversation | None:
+        return self._conversations.get(self._dialer.book.addresses.get(controller_of(name), ""))
 
 
 class MemberConnector(Connector):

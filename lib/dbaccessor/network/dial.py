@@ -30,6 +30,8 @@ _SILENCE_SECONDS = 5
 _CLOSE_SECONDS = 1.0
 # A patient `Conversation` waits this many times `ask_seconds` for an answer, before it closes its connection.
 _PATIENCE = 4
+# A conversation's connection may get another purpose only this soon after the handshake has checked the certificates.
+_REUSE_SECONDS = 2.0
 # The lookup of a name may take this part of `ask_seconds`, so that the caller learns what was too slow.
 _LOOKUP_SHARE = 0.8
 
@@ -114,6 +116,8 @@ class _Opened:
     streams: Streams
     peer: tls_contexts.Peer | None
     endpoint: Endpoint
+    contexts: tls_contexts.Contexts | None
+    opened_at: float
 
     def abort(self) -> None:
         transports.abort(self.streams[1].transport)
@@ -191,11 +195,13 @@ class Dialer:
             finally:
                 opened.abort()
 
-    async def open_client(self, name: str, token: int = 0, is_extra: bool = False) -> Streams:
+    async def open_client(
+        self, name: str, token: int = 0, is_extra: bool = False, reuse: Conversation | None = None
+    ) -> Streams:
         """Return a stream to the Dqlite node `name`. A failure raises DialError, or OSError for the local node."""
         if name == self.caller.name:
             return await asyncio.open_unix_connection("\0" + local_node.bind_address(self.caller.dqlite_id)[1:])
-        return await self.open_stream(name, "client", token=token, is_extra=is_extra)
+        return await self.open_stream(name, "client", token=token, is_extra=is_extra, reuse=reuse)
 
     async def membership(self, name: str, request: MembershipRequest, deadline_seconds: float) -> Outcome:
         """Ask the leader `name` for a membership change, and return its outcome. Raises DialError."""
@@ -232,15 +238,26 @@ class Dialer:
         request: MembershipRequest | None = None,
         token: int = 0,
         is_extra: bool = False,
+        reuse: Conversation | None = None,
     ) -> Streams:
-        """Return a stream to the node `name`, whose controller has accepted `purpose`. Raises DialError."""
+        """Return a stream to the node `name`, whose controller has accepted `purpose`. Raises DialError.
+
+        If possible, this takes the connection of the conversation `reuse`, which saves a TLS handshake.
+        """
         address = self.address_of(name)
         opened: _Opened | None = None
         try:
             async with asyncio.timeout(self.connect_seconds):
-                opened = await self._open(address, controller_of(name))
                 hello = self.caller.hello(purpose, name, request, token=token, is_extra=is_extra)
-                answer = await self._greet(opened, hello)
+                answer = None
+                if reuse is not None and (opened := reuse._detach(controller_of(name))) is not None:
+                    try:
+                        answer = await self._greet(opened, hello)
+                    except (OSError, EOFError):
+                        opened.abort()  # A crowded or restarted controller has closed it, and may accept a new one.
+                if opened is None or answer is None:
+                    opened = await self._open(address, controller_of(name))
+                    answer = await self._greet(opened, hello)
                 if not answer.accepted:
                     raise RefusedByPeer(f"{name} refuses: {answer.reason}", answer)
         except BaseException as error:
@@ -270,7 +287,7 @@ class Dialer:
             if writer is not None:
                 transports.abort(writer.transport)
             raise
-        return _Opened((reader, writer), peer, endpoint)
+        return _Opened((reader, writer), peer, endpoint, contexts, time.monotonic())
 
     async def _greet(self, opened: _Opened, hello: Hello) -> Answer:
         (reader, writer), peer = opened.streams, opened.peer
@@ -391,6 +408,19 @@ class Conversation:
                 self._open.endpoint.avoid()
             self._hang_up()
             raise
+
+    def _detach(self, controller_id: str) -> _Opened | None:
+        """Give the TLS connection away if it is idle, and as good as a new one to this controller."""
+        opened = self._open
+        keyring = self._dialer.keyring
+        is_idle = self._exchange is not None and self._exchange.done()
+        if not is_idle or opened is None or opened.peer is None or keyring is None:
+            return None
+        is_fresh = time.monotonic() - opened.opened_at < _REUSE_SECONDS and opened.contexts is keyring.current()
+        if not is_fresh or opened.peer.controller_id != controller_id:
+            return None
+        self._open = None
+        return opened
 
     @property
     def has_alternative(self) -> bool:
