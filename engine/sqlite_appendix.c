@@ -62,13 +62,10 @@ int dbaccessor_has_random_rowid(sqlite3 *db)
 	return db->pPreUpdate->op == SQLITE_INSERT && db->pPreUpdate->pCsr->useRandomRowid;
 }
 
-/* Within a pre-update hook, return whether a module is writing the pages of a full-text index, which FTS5 keeps in
- * these two tables. */
-int dbaccessor_writes_index_pages(sqlite3 *db)
+/* Return whether the running statement is one that a module runs for another statement. */
+int dbaccessor_is_nested(sqlite3 *db)
 {
-	const char *table = db->pPreUpdate->pTab->zName;
-	int is_nested = db->nVdbeExec > 1;
-	return is_nested && (sqlite3_strglob("*_data", table) == 0 || sqlite3_strglob("*_idx", table) == 0);
+	return db->nVdbeExec > 1;
 }
 
 /* Pass `take` the numbers on which this connection bases its query plans, table by table, and in any order of tables.

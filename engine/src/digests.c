@@ -12,7 +12,7 @@
 
 /* engine/sqlite_appendix.c */
 int dbaccessor_has_random_rowid(sqlite3 *db);
-int dbaccessor_writes_index_pages(sqlite3 *db);
+int dbaccessor_is_nested(sqlite3 *db);
 void dbaccessor_list_estimates(sqlite3 *db, void (*take)(void *, int root_page, int position, int value),
 			       void *context);
 
@@ -61,27 +61,34 @@ static uint64_t add_row(uint64_t digest, sqlite3 *db, int (*read_column)(sqlite3
 	return digest;
 }
 
+static bool is_shadow_table(sqlite3 *db, const char *table, const char *pattern)
+{
+	return dbaccessor_is_nested(db) && sqlite3_strglob(pattern, table) == 0;
+}
+
 static void add_change(void *data, sqlite3 *db, int operation, const char *schema, const char *table,
 		       sqlite3_int64 old_rowid, sqlite3_int64 new_rowid)
 {
 	(void)schema;
 	struct changes *changes = data;
 
-	/* FTS5 writes these whenever it empties its buffer, also for a statement that the leader never gets. The texts
-	 * and their rowids are in other tables. */
-	if (dbaccessor_writes_index_pages(db)) {
+	/* FTS5 also empties its buffer for statements that the leader never gets. That writes these three tables, and
+	 * raises a counter that goes into later rows of the fourth. */
+	if (is_shadow_table(db, table, "*_data") || is_shadow_table(db, table, "*_idx") ||
+	    is_shadow_table(db, table, "*_config")) {
 		return;
 	}
+	bool has_repeatable_values = !is_shadow_table(db, table, "*_docsize");
 	uint64_t digest = add_word((uint64_t)changes->digest, (uint64_t)operation);
 
 	digest = add_bytes(digest, table, strlen(table));
 	digest = add_word(digest, (uint64_t)old_rowid);
 	digest = add_word(digest, (uint64_t)new_rowid);
 	/* In a WITHOUT ROWID table, both rowids are 0, and only the values tell which row it was. */
-	if (operation != SQLITE_INSERT && old_rowid == 0) {
+	if (has_repeatable_values && operation != SQLITE_INSERT && old_rowid == 0) {
 		digest = add_row(digest, db, sqlite3_preupdate_old);
 	}
-	if (operation != SQLITE_DELETE) {
+	if (has_repeatable_values && operation != SQLITE_DELETE) {
 		digest = add_row(digest, db, sqlite3_preupdate_new);
 	}
 	changes->digest = (int64_t)digest;

@@ -10,7 +10,7 @@
 /* SQLite counts milliseconds since the first Julian day. These are the beginning of 1970, and the end of 9999. */
 #define JULIAN_1970 INT64_C(210866760000000)
 #define JULIAN_MAX INT64_C(464269060799999)
-/* Two clocks that differ by 0.05 %, the most that NTP permits, drift so far apart in 100 s. */
+/* This covers the ordinary drift of two clocks, even in a transaction of minutes. */
 #define MAX_WAIT_MICROSECONDS 50000
 
 struct playback {

@@ -20,6 +20,8 @@ MAX_WRITES: Final = 1000
 MAX_WRITE_BYTES: Final = 1 << 20
 MAX_INPUT_BYTES: Final = 512 << 10  # They travel as one value, which a leader may limit to 1 MiB.
 
+# The leader's words for a time that its clock has not reached.
+TIME_AHEAD: Final = "the leader's clock was set back"
 _GRANT: Final = struct.Struct("<3Q2q")
 
 
@@ -38,7 +40,7 @@ class Grant(NamedTuple):
     - `log_index`: a committed index. No later entry changes this database or the members.
     - `max_pages`: the size at which the database is full
     - `build` and `estimates`: digests of its SQLite, and of what its query planner knows (engine/src/digests.h)
-    - `clock_offset`: the microseconds from our monotonic clock to its wall clock, or None for a leader before 0.7.0.
+    - `clock_offset`: the microseconds from our monotonic clock to its wall clock, or None if it has not told its time.
       The grant has taken time to arrive, so this is slightly too low.
     """
 
@@ -88,14 +90,13 @@ class UnsentWrites:
     def __len__(self) -> int:
         return len(self._writes)
 
-    def has_room_for(self, calls: Sequence[Call]) -> bool:
-        size = sum(len(call.request) for call in calls)
-        has_room = len(self) + len(calls) <= MAX_WRITES and self._bytes + size <= MAX_WRITE_BYTES
+    def has_room_for(self, call: Call) -> bool:
+        has_room = len(self) < MAX_WRITES and self._bytes + len(call.request) <= MAX_WRITE_BYTES
         return has_room and len(self._inputs) <= MAX_INPUT_BYTES
 
     def obstacle(self, call: Call) -> str | None:
         """Return why this call cannot be added."""
-        if not self.has_room_for([call]):
+        if not self.has_room_for(call):
             return f"a write and its values have more than {MAX_WRITE_BYTES >> 20} MiB"
         if MARKS in call.sql.lower():  # The commit's own mark may then fail, which only the leader can tell.
             return "a statement changes the table of commit marks"

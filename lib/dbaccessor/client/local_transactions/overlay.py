@@ -49,11 +49,12 @@ _SETTINGS: Final = (
     "PRAGMA secure_delete = FAST",  # Otherwise, each freed page would count as changed.
 )
 _CALLS_HOST: Final = "a statement uses a function or a collation that SQLite itself does not implement"
+_WITHOUT_CLOCK: Final = "the leader has an earlier version, or its clock has recently disagreed"
 _OBSTACLES: Final = {
     engine_overlay.DEPENDS_ON_CONNECTION: "a statement asks about its connection, or its schema does",
     engine_overlay.DEPENDS_ON_HOST: _CALLS_HOST,
     engine_overlay.DEPENDS_ON_MODULE: "a write uses a virtual table of another module than FTS5",
-    engine_overlay.DEPENDS_ON_FTS5: "a write uses a full-text index, and the leader has an earlier version",
+    engine_overlay.DEPENDS_ON_FTS5: f"a write uses a full-text index, and {_WITHOUT_CLOCK}",
 }
 
 
@@ -114,7 +115,6 @@ class Overlay:
         self._yield_at = 0.0
         self._estimates: int | None = None
         self._has_converted_columns = True
-        self._has_old_leader = True  # One of 0.6.0 takes no inputs, and its digest covers the pages of an FTS5 index.
         self._cpu_seconds_left = 0.0
         self._sqlite = EngineOverlay(path, self._guard)
         self._state = self._sqlite.state
@@ -230,8 +230,7 @@ class Overlay:
         self._sqlite.query(pipeline.REFRESH_SQL)
         self._limit_size(grant.max_pages - _MARK_PAGES)
         self._sqlite.note_begin()
-        self._has_old_leader = grant.clock_offset is None
-        self._recording.has_leaders_clock = not self._has_old_leader
+        self._recording.has_leaders_clock = grant.clock_offset is not None
         self._recording.clock_offset = grant.clock_offset or 0
         if self._state.estimates != self._estimates:  # They include the schema's version.
             self._has_converted_columns = bool(self._sqlite.query(replica_connection.FIND_CONVERTED_COLUMNS))
@@ -297,10 +296,8 @@ class Overlay:
     def _check_inputs(self, *, is_query: bool) -> None:
         if self._recording.used & engine_overlay.USES_TIME_ZONE:
             raise sqlite3.NotSupportedError("a statement uses the leader's time zone, through 'localtime' or 'utc'")
-        if self._has_old_leader:
-            raise sqlite3.NotSupportedError(
-                "a statement uses the time or chance, and the leader has an earlier version"
-            )
+        if not self._recording.has_leaders_clock:
+            raise sqlite3.NotSupportedError(f"a statement uses the time or chance, and {_WITHOUT_CLOCK}")
         if not is_query and self._recording.size > (limit := engine_overlay.MAX_RECORDED_BYTES):
             raise sqlite3.NotSupportedError(f"a write draws more than {limit >> 10} KiB of random bytes")
 
@@ -308,7 +305,7 @@ class Overlay:
         dependencies = self._state.dependencies
         if may_call_python:
             dependencies &= ~engine_overlay.DEPENDS_ON_HOST
-        if not self._has_old_leader:
+        if self._recording.has_leaders_clock:  # Otherwise it may have 0.6.0, whose digest covers the index's pages.
             dependencies &= ~engine_overlay.DEPENDS_ON_FTS5
         for dependency, obstacle in _OBSTACLES.items():
             if dependencies & dependency:

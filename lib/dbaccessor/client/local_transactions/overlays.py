@@ -54,6 +54,7 @@ class Overlays:
         """Whether a transaction of this process has ever called one of the program's functions."""
         self._pool = reader.add_pool(lambda path, _definitions: Overlay(path))
         self._paused_until = -math.inf
+        self._inputs_paused_until = -math.inf
         self._missed_at = math.inf  # Since then, no transaction has found the replica ready.
 
     def find_replica(self, route: SessionRoute, *, is_patient: bool) -> ReplicaClient:
@@ -136,6 +137,15 @@ class Overlays:
         log.warning(
             "transactions run on the leader for %g s, because it and the replica disagree: %s", PAUSE_SECONDS, problem
         )
+
+    def pause_inputs(self, problem: str) -> None:
+        """Leave the statements that use the time to the leader for a while, because a clock is being corrected."""
+        self._inputs_paused_until = time.monotonic() + PAUSE_SECONDS
+        log.warning("transactions that use the time or chance run on the leader for %g s: %s", PAUSE_SECONDS, problem)
+
+    @property
+    def records_inputs(self) -> bool:
+        return time.monotonic() >= self._inputs_paused_until
 
     def _wait(self) -> bool:
         """Pause for a moment, or return False if the transaction must wait no longer."""

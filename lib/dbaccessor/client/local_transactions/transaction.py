@@ -153,7 +153,7 @@ class ReplicaTransaction(ReplayableTransaction[SyncConnection]):
         witness_terms: dict[str, int] = {}
         replica_client.ask_witnesses(witness_terms)  # This goes before the lock, because a witness may be frozen.
         answer = await connection.lock_and_query(
-            leader_requests.ask_for_grant(with_time=connection.takes_inputs),
+            leader_requests.ask_for_grant(with_time=connection.takes_inputs and self._overlays.records_inputs),
             deadline_seconds=self._leader_check.left(deadline),
         )
         if isinstance(answer, errors.Refused):
@@ -273,7 +273,7 @@ class ReplicaTransaction(ReplayableTransaction[SyncConnection]):
                 return self._run_with_definitions(connection, call)
             call = call.substitute
         await self._check_leader(connection)
-        await self._make_room_for(connection, [call])
+        await self._make_room_for(connection, call)
         if (outcome := self._run_on_replica(connection, call)) is not None:
             return outcome
         await self._send_writes(connection)
@@ -282,9 +282,9 @@ class ReplicaTransaction(ReplayableTransaction[SyncConnection]):
     async def _run_series(self, connection: SyncConnection, calls: Sequence[Call]) -> list[Result] | None:
         """Stop before a call that fails. The caller then runs it alone, and gets its error."""
         await self._check_leader(connection)
-        await self._make_room_for(connection, calls)
         results: list[Result] = []
         for call in calls:
+            await self._make_room_for(connection, call)
             if (outcome := self._run_on_replica(connection, call)) is None:
                 await self._send_writes(connection)
                 return results + (await super()._run_series(connection, calls[len(results) :]) or [])
@@ -293,9 +293,9 @@ class ReplicaTransaction(ReplayableTransaction[SyncConnection]):
             results.append(outcome)
         return results
 
-    async def _make_room_for(self, connection: SyncConnection, calls: Sequence[Call]) -> None:
-        """Send the leader the earlier writes, unless these calls fit into the same request."""
-        if calls[0].statement.kind is not Kind.READ and not self._unsent.has_room_for(calls):
+    async def _make_room_for(self, connection: SyncConnection, call: Call) -> None:
+        """Send the leader the earlier writes, unless this call fits into the same request."""
+        if call.statement.kind is not Kind.READ and not self._unsent.has_room_for(call):
             await self._send_writes(connection)
 
     async def _check_leader(self, connection: SyncConnection) -> None:
@@ -364,7 +364,10 @@ class ReplicaTransaction(ReplayableTransaction[SyncConnection]):
     def _disagreement(self, connection: SyncConnection, error: errors.Refused) -> errors.NotReady:
         """Give up the connection after the leader has refused the writes. The error leads to a replay."""
         connection.close()
-        self._overlays.pause(str(error))
+        if leader_requests.TIME_AHEAD in str(error):
+            self._overlays.pause_inputs(str(error))
+        elif error.code != errors.FULL:  # Only the leader writes the rest of a full-text index, which may not fit.
+            self._overlays.pause(str(error))
         return errors.NotReady(f"the leader has refused writes that the replica had accepted: {error}")
 
     async def _replay_once(self, deadline: float) -> None:

@@ -136,13 +136,18 @@ def test_the_time_does_not_go_back_after_a_program_whose_clock_has_drifted(site,
 
 def test_the_leader_stores_no_time_that_its_clock_has_not_reached(three, monkeypatch, caplog):
     site = Site(three)
-    monkeypatch.setattr(site.db._session._overlays, "_paused_until", 0)  # This ends the pause after the test.
-    shift_leaders_time(monkeypatch, 3600)
-    with site.db.transaction():
-        site.db.execute(f"UPDATE page SET views = {NOW}")
+    monkeypatch.setattr(site.db._session._overlays, "_inputs_paused_until", 0)  # This ends the pause after the test.
+    with monkeypatch.context() as patch:
+        shift_leaders_time(patch, 3600)
+        with site.db.transaction():
+            site.db.execute(f"UPDATE page SET views = {NOW}")
 
     assert time.time() - 60 < site.remote.execute("SELECT views FROM page").scalar() <= time.time()
-    assert has_facts(caplog.text, "disagree", "clock")
+    assert has_facts(caplog.text, "time", "clock")
+    with site.db.transaction():
+        assert site.db.execute("SELECT twice(1)").scalar() == 2
+        site.db.execute(f"SELECT {NOW}")
+        assert has_facts(obstacle(site.db), "clock")
 
 
 def test_a_watch_sees_a_transaction_from_the_replica(site):
@@ -220,7 +225,16 @@ def test_executemany_keeps_the_rows_before_a_violation_and_stays(site, is_replay
     assert site.titles() == ["home", *"abcefg"]
 
 
-def test_a_full_text_index_is_sound_although_the_replica_has_written_other_pages(site):
+FTS5_VARIANTS = {
+    "plain": "",
+    "secure-delete": "INSERT INTO search (search, rank) VALUES ('secure-delete', 1)",
+    "contentless": "DROP TABLE search; CREATE VIRTUAL TABLE search USING fts5(body, content='', contentless_delete=1)",
+}
+
+
+@pytest.mark.parametrize("variant", FTS5_VARIANTS)
+def test_a_full_text_index_is_sound_although_the_replica_has_written_other_pages(site, variant):
+    site.remote.executescript(FTS5_VARIANTS[variant])
     find = "SELECT rowid FROM search WHERE search MATCH 'word' ORDER BY rowid"
     for ends_with, first in ("ROLLBACK", 100), ("COMMIT", 10), ("COMMIT", 20):
         site.db.execute("BEGIN")
