@@ -6,9 +6,16 @@ from unittest import mock
 import msgspec
 import pytest
 
+from dbaccessor.client import connectors
 from dbaccessor.client.connectors import MemberConnector
 from dbaccessor.network import dial
 from dbaccessor.state.identity import node_name
+
+
+@pytest.fixture(autouse=True)
+def _one_question(monkeypatch):
+    """If the search has just asked again, its connection is busy, and the client opens another."""
+    monkeypatch.setattr(connectors, "_PAUSE_SECONDS", 1.0)
 
 
 def count_handshakes(pair, meanwhile=lambda: None, *, name=None, is_extra=False):
