@@ -7,6 +7,7 @@ import fcntl
 import gc
 import logging
 import os
+import struct
 from pathlib import Path
 from typing import Final
 
@@ -16,38 +17,46 @@ from dbaccessor.sqlite3 import marker
 log = logging.getLogger(__name__)
 
 _DESCRIPTORS: Final = Path("/proc/self/fd")
+_FLOCK: Final = struct.Struct("hhqqi4x")
 
 
 def require_closed(path: Path) -> None:
     """Raise ProgrammingError if this process has a local database at the path open for writing.
 
     An empty file may be open, as that of `tempfile.NamedTemporaryFile` is. The marker then makes a connection fail,
-    unless its first transaction has begun.
+    unless it holds a lock.
     """
-    has_database = marker.has_other_content(path) or _access_modes(Path(f"{path}-journal"))
-    if not (has_database and _access_modes(path)):
+    if not _access_modes(path):
         return
     gc.collect()  # A connection is part of a reference cycle, so it stays open after the program has dropped it.
     modes = _access_modes(path)
     if modes - {os.O_RDONLY}:
         raise exceptions.ProgrammingError(
             f"{path} is open in this process already, and writes through that connection would miss the cluster: call"
-            " redirect before you import the module that connects, or close its connections first"
+            " redirect before you import the module that connects, or close its connections and file objects first"
         )
     if modes:
         log.warning("%s was opened for reading before its redirection, so that reader keeps the local data", path)
 
 
 def _access_modes(path: Path) -> set[int]:
-    """Return the modes, such as O_RDWR, in which this process has the file open."""
+    """Return the modes, such as O_RDWR, in which this process has a database open. An empty one must be locked."""
     try:
         wanted = path.stat()
         descriptors = [int(entry.name) for entry in _DESCRIPTORS.iterdir()]
     except OSError:
         return set()
+    has_database = marker.has_other_content(path)
     modes = set()
     for descriptor in descriptors:
         with contextlib.suppress(OSError):  # It may be closed by now.
-            if os.path.samestat(os.fstat(descriptor), wanted):
+            if os.path.samestat(os.fstat(descriptor), wanted) and (has_database or _is_locked_here(descriptor)):
                 modes.add(fcntl.fcntl(descriptor, fcntl.F_GETFL) & os.O_ACCMODE)
     return modes
+
+
+def _is_locked_here(descriptor: int) -> bool:
+    """Unlike F_GETLK, F_OFD_GETLK also sees the POSIX locks of this process."""
+    query = getattr(fcntl, "F_OFD_GETLK", 36)  # A Python that was built for an old glibc lacks the name.
+    kind, *_, pid = _FLOCK.unpack(fcntl.fcntl(descriptor, query, _FLOCK.pack(fcntl.F_WRLCK, 0, 0, 0, 0)))
+    return bool(kind != fcntl.F_UNLCK and pid == os.getpid())

@@ -31,8 +31,8 @@ _PAUSE_SECONDS = 0.1
 _LISTEN_ROUNDS = 2
 _CALLED = (
     "member {} of an existing cluster calls this address, so this member bootstraps no second one. To join, start it"
-    " with that cluster's `members` and `cluster`. For a new cluster, use another port, or first run `dbaccessor"
-    " remove-member` in the existing one"
+    " with that cluster's `members` and `cluster`. For a new cluster, use another port, or stop the existing one;"
+    " then start this member again"
 )
 
 

@@ -308,7 +308,16 @@ def test_a_wrong_call_redirects_nothing(file, problem):
     assert not is_replicated(sqlite3.connect("a.db"))
 
 
-@pytest.mark.parametrize("script", [SETUP, "PRAGMA journal_mode = WAL", "BEGIN; CREATE TABLE t (a)"])
+@pytest.mark.parametrize(
+    "script",
+    [
+        SETUP,
+        "PRAGMA journal_mode = WAL",
+        "BEGIN; CREATE TABLE t (a)",
+        "BEGIN; SELECT * FROM sqlite_master",
+        "PRAGMA locking_mode = EXCLUSIVE; SELECT * FROM sqlite_master",
+    ],
+)
 def test_redirect_is_refused_while_the_file_is_open(empty, script):
     Path("link.db").symlink_to("app.db")
     with contextlib.closing(sqlite3.connect("link.db")) as early:
