@@ -239,8 +239,12 @@ def test_a_credential_opens_its_database_only_once_the_cluster_lists_it(cluster,
     link = shop.client()
     assert shop.database in link.ask(RequestType.OPEN, (shop.database, 0, "")).message
     assert link.execute("CREATE TABLE t (x)") is None
-    with pytest.raises(dbapi.OperationalError, match=f"no database {shop.database}"):
-        write(wait_seconds=1)
+    for _ in range(20):  # If the deadline comes during a search for the leader, the error names that instead.
+        with pytest.raises(dbapi.OperationalError) as refusal:
+            write(wait_seconds=1)
+        if "no leader" not in str(refusal.value):
+            break
+    refusal.match(f"no database {shop.database}")
 
     cluster.add_application(shop.database)
     write(wait_seconds=30)
