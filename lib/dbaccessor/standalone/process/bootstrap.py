@@ -76,9 +76,8 @@ async def hear_cluster(settings: Settings, on_wait: Callable[[str], None]) -> Ch
     """Return the changes of a cluster that calls, and counts this member. None if this member may bootstrap.
 
     After the call of any other cluster that has not removed this member, the wait no longer ends by itself.
-    Without a secret, all members are on one machine, and have no disks of their own to lose. That start is not delayed.
     """
-    if len(settings.members) > 1 or settings.secret is None:
+    if len(settings.members) > 1:
         return None
     loop = asyncio.get_running_loop()
     heard = asyncio.Queue[Hello]()
@@ -92,7 +91,7 @@ async def hear_cluster(settings: Settings, on_wait: Callable[[str], None]) -> Ch
     proxy.keyring = settings.keyring
     proxy.start()
     try:
-        await _listen(proxy, settings.listen_address, on_wait)
+        await _listen(proxy, settings, on_wait)
         on_wait("this member has no data, and listens for an existing cluster before it bootstraps one")
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(_LISTEN_ROUNDS * (times.watch_seconds + times.ask_seconds)) as limit:
@@ -118,10 +117,11 @@ def _own_changes(hello: Hello, settings: Settings) -> list[Change]:
     return [c for i, c in members if i == settings.local_id or book.is_same(c.address, settings.address or "")]
 
 
-async def _listen(proxy: Proxy, address: str, on_wait: Callable[[str], None]) -> None:
+async def _listen(proxy: Proxy, settings: Settings, on_wait: Callable[[str], None]) -> None:
+    address = settings.listen_address
     while True:
         try:
-            first, *more = listener.local_ips(address, local_only=False)
+            first, *more = listener.local_ips(address, local_only=settings.secret is None)
             return await proxy.listen(first, host_port.split(address, 0)[1], *more)
         except listener.CannotListen as error:
             on_wait(f"{error} ({error.remedy})")

@@ -216,7 +216,11 @@ class Member:
         self._sign()
         self._listens = True
         found = await bootstrap.may_bootstrap(self._settings, self._state_dir, self._record_wait)
-        heard = await bootstrap.hear_cluster(self._settings, self._record_wait) if found else None
+        # A program without a secret has only this machine, and its first `connect` must be quick.
+        is_local_program = self._is_for_clients and self._settings.secret is None
+        heard = None
+        if found and not is_local_program:
+            heard = await bootstrap.hear_cluster(self._settings, self._record_wait)
         bootstraps = found and heard is None
         member_conf.write(self._settings, self._state_dir, found=bootstraps, news=heard)
         if bootstraps and len(self._settings.members) == 1 and self._settings.secret is not None:

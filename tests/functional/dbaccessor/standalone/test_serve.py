@@ -50,6 +50,10 @@ def is_ready(directory):
     return entry_point.main(["ready", str(directory)]) == 0
 
 
+def is_healthy(directory):
+    return (served_members.status(directory).get("cluster") or {}).get("health") == "healthy"
+
+
 def has_warned_of(folder, cause):
     return any("has waited for" in line and cause in line for line in (folder / "said").read_text().splitlines())
 
@@ -183,6 +187,24 @@ def test_serve_warns_of_a_second_cluster_in_its_list(serve, tmp_path):
 
     until(lambda: has_warned_of(tmp_path, f"member {NETWORK}1 has the data of another cluster"))
     assert not is_ready(tmp_path / "b")
+
+
+@pytest.mark.long
+def test_serve_founds_no_second_cluster_after_it_has_lost_its_disk_and_its_list(serve, tmp_path):
+    listed = "--members", f"a={NETWORK}1,b={NETWORK}2,c={NETWORK}3"
+    first, *_ = [serve(tmp_path / n, "--address", NETWORK + n, *listed) for n in "123"]
+    until(lambda: all(is_healthy(tmp_path / n) for n in "123"))
+    first.kill()
+    first.wait(60)
+
+    replaced = serve(tmp_path / "new", "--address", NETWORK + "1")
+    until(lambda: has_warned_of(tmp_path, "an existing cluster calls"))
+    assert not is_ready(tmp_path / "new")
+    replaced.terminate()
+    replaced.wait(60)
+
+    serve(tmp_path / "new", "--address", NETWORK + "1", *listed)
+    until(lambda: is_ready(tmp_path / "new"))
 
 
 @pytest.mark.long
