@@ -11,6 +11,9 @@ nothing meanwhile. It also loads all kept entries into memory. A thousand large 
 In each cell, the larger value counts. The last column keeps a small member small: its snapshot is cheap to write, and
 cheaper to send than a long log.
 
+These settings follow the files, so they come too late for a burst or a large transaction. The engine therefore also
+limits the log itself, to 64 MiB plus half of the state, whatever the counts say.
+
 The engine replays entries cheaply. It waits for 64 of them for each MiB of state, and even entries of one page
 are then due by bytes. Another libdqlite waits for 8. The limit of 6,144 holds for both, because a data directory may be
 started by either, and by an earlier release, which expects fewer than 8,192 entries after the snapshot.

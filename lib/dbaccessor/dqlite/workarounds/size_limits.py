@@ -32,7 +32,7 @@ MIN_DEFAULT_VALUE_BYTES = 128 << 20
 # SQLITE_MAX_LENGTH, which no connection can exceed.
 MAX_VALUE_BYTES: Final = 1_000_000_000
 
-# Of the 512 MiB that docs/how-to/sizing.md advises, the rest is for the program, raft's log and one transaction.
+# Of the 512 MiB that docs/how-to/sizing.md advises, the rest is for the program, raft's log and the queues.
 MIN_STATEMENTS_BYTES = 192 << 20
 
 

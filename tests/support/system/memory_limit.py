@@ -1,0 +1,57 @@
+"""Measures the memory of a process, and limits it with a cgroup, as a container does."""
+
+from __future__ import annotations
+
+import contextlib
+import re
+import tempfile
+import time
+from collections.abc import Iterator
+from pathlib import Path
+
+_ROOT = Path("/sys/fs/cgroup")
+
+
+def peak_mib(pid: int) -> int:
+    """Return the highest resident size. A cgroup's own peak says little, because the page cache fills it."""
+    return int(re.search(r"VmHWM:\s*(\d+)", Path(f"/proc/{pid}/status").read_text())[1]) >> 10
+
+
+def reset_peak(pid: int) -> None:
+    Path(f"/proc/{pid}/clear_refs").write_text("5")
+
+
+def parent_cgroup() -> Path | None:
+    """Return the nearest cgroup of this process whose children can have a limit."""
+    own = dict(line.split(":", 2)[1:] for line in Path("/proc/self/cgroup").read_text().splitlines())
+    if "memory" in own:
+        return _ROOT / "memory" / own["memory"].lstrip("/")
+    unified = _ROOT / own[""].lstrip("/")
+    controls = (folder / "cgroup.subtree_control" for folder in (unified, *unified.parents))
+    return next((file.parent for file in controls if file.exists() and "memory" in file.read_text()), None)
+
+
+@contextlib.contextmanager
+def cgroup(parent: Path, limit_mib: int) -> Iterator[Path]:
+    """Yield a new cgroup that does not swap. Its processes must end with the block."""
+    folder = Path(tempfile.mkdtemp(prefix="ha-controller-", dir=parent))
+    try:
+        is_v2 = (folder / "memory.max").exists()
+        (folder / ("memory.max" if is_v2 else "memory.limit_in_bytes")).write_text(str(limit_mib << 20))
+        if (swap := folder / ("memory.swap.max" if is_v2 else "memory.swappiness")).exists():
+            swap.write_text("0")
+        yield folder
+    finally:
+        deadline = time.monotonic() + 60
+        while (folder / "cgroup.procs").read_text() and time.monotonic() < deadline:
+            time.sleep(0.1)
+        folder.rmdir()
+
+
+def enter(folder: Path, pid: int) -> None:
+    (folder / "cgroup.procs").write_text(str(pid))
+
+
+def count_kills(folder: Path) -> int:
+    file = next(file for file in (folder / "memory.events", folder / "memory.oom_control") if file.exists())
+    return int(re.search(r"oom_kill (\d+)", file.read_text())[1])
