@@ -32,9 +32,10 @@ def _refused(pattern):
 
 
 def _is_empty_write(it):
-    """Recognize that the stand-in has locked or committed for a write that has no effect in sqlite3."""
+    """Recognize that only one side has locked or committed for a write that has no effect."""
     if it.aspect == "has committed":
-        return it.ours[it.aspect]
+        # After a failed write, sqlite3 commits the restored pages. The leader never sees that write.
+        return it.ours[it.aspect] or it.ours["content"] == it.theirs["content"]
     needs_no_lock = "SQLITE_ERROR" in it.theirs["result"] or "IF NOT EXISTS" in it.call
     is_refused = re.search("SQLITE_BUSY|SQLITE_READONLY", it.ours["result"])
     has_locked = it.ours["is locked"] if it.aspect == "is locked" else is_refused
