@@ -2,6 +2,7 @@
 
 import asyncio
 import contextlib
+from pathlib import Path
 
 import pytest
 
@@ -135,4 +136,41 @@ def test_leader_whose_log_ends_with_its_snapshot_loads_that_once_for_a_follower(
         nodes.directory(0).mkdir()
         new_log.write(nodes.directory(0), nodes.ids[0], nodes.name(0))
         nodes.start(0)
+        asyncio.run(play())
+
+
+def read_bytes(pid):
+    return int(Path(f"/proc/{pid}/io").read_text().split()[1])
+
+
+@pytest.mark.needs("cc")
+def test_snapshot_that_a_busy_follower_drops_is_sent_again_before_its_timeout(tmp_path):
+    async def play():
+        async with nodes.connect(1) as leader:
+            await dqlite_nodes.add(leader, nodes.ids[0], nodes.name(0))
+            await dqlite_nodes.assign(leader, nodes.ids[0], Role.STANDBY)
+        nodes.disk.begin(Fault("rename *snapshot*", delay_ms=600_000))
+        await rewrite(nodes, 1, mib=2, times=36)
+        await dqlite_nodes.until(is_busy, "the follower's own snapshot")
+        nodes.freeze(0)
+        await rewrite(nodes, 1, mib=2, times=90)
+        before_bytes = read_bytes(nodes.children[1].pid)
+        snapshot = nodes.directory(1) / Listing.of(nodes.directory(1)).snapshot[3]
+
+        async def has_loaded_it_again():
+            return read_bytes(nodes.children[1].pid) - before_bytes >= 2 * snapshot.stat().st_size
+
+        nodes.thaw(0)
+        await dqlite_nodes.until(has_loaded_it_again, "a second attempt", 20)
+        nodes.disk.repair()
+        await nodes.wait_for_equal_logs()
+
+    async def is_busy():
+        return nodes.disk.hits
+
+    with contextlib.closing(WithFaultyDisk(tmp_path, 2)) as nodes:
+        nodes.directory(1).mkdir()
+        new_log.write(nodes.directory(1), nodes.ids[1], nodes.name(1))
+        nodes.start(0)
+        nodes.start(1)
         asyncio.run(play())
