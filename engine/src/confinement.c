@@ -134,7 +134,7 @@ static void confine(sqlite3_context *context, int count, sqlite3_value **argumen
 	}
 }
 
-/* Permits one VACUUM, if the database is nearly empty. See lib/dbaccessor/backup/shrinking.py. */
+/* Permits one VACUUM, if the database is nearly empty. See lib/dbaccessor/client/aio/shrinking.py. */
 static void permit_vacuum(sqlite3_context *context, int count, sqlite3_value **arguments)
 {
 	(void)count, (void)arguments;

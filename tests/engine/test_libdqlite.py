@@ -3,9 +3,11 @@
 import collections
 import os
 import re
+import subprocess
 from pathlib import Path
 
 import pytest
+from engine import recipe, toolchain
 
 from system import libdqlite_tests
 
@@ -69,6 +71,18 @@ def test_only_the_tests_that_pin_a_patched_fault_fail(program, tmp_path):
     ]
     if wrong:
         pytest.fail("\n\n".join(wrong), pytrace=False)
+
+
+def test_a_batch_is_freed_once_and_after_its_last_request(tmp_path):
+    libdqlite, dependencies = recipe.build_parts()
+    objects = [file for part in (libdqlite, *dependencies) for file in part.glob("*.o")]
+    flags = ["-D_GNU_SOURCE", "-fsanitize=address", *recipe.libdqlite_flags(dependencies)]
+    source = Path(__file__).with_name("shared_batch.c")
+    toolchain.run(libdqlite, *toolchain.compiler(), *flags, "-o", tmp_path / "program", source, *objects, "-lm")
+
+    done = subprocess.run([tmp_path / "program"], capture_output=True, text=True, check=False)
+
+    assert done.returncode == 0, done.stderr
 
 
 def test_each_test_that_pins_a_fault_names_its_patch():

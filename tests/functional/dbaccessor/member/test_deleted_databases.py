@@ -52,6 +52,14 @@ def on_leader(members, database, query):
     return client.call(lambda: client.databases.unlisted(database).scalar(query))
 
 
+def write_until_snapshot(members, db):
+    def snapshots():
+        return set((members.root / "2" / "dqlite").glob("snapshot-*.meta"))
+
+    earlier = snapshots()
+    until(lambda: db.execute("UPDATE t SET x = randomblob(1e6)") and snapshots() - earlier)
+
+
 def open_files(members, n, part):
     count = 0
     for descriptor in Path(f"/proc/{members.pid(n)}/fd").iterdir():
@@ -78,6 +86,32 @@ def test_the_replica_lets_go_of_a_deleted_database_and_serves_its_successor(memb
 
 
 @pytest.mark.long
+def test_deleted_names_keep_no_descriptor_and_can_be_used_after_a_snapshot(members):
+    def keep_only_main_and_controller():
+        return all(open_files(members, n, "dqlite-shm") <= 2 for n in range(3))
+
+    for name in ("a", "b", "c"):
+        fill(members, name, 1).close()
+        delete(members, name)
+    dbaccessor.close_all()
+    main = fill(members, "main", 1)
+    # Such small databases are still in their write-ahead logs, which each member's next snapshot empties.
+    until(lambda: main.execute("UPDATE t SET x = randomblob(1e6)") and keep_only_main_and_controller())
+
+    for _ in range(2):
+        write_until_snapshot(members, main)
+    members.kill(2)
+    members.start(2)
+    members.leader()
+    until(keep_only_main_and_controller)
+
+    written = fill(members, "b", 2).execute("SELECT x FROM t").fetchall()
+    dbaccessor.close_all()
+    members.stop(members.leader())
+    assert dbaccessor.connect(**members.outside, database="b").execute("SELECT x FROM t").fetchall() == written
+
+
+@pytest.mark.long
 def test_every_member_shows_the_free_pages_of_an_emptied_table(members):
     def free_megabytes(n):
         sizes = status(members.root / str(n))["free-pages"]
@@ -101,14 +135,14 @@ def test_an_older_member_survives_deletions_and_its_upgrade_frees_their_memory(m
                 restart(leader)
         assert members.leader() == n
 
-    def snapshots():
-        return set((tmp_path / "2" / "dqlite").glob("snapshot-*.meta"))
-
     (tmp_path / "release").mkdir()
     releases.unpack(releases.COMMITS[release], tmp_path / "release", "lib")
-    fill(members, "before", 2)
-    delete(members, "before")
-    until(lambda: on_leader(members, "before", "PRAGMA page_count") == 1)
+    kept = fill(members, "main", 1)
+    for name in ("in-snapshot", "in-log"):
+        fill(members, name, 1)
+        write_until_snapshot(members, kept)
+        delete(members, name)
+    until(lambda: on_leader(members, "in-log", "PRAGMA page_count") == 1)
     restart(2, PYTHONPATH=str(tmp_path / "release" / "lib"))
     assert status(tmp_path / "2")["version"] == release
 
@@ -118,9 +152,7 @@ def test_an_older_member_survives_deletions_and_its_upgrade_frees_their_memory(m
     let_lead(2)
     fill(members, "as-leader", 5)
     delete(members, "as-leader")
-    kept = fill(members, "main", 1)
-    earlier = snapshots()
-    until(lambda: kept.execute("UPDATE t SET x = randomblob(1e6)") and snapshots() - earlier)
+    write_until_snapshot(members, kept)
     assert on_leader(members, "as-leader", "PRAGMA page_count") > 1000
 
     restart(2)
