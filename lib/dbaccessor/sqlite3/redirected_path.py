@@ -72,8 +72,8 @@ class RedirectedPath:
     def warn_if_never_opened(self) -> None:
         if self._was_opened is not None and not self._was_opened[0] and self._pid == os.getpid():
             log.warning(
-                "%s was redirected, but never opened: if the program has used a database, its writes are in a local"
-                " file, so give redirect that file's path",
+                "%s was redirected, but never opened by this process: if it has used a database, its writes are in a"
+                " local file, so give redirect that file's path",
                 self._path,
             )
 

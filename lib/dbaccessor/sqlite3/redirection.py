@@ -154,7 +154,8 @@ def _new_target(name: files.FileName, arguments: dict[str, Any], others: list[fi
     # sqlite3 does not expand "~", but libraries such as diskcache do. `Path` would also change a URI.
     path = files.parse(os.path.expanduser(name)).path  # noqa: PTH111
     database = arguments["database"]
-    if path is None or path.is_dir():
+    is_url = isinstance(name, str) and name.startswith("sqlite") and "://" in name
+    if path is None or path.is_dir() or is_url:
         raise exceptions.ProgrammingError(f"{name!r} is not a file: give the path that the library opens with sqlite3")
     if not isinstance(database, str) or not statements.is_database_name(database):
         raise exceptions.ProgrammingError(f"{database!r} cannot be a database's name: use letters, digits, . _ and -")

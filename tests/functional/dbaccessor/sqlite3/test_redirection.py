@@ -298,6 +298,7 @@ def test_a_call_that_bypasses_the_redirection_is_refused(empty):
         (".", "is not a file"),
         ({"a.db": "a/b"}, "cannot be a database's name"),
         ({"a.db": "a", "./a.db": "b"}, "redirected already"),
+        ("sqlite:///a.db", "not a file"),
         ({"a.db": "main", "b.db": "main"}, "would share the database main"),
     ],
 )
