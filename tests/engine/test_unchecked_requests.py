@@ -22,9 +22,18 @@ CONNECTIONS = [(DATABASES[0], HEAVY)] * 2 + [(DATABASES[1], LIGHT)] * 3 + [(DATA
 pytestmark = [
     pytest.mark.timeout(SECONDS + 1200),  # The first test may have to build the engine.
     pytest.mark.parametrize("seed", SEEDS),
-    pytest.mark.parametrize("credential", ["application", "member"], scope="module"),
-    pytest.mark.parametrize("form", ["asan", "memory"], scope="module"),
 ]
+
+
+# As fixtures, these make pytest group the stories that can share their members.
+@pytest.fixture(scope="module", params=["asan", "memory"])
+def form(request):
+    return request.param
+
+
+@pytest.fixture(scope="module", params=["application", "member"])
+def credential(request):
+    return request.param
 
 
 def new_run(form, folder):
