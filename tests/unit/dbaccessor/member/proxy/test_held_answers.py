@@ -6,7 +6,7 @@ import socket
 
 import pytest
 
-from dbaccessor.client.local_transactions.leader_requests import ASK_FOR_GRANT
+from dbaccessor.client.local_transactions.leader_requests import ask_for_grant
 from dbaccessor.dqlite.protocol import pipeline, wire
 from dbaccessor.dqlite.protocol.unanswered import PendingResponses
 from dbaccessor.member.proxy.pump import Pump
@@ -49,5 +49,7 @@ def test_a_grant_from_before_the_end_of_the_drain_is_never_sent(is_split):
     answers = [fake_node.result(), fake_node.rows(1)]
 
     assert not asyncio.run(
-        received_after_drain(pipeline.LOCK + ASK_FOR_GRANT, answers if is_split else [b"".join(answers)])
+        received_after_drain(
+            pipeline.LOCK + ask_for_grant(with_time=True), answers if is_split else [b"".join(answers)]
+        )
     )
