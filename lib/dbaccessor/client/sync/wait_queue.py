@@ -69,8 +69,9 @@ class WaitQueue:
     def is_empty(self) -> bool:
         return not self._front()
 
-    def has_several_turns(self) -> bool:
-        return len(self._front()) > 1
+    def has_only_turn(self, place: Place) -> bool:
+        """This is also False for a thread that got its turn just before the queue became narrower."""
+        return self._front() == [place]
 
     def _front(self) -> list[Place]:
         width = self._width()

@@ -73,7 +73,7 @@ class Writer:
     def _borrow_in_turn(self, queue: WaitQueue, place: Place, retries: _LockRetries) -> SyncConnection:
         retries.wait_in(queue, place)
         try:
-            return self._route.borrow(retries.deadline, writes=True, is_extra=queue.has_several_turns())
+            return self._route.borrow(retries.deadline, writes=True, is_extra=not queue.has_only_turn(place))
         except ExtraConnectionRefused:
             retries.wait_in(queue, place)  # Only the first thread has its turn now.
         return self._route.borrow(retries.deadline, writes=True)
