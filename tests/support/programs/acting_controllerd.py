@@ -189,7 +189,9 @@ def main() -> int:
         history, real = History(folder, own), manifolds.controller_manifolds
         ahead = plan["wall"].get(own, 0.0)
         manager_module.Clock = lambda: Clock(wall=lambda: time.time() + ahead)  # type: ignore[attr-defined,misc,assignment]
-        manifolds.controller_manifolds = lambda *given: with_work(real(*given), plan, history, folder / "enough")
+        manifolds.controller_manifolds = lambda *given, **named: with_work(
+            real(*given, **named), plan, history, folder / "enough"
+        )
     return daemon.main(sys.argv[3:])
 
 

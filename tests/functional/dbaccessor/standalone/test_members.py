@@ -15,6 +15,7 @@ import dbaccessor
 from clusters.embedded_members import Members
 from clusters.rows import retry_transaction
 from dbaccessor import dbapi
+from dbaccessor.dqlite import native
 from message_facts import with_facts
 from plugins import library_version
 
@@ -143,7 +144,8 @@ def test_a_leader_without_its_voters_answers_no_read(members, monkeypatch):
     no_change = "UPDATE t SET key = 'new' WHERE key = 'none'"
     for statement, recent_seconds, error in (
         (no_change, 0, dbapi.Unavailable),
-        (no_change, 60, dbapi.CommitInDoubt),  # In one round trip.
+        # This goes without a query before it. Only a distribution's libdqlite tries to commit its mark.
+        (no_change, 60, dbapi.Unavailable if native.load().pinned else dbapi.CommitInDoubt),
         ("SELECT key FROM t", 0, dbapi.Unavailable),
     ):
         monkeypatch.setattr("dbaccessor.client.sync.writer._RECENT_SECONDS", 0)
