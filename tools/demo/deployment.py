@@ -23,6 +23,7 @@ class Unit(NamedTuple):
     status: str
     message: str
     address: str
+    runs_hook: bool = False
 
 
 class Deployment(Protocol):

@@ -176,4 +176,5 @@ class OnLocaljuju:
 
 def _unit(shown: dict[str, Any]) -> Unit:
     workload = shown["workload-status"]
-    return Unit(workload["current"], workload.get("message", ""), shown.get("public-address", ""))
+    runs_hook = shown["juju-status"]["current"] == "executing"
+    return Unit(workload["current"], workload.get("message", ""), shown.get("public-address", ""), runs_hook)

@@ -107,6 +107,8 @@ class Story:
         }
         self._stage.until("the visitors to know all controllers", self._waits.all_known, RECOVER_SECONDS)
         while parts:
+            # A hook that sees the victim's hold would stop controllerd before it is killed.
+            stage.until("the hooks to end", self._waits.no_hook_runs, RECOVER_SECONDS)
             places = {name: self._waits.until_one_unit(name, find) for name, find in parts.items()}
             victim = next(iter(places.values()))
             begun = time.monotonic()

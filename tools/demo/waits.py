@@ -98,6 +98,10 @@ class Waits:
         self._stage.until("a row to be acknowledged", fact, RECOVER_SECONDS)
         return written[-1]
 
+    def no_hook_runs(self) -> tuple[bool, str]:
+        busy = [name for name, unit in self._stage.units().items() if unit.runs_hook]
+        return not busy, f"hooks run on {', '.join(busy)}"
+
     def settled_leader(self) -> str:
         """Wait until the outsider sees a leader. Return the name of that unit."""
         leaders: list[str] = []
