@@ -9,6 +9,7 @@ import sys
 import time
 from pathlib import Path
 
+import dbaccessor
 from clusters import commit_paths
 from dbaccessor import authority
 from dbaccessor.standalone.program import supervisor
@@ -18,21 +19,22 @@ from system import preloaded
 LIBRARY = str(Path(__file__).parents[3] / "lib")
 
 
-def serve(*words, variables=(), log=None, through=(), is_preloaded=False):
+def serve(*words, variables=(), log=None, through=(), program=(), is_preloaded=False):
     """Start `dbaccessor serve WORDS`, and return its process, which the caller must end.
 
     `variables` are added to its environment, and its output is appended to the file `log`. `through` is a command that
-    runs it, such as nsenter. A preloaded process starts faster, but can use neither `through` nor LD_PRELOAD.
+    runs it, such as nsenter. `program` replaces Python's arguments `-m dbaccessor`, for a member with changed code.
+    A preloaded process starts faster, but can use neither of these two, nor LD_PRELOAD.
     """
     words = ["serve", *map(str, words)]
     with contextlib.ExitStack() as files:
         nothing = files.enter_context(open(os.devnull)).fileno()
         output = files.enter_context(log.open("ab")).fileno() if log else 2
         if is_preloaded:
-            assert not through
+            assert not (through or program)
             environment = preloaded.environment(**dict(variables))
             return preloaded.start("dbaccessor", words, environment, (nothing, output, output))
-        line = [*through, sys.executable, "-m", "dbaccessor", *words]
+        line = [*through, sys.executable, *(program or ("-m", "dbaccessor")), *words]
         environment = {**os.environ, "PYTHONPATH": LIBRARY, **dict(variables)}
         return subprocess.Popen(line, env=environment, stdin=nothing, stdout=output, stderr=output)
 
@@ -48,6 +50,22 @@ def status(directory):
 def is_ready(directory):
     state = supervisor.ask(directory)
     return state is not None and state.is_ready
+
+
+@contextlib.contextmanager
+def ready_member(directory, address, **options):
+    """Yield the process of a cluster's only member once it is ready, and then kill it. The options are `serve`'s."""
+    with serve(directory, "--address", address, "--members", address, **options) as process:
+        try:
+            deadline = time.monotonic() + 60
+            while not is_ready(directory):
+                assert process.poll() is None, "the member has ended"
+                assert time.monotonic() < deadline, status(directory)
+                time.sleep(0.05)
+            yield process
+        finally:
+            process.kill()
+            dbaccessor.close_all()
 
 
 class Served:

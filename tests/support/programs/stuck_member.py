@@ -1,4 +1,4 @@
-"""`dbaccessor serve` with an impatient watchdog, and with SQL functions that make it burn CPU time."""
+"""The command `dbaccessor` with an impatient watchdog, and with SQL functions that make it burn CPU time."""
 
 import itertools
 import sys
@@ -41,4 +41,4 @@ if __name__ == "__main__":
     FUNCTIONS.create_function("hold_gil", 0, lambda: any(itertools.repeat(False)))
     FUNCTIONS.create_function("burn", 1, burn)
     FUNCTIONS.create_function("burn_in_node_loop", 2, burn_in_node_loop)
-    sys.exit(entry_point.main(["serve", *sys.argv[1:]]))
+    sys.exit(entry_point.main(sys.argv[1:]))

@@ -6,8 +6,6 @@ The numbers are written out, so that a changed constant cannot leave the manual 
 import asyncio
 import contextlib
 import itertools
-import subprocess
-import sys
 import time
 
 import pytest
@@ -15,6 +13,7 @@ import pytest
 import dbaccessor
 from clusters.dqlite_nodes import Processes
 from clusters.embedded_members import Members
+from clusters.served_members import ready_member
 from dbaccessor import dbapi, errors
 from dbaccessor.client.aio.batch_writer import Batch
 from dbaccessor.client.aio.database import Database
@@ -240,27 +239,17 @@ def test_a_search_has_up_to_50000_negations(member):
                 db.execute(*query)
 
 
-@contextlib.contextmanager
 def member_with_small_transactions(directory, address):
     program = (
         "import runpy; from dbaccessor.dqlite.workarounds import size_limits;"
         f"size_limits.MAX_LONE_COMMIT_BYTES = size_limits.commit_bytes = {4 * MIB};"
         "runpy.run_module('dbaccessor', run_name='__main__')"
     )
-    line = [sys.executable, "-c", program, "serve", directory, "--address", address, "--members", address]
-    with subprocess.Popen(line) as process:
-        try:
-            yield
-        finally:
-            dbaccessor.close_all()
-            process.terminate()
+    return ready_member(directory, address, program=["-c", program])
 
 
 def test_a_runaway_write_of_a_blocking_client_ends_its_transaction_early(tmp_path):
     with member_with_small_transactions(tmp_path / "state", "127.82.0.1"):
-        ready, deadline = [sys.executable, "-m", "dbaccessor", "ready", tmp_path / "state"], time.monotonic() + 60
-        while subprocess.run(ready, capture_output=True).returncode:
-            assert time.monotonic() < deadline
         db = dbaccessor.connect(tmp_path / "state")
         db.executescript("CREATE TABLE t (b)")
 

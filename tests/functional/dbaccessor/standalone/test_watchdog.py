@@ -3,39 +3,23 @@
 import contextlib
 import os
 import signal
-import subprocess
-import sys
 import time
 
 import pytest
 
 import dbaccessor
-from clusters.served_members import LIBRARY, Served
+from clusters.served_members import Served, ready_member
 from dbaccessor import dbapi
 from dbaccessor.dqlite import native
-from dbaccessor.standalone.program import supervisor
 from injection import freezing
 from programs import stuck_member
 
 AS_FIRST_PROCESS = ("unshare", "--map-root-user", "--pid", "--kill-child", "--mount-proc")
 
 
-@contextlib.contextmanager
 def member(directory, prefix=()):
-    line = [*prefix, sys.executable, stuck_member.__file__, directory, "--address", f"127.78.{os.getpid() % 250}.2"]
-    with subprocess.Popen(
-        line, env={**os.environ, "PYTHONPATH": LIBRARY}, stderr=subprocess.PIPE, text=True
-    ) as process:
-        try:
-            deadline = time.monotonic() + 60
-            while not ((state := supervisor.ask(directory)) and state.is_ready):
-                assert process.poll() is None, process.stderr.read()
-                assert time.monotonic() < deadline
-                time.sleep(0.05)
-            yield process
-        finally:
-            process.kill()
-            dbaccessor.close_all()
+    address = f"127.78.{os.getpid() % 250}.2"
+    return ready_member(directory, address, through=prefix, program=[stuck_member.__file__])
 
 
 def run(directory, sql, seconds=30):
@@ -48,20 +32,20 @@ def run(directory, sql, seconds=30):
     [(), pytest.param(AS_FIRST_PROCESS, marks=[pytest.mark.long, pytest.mark.needs("localjuju")])],
     ids=["plain", "pid 1"],
 )
-def test_a_call_that_keeps_the_gil_ends_the_member(tmp_path, prefix):
+def test_a_call_that_keeps_the_gil_ends_the_member(tmp_path, capfd, prefix):
     with member(tmp_path, prefix) as process:
         run(tmp_path, "SELECT 1")
         with pytest.raises(dbapi.Error):
             run(tmp_path, "SELECT hold_gil()", 1)
 
-        _, said = process.communicate(timeout=30)
+        assert process.wait(30) == 1
 
-    assert process.returncode == 1
+    said = capfd.readouterr().err
     assert "stuck_member.py" in said
     assert "without a turn of its event loop" in said
 
 
-def test_a_stuck_loop_of_libdqlite_ends_the_member(tmp_path):
+def test_a_stuck_loop_of_libdqlite_ends_the_member(tmp_path, capfd):
     if native.load().version_info < (1, 18, 4):
         pytest.skip("this libdqlite runs statements in its loop, so that loop is not watched")
     with member(tmp_path) as process:
@@ -69,9 +53,9 @@ def test_a_stuck_loop_of_libdqlite_ends_the_member(tmp_path):
         with pytest.raises(dbapi.Error):
             run(tmp_path, "CREATE TABLE t (x)", 1)
 
-        _, said = process.communicate(timeout=30)
+        assert process.wait(30) == 1
 
-    assert process.returncode == 1
+    said = capfd.readouterr().err
     assert "because libdqlite has burnt" in said
 
 
