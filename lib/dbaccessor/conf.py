@@ -153,6 +153,10 @@ class ControllerConf(msgspec.Struct, frozen=True, rename="kebab", kw_only=True):
             return Mode.CHARM
         return Mode.IN_PROCESS if self.changes is None else Mode.STANDALONE
 
+    @property
+    def noun(self) -> str:
+        return self.mode.noun
+
     def has_rule(self, rule: Rule) -> bool:
         """Return whether this rule holds for the member (`dbaccessor.modes`)."""
         if self.changes is not None and rule in modes.RULES_OF_A_PARTIAL_LIST:
@@ -220,7 +224,7 @@ def successor_problem(old: ControllerConf | None, new: ControllerConf) -> str | 
     if old is None:
         return None
     if new.controller_id != old.controller_id:
-        return f"controller-id changed from {old.controller_id} to {new.controller_id} under a running controller"
+        return f"controller-id changed from {old.controller_id} to {new.controller_id} under a running {old.noun}"
     if new.generation < old.generation:
         return f"generation went backwards, from {old.generation} to {new.generation}"
     if new.generation == old.generation and new.covered() != old.covered():
@@ -342,7 +346,7 @@ def _check(conf: ControllerConf) -> None:
     for key, ids in (("db-unresolved", conf.db_unresolved), ("departed", conf.departed)):
         both = natural_order.sort(set(ids) & set(conf.db_bind_addresses))
         if both:
-            raise BadConf(f"controller {both[0]} is both in db-bind-addresses and in {key}")
+            raise BadConf(f"{conf.noun} {both[0]} is both in db-bind-addresses and in {key}")
     if (space := conf.management_space) is None:
         return
     if problem := own_space_problem(space.name):
@@ -362,14 +366,16 @@ def _check_addresses(conf: ControllerConf) -> None:
     owners: dict[tuple[str, int], str] = {}
     local = {} if conf.local_address is None else {conf.controller_id: conf.local_address}
     for controller_id, address in {**conf.db_bind_addresses, **local}.items():
-        place = _address(f"db-bind-addresses of controller {controller_id}", address)
+        place = _address(f"db-bind-addresses of {conf.noun} {controller_id}", address)
         if conf.has_rule(Rule.IP_ADDRESSES_ONLY) and (place.is_name or place.port is not None):
-            raise BadConf(f"db-bind-addresses: {address!r} of controller {controller_id} is no IP address")
+            raise BadConf(f"db-bind-addresses: {address!r} of {conf.noun} {controller_id} is no IP address")
         owner = owners.setdefault((place.host, place.port or conf.dqlite_port), controller_id)
         if owner != controller_id:
-            raise BadConf(f"db-bind-addresses: controllers {owner} and {controller_id} both have {place}")
+            raise BadConf(f"db-bind-addresses: {conf.noun}s {owner} and {controller_id} both have {place}")
         if conf.tls == "off" and place.is_remote:
-            raise BadConf(f"tls is off, and {address} of controller {controller_id} is no loopback address: remove tls")
+            raise BadConf(
+                f"tls is off, and {address} of {conf.noun} {controller_id} is no loopback address: remove tls"
+            )
     if conf.listen is not None and _address("listen", conf.listen).is_remote and conf.tls == "off":
         raise BadConf(f"tls is off, and listen is {conf.listen}, which is no loopback address: remove tls")
 

@@ -18,6 +18,11 @@ class Mode(enum.Enum):
     IN_PROCESS = "in-process"  # A program calls `ownconf.write`, and runs `DbAccessor`.
     STANDALONE = "standalone"  # `dbaccessor.connect` or `serve` runs the member as a process of its own.
 
+    @property
+    def noun(self) -> str:
+        """What a message calls a member. Code that does not know the mode says "member", which is true in all three."""
+        return "member" if self is Mode.STANDALONE else "controller"
+
 
 class Rule(enum.Enum):
     """A rule that holds in some modes only."""

@@ -16,6 +16,7 @@ import yaml
 
 from dbaccessor import conf, timing
 from dbaccessor.conf import BadConf, ControllerConf
+from dbaccessor.modes import Mode
 from dbaccessor.state import member_list
 from dbaccessor.state.store import Store
 from dbaccessor.support import files, natural_order
@@ -68,6 +69,7 @@ def write(
     directory belongs to another cluster or controller, or if an old member is neither in `addresses` nor in `departed`.
     """
     path = state_dir / conf.FILE_NAME
+    mode = Mode.IN_PROCESS if changes is None else Mode.STANDALONE
     store = Store(state_dir)
     old = _read(path)
     members = store.members()
@@ -87,12 +89,12 @@ def write(
         is_other = old.controller_id != controller_id
         if (is_other or old.cluster_uuid != cluster) and not may_rename:
             raise BadConf(
-                f"{path} is of controller {old.controller_id} of cluster {old.cluster_uuid}, not of controller"
+                f"{path} is of {mode.noun} {old.controller_id} of cluster {old.cluster_uuid}, not of {mode.noun}"
                 f" {controller_id} of cluster {cluster}: {_NOT_A_CLONE if is_other else _SAME_NAME}"
             )
         if lost := natural_order.sort(listed.missing):
             remedy = _LIST_IT if changes is None else _LIST_MEMBER.format(lost[0])
-            raise BadConf(f"{path} has controller {lost[0]} as a member: {remedy}")
+            raise BadConf(f"{path} still lists {mode.noun} {lost[0]}: {remedy}")
     elif identity is not None and identity.cluster_uuid != cluster:
         raise BadConf(
             f"{state_dir} has the data of cluster {identity.cluster_uuid}, not of {cluster}: give that name, or use"
@@ -101,7 +103,7 @@ def write(
     if not cluster:
         raise BadConf("the cluster has no name: give it one, the same for all its members")
     if controller_id not in {*addresses, *listed.departed}:
-        raise BadConf(f"controller {controller_id} is not among the members: name its own address as well")
+        raise BadConf(f"{mode.noun} {controller_id} is not among the members: name its own address as well")
     exists = (old is not None and old.bootstrapped) or identity is not None or cluster in members.held
     extra = {**(old.extra if old else {}), conf.MAX_VALUE_KEY: max_value_mib}
     if max_value_mib is None:

@@ -13,9 +13,7 @@ import msgspec
 
 from dbaccessor.epoch import Epoch
 from dbaccessor.support.majority import quorum
-from dbaccessor.support.wording import in_member_words as in_member_words
-from dbaccessor.support.wording import with_noun as with_noun
-from dbaccessor.support.wording import without_node_ids as without_node_ids
+from dbaccessor.support.node_names import without_node_ids as without_node_ids
 
 SCHEMA = 1
 NOT_HA = "not HA: may lose 0"  # How `Cluster.advice` begins if the cluster is healthy but not highly available.

@@ -56,7 +56,7 @@ def test_tls_cluster_rotates_its_authority_after_a_lost_unit(three_units: Client
     # Somebody without a certificate hears one sentence and nothing else.
     ip = status["applications"][APP]["units"][f"{APP}/1"]["public-address"]
     heard = bytes.fromhex(client.exec(f"{APP}/0", [sys.executable, "-c", KNOCK, ip]).stdout.strip())
-    assert b"this controller requires TLS" in heard
+    assert b"this member requires TLS" in heard
     answer = json.loads(heard[8:])
     assert not answer.pop("accepted")
     assert answer.pop("reason")

@@ -14,7 +14,7 @@ from dbaccessor.backup.archive import BadArchive
 from dbaccessor.backup.recover.force_new_cluster import CannotRecover
 from dbaccessor.cli import backups, interrupts, member_status, members, recovery, restores, serving, sql
 from dbaccessor.standalone import paths
-from dbaccessor.status import in_member_words
+from dbaccessor.status import without_node_ids
 from dbaccessor.support import temporary_files
 from dbaccessor.support.sanitize import plain
 from dbaccessor.support.text.reader import Unreadable
@@ -37,7 +37,7 @@ def run(options: argparse.Namespace) -> int:
         os.dup2(os.open(os.devnull, os.O_WRONLY), 1)
         return 128 + signal.SIGPIPE
     except CannotRecover as error:
-        return _fail(in_member_words(str(error)), _FAILED)
+        return _fail(without_node_ids(str(error), "member"), _FAILED)
     except (errors.NotReady, dbapi.Unavailable) as error:
         return _fail(error, _NO_QUORUM)
     except members.NoMember as error:

@@ -50,7 +50,7 @@ def plan(request: Request, *, strict: bool = False, inquiry: Inquiry | None = No
     place = request.into or found.chosen.state_dir
     if place is None:
         raise force_new_cluster.CannotRecover(
-            f"{found.chosen.path} is not a controller's own state directory: name one for the result with --into"
+            f"{found.chosen.path} is not a member's own state directory: name one for the result with --into"
         )
     where = force_new_cluster.target(place, found.chosen.identity)
     try:
@@ -141,13 +141,13 @@ def lines(result: Result, next_step: Callable[[], str], on_loss: str = "") -> It
     verb = "recovered" if done is not None else "would recover"
     source = "" if plan.chosen.state_dir == place else f" into {place}"
     epoch = f"epoch {done.epoch}" if done is not None else f"an epoch numbered {plan.epoch_number} or above"
-    yield Line(f"{verb} {plan.chosen.path}{source}: controller {where.controller_id} alone, in {epoch}", style="bold")
+    yield Line(f"{verb} {plan.chosen.path}{source}: member {where.controller_id} alone, in {epoch}", style="bold")
     yield Line("  lost:" if plan.losses else "  lost: nothing that these directories show")
     for loss in plan.losses:
         yield Line(f"    {loss.path}: {loss.sentence}", style="yellow")
     for known in plan.absent:
         role = f", {known.role}" if known.role else ""
-        yield Line(f"  not given, may be newer: controller {known.controller_id} ({known.name}{role})", style="yellow")
+        yield Line(f"  not given, may be newer: member {known.controller_id} ({known.name}{role})", style="yellow")
     for warning in plan.warnings:
         yield Line(f"  careful: {warning}", style="bold yellow")
     if on_loss and (plan.losses or plan.absent):

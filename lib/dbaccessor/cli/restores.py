@@ -21,7 +21,6 @@ from dbaccessor.sql import internal_tables
 from dbaccessor.standalone import member_names, settings
 from dbaccessor.standalone.program import supervisor
 from dbaccessor.state import reading
-from dbaccessor.status import with_noun
 from dbaccessor.support.text import spelling
 
 
@@ -93,7 +92,7 @@ def recover(request: recovery.Request, *, apply: bool, as_json: bool) -> bool:
         print(json.dumps(recovery.document(result), indent=2))
     else:
         lines = recovery.lines(result, lambda: "start this member first, and then the others")
-        table.print_lines(table.Line(with_noun(line.plain, "member")) for line in lines)
+        table.print_lines(table.Line(line.plain) for line in lines)
     return not result.plan.refusal
 
 

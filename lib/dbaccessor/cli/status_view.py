@@ -8,7 +8,7 @@ from typing import Final, NamedTuple
 
 from dbaccessor.cli.table import Line, columns
 from dbaccessor.member.policy import remedies, tentative_epoch
-from dbaccessor.status import NOT_HA, UNPATCHED, Cluster, Member, Status, with_noun, without_node_ids
+from dbaccessor.status import NOT_HA, UNPATCHED, Cluster, Member, Status, without_node_ids
 from dbaccessor.support import natural_order
 
 HEALTHY = 0
@@ -24,10 +24,6 @@ class Words(NamedTuple):
 
     noun: str
     product: str
-
-    def reworded(self, sentence: str) -> str:
-        """Return a sentence of the status document, which may call a member a controller, with this noun."""
-        return with_noun(sentence, self.noun)
 
 
 CONTROLLER: Final = Words("controller", "ha-controller")
@@ -60,9 +56,9 @@ def _lines(status: Status, now: datetime.datetime, verbose: bool, words: Words) 
     yield _answer(status, f"{words.noun} {status.controller_id}")
     for problem, remedy in _problems(status, now):
         if problem:
-            yield Line(f"  {words.reworded(problem)}", style="yellow")
+            yield Line(f"  {problem}", style="yellow")
         if remedy:
-            yield Line(f"  to do: {words.reworded(remedy)}", style="bold")
+            yield Line(f"  to do: {remedy}", style="bold")
     if status.cluster is not None and status.cluster.members:
         yield Line()
         yield from _members(status.cluster.members, verbose, words)
@@ -153,7 +149,7 @@ def _members(members: Iterable[Member], verbose: bool, words: Words) -> Iterator
         "VERSION": [m.version for m in members],
         "LAG": ["" if m.lag is None else str(m.lag) for m in members],
         "DQLITE ID": [str(m.dqlite_id) if verbose else "" for m in members],
-        "STATE": [words.reworded(_member_state(m)) for m in members],
+        "STATE": [_member_state(m) for m in members],
     }
     head = [title for title, cells in table.items() if any(cells)]
     rows = zip(*([cell or "-" for cell in table[title]] for title in head), strict=True)

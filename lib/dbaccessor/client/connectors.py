@@ -114,7 +114,7 @@ class Connector:
 
     def _explain(self, problems: str) -> str:
         """Return why the search has found no leader. `problems` says what went wrong at each address."""
-        return "no controller is the leader" + (f" ({problems})" if problems else "")
+        return "no member is the leader" + (f" ({problems})" if problems else "")
 
     async def leader_name(self, *, deadline: float) -> str:
         """Return the leader's raft name as soon as any controller reports it, or "" if none does by the deadline."""
@@ -204,7 +204,7 @@ class Connector:
         try:
             answer = await conversation.ask()
             objection = self._objection(answer)
-            self._problems[address] = f"controller {answer.controller_id} {objection}" if objection else ""
+            self._problems[address] = f"member {answer.controller_id or address} {objection}" if objection else ""
             if answer.ailing and not objection:
                 self._problems[address] = f"{address}: {answer.ailing}"
             self._record(conversation, None if objection else answer)
@@ -345,7 +345,7 @@ class OutsideConnector(Connector):
         if is_accepted_somewhere or tls_contexts.UNKNOWN_AUTHORITY not in problems:
             return super()._explain(problems)
         cause = ", perhaps because the relation was removed" if self.is_application else ""
-        problems = problems.replace("this controller's", "this client's")
+        problems = problems.replace("this member's", "this client's")
         return f"this client's credential is refused{cause} ({problems})"
 
     def _addresses_to_ask(self) -> Iterable[str]:
@@ -366,7 +366,7 @@ class OutsideConnector(Connector):
                 return _OTHER
             return (
                 f"is of another cluster: there are two epochs of number {own.number}; this program follows {own.tag},"
-                f" and that controller is in {found.tag}"
+                f" and that member is in {found.tag}"
             )
         if answer.leading:
             self._uuid, self._epoch = answer.cluster_uuid, found

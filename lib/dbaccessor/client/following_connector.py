@@ -14,7 +14,7 @@ from dbaccessor.network.handshake import Answer
 from dbaccessor.network.raft_terms import LocalTerms, RemoteTerms
 from dbaccessor.network.tls.tls_contexts import Keyring
 from dbaccessor.state.identity import controller_of
-from dbaccessor.status import in_member_words
+from dbaccessor.status import without_node_ids
 
 # While a voter cannot be reached, ask the other members for its address this often.
 _REFRESH_SECONDS: Final = 1.0
@@ -51,7 +51,7 @@ class FollowingConnector(OutsideConnector):
             raise
 
     def _no_leader(self, reason: str = "") -> errors.NotReady:
-        return errors.NotReady(in_member_words(str(super()._no_leader(reason))))
+        return errors.NotReady(without_node_ids(str(super()._no_leader(reason)), "member"))
 
     def _addresses_to_ask(self) -> Iterable[str]:
         self._given = dict(self._addresses())

@@ -5,7 +5,7 @@ from __future__ import annotations
 import sqlite3
 
 from dbaccessor import errors
-from dbaccessor.support.wording import in_member_words
+from dbaccessor.support.node_names import without_node_ids
 
 # The reason of most NotSupportedErrors.
 REMOTE = "the leader must be able to run every statement, in another process"
@@ -76,7 +76,7 @@ class NotSupportedError(DatabaseError, sqlite3.NotSupportedError):
 def translate(error: errors.DbAccessorError) -> DatabaseError:
     # Any other error may quote the program's SQL, which must stay as it is.
     is_of_cluster = isinstance(error, errors.NotReady | errors.NotLeader | errors.Indefinite)
-    translated = _class_of(error)(in_member_words(str(error)) if is_of_cluster else str(error))
+    translated = _class_of(error)(without_node_ids(str(error), "member") if is_of_cluster else str(error))
     translated.sqlite_errorcode = error.code
     if error.code in _NAMES and error.code:
         translated.sqlite_errorname = _NAMES[error.code]

@@ -112,7 +112,7 @@ class AddressWatch:
         answers = self._answers(conf)
         self._barred_by = self._barred_by or next((i for i, answer in answers.items() if process in answer.barred), "")
         if self._barred_by:
-            reason = f"controller {self._barred_by} has accepted another process as controller {me}"
+            reason = f"{conf.noun} {self._barred_by} has accepted another process as {conf.noun} {me}"
             return Wait("duplicate", reason, f"{_ONLY_ONE}; if this one is wanted, restart it afterwards")
         if self.proxy.facts.running:
             return None
@@ -120,7 +120,7 @@ class AddressWatch:
             # A process that had this very address has ended, because this one listens there.
             had_it = conf.listen is None and self.dialer.book.is_same(seen.address, conf.local_address or "")
             if seen.process != process and not had_it:
-                reason = f"controller {witness} reaches another process of controller {me}, at {seen.address}"
+                reason = f"{conf.noun} {witness} reaches another process of {conf.noun} {me}, at {seen.address}"
                 return Wait("duplicate", reason, _ONLY_ONE)
         return None
 
@@ -133,7 +133,7 @@ class AddressWatch:
             for i, problem in self.peers.address_problems().items()
         } | {i: (reason, _FOLLOWS) for i, reason in self._not_followed.items()}
         return self._loopback_waits(conf) + tuple(
-            (f"address of {i}", f"controller {i}: {found[i][0]}", found[i][1]) for i in conf.others if i in found
+            (f"address of {i}", f"{conf.noun} {i}: {found[i][0]}", found[i][1]) for i in conf.others if i in found
         )
 
     def _loopback_waits(self, conf: ControllerConf) -> tuple[tuple[str, str, str], ...]:
@@ -196,7 +196,7 @@ class AddressWatch:
                 self._is_ours(answer) and answers.get(real, answer).process == answer.process
             )
             if self.dialer.book.is_same(answer.address, guess) and not is_rival:
-                log.info("the member at %s is controller %s", guess, real)
+                log.info("the member at %s is %s %s", guess, conf.noun, real)
                 self.roster.remember_alias(guess, real)
                 self.peers.ask_now()
 
@@ -223,7 +223,7 @@ class AddressWatch:
             address, answer = found[member]
             obstacle = moves.obstacle(member, evidence, is_long_silent=now - self._silent_since[member] >= hold_seconds)
             if obstacle is None or answer.process == self._processes.get(member):
-                log.info("controller %s has moved from %s to %s", member, conf.others[member], address)
+                log.info("%s %s has moved from %s to %s", conf.noun, member, conf.others[member], address)
                 await self._accept(answer)
                 self.roster.remember_move(member, address)
                 self.peers.ask_now()

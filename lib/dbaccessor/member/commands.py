@@ -123,7 +123,7 @@ class Commands:
         if identity is None or local is None:
             return Outcome(False, "this node is no member, or does not run")
         if len(self.monitor.cluster_view().members) < 2:
-            return Outcome(False, "this is the last controller")
+            return Outcome(False, "this is the last member")
         self.departure.leaving = True
         self.monitor.publish()
         outcome = Outcome(False, "it was not done")
@@ -166,11 +166,12 @@ class Commands:
             problem, remedy = self.monitor.connection_problem()
             if problem and not force:
                 # A local connection problem can make running controllers seem down. So always require force here.
+                told = remedies.of(self.roster.conf)
                 outcome = Outcome(
                     False,
-                    f"perhaps the others run, and only this controller cannot reach them: {problem} ({remedy});"
+                    f"perhaps the others run, and only this {told.noun} cannot reach them: {problem} ({remedy});"
                     " fix that first. If you know that the others are off, repeat the command with"
-                    f" {remedies.of(self.roster.conf).force} instead",
+                    f" {told.force} instead",
                 )
             else:
                 voters = frozenset(m.name for m in cluster_view.members if m.role == Role.VOTER)
@@ -190,7 +191,8 @@ class Commands:
         if planned.gives_up:
             done += f"; {planned.gives_up}"
         if connection_problem:
-            done += f"; perhaps they ran, and only this controller could not reach them: {connection_problem}"
+            noun = remedies.of(self.roster.conf).noun
+            done += f"; perhaps they ran, and only this {noun} could not reach them: {connection_problem}"
         try:
             await self.executor.become_single_member(planned)
         except RuntimeError as error:
@@ -327,7 +329,7 @@ async def request_removal(
             if view.removed:
                 return Outcome(True, "removed; the answer to the request was lost")
             if [m.dqlite_id for m in view.members] == [identity.dqlite_id]:
-                return Outcome(False, "this is the last controller")
+                return Outcome(False, "this is the last member")
             probe = await local.probe(_PAUSE_SECONDS * 3)
             leader = (probe.leader if probe is not None else "") or view.leader
             if leader == identity.name:

@@ -72,7 +72,7 @@ class CommitBarrier:
         if unclear and await asyncio.to_thread(membership.voters, directory) == (identity.name,):
             # The node's log lists it as the only voter, so it would lead at once. But if its disk was rolled back, the
             # cluster may have other voters by now, and they may have a leader.
-            raise errors.NotReady(f"this node can lead alone, but controller {', '.join(unclear)} has not answered yet")
+            raise errors.NotReady(f"this node can lead alone, but member {', '.join(unclear)} has not answered yet")
         return None
 
 

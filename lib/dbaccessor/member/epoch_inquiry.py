@@ -34,7 +34,7 @@ async def ask(
         while not asking.done():
             await asyncio.wait({asking}, timeout=_STOP_CHECK_SECONDS)
             if departure.stopping:
-                raise errors.NotReady("this controller was told to stop")
+                raise errors.NotReady("this member was told to stop")
     finally:
         asking.cancel()
         await asyncio.wait({asking})

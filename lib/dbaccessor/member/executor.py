@@ -223,7 +223,7 @@ class Executor:
 
         def show(done: int, total: int) -> None:
             if self.departure.stopping:
-                raise errors.NotReady("this controller was told to stop")
+                raise errors.NotReady("this member was told to stop")
             self.status_record.set_state("joining", f"copies {leader}'s data: {done >> 20} of {total >> 20} MiB")
 
         staging = await _finish_in_thread(store.make_staging)
@@ -251,7 +251,7 @@ class Executor:
         answers = self.monitor.cluster_view().answers.values()
         epochs = [a.epoch for a in answers if a.leader == leader and a.epoch is not None]
         if not epochs:
-            raise errors.NotReady(f"no controller follows {leader} any more")
+            raise errors.NotReady(f"no {conf.noun} follows {leader} any more")
         dqlite_id = dqlite_node.new_id()
         identity = Identity(
             cluster_uuid=conf.cluster_uuid,

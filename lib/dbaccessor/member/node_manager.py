@@ -62,7 +62,7 @@ class NodeManager:
     @property
     def restart_reason(self) -> str | None:
         """Return why the node has to restart from its log now, or None."""
-        return f"this controller cannot follow the leader: {self.raft.fault}" if self.raft.restart_due else None
+        return f"this member cannot follow the leader: {self.raft.fault}" if self.raft.restart_due else None
 
     @property
     def disk_failure(self) -> str | None:

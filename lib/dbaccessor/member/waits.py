@@ -175,10 +175,10 @@ class Problems:
         if self.restart:
             waits.append(("restart", self.restart, "remove that cause; the node then restarts by itself"))
         for controller_id, problem in self.distrusted.items():
-            waits.append((f"{_DISTRUST} {controller_id}", f"controller {controller_id}: {problem}", self.trust_remedy))
+            waits.append((f"{_DISTRUST} {controller_id}", f"member {controller_id}: {problem}", self.trust_remedy))
         waits += self.addresses
         if self.registry:
-            remedy = "the controller retries by itself, and serves once the row is written"
+            remedy = "the member retries by itself, and serves once the row is written"
             waits.append(("registry", self.registry, remedy))
         return waits
 

@@ -223,7 +223,7 @@ class Worker:
         """Stream an archive of the `wanted` databases. `listed` names all the cluster's databases. Raises NotReady."""
         identity = self.identity
         if identity is None:
-            raise errors.NotReady("this controller is in no cluster")
+            raise errors.NotReady("this member is in no cluster")
         manifest = Manifest(
             made=datetime.datetime.now(datetime.UTC).isoformat(timespec="seconds"),
             version=version,

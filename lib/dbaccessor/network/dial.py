@@ -295,7 +295,7 @@ class Dialer:
         await writer.drain()
         answer = handshake.decode(Answer, await _read_frame(reader))
         if peer is not None and answer.controller_id not in ("", peer.controller_id):
-            claim = f"it says that it is controller {answer.controller_id}"
+            claim = f"it says that it is member {answer.controller_id}"
             raise handshake.WrongPeer(f"{claim}, but shows the certificate of {peer}")
         self.check_user(writer.get_extra_info("socket"), answer)
         self.note(answer, peer)
@@ -317,7 +317,7 @@ class Dialer:
             raise DialError(f"{peer} announces a newer epoch, but the authority of its certificate was replaced")
         self.on_answer(msgspec.structs.replace(answer, changes=None) if peer is not None and peer.retired else answer)
         if answer.process in self.barred:
-            raise Barred(f"a second process of controller {answer.controller_id} answers there")
+            raise Barred(f"a second process of member {answer.controller_id} answers there")
 
 
 async def _connect(endpoint: Endpoint, limit_seconds: float | None) -> socket.socket:

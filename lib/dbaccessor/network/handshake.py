@@ -233,7 +233,7 @@ def decode(kind: type[_T], body: bytes) -> _T:
 
 def check_peer(peer: Peer, controller_id: str) -> None:
     if peer.controller_id != controller_id:
-        raise WrongPeer(f"it shows the certificate of {peer}, but controller {controller_id} was expected")
+        raise WrongPeer(f"it shows the certificate of {peer}, but member {controller_id} was expected")
 
 
 def newer_epoch(own: Epoch | None, other: Epoch | None) -> bool:

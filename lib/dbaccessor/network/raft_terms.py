@@ -105,7 +105,7 @@ class Terms:
         return self._unparsed if time.monotonic() - self._unparsed_at < _UNPARSED_SECONDS else None
 
     def record_unparsed(self, error: UnknownMessage) -> None:
-        problem = f"this controller cannot parse raft messages, and ends their connections: {error}"
+        problem = f"this member cannot parse raft messages, and ends their connections: {error}"
         if self.unparsed is None:  # The sender connects again at once, so most of these errors are repeats.
             log.error("%s", problem)
         self._unparsed = problem

@@ -13,7 +13,7 @@ import msgspec
 from dbaccessor import errors
 from dbaccessor.state import socket_codec, socket_server, unix_sockets
 from dbaccessor.state.socket_server import Caller
-from dbaccessor.status import in_member_words
+from dbaccessor.status import without_node_ids
 from dbaccessor.support import decoding
 
 FILE_NAME: Final = "commands.socket"
@@ -78,5 +78,5 @@ def ask(state_dir: Path, request: Request) -> str:
             unknown = "the member has not answered, so the outcome is unknown: see dbaccessor status, or repeat this"
             raise errors.Indefinite(unknown) from error
     if reply.error:
-        raise errors.class_named(reply.error)(in_member_words(reply.text))
-    return in_member_words(reply.text) if request.command == "rebuild" else reply.text
+        raise errors.class_named(reply.error)(without_node_ids(reply.text, "member"))
+    return without_node_ids(reply.text, "member") if request.command == "rebuild" else reply.text

@@ -11,7 +11,7 @@ import msgspec
 
 from dbaccessor import errors
 from dbaccessor.state import socket_codec
-from dbaccessor.status import Status, in_member_words
+from dbaccessor.status import Status, without_node_ids
 
 # What the member does if no other client is left. `yield` is `linger`, after the member has given leadership away.
 Afterwards = Literal["stop", "linger", "yield"]
@@ -65,13 +65,13 @@ class State(msgspec.Struct, frozen=True, tag=True):
         # A member that finds no leader or no cluster has the cause in its other waits, so those come first.
         ordered = sorted(status.waits, key=lambda wait: wait.for_ in ("leader", "join"))
         waits = "; ".join(f"{wait.reason} ({wait.remedy})" if wait.remedy else wait.reason for wait in ordered)
-        waits = in_member_words(waits)
+        waits = without_node_ids(waits, "member")
         cluster = status.cluster
         if status.state == "serving" and cluster is not None and cluster.health in ("healthy", "degraded"):
             has_disk_fault = any(wait.for_ == "disk" for wait in status.waits)
             return cls(listens=True, is_ready=not has_disk_fault, waits_for=waits)
         reason = (cluster and cluster.problem) or status.reason or status.state
-        return cls(listens=True, waits_for=waits or in_member_words(reason))
+        return cls(listens=True, waits_for=waits or without_node_ids(reason, "member"))
 
 
 class Log(msgspec.Struct, frozen=True, tag=True):

@@ -142,5 +142,5 @@ class Disk:
 
 def _repair() -> str:
     """A distribution's libdqlite may accept no more entries after a failed write, even if the disk recovers."""
-    then = "this controller continues" if native.load().pinned else "then restart this controller"
+    then = "this member continues" if native.load().pinned else "then restart this member"
     return f"repair the disk, and {then}"

@@ -10,7 +10,7 @@ from typing import Final
 
 # Raft creates its log in segments of 8 MiB: the one that it writes, and two more in advance.
 _NEEDED_BYTES = 24 << 20
-REMEDY: Final = "free some space there, and this controller continues"
+REMEDY: Final = "free some space there, and this member continues"
 
 
 def full(folder: object) -> str:

@@ -108,7 +108,7 @@ def test_an_embedded_member_leaves_for_good_and_the_others_go_on(cluster: Cluste
 
 def test_the_last_member_does_not_leave(cluster: Cluster):
     async def play(accessor: DbAccessor) -> None:
-        with pytest.raises(errors.NotReady, match=with_facts("not leave", "last controller")):
+        with pytest.raises(errors.NotReady, match=with_facts("not leave", "last member")):
             await accessor.leave()
         assert accessor.status()["state"] == "serving"
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import ast
 import re
 from pathlib import Path
 
@@ -60,3 +61,29 @@ def test_manual_shows_the_table_of_rules():
 
     assert f"| rule | {' | '.join(mode.value for mode in Mode)} |" in text
     assert rows == [(rule.name, *("yes" if mode in modes.RULES[rule] else "no" for mode in Mode)) for rule in Rule]
+
+
+def calls_a_member_a_controller(source: str) -> bool:
+    nodes = list(ast.walk(ast.parse(source)))
+    docstrings = {node.value for node in nodes if isinstance(node, ast.Expr)}
+    texts = [str(node.value) for node in nodes if isinstance(node, ast.Constant) and node not in docstrings]
+    return any(re.search(r"this controller\b|\bcontrollers? (%s|$)", text) for text in texts)
+
+
+def test_messages_that_a_user_of_connect_sees_do_not_say_controller():
+    sources = {path: path.read_text() for path in Path(modes.__file__).parent.rglob("*.py")}
+    suspects = {path: text for path, text in sources.items() if re.search(r'(?<!")"[^"\n]*controller[ s\'"]', text)}
+
+    found = {path.stem for path, text in suspects.items() if calls_a_member_a_controller(text)}
+
+    # These texts are for the charm, for DbAccessor, or for a metric's description.
+    assert found == {
+        "after_reboot",
+        "authority",
+        "charm_hooks",
+        "metrics",
+        "schema",
+        "signing",
+        "status_document",
+        "status_view",
+    }

@@ -131,7 +131,7 @@ def refused(state_dir: Path, sentence: str, *arguments, **more) -> None:
 def test_inconsistent_arguments_raise_bad_conf_and_keep_the_file(tmp_path: Path):
     write(tmp_path, THREE)
 
-    refused(tmp_path, "has controller 2 as a member: add its address, or name it as departed", "0", TWO)
+    refused(tmp_path, "still lists controller 2: add its address, or name it as departed", "0", TWO)
     refused(tmp_path, "is of controller 0 of cluster c, not of controller 1 of cluster c", "1", THREE)
     refused(tmp_path, "not of controller 0 of cluster d: give the id and the name", "0", THREE, cluster="d")
     refused(tmp_path, "both have 127.0.0.1", "0", {**THREE, "3": "127.0.0.1"})

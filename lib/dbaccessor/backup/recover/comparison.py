@@ -132,7 +132,7 @@ def _inspect(path: Path) -> Candidate:
     if not problem and not log.index and not log.damage:
         problem = "it holds no entries" if node_dir.has_data(data_dir) else "it holds no data"
     if identity is not None and identity.state == "left":
-        notes.append("its controller left the cluster for good, so all later writes may be missing")
+        notes.append("its member left the cluster for good, so all later writes may be missing")
     return Candidate(path, data_dir, None if bare else path, identity, log, members, problem, tuple(notes))
 
 
@@ -287,12 +287,12 @@ def _warnings(chosen: Candidate, candidates: tuple[Candidate, ...]) -> Iterable[
         yield "the identity of the chosen data is not known, so its epoch could not be compared"
         return
     if chosen.withdrawal:
-        yield f"{chosen.withdrawal}: the other controllers may have newer writes"
+        yield f"{chosen.withdrawal}: the other members may have newer writes"
     higher = [e for c in candidates for e in c.epochs if e.number > identity.epoch.number]
     for epoch in sorted({(e.number, e.tag) for e in higher}):
         yield (
-            f"epoch {epoch[0]} ({epoch[1]}) exists: its controllers will put their data aside when they reach this "
-            "controller, and the cluster loses what they wrote in that epoch"
+            f"epoch {epoch[0]} ({epoch[1]}) exists: its members will put their data aside when they reach this "
+            "member, and the cluster loses what they wrote in that epoch"
         )
     voters = {k.name for k in members_known([chosen]) if k.role == "voter"}
     given = {c.identity.name for c in candidates if c.identity is not None and not c.problem and c.log.complete}
@@ -300,7 +300,7 @@ def _warnings(chosen: Candidate, candidates: tuple[Candidate, ...]) -> Iterable[
     if missing and len(voters & given) < quorum(len(voters)):
         yield (
             f"the complete data of {len(voters & given)} of {len(voters)} voters is no majority: acknowledged writes"
-            f" may be only on controller {', '.join(missing)}"
+            f" may be only on member {', '.join(missing)}"
         )
     if chosen.members.known and identity.name not in voters:
         role = next((k.role for k in chosen.members.known if k.name == identity.name), "") or "member of unknown role"

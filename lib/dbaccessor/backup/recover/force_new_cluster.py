@@ -86,12 +86,12 @@ def target(into: Path, chosen: Identity | None, *, cluster_uuid: str | None = No
     wanted = cluster_uuid or (chosen.cluster_uuid if chosen is not None else "") or named
     if named and named != wanted:
         raise CannotRecover(
-            f"the configuration in {into} is of cluster {named}, but the data is of {wanted}: this controller would put"
+            f"the configuration in {into} is of cluster {named}, but the data is of {wanted}: this member would put"
             " the data aside"
         )
     controller_id = next((c.controller_id for c in (configuration, here, chosen) if c is not None), "")
     if not controller_id or not wanted:
-        raise CannotRecover(f"{into} has no controller.conf, and the data does not name its controller and cluster")
+        raise CannotRecover(f"{into} has no controller.conf, and the data does not name its member and cluster")
     local = here if here is not None and here.cluster_uuid == wanted else None
     # The directory's id may descend from that of the data, and then the other members have it too.
     source = local if chosen is None or (local is not None and local.epoch.has_new_id) else chosen
@@ -159,7 +159,7 @@ def begin_anew(
     except (errors.DbAccessorError, OSError, sqlite3.Error) as error:
         current = where.store.identity()
         if current is not None and current.epoch == identity.epoch:
-            raise CannotRecover(f"stopped half way ({error}): this controller's next start completes it") from error
+            raise CannotRecover(f"stopped half way ({error}): this member's next start completes it") from error
         raise CannotRecover(f"{failure}, and nothing was changed: {error}") from error
 
 
@@ -244,9 +244,9 @@ def ask_other_controllers(
     answers = {answer.controller_id: answer for answer in sorted(found, key=lambda answer: answer.controller_id)}
     leaders = {i: controller_of(answer.leader) for i, answer in answers.items() if answer.leader}
     if leaders and not force:
-        followed = (f"controller {i} is in touch with the leader, controller {leader}" for i, leader in leaders.items())
+        followed = (f"member {i} is in touch with the leader, member {leader}" for i, leader in leaders.items())
         raise CannotRecover(
-            f"{'; '.join(followed)}: that cluster still runs, and would lose its data; start this controller to let "
+            f"{'; '.join(followed)}: that cluster still runs, and would lose its data; start this member to let "
             "it join, or stop the others first, or say --force"
         )
     listed = asked if configuration is None else configuration.others
@@ -266,6 +266,6 @@ def _refuse_newer(chosen: Candidate, answers: Mapping[str, Answer]) -> None:
         last = disk_log.LastEntry(answer.last_term, answer.last_index)
         if answer.epoch == epoch and answer.superseded is None and last > chosen.reach:
             raise CannotRecover(
-                f"controller {controller_id} has a newer log: it ends at {last}, the one of {chosen.path} at"
+                f"member {controller_id} has a newer log: it ends at {last}, the one of {chosen.path} at"
                 f" {chosen.reach}: recover there, or say --force"
             )

@@ -93,12 +93,12 @@ class Membership:
         conf = leading.conf
         controller_id = request.controller_id
         if request.operation == "join" and controller_id in conf.departed:
-            return Outcome(False, f"controller {controller_id} departed (generation {conf.generation})")
+            return Outcome(False, f"{conf.noun} {controller_id} departed (generation {conf.generation})")
         # Under the charm, the certificate is proof enough: only units of the application get one. The leader's file
         # cannot list the unit if the leader's own unit is leaving, or if its agent is down.
         is_unit = conf.has_rule(Rule.CERTIFICATE_PERMITS_JOIN) and conf.tls == "required" and request.address
         if request.operation == "join" and controller_id not in conf.db_bind_addresses and not is_unit:
-            missing = f"has no address of controller {controller_id} yet"
+            missing = f"has no address of {conf.noun} {controller_id} yet"
             if conf.mode is Mode.STANDALONE:
                 missing += "; run dbaccessor add-member or replace-member on a member of the cluster"
             return Outcome(False, f"the leader's configuration (generation {conf.generation}) {missing}")

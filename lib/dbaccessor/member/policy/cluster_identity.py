@@ -66,7 +66,7 @@ def notice(view: View) -> Wait | None:
 
 def beside_foreign(foreign: Iterable[str]) -> Wait:
     named = ", ".join(natural_order.sort(foreign))
-    return Wait("cluster", f"controller {named} has the data of another cluster with the same name", _REMEDY)
+    return Wait("cluster", f"member {named} has the data of another cluster with the same name", _REMEDY)
 
 
 def start_problem(view: View, conf: ControllerConf, identity: Identity) -> Wait | None:
@@ -81,7 +81,7 @@ def start_problem(view: View, conf: ControllerConf, identity: Identity) -> Wait 
     if view.foreign or not (unheard := view.unheard & conf.others.keys()):
         return notice(view)
     named = ", ".join(natural_order.sort(unheard))
-    reason = f"this node has run alone, and starts with a longer list only after controller {named} has answered"
+    reason = f"this node has run alone, and starts with a longer list only after {view.noun} {named} has answered"
     return Wait("cluster", reason, "start the new members, or list them as departed until they are ready")
 
 
@@ -94,4 +94,4 @@ def to_join(conf: ControllerConf, holders: list[Peer]) -> list[Peer] | Wait:
     if count >= quorum(len(conf.others)) and list(ids.values()).count(count) == 1:
         return [peer for peer in holders if peer.epoch is not None and peer.epoch.cluster_id == most]
     named = ", ".join(peer.controller_id for peer in holders)
-    return Wait("cluster", f"controller {named} have the data of {len(ids)} clusters with the same name", _REMEDY)
+    return Wait("cluster", f"{conf.noun} {named} have the data of {len(ids)} clusters with the same name", _REMEDY)

@@ -31,15 +31,15 @@ def decide(view: View, conf: ControllerConf, identity: Identity) -> PutAside | R
     logs = [p for p in view.peers if p.holds_data and p.epoch == identity.epoch and not p.empty]
     for peer in logs:
         if peer.running and peer.last >= local_end > NO_ENTRY:
-            return PutAside(f"{COPY}; controller {peer.controller_id} has all that is in the copy")
+            return PutAside(f"{COPY}; {view.noun} {peer.controller_id} has all that is in the copy")
     others = tuple(name for name in view.members if controller_of(name) != identity.controller_id)
     wanted = {*map(controller_of, others), *conf.others, *conf.db_unresolved}
     if strangers := view.strangers - wanted - set(conf.departed):
-        reason = f"{COPY}; the configuration may be old too, because it does not name controller {_list(strangers)}"
+        reason = f"{COPY}; the configuration may be old too, because it does not name {view.noun} {_list(strangers)}"
         return Wait("data", reason, remedies.of(conf).newer_conf)
     if silent := wanted - {p.controller_id for p in view.peers if p.answers}:
-        remedy = f"start controller {_list(silent)}; if that is impossible, use {recover}"
-        return Wait("data", f"{COPY}; no answer from controller {_list(silent)}", remedy)
+        remedy = f"start {view.noun} {_list(silent)}; if that is impossible, use {recover}"
+        return Wait("data", f"{COPY}; no answer from {view.noun} {_list(silent)}", remedy)
     if doubt := witnesses.doubt(view, wanted):
         remedy = f"mount its disk or put its data back, and restart it; if that is impossible, use {recover}"
         return cluster_identity.notice(view) or Wait("data", f"{COPY}; {doubt}", remedy)
@@ -50,10 +50,10 @@ def decide(view: View, conf: ControllerConf, identity: Identity) -> PutAside | R
     _, newest = max([(local_end, identity.controller_id), *((p.last, p.controller_id) for p in logs)])
     see_status = f"see {remedies.of(conf).status} there"
     if len(originals) > 1:
-        reason = f"{COPY}; controllers {_list(originals)} have their original directories, but no leader"
+        reason = f"{COPY}; {view.noun}s {_list(originals)} have their original directories, but no leader"
         return Wait("data", reason, see_status)
     if newest != identity.controller_id:
-        return Wait("data", f"{COPY}; controller {newest} goes on first", see_status)
+        return Wait("data", f"{COPY}; {view.noun} {newest} goes on first", see_status)
     reported = LastEntry(conf.db_last_term, conf.db_last_index)
     if conf.db_epoch == identity.epoch.number and reported > local_end:
         reason = f"{COPY}; the newest log ends at {local_end}, and the charm was told of {reported}"

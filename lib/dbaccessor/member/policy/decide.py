@@ -105,9 +105,9 @@ def _whose_data(view: View, conf: ControllerConf, identity: Identity) -> Action 
             # decision can be based on it.
             return Wait(
                 "configuration",
-                f"the configuration is controller {conf.controller_id}'s, this node is controller"
+                f"the configuration is {view.noun} {conf.controller_id}'s, this node is {view.noun}"
                 f" {identity.controller_id}'s",
-                f"write controller {identity.controller_id}'s; {remedies.of(conf).conf}",
+                f"write {view.noun} {identity.controller_id}'s; {remedies.of(conf).conf}",
             )
         if not _same_cluster(identity, conf):
             return Wait(
@@ -122,7 +122,7 @@ def _whose_data(view: View, conf: ControllerConf, identity: Identity) -> Action 
     if not disk.has_files:
         return _data_is_gone(view, conf, identity)
     if identity.controller_id != conf.controller_id:
-        reason = f"data of controller {identity.controller_id}; this is controller {conf.controller_id}"
+        reason = f"data of {view.noun} {identity.controller_id}; this is {view.noun} {conf.controller_id}"
         return PutAside(reason) if identity.state == "left" else _put_aside_once_led(view, reason, identity)
     if disk.marked_id not in (None, identity.dqlite_id):
         reason = f"the data directory belongs to Dqlite id {disk.marked_id}, the identity says {identity.dqlite_id}"
@@ -143,7 +143,7 @@ def _data_is_gone(view: View, conf: ControllerConf, identity: Identity) -> Forge
     """Keep the identity until the cluster works without it: the data may return, as when a disk is mounted late."""
     gone = f"the data of {identity.name} is gone"
     if leaders := _leaders(view):
-        return Forget(f"{gone}; this controller joins under a new id", leaders[0].name)
+        return Forget(f"{gone}; this {view.noun} joins under a new id", leaders[0].name)
     if not conf.others:
         return _last_one_without_data(conf, held=True)
     remedy = f"put the data back, or start one of the others; if all have put their data aside, use {_recover(view)}"
@@ -161,7 +161,7 @@ def _leaders(view: View) -> list[Peer]:
 def _last_one_without_data(conf: ControllerConf, *, held: bool) -> Wait:
     return Wait(
         "data",
-        f"cluster {conf.cluster_uuid} exists, but its data is not on this controller, the last one",
+        f"cluster {conf.cluster_uuid} exists, but its data is not on this {conf.noun}, the last one",
         f"put the data back, or use {remedies.of(conf).recover}{'' if held else remedies.of(conf).bootstrap}",
     )
 
@@ -200,7 +200,7 @@ def _stopped(view: View, conf: ControllerConf, identity: Identity) -> Action:
     # abandoned data. If they have a leader already, the vote changes nothing, so this node may start.
     if (later := epochs.later_epoch(conf, identity)) and not _led_by_another(view, identity):
         return Wait(
-            "epoch", later, f"start a controller of that epoch; if none is left, continue with {_recover(view)}"
+            "epoch", later, f"start a {view.noun} of that epoch; if none is left, continue with {_recover(view)}"
         )
     wait = after_reboot.wait(view, identity)
     if wait is None and view.disk.copied:
@@ -226,16 +226,16 @@ def _nothing_here(view: View, conf: ControllerConf) -> Action:
             "cluster-uuid", "the charm's leader has not committed yet which cluster this is and who bootstraps it"
         )
     if not view.peers_asked:
-        return Wait("peers", "asking the other controllers whether the cluster exists")
+        return Wait("peers", f"asking the other {view.noun}s whether the cluster exists")
     held = conf.cluster_uuid in view.disk.held
     if conf.bootstrap_controller == me and not conf.bootstrapped and not held and not view.holders:
-        return Bootstrap(f"the configuration names controller {me} to bootstrap cluster {conf.cluster_uuid}")
+        return Bootstrap(f"the configuration names {view.noun} {me} to bootstrap cluster {conf.cluster_uuid}")
     if not conf.others:
         if conf.bootstrapped or held:
             return _last_one_without_data(conf, held=held)
         if conf.bootstrap_controller != me:
             return Wait(
-                "join", f"controller {conf.bootstrap_controller} will bootstrap the cluster and has no address yet"
+                "join", f"{view.noun} {conf.bootstrap_controller} will bootstrap the cluster and has no address yet"
             )
     return _join(view, conf, resuming=False)
 
@@ -249,7 +249,7 @@ def _join(view: View, conf: ControllerConf, *, resuming: bool) -> Join | Wait:
         if mixed := cluster_identity.notice(view):
             return mixed
         if distrusted := ", ".join(p.controller_id for p in view.peers if p.distrusted):
-            reason = f"this controller reaches controller {distrusted}, but a certificate is refused"
+            reason = f"this {view.noun} reaches {view.noun} {distrusted}, but a certificate is refused"
             return Wait("join", reason, remedies.of(conf).trust)
         strangers = ", ".join(p.controller_id for p in view.peers if p.name and not p.same_cluster)
         if strangers and conf.mode is Mode.STANDALONE:
@@ -265,7 +265,7 @@ def _join(view: View, conf: ControllerConf, *, resuming: bool) -> Join | Wait:
         elif conf.bootstrapped:
             remedy = f"start one of the others{'' if resuming else remedies.of(conf).bootstrap}"
         else:
-            remedy = "the controller that bootstraps the cluster must run; see its status"
+            remedy = f"the {view.noun} that bootstraps the cluster must run; see its status"
         told = f" (no answer from {silent})" if silent else ""
         return Wait("join", f"no member of cluster {conf.cluster_uuid} answers yet{told}", remedy)
     newest = max((p.epoch for p in members if p.epoch is not None), key=lambda e: e.number, default=None)
@@ -289,7 +289,7 @@ def _join(view: View, conf: ControllerConf, *, resuming: bool) -> Join | Wait:
         remedy += "; if this member had data, mount its disk"
         if all(p.empty for p in members) and all(p.answers for p in view.peers):
             remedy += "; if their cluster is gone for good, stop all members, and move their state directories away"
-    return Wait("join", f"no leader among the members that answer: controller {names}", remedy)
+    return Wait("join", f"no leader among the members that answer: {view.noun} {names}", remedy)
 
 
 def _running(view: View, conf: ControllerConf, identity: Identity, running: Running) -> Action:
@@ -298,7 +298,7 @@ def _running(view: View, conf: ControllerConf, identity: Identity, running: Runn
     if running.removed_by:
         if conf.controller_id in conf.departed or conf.local_address is None:
             return Wait("removed", f"{identity.name} was removed from the cluster", remedies.of(conf).after_removal)
-        named = f"the configuration still names controller {conf.controller_id}"
+        named = f"the configuration still names {view.noun} {conf.controller_id}"
         return PutAside(f"{identity.name} was removed from the cluster; {named}", running.removed_by)
     if running.out_of_reach and (led := _led_by_another(view, identity)):
         leader = led[0].leader
@@ -308,15 +308,17 @@ def _running(view: View, conf: ControllerConf, identity: Identity, running: Runn
     if running.leader:
         notice = epochs.rival_notice(view, identity) or cluster_identity.notice(view)
         if notice is None and (later := epochs.later_epoch(conf, identity)):
-            remedy = f"before all controllers are stopped at one time, decide which data counts, with {_recover(view)}"
+            remedy = f"before all {view.noun}s are stopped at one time, decide which data counts, with {_recover(view)}"
             notice = Wait("epoch", later, remedy)
         return Serve(f"{identity.name} is a member; the leader is {running.leader}", notice)
     if running.silent_seconds < view.hold_seconds:
         # A node that does not answer may just be busy: a snapshot of 1,000 databases blocks libdqlite for two seconds.
-        return Serve(single_member.ELECTION if running.answers else "this controller's node is busy, and answers later")
+        return Serve(
+            single_member.ELECTION if running.answers else f"this {view.noun}'s node is busy, and answers later"
+        )
     if not running.answers:
         remedy = f"if this stays, see the log and restart {remedies.of(conf).process}"
-        return Wait("node", "this controller's node does not answer", remedy)
+        return Wait("node", f"this {view.noun}'s node does not answer", remedy)
     return single_member.decide(view, conf, identity, running)
 
 

@@ -27,7 +27,7 @@ def plan(view: View, voters: frozenset[str], *, force: bool) -> Reconfigure | st
     if identity is None or identity.state != "member" or identity.superseded is not None:
         return "this node is no member of a cluster: choose one that is"
     if running is None or not running.answers:
-        return f"the node of this controller does not run; {told.status} says why, {told.recover} works without it"
+        return f"the node of this {view.noun} does not run; {told.status} says why, {told.recover} works without it"
     if running.leader:
         return f"the cluster has a quorum: the leader is {running.leader}"
     if running.silent_seconds < view.hold_seconds:
@@ -41,13 +41,15 @@ def plan(view: View, voters: frozenset[str], *, force: bool) -> Reconfigure | st
     )
     if not refusal and later and not force:
         refusal = (
-            f"{later}: what was written there would be given up. Start a controller of that epoch, or compare the"
+            f"{later}: what was written there would be given up. Start a {view.noun} of that epoch, or compare the"
             f" members' data with {told.recover}; if you know that none is left, do it with {told.force}"
         )
     if refusal := refusal or ("" if force else _silent_majority(view, identity, voters)):
         return refusal
     others = tuple(n for n in view.members if controller_of(n) != identity.controller_id)
-    word = "by force, on the operator's word that the silent controllers are off" if force else "on the operator's word"
+    word = (
+        f"by force, on the operator's word that the silent {view.noun}s are off" if force else "on the operator's word"
+    )
     gives_up = f"{later}, and what was written there is given up" if later else ""
     return Reconfigure(others, f"rebuild-cluster {word}", gives_up)
 
@@ -55,7 +57,7 @@ def plan(view: View, voters: frozenset[str], *, force: bool) -> Reconfigure | st
 def _other_epoch_or_leader(view: View, identity: Identity) -> str | None:
     for peer in view.holders:
         if peer.leader:
-            follows = f"controller {peer.controller_id} follows {peer.leader}"
+            follows = f"{view.noun} {peer.controller_id} follows {peer.leader}"
             return f"the cluster has a quorum: {follows}; fix the connection to it"
     if newer := newer_epoch(view, identity):
         # Refuse, because a rebuild here could begin an epoch with the same number as `newer`. The worker is about to
@@ -82,10 +84,10 @@ def _is_behind(view: View, identity: Identity, running: Running) -> str | None:
             continue
         if peer.running:
             return (
-                f"controller {peer.controller_id} has not reported yet where its log ends; ask again in a few seconds"
+                f"{view.noun} {peer.controller_id} has not reported yet where its log ends; ask again in a few seconds"
             )
         return (
-            f"controller {peer.controller_id} has data of this cluster, its node does not run, and it has not told"
+            f"{view.noun} {peer.controller_id} has data of this cluster, its node does not run, and it has not told"
             f" where its log ends: ask again in a few seconds; if this stays, get that node to run ({told.status} there"
             " says why not), or, to give up the writes that only it has, stop"
             f" {told.process} there and do it with {told.force}"
@@ -93,9 +95,9 @@ def _is_behind(view: View, identity: Identity, running: Running) -> str | None:
     newest = max(same_epoch, key=lambda p: (p.last, p.running), default=None)
     if newest is None or newest.last <= running.last:
         return None
-    sentence = f"controller {newest.controller_id} has a newer log ({newest.last}; here {running.last})"
+    sentence = f"{view.noun} {newest.controller_id} has a newer log ({newest.last}; here {running.last})"
     if newest.running:
-        return f"{sentence}: run it on controller {newest.controller_id}"
+        return f"{sentence}: run it on {view.noun} {newest.controller_id}"
     return (
         f"{sentence}, and its node does not run: get that node to run ({told.status} there says why not), or use"
         f" {told.recover} with its directory"
@@ -126,10 +128,10 @@ def _silent_majority(view: View, identity: Identity, voters: frozenset[str]) -> 
     told = remedies.of(view.conf)
     if len(silent) == 1:
         return (
-            f"controller {silent[0]} does not answer, and may have continued alone: revive it, or, if you know that"
+            f"{view.noun} {silent[0]} does not answer, and may have continued alone: revive it, or, if you know that"
             f" it is off, do it with {told.force}"
         )
     return (
-        f"controllers {', '.join(silent)} do not answer, and together they would be a quorum: revive one of them, or,"
+        f"{view.noun}s {', '.join(silent)} do not answer, and together they would be a quorum: revive one of them, or,"
         f" if you know that all of them are off, do it with {told.force}"
     )

@@ -61,7 +61,7 @@ class Remedies:
 
 
 CHARM: Final = Remedies(
-    noun="controller",
+    noun=Mode.CHARM.noun,
     process="controllerd",
     status="hactl status",
     conf="see juju status",
@@ -80,7 +80,7 @@ CHARM: Final = Remedies(
     bootstrap="; if no data is left, add a unit and remove the old ones: the new unit starts a new cluster",
 )
 IN_PROCESS: Final = Remedies(
-    noun="controller",
+    noun=Mode.IN_PROCESS.noun,
     process="the process",
     status="DbAccessor.status()",
     conf="see ownconf.write",
@@ -100,7 +100,7 @@ IN_PROCESS: Final = Remedies(
     " found=True if it calls ownconf.write",
 )
 STANDALONE: Final = Remedies(
-    noun="member",
+    noun=Mode.STANDALONE.noun,
     process="the member",
     status="dbaccessor status",
     conf="start the member with its own address and directory",

@@ -39,7 +39,7 @@ def decide(view: View, conf: ControllerConf, identity: Identity, running: Runnin
     if not others:
         remedy = f"see the log and restart {remedies.of(conf).process}"
         return Wait("leader", "no leader, though this node is the only member", remedy)
-    reason = f"generation {conf.generation} names only this controller; {', '.join(others)} silent for the hold time"
+    reason = f"generation {conf.generation} names only this {view.noun}; {', '.join(others)} silent for the hold time"
     return Reconfigure(others, f"no leader; {reason}")
 
 
@@ -52,7 +52,7 @@ def _why_only_this_node_votes(view: View, conf: ControllerConf, identity: Identi
     if conf.local_address is None or _leader_or_rival(view, identity) or _behind(conf, identity, running):
         return None
     if witnesses.has_no_entries(other, view):
-        reason = f"controller {other.controller_id} no longer has the data of {running.co_voter}, the other voter"
+        reason = f"{view.noun} {other.controller_id} no longer has the data of {running.co_voter}, the other voter"
     elif other.name == running.co_voter and other.votes is False and other.running and _is_older(other, view):
         reason = f"{running.co_voter} does not know that it is a voter, and its log is older than this node's"
     else:
@@ -85,7 +85,7 @@ def _leader_or_rival(view: View, identity: Identity) -> Wait | None:
     """Return a Wait if any peer follows a leader, or is in a rival epoch."""
     for peer in view.holders:
         if peer.leader:
-            return Wait("leader", f"no leader here, but controller {peer.controller_id} follows {peer.leader}")
+            return Wait("leader", f"no leader here, but {view.noun} {peer.controller_id} follows {peer.leader}")
     return epochs.rival_notice(view, identity)
 
 
@@ -104,7 +104,7 @@ def _configuration_names_others(view: View, conf: ControllerConf) -> Wait | None
     """
     if conf.local_address is None:
         remedy = remedies.no_address(conf)[1]
-        return Wait("leader", "no leader, and the configuration gives this controller no address", remedy)
+        return Wait("leader", f"no leader, and the configuration gives this {view.noun} no address", remedy)
     named = {*conf.others, *conf.db_unresolved, *_not_known_to_have_left(view, conf)} - {conf.controller_id}
     if not all(witnesses.has_no_entries(view.peer(i), view) for i in named):
         if mixed := cluster_identity.notice(view):
@@ -150,8 +150,8 @@ def _members_not_silent(view: View, others: tuple[str, ...]) -> Wait | None:
         if peer.answers and not witnesses.shows_no_entries(peer) and peer.superseded is None:
             return Wait(
                 "leader",
-                f"no leader; controller {peer.controller_id} is removed but still answers with data of this cluster",
-                f"stop {remedies.of(view.conf).process} on controller {peer.controller_id}",
+                f"no leader; {view.noun} {peer.controller_id} is removed but still answers with data of this cluster",
+                f"stop {remedies.of(view.conf).process} on {view.noun} {peer.controller_id}",
             )
         if not peer.answers and peer.silent_seconds is None:
             remedy = f"if this stays, use {remedies.of(view.conf).recover}"
@@ -180,7 +180,7 @@ def _behind(conf: ControllerConf, identity: Identity, running: Running) -> str |
     newest = LastEntry(conf.db_last_term, conf.db_last_index)
     # This node must be in `db_voters`, unless its log is newer than that report: then it was promoted afterwards.
     if conf.db_voters and conf.controller_id not in conf.db_voters and not (newest.term and local_end > newest):
-        return f"the newest known voters were {', '.join(natural_order.sort(conf.db_voters))}, not this controller"
+        return f"the newest known voters were {', '.join(natural_order.sort(conf.db_voters))}, not this {conf.noun}"
     # Every voter has entries, so NO_ENTRY means here that a newer libdqlite wrote the log in an unknown format.
     if local_end == NO_ENTRY:
         return "the end of this node's log is not known"

@@ -6,6 +6,7 @@ from dataclasses import dataclass, field
 
 from dbaccessor.conf import ControllerConf
 from dbaccessor.dqlite.raft.disk_log import NO_ENTRY, LastEntry
+from dbaccessor.member.policy import remedies
 from dbaccessor.state.identity import Epoch, Identity
 
 
@@ -126,6 +127,10 @@ class View:
     def peer(self, controller_id: str) -> Peer:
         """Return what is known of a controller. If it was never asked, return a Peer that does not answer."""
         return next((p for p in self.peers if p.controller_id == controller_id), Peer(controller_id))
+
+    @property
+    def noun(self) -> str:
+        return remedies.of(self.conf).noun
 
     @property
     def holders(self) -> list[Peer]:

@@ -62,10 +62,10 @@ def judge(identity: Identity, others: Sequence[Other], doubt: str | None) -> Ver
         return Withdraw(objection)
     for other in others:
         if other.is_tentative:
-            reason = f"controller {other.controller_id} was restored too, and has not given way yet"
+            reason = f"member {other.controller_id} was restored too, and has not given way yet"
             return Wait(TOPIC, reason, "if this stays, see its status")
         if other.is_foreign and other.has_leader:
-            reason = f"controller {other.controller_id} already serves another cluster with the same name"
+            reason = f"member {other.controller_id} already serves another cluster with the same name"
             return Wait("cluster", reason, f"{KEEP_OTHERS}; or correct the list of members")
         if other.is_foreign:
             return cluster_identity.beside_foreign([other.controller_id])
@@ -88,7 +88,7 @@ def wait_for_restored(view: View, identity: Identity) -> Wait | None:
     for peer in view.holders:
         epoch = peer.tentative_epoch
         if epoch is not None and epoch.cluster_id == identity.epoch.cluster_id and epoch.number > identity.epoch.number:
-            reason = f"controller {peer.controller_id} has restored data, and still asks the other members"
+            reason = f"{view.noun} {peer.controller_id} has restored data, and still asks the other members"
             return Wait(TOPIC, reason, "if this stays, see its status; to keep this member's data, stop that one")
     return None
 
@@ -100,7 +100,7 @@ def _give_way(identity: Identity, others: Sequence[Other]) -> PutAside | Superse
         # This loses no write: the node has never run on its data, and the other member began with the same.
         is_same_backup = bool(identity.backup) and other.backup == identity.backup
         if is_same_backup and (_goes_first(other, identity) or _serves_since_first_restore(other, identity)):
-            return PutAside(f"controller {other.controller_id} was restored from the same backup, and goes first")
+            return PutAside(f"member {other.controller_id} was restored from the same backup, and goes first")
     return None
 
 
@@ -116,9 +116,9 @@ def _objection(identity: Identity, others: Sequence[Other]) -> str | None:
         if other.is_foreign and not other.is_tentative:
             continue
         if _goes_first(other, identity):
-            return f"controller {other.controller_id} has begun epoch {other.epoch} with other data"
+            return f"member {other.controller_id} has begun epoch {other.epoch} with other data"
         if other.has_leader and not is_forced:
-            return f"controller {other.controller_id} still served in epoch {other.epoch} when this member started"
+            return f"member {other.controller_id} still served in epoch {other.epoch} when this member started"
     return None
 
 

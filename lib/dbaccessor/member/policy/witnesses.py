@@ -40,5 +40,5 @@ def doubt(view: View, controller_ids: Iterable[str]) -> str | None:
     doubtful = [peer.controller_id for peer in peers if shows_no_entries(peer) and not has_no_entries(peer, view)]
     if not doubtful:
         return None
-    who = "controller" if len(doubtful) == 1 else "each of controllers"
+    who = view.noun if len(doubtful) == 1 else f"each of {view.noun}s"
     return f"{who} {', '.join(doubtful)} answers without its data, which may be newer"

@@ -51,7 +51,7 @@ def refusal(hello: Hello, own: Answer, peer: Peer | None = None, departed: Colle
     if hello.purpose == "identity":
         return None
     if hello.process in own.barred:
-        return Refusal("identity", f"another process runs controller {hello.controller_id}")
+        return Refusal("identity", f"another process runs member {hello.controller_id}")
     if hello.purpose == "raft" and not 0 < hello.dqlite_id < 1 << 64:
         return Refusal("identity", "only nodes may use raft, and the caller does not say which node it is")
     if not own.cluster_uuid or hello.cluster_uuid != own.cluster_uuid:
@@ -84,7 +84,7 @@ def departure(hello: Hello, own: Answer, peer: Peer, departed: Collection[str]) 
     if member and not joins:
         return None
     if peer.controller_id in departed:
-        return Refusal("lost", f"controller {peer.controller_id} {_DEPARTED}")
+        return Refusal("lost", f"member {peer.controller_id} {_DEPARTED}")
     return Refusal("lost", f"{_RETIRED} {peer} was replaced")
 
 
@@ -104,9 +104,9 @@ def is_credible(hello: Hello, own: Answer, peer: Peer) -> bool:
 
 def _false_claim(hello: Hello, peer: Peer) -> str | None:
     if hello.controller_id and hello.controller_id != peer.controller_id:
-        return f"the caller says that it is controller {hello.controller_id}, but its certificate is that of {peer}"
+        return f"the caller says that it is member {hello.controller_id}, but its certificate is that of {peer}"
     if hello.purpose in ("raft", "copy", "membership", "drain", "program") and not hello.controller_id:
-        return f"only controllers may use {hello.purpose}, and the caller does not say which controller it is"
+        return f"only members may use {hello.purpose}, and the caller does not say which member it is"
     if hello.request is not None and hello.request.controller_id != peer.controller_id:
-        return f"the caller asks for controller {hello.request.controller_id}, but its certificate is that of {peer}"
+        return f"the caller asks for member {hello.request.controller_id}, but its certificate is that of {peer}"
     return None

@@ -28,7 +28,7 @@ class CannotListen(OSError):
             self.remedy = "give this machine the address again; a new address is used once the configuration names it"
         else:
             super().__init__(f"cannot listen on {ip} port {port}: {self.cause}")
-            self.remedy = "check this machine's addresses, and what uses this port; the controller retries by itself"
+            self.remedy = "check this machine's addresses, and what uses this port; the member retries by itself"
 
 
 class UnusableName(CannotListen):

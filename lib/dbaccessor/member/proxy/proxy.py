@@ -203,7 +203,7 @@ class Proxy:
         try:
             await self._serve(stream, ip)
         except BadCredentials as error:
-            self._count_and_log(ip, "no-certificate", f"this controller has no certificate to show: {error}")
+            self._count_and_log(ip, "no-certificate", f"this member has no certificate to show: {error}")
         except TimeoutError:
             self._count_and_log(ip, "silent", f"sent no complete preamble within {_PREAMBLE_SECONDS:g} s")
         except (OSError, EOFError) as error:
@@ -329,7 +329,7 @@ class Proxy:
         contexts = self.keyring.current()
         try:
             if await stream.first_byte() not in (handshake.HANDSHAKE, b""):
-                await stream.write(handshake.encode(Answer(accepted=False, reason="this controller requires TLS")))
+                await stream.write(handshake.encode(Answer(accepted=False, reason="this member requires TLS")))
                 raise ConnectionRefusedError("it does not speak TLS")
             await stream.secure(contexts.server, server_side=True)
         except OSError as error:
@@ -376,7 +376,7 @@ class Proxy:
         reason = "" if refusal is None else refusal.reason
         await stream.write(handshake.encode(msgspec.structs.replace(own, accepted=refusal is None, reason=reason)))
         if refusal is not None and refusal is not admission.NO_EXTRA:
-            caller = f"controller {hello.controller_id or '?'} ({hello.purpose})"
+            caller = f"member {hello.controller_id or '?'} ({hello.purpose})"
             self._count_and_log(guest.ip, refusal.label, f"refused {caller}: {reason}")
         return refusal is None, own.dqlite_id
 

@@ -48,11 +48,11 @@ class ProxyThread:
             future = asyncio.run_coroutine_threadsafe(work, self.loop)
         except RuntimeError as error:
             work.close()
-            raise ConnectionAbortedError("this controller is stopping") from error
+            raise ConnectionAbortedError("this member is stopping") from error
         try:
             return future.result(limit_seconds)
         except CancelledError as error:
-            raise ConnectionAbortedError("this controller is stopping") from error
+            raise ConnectionAbortedError("this member is stopping") from error
         except TimeoutError:
             future.cancel()
             raise

@@ -101,7 +101,7 @@ class RaftDialer:
         book = self.dialer.book
         address = book.addresses.get(controller_of(name))
         if address is None:
-            raise DialError(f"no address is known for controller {controller_of(name)}")
+            raise DialError(f"no address is known for member {controller_of(name)}")
         try:
             limit_seconds = 2 * self.dialer.connect_seconds
             return self._thread.wait_for(self._open(name, address), limit_seconds).detach()

@@ -163,6 +163,6 @@ class Admitted:
                 self._end(task, guest, refusal.label, refusal.reason)
 
     def _end(self, task: asyncio.Task[None], guest: Accepted, label: str, reason: str) -> None:
-        who = guest.peer if guest.peer is not None else f"controller {guest.hello.controller_id or '?'}"
+        who = guest.peer if guest.peer is not None else f"member {guest.hello.controller_id or '?'}"
         self.count_and_log(guest.ip, label, f"ended a connection of {who} ({guest.hello.purpose}): {reason}")
         task.cancel()

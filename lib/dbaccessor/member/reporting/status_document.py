@@ -95,10 +95,11 @@ def _verdict(
 ) -> tuple[Health, str, str]:
     """Return the cluster's health, its problem, and the advice."""
     members = sorted(view.members, key=lambda m: natural_order.key(m.name))
+    noun = remedies.of(conf).noun
     ailing = view.ailing
     absent = [m for m in members if m.dqlite_id not in view.alive]
     if not running:
-        return "down", "", "the database node of this controller does not run"
+        return "down", "", f"the database node of this {noun} does not run"
     if identity.state == "joining":
         return "degraded", "", ""
     if not view.leader:
@@ -116,7 +117,7 @@ def _verdict(
         return "degraded", *remedies.split(conf, rivals)
     if wait := next((w for w in waits if w.for_ == "cluster"), None):
         return "degraded", wait.reason, wait.remedy
-    ailments = [f"controller {controller_of(m.name)}: {ailing[m.dqlite_id]}" for m in members if m.dqlite_id in ailing]
+    ailments = [f"{noun} {controller_of(m.name)}: {ailing[m.dqlite_id]}" for m in members if m.dqlite_id in ailing]
     if silent := [controller_of(m.name) for m in absent if m.dqlite_id not in ailing]:
         problem, remedy = remedies.silence(conf, silent, view.absences)
         return "degraded", problem, "; ".join(filter(None, [remedy, *ailments]))
@@ -126,7 +127,11 @@ def _verdict(
         if problem := view.running[member.dqlite_id].workers.problem or "":
             return "degraded", f"controller {controller_of(member.name)}: {problem}", "see `hactl engine` there"
     if off_target := quorum.off_target(members):
-        return "degraded", "", f"the roles are still changing: {without_node_ids(view.roles.pending) or off_target}"
+        return (
+            "degraded",
+            "",
+            f"the roles are still changing: {without_node_ids(view.roles.pending, noun) or off_target}",
+        )
     for member in members:
         if problem := view.running[member.dqlite_id].workers.job_problem or "":
             return "degraded", problem, "see `hactl jobs`"

@@ -128,8 +128,8 @@ def check(files: Mapping[str, bytes], controller_id: str | None) -> Credentials:
     fields = _describe(own, files[KEY], authorities)
     named = controller_of(fields)
     if controller_id is not None and named != controller_id:
-        whose = f"of controller {named}" if named else "of no controller"
-        raise BadCredentials(f"{CERTIFICATE} is {whose}, and this is controller {controller_id}", _ASK_AGAIN)
+        whose = f"of member {named}" if named else "of no member"
+        raise BadCredentials(f"{CERTIFICATE} is {whose}, and this is member {controller_id}", _ASK_AGAIN)
     shown = "".join((own, *chain)).encode() + files[KEY]
     begins = _moment(fields["notBefore"])
     ends = _moment(fields["notAfter"])

@@ -32,13 +32,13 @@ log = logging.getLogger(__name__)
 
 _DER = 2  # _ssl.ENCODING_DER
 
-UNKNOWN_AUTHORITY = "it does not trust the authority of this controller's certificate"
+UNKNOWN_AUTHORITY = "it does not trust the authority of this member's certificate"
 # OpenSSL's names for the alerts that the other side sends before it disconnects, and their meaning.
 _ALERTS = {
     "TLSV1_ALERT_UNKNOWN_CA": UNKNOWN_AUTHORITY,
-    "SSLV3_ALERT_CERTIFICATE_EXPIRED": "it says that this controller's certificate has expired: compare the clocks",
-    "SSLV3_ALERT_BAD_CERTIFICATE": "it does not accept this controller's certificate",
-    "SSLV3_ALERT_CERTIFICATE_UNKNOWN": "it does not accept this controller's certificate",
+    "SSLV3_ALERT_CERTIFICATE_EXPIRED": "it says that this member's certificate has expired: compare the clocks",
+    "SSLV3_ALERT_BAD_CERTIFICATE": "it does not accept this member's certificate",
+    "SSLV3_ALERT_CERTIFICATE_UNKNOWN": "it does not accept this member's certificate",
     "TLSV13_ALERT_CERTIFICATE_REQUIRED": "it requires a certificate",
     "TLSV1_ALERT_PROTOCOL_VERSION": "it speaks another version of TLS",
     "PEER_DID_NOT_RETURN_A_CERTIFICATE": "it shows no certificate",
@@ -62,7 +62,7 @@ class Peer:
     def __str__(self) -> str:
         if self.grant is not None:
             return f"the application of {self.grant.database}"
-        return f"controller {self.controller_id}" if self.controller_id else "a client"
+        return f"member {self.controller_id}" if self.controller_id else "a client"
 
 
 @dataclass(frozen=True)

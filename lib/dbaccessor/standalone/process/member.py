@@ -35,7 +35,7 @@ from dbaccessor.standalone.wait_warnings import WaitWarnings
 from dbaccessor.state import socket_server
 from dbaccessor.state.socket_server import Caller
 from dbaccessor.state.store import Store
-from dbaccessor.status import Status, in_member_words
+from dbaccessor.status import Status, without_node_ids
 from dbaccessor.support import ticks
 from dbaccessor.support.text import host_port
 
@@ -103,7 +103,7 @@ class Member:
 
     def state(self) -> State:
         state = self._readiness()
-        waits_for = in_member_words(state.waits_for)
+        waits_for = without_node_ids(state.waits_for, "member")
         return msgspec.structs.replace(state, waits_for=waits_for, creates=self.creates, ips=lookup.known_ips())
 
     def _readiness(self) -> State:
@@ -169,7 +169,7 @@ class Member:
         elif isinstance(error, errors.DbAccessorError):
             ending = Ending(type(error).__name__, str(error))
         else:
-            ending = Ending("Refused", f"the member cannot start: {in_member_words(str(error))}")
+            ending = Ending("Refused", f"the member cannot start: {without_node_ids(str(error), 'member')}")
         if not self._is_for_clients:
             log.error("%s", ending.text)
         return ending

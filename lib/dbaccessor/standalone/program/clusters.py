@@ -22,7 +22,7 @@ from dbaccessor.standalone.program.supervisor import Supervisor
 from dbaccessor.standalone.settings import Settings, check_database
 from dbaccessor.standalone.wait_warnings import WaitWarnings
 from dbaccessor.state.hint_socket import HasDatabase
-from dbaccessor.status import in_member_words
+from dbaccessor.status import without_node_ids
 
 _PAUSE_SECONDS = 0.05
 _LOG_SECONDS = 2.0
@@ -67,7 +67,7 @@ class Cluster:
                     raise errors.NotReady("the member does not listen yet")
                 self._create(database, deadline)
             except creation.PASSING as error:
-                reason = supervisor.waits_for() or in_member_words(str(error))
+                reason = supervisor.waits_for() or without_node_ids(str(error), "member")
                 if time.monotonic() + _PAUSE_SECONDS >= deadline:
                     raise errors.NotReady(f"the cluster does not serve after {wait_seconds:g} s: {reason}") from error
                 warnings.observe(reason, time.monotonic())

@@ -239,7 +239,7 @@ def _a_stopped_member_of_a_living_cluster(cluster: Cluster) -> None:
     refused = hactl("recover", cluster.state_dir(0), "--apply")
 
     assert refused.returncode == 1
-    assert "is in touch with the leader, controller " in refused.stderr
+    assert "is in touch with the leader, member " in refused.stderr
     assert "that cluster still runs" in refused.stderr
     assert "--apply is refused" in hactl("recover", cluster.state_dir(0)).stdout
     cluster.start(0)

@@ -101,7 +101,7 @@ def test_leader_outlives_the_failed_write_of_a_committed_entry(members: Members)
 
     problem = members.wait(lambda: members.disk_problem(leader), "the leader names its disk")
     assert f"the disk of {members.directory(leader)} " in problem
-    assert problem.endswith("repair the disk, and this controller continues")
+    assert problem.endswith("repair the disk, and this member continues")
     members.disks[leader].repair()
     members.check()
 

@@ -129,7 +129,7 @@ def test_certificate_of_another_controller_is_reported_and_not_used(cluster: Clu
     cluster.start(1)
     cluster.wait(lambda: cluster.state(1) == "waiting", "it waits")
 
-    assert has_facts(cluster.status(1)["reason"], "cert.pem", "controller 0", "controller 1")
+    assert has_facts(cluster.status(1)["reason"], "cert.pem", "member 0", "member 1")
     cluster.certify(1)
     cluster.wait(lambda: cluster.serving(1), "it joins", 40)
 

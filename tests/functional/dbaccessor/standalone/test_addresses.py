@@ -109,7 +109,7 @@ def swapped_names_story(hosts, folder):
         members.form()
         stop(members, 2)
         hosts.set({"db-2": "127.0.1.2"})
-        wait_for_reason(members, 0, "controller db-2: db-2 is controller db-1 now")
+        wait_for_reason(members, 0, "member db-2: db-2 is member db-1 now")
         write(members.connect(), "meanwhile")
 
         hosts.set({"db-2": ["127.0.1.2", "127.0.2.3"]})
@@ -253,7 +253,7 @@ def second_process_story(_, folder):
 
         # Beside the original, the copy does not start, and does not take over when the original stops.
         members.start(3, members=with_ids([*first[:2], elsewhere]))
-        wait_for_reason(members, 3, "has accepted another process as controller c")
+        wait_for_reason(members, 3, "has accepted another process as member c")
         write(client, "beside the copy")
         stop(members, 2)
         write(client, "without the original")
@@ -267,7 +267,7 @@ def second_process_story(_, folder):
         members.start(3, members=with_ids([*first[:2], elsewhere]))
         wait_until_healthy(members, 0, 1, 3)
         members.thaw(2)
-        wait_for_reason(members, 2, "has accepted another process as controller c")
+        wait_for_reason(members, 2, "has accepted another process as member c")
         assert members.status(2)["cluster"]["health"] == "down"
         write(client, "with the copy")
 

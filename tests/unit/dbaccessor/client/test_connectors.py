@@ -179,9 +179,9 @@ def test_connector_follows_only_the_first_of_two_rival_epochs(monkeypatch: pytes
         first, second = Epoch(2, "aa"), Epoch(2, "bb")
         assert await found({"127.0.0.1": first}) == "node-1"
         assert await found({"127.0.0.1": first, "127.0.0.2": second}) == "node-1"
-        with pytest.raises(errors.NotReady, match=with_facts("controller 2", "two epochs", 2, "aa", "bb")):
+        with pytest.raises(errors.NotReady, match=with_facts("member 2", "two epochs", 2, "aa", "bb")):
             await found({"127.0.0.2": second})
-        with pytest.raises(errors.NotReady, match="controller 2 is of another cluster or epoch"):
+        with pytest.raises(errors.NotReady, match="member 2 is of another cluster or epoch"):
             await found({"127.0.0.2": Epoch(1, "aa")})
         assert await found({"127.0.0.2": Epoch(3, "bb")}) == "node-2"
 
@@ -239,7 +239,7 @@ def test_overlapping_searches_share_one_connection_and_close_it():
             first, second = (asyncio.create_task(asking.to_leader(deadline=soon(0.4))) for _ in range(2))
             await asyncio.sleep(0.2)
             first.cancel()
-            with pytest.raises(errors.NotReady, match="no controller is the leader"):
+            with pytest.raises(errors.NotReady, match="no member is the leader"):
                 await second
             assert one.questions > 3
             assert one.connections == 1

@@ -95,4 +95,4 @@ def test_request_removal_refuses_the_last_member():
 
     outcome = jumping_loop.run(commands.request_removal(None, lambda: view, me, local, None))
 
-    assert outcome == Outcome(False, "this is the last controller")
+    assert outcome == Outcome(False, "this is the last member")

@@ -128,4 +128,4 @@ def test_a_refused_certificate_is_logged_once_with_its_remedy(tmp_path: Path, ca
     status_record.show(problems.waits())
     status_record.show(problems.waits())
 
-    assert [r.message for r in caplog.records if r.levelname == "WARNING"] == ["controller b: untrusted; do"]
+    assert [r.message for r in caplog.records if r.levelname == "WARNING"] == ["member b: untrusted; do"]

@@ -92,7 +92,7 @@ def test_the_stored_id_holds_at_a_new_address(tmp_path):
 def test_another_members_directory_is_refused(tmp_path):
     joined(tmp_path, A, B)
 
-    with pytest.raises(conf.BadConf, match=with_facts(f"controller {A}", "own directory", "empty")):
+    with pytest.raises(conf.BadConf, match=with_facts(f"member {A}", "own directory", "empty")):
         written(tmp_path, B, [A, B])
 
 
@@ -103,7 +103,7 @@ def test_the_id_can_change_until_the_directory_has_had_data(tmp_path):
 
     assert (renamed.controller_id, renamed.db_bind_addresses, renamed.departed) == ("a", {"a": A, B: B}, ())
     Store(tmp_path).save_members(Members(held=("embedded",)))
-    with pytest.raises(conf.BadConf, match="is of controller a"):
+    with pytest.raises(conf.BadConf, match="is of member a"):
         written(tmp_path, A, [f"other={A}", B])
 
 
@@ -136,7 +136,7 @@ def test_arguments_that_were_accepted_once_are_accepted_at_every_restart(tmp_pat
     first = written(tmp_path, A, [A, B, D])
 
     assert written(tmp_path, A, [A, B, D]) == written(tmp_path, A, [A, B, D]) == first
-    with pytest.raises(conf.BadConf, match=f"has controller {B} as a member"):
+    with pytest.raises(conf.BadConf, match=f"still lists member {B}"):
         written(tmp_path, A, [A, D])
     assert written(tmp_path, A, [A, B, D], departed=C).db_bind_addresses.keys() == {A, B, D}
 

@@ -87,7 +87,7 @@ def test_one_foreign_directory_stops_no_other_member():
     serving = decide(dataclasses.replace(view, running=Running("voter", NAMES[2])))
 
     assert isinstance(decide(view), Start)
-    assert isinstance(serving, Serve) and "controller 1 has the data of another cluster" in serving.notice.reason
+    assert isinstance(serving, Serve) and "member 1 has the data of another cluster" in serving.notice.reason
 
 
 def test_a_new_node_joins_only_the_cluster_of_most_listed_members():

@@ -13,8 +13,8 @@ from message_facts import has_facts
         ({"witnesses": "bc"}, True, None),
         ({"witnesses": "b", "ended": "c"}, True, None),
         ({"witnesses": "bc"}, False, ["old address", "silent"]),
-        ({"witnesses": "b"}, True, ["controller b, c", "quorum"]),
-        ({"ended": "b", "reached_by": {"b": "c"}}, True, ["controller c", "another process"]),
+        ({"witnesses": "b"}, True, ["member b, c", "quorum"]),
+        ({"ended": "b", "reached_by": {"b": "c"}}, True, ["member c", "another process"]),
     ],
 )
 def test_obstacle(evidence, is_long_silent, facts):

@@ -27,7 +27,7 @@ HELLO = Hello(purpose="raft", cluster_uuid="u", epoch=EPOCH, controller_id="1", 
         ({}, {"epoch": None}, "epoch", "in epoch"),
         ({}, {"target": "controller-0-8"}, "name", "not controller-0-8"),
         ({"running": False}, {}, "not-running", "not running"),
-        ({"barred": ("p",)}, {"process": "p"}, "identity", "another process runs controller 1"),
+        ({"barred": ("p",)}, {"process": "p"}, "identity", "another process runs member 1"),
     ],
 )
 def test_each_refusal_has_a_keyword_and_a_matching_reason(

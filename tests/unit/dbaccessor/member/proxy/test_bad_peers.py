@@ -143,7 +143,7 @@ def test_dial_through_a_stopped_proxy_raises_dial_error(authority, tmp_path):
         controller.proxy.start()
         await controller.proxy.stop()
         controller.dialer.book = AddressBook(1, {"1": "127.0.0.1"})
-        with pytest.raises(DialError, match="this controller is stopping"):
+        with pytest.raises(DialError, match="this member is stopping"):
             await asyncio.to_thread(controller.raft_dialer.connect, node_name("1", 1))
         controller.node.close()
 

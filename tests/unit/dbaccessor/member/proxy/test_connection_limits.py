@@ -123,7 +123,7 @@ def test_client_limit_does_not_keep_raft_out(start, monkeypatch, caplog, tls):
     asyncio.run(asyncio.wait_for(flood(), 20))
 
     assert words == ["crowded"] * 6
-    wait_for_log(caplog, "refused controller 0 (client): this node has 3 clients")
+    wait_for_log(caplog, "refused member 0 (client): this node has 3 clients")
 
 
 def test_leader_searches_over_the_limit_never_evict_a_controller(pair, monkeypatch):

@@ -89,7 +89,7 @@ def test_a_node_of_another_cluster_epoch_or_name_is_refused_at_once(proxy, dial_
 
 
 def test_an_unknown_address_fails_at_once_and_says_so(dial_raft):
-    with pytest.raises(DialError, match="no address is known for controller 7"):
+    with pytest.raises(DialError, match="no address is known for member 7"):
         dial_raft(1).connect("controller-7-7")
 
 

@@ -41,7 +41,7 @@ def test_foreign_certificate_is_refused_with_a_reason_on_both_sides(pair, tmp_pa
 
     for words in every_way(zero, one):
         assert has_facts(words, "its certificate", "not", "trusted authority")
-    wait_for_log(caplog, "127.0.0.1: refused: it does not trust the authority of this controller's certificate")
+    wait_for_log(caplog, "127.0.0.1: refused: it does not trust the authority of this member's certificate")
 
 
 def test_untrusted_caller_that_trusts_the_server_gets_the_reason(pair, authority, tmp_path, caplog):
@@ -51,14 +51,14 @@ def test_untrusted_caller_that_trusts_the_server_gets_the_reason(pair, authority
     zero.use(Keyring(foreign.write(tmp_path / "other", "0"), "0"))
 
     for words in every_way(zero, one):
-        assert has_facts(words, "not trust", "this controller's certificate")
+        assert has_facts(words, "not trust", "this member's certificate")
     wait_for_log(caplog, "127.0.0.1: refused: its certificate is not of a trusted authority")
 
 
 def test_a_caller_with_the_certificate_of_another_controller_is_refused(pair, authority, tmp_path, caplog):
     zero, one = pair
     zero.use(Keyring(authority.write(tmp_path / "seven", "7")))
-    words = "the caller says that it is controller 0, but its certificate is that of controller 7"
+    words = "the caller says that it is member 0, but its certificate is that of member 7"
 
     for refusal in every_way(zero, one):
         assert words in refusal
@@ -73,8 +73,8 @@ def test_a_caller_finds_out_that_another_controller_has_the_address(pair, author
     raft, client, question, membership = every_way(zero, one)
 
     for words in (raft, client, membership):
-        assert has_facts(words, "certificate", "controller 7", "controller 1", "expected")
-    assert has_facts(question, "controller 1", "certificate", "controller 7")
+        assert has_facts(words, "certificate", "member 7", "member 1", "expected")
+    assert has_facts(question, "member 1", "certificate", "member 7")
 
 
 def test_caller_without_tls_is_refused_with_a_reason_on_both_sides(start, caplog):
@@ -82,7 +82,7 @@ def test_caller_without_tls_is_refused_with_a_reason_on_both_sides(start, caplog
     zero.meet(one)
 
     for words in every_way(zero, one):
-        assert "refuses: this controller requires TLS" in words
+        assert "refuses: this member requires TLS" in words
     wait_for_log(caplog, "127.0.0.1: refused: it does not speak TLS")
 
 
@@ -111,7 +111,7 @@ def test_outsider_may_ask_and_be_a_client_but_not_join(pair, authority, tmp_path
         assert (await outsider.ask("127.0.0.1")).controller_id == "1"
         _, writer = await outsider.open_client(one.name)
         writer.transport.abort()
-        with pytest.raises(RefusedByPeer, match="only controllers may use membership"):
+        with pytest.raises(RefusedByPeer, match="only members may use membership"):
             await outsider.membership(one.name, joining(one), 5)
 
     asyncio.run(talk())
@@ -120,7 +120,7 @@ def test_outsider_may_ask_and_be_a_client_but_not_join(pair, authority, tmp_path
 def test_membership_request_for_another_controller_is_refused(pair):
     zero, one = pair
 
-    with pytest.raises(RefusedByPeer, match=with_facts("asks for", "controller 1", "certificate")):
+    with pytest.raises(RefusedByPeer, match=with_facts("asks for", "member 1", "certificate")):
         asyncio.run(zero.dialer.membership(one.name, joining(one, "leave"), 5))
 
 
@@ -134,7 +134,7 @@ def test_batches_purpose_of_the_previous_version_is_refused(start, caplog, tls):
         asyncio.run(zero.dialer.open_stream(one.name, "batches"))
 
     assert refused.value.answer == msgspec.structs.replace(one.proxy.facts, accepted=False, reason=ANY)
-    wait_for_log(caplog, "refused controller 0 (batches)")
+    wait_for_log(caplog, "refused member 0 (batches)")
     near, far = connect(zero, one)  # All else goes on between them.
     near.close()
     far.close()

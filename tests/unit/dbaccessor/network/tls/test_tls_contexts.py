@@ -174,7 +174,7 @@ def test_bad_certificate_files_raise_bad_credentials_with_a_remedy(authority: Te
 
 
 def test_the_certificate_of_another_controller_is_not_used(authority: TestAuthority):
-    with pytest.raises(BadCredentials, match=with_facts("cert.pem", "controller 1", "controller 0")):
+    with pytest.raises(BadCredentials, match=with_facts("cert.pem", "member 1", "member 0")):
         cert_files.check(authority.files("1"), "0")
     assert cert_files.check(authority.files("1"), None).controller_id == "1"
 

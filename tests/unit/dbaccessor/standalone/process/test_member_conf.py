@@ -91,5 +91,5 @@ def test_address_that_the_arguments_give_to_another_member_is_never_listed_twice
 
     start({**OLD, "d": D}, Changes("id", {"e": Change(1, "127.0.0.5")}))
     Store(tmp_path).save_members(Members(known=(Known("e", "controller-e-5"),)))
-    with pytest.raises(conf.BadConf, match=with_facts("controller e", "member", "address")):
+    with pytest.raises(conf.BadConf, match=with_facts("member e", "address")):
         start({**OLD, "d": "127.0.0.5"})
