@@ -90,7 +90,7 @@ class Bench:
             self.skipped |= application.measure(self.note, Path(name), plan)
 
     def markdown(self) -> str:
-        """Return the tables of `application` and `drivers`, as docs/contribute/benchmark.md has them."""
+        """Return the tables of `application` and `drivers` as Markdown."""
         lines = [line for ms in self._round_trips_ms for line in application.markdown(self.values, ms)]
         return "\n".join([*lines, *comparison.markdown(self.values), f"engine: {native.library_path()}"])
 

@@ -48,7 +48,7 @@ def measure(note: Callable[[str, float], None], folder: Path, rounds: int, secon
 
 
 def markdown(values: Mapping[str, Sequence[float]]) -> Iterator[str]:
-    """Yield the lines of the table in docs/contribute/benchmark.md, if it was measured."""
+    """Yield the lines of the table of the drivers, if it was measured."""
     if not (drivers := [driver for driver in DRIVERS if all(name(work, driver) in values for work in WORK)]):
         return
     yield "| driver | reads a second | commits a second |"
