@@ -37,7 +37,8 @@ jobs:
     # As in ci.yaml, the tests run on Debian 12, as root. The runner's conda supplies what Debian 12 lacks.
     container:
       image: debian:12
-      options: --privileged --init
+      # In a cgroup namespace of its own, `soak` could not limit its members' memory.
+      options: --privileged --init --cgroupns=host
       volumes:
         - /usr/share/miniconda:/usr/share/miniconda
     timeout-minutes: 300
@@ -71,8 +72,14 @@ jobs:
           ln -s /opt/python3.14t/bin/python3.14t /usr/local/bin/
       - name: Install LXD
         if: matrix.environment == 'lxd'
-        run: apt-get install -y --no-install-recommends lxd lxd-client squashfs-tools
+        run: apt-get install -y --no-install-recommends curl lxd lxd-client squashfs-tools
+      - name: Install the library that pip falls back to
+        if: matrix.environment == 'wheel'
+        run: scripts/setup --system-libdqlite
       - run: scripts/test -e "$ENVIRONMENT"
+      - name: Run the part of `machines` that needs an LXD without the snap
+        if: matrix.environment == 'lxd'
+        run: scripts/test -e machines -- -k test_recipe
 
   # These tests need an LXD that is prepared as in docs/how-to/lxd.md.
   machines:
@@ -100,4 +107,5 @@ jobs:
       - run: scripts/setup
       - run: >-
           sudo env HA_CONTROLLER_LXD_URL=https://127.0.0.1:8443 HA_CONTROLLER_LXD_PROJECT=machines
-          HA_CONTROLLER_LXD_IMAGE=noble HA_CONTROLLER_LXD_CREDENTIAL="$RUNNER_TEMP" .venv/bin/tox -e machines
+          HA_CONTROLLER_LXD_IMAGE=noble HA_CONTROLLER_LXD_CREDENTIAL="$RUNNER_TEMP"
+          scripts/test -e machines -- -k "not test_recipe"

@@ -7,13 +7,13 @@ import os
 import subprocess
 from pathlib import Path
 
-import pytest
+from plugins import capabilities
 
 
 def setting(name: str) -> str:
-    """Return `url`, `project`, `image` or `credential`. Skip the test if its variable is not set."""
+    """Return `url`, `project`, `image` or `credential`. End the test if its variable is not set."""
     variable = f"HA_CONTROLLER_LXD_{name.upper()}"
-    return os.environ.get(variable) or pytest.skip(f"needs a real LXD: set {variable}")
+    return os.environ.get(variable) or capabilities.report_missing("a real LXD", f"set {variable}")
 
 
 def options() -> dict[str, str]:
