@@ -286,7 +286,7 @@ def test_controller_older_than_the_database_asks_for_a_refresh(cluster: Cluster)
                     await asyncio.sleep(0.05)
                     assert not entering.done()
                     waits = [wait["for"] for wait in accessor.status()["waits"]]
-            assert "refresh this controller" in accessor.status()["reason"]
+            assert "refresh this member" in accessor.status()["reason"]
         finally:
             entering.cancel()
             await asyncio.gather(entering, return_exceptions=True)

@@ -82,7 +82,6 @@ def test_messages_that_a_user_of_connect_sees_do_not_say_controller():
         "authority",
         "charm_hooks",
         "metrics",
-        "schema",
         "signing",
         "status_document",
         "status_view",

@@ -154,7 +154,7 @@ async def definition(tx: Transaction, name: str) -> str | None:
 
 def too_old(needed: int, own_version: int) -> errors.Refused:
     problem = f"the database needs version {needed}, but this is version {own_version}"
-    return errors.Refused(f"{problem}: refresh this controller")
+    return errors.Refused(f"{problem}: refresh this member")
 
 
 async def _compare(tx: Transaction, patch: Patch, digest: object, ledger: str) -> None:

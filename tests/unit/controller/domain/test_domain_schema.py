@@ -49,7 +49,7 @@ def test_waiting_patches_are_retried_despite_indefinite_and_not_ready():
 def test_refused_patch_ends_the_worker_with_the_reason():
     async def play() -> None:
         async def again() -> tuple[Patch, ...]:
-            raise errors.Refused("refresh this controller")
+            raise errors.Refused("refresh this member")
 
         with pytest.raises(errors.Refused, match="refresh"):
             await domain_schema.Patched("value", (LATER,), again).run()

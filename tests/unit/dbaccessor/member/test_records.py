@@ -89,7 +89,7 @@ def test_too_old_schema_is_a_registry_wait_with_a_remedy(
     status_record.decided(actions.Serve("all is well"), problems, leader=True, running=True, announced=False)
     (wait,) = status_record.section().waits
     assert wait.for_ == "registry"
-    assert "refresh this controller" in wait.reason
+    assert "refresh this member" in wait.reason
     assert status_record.state == "starting"
     assert status_record.section().reason == wait.reason
     told = [record for record in caplog.records if record.name == "dbaccessor.member.records"]
