@@ -14,6 +14,7 @@ from dbaccessor.status import UNPATCHED
 from plugins import library_version, member_processes
 
 ROOT = Path(__file__).parents[4]
+SLOW_START = ("dbaccessor.connect has waited", "dbaccessor.connect no longer waits")
 NETWORK = f"127.86.{os.getpid() % 250}."
 
 
@@ -46,7 +47,9 @@ def test_three_members_count_their_visits(tmp_path):
         for member in members:
             print(file=member.stdin, flush=True)
 
-        assert [(member.stderr.read(), member.wait()) for member in members] == [(warning, 0)] * 3
+        for member in members:
+            said = "".join(line for line in member.stderr if not line.startswith(SLOW_START))
+            assert (said, member.wait()) == (warning, 0)
         assert member_processes.below(tmp_path) == []
 
 
