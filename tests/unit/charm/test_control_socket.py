@@ -9,7 +9,7 @@ import control_socket
 from controller.unit import control_client
 from controller.unit.failure import InDoubt
 from fakes.charm_machine import Machine, with_headline
-from fakes.raw_socket import TORN, raw_socket
+from fakes.raw_socket import TORN, answer, raw_socket
 from message_facts import has_facts
 
 
@@ -33,9 +33,7 @@ def test_the_status_is_read_and_kept_whole(machine: Machine):
 
 
 def test_malformed_status_is_none(machine: Machine):
-    machine.controllerd.status = {"state": 7}
-
-    with machine.controllerd:
+    with raw_socket(machine.state_dir / "control.socket", lambda _: answer({"state": 7})):
         assert control_socket.status(machine.state_dir) is None
 
 

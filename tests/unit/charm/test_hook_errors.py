@@ -7,14 +7,17 @@ import errno
 import os
 import sqlite3
 from pathlib import Path
+from unittest import mock
 
 import ops
 import pytest
 from ops import hookcmds, testing
 
 import charm
+import workload
 from dbaccessor.support import files
 from fakes.charm_machine import AUTHORITY, FOUNDED, OWN, REQUEST, SECRET, Machine, app_bag, own_bag, relation, state
+from removal import handover
 from tls import certificate_secret, certificates
 
 FULL = "the disk of {} is full: it needs 24 MiB and free inodes; free some space there, and this controller continues"
@@ -149,6 +152,23 @@ def test_the_stop_hook_of_a_deleted_unit_succeeds_only_without_a_service(monkeyp
         charm.main()
 
 
+def test_an_unfinished_handover_fails_the_hook_with_its_reason():
+    unfinished = handover.Unfinished("control/0 has the last copy")
+
+    with mock.patch.object(ops, "main", side_effect=unfinished), pytest.raises(SystemExit, match="the last copy"):
+        charm.main()
+
+
+def test_a_start_permit_that_cannot_be_written_blocks_the_unit(machine: Machine, given: testing.State):
+    full = OSError(errno.ENOSPC, "No space left on device", str(machine.root / "run" / "start-permit"))
+
+    with mock.patch.object(workload, "permit_start", side_effect=full):
+        out = machine.run(machine.context.on.start(), given)
+
+    assert out.unit_status.name == "blocked"
+    assert f"the disk of {machine.root}" in out.unit_status.message
+
+
 # The secret.
 
 
@@ -174,3 +194,13 @@ def test_former_leader_does_not_remove_the_old_secret_revision(machine: Machine)
     machine.run(machine.context.on.secret_remove(secret, revision=1), given)
 
     assert machine.context.removed_secret_revisions == []
+
+
+def test_secret_changed_succeeds_if_the_secret_can_no_longer_be_read(machine: Machine):
+    secret = dataclasses.replace(SECRET, owner=None)
+    given = dataclasses.replace(state(None, leader=False), secrets={secret})
+
+    with mock.patch.object(ops.Secret, "get_content", side_effect=ops.ModelError("permission denied")):
+        machine.run(machine.context.on.secret_changed(secret), given)
+
+    assert any("permission denied" in line.message for line in machine.context.juju_log)

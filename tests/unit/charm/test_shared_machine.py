@@ -75,6 +75,14 @@ def test_second_unit_as_leader_still_publishes_the_map(taken: Machine):
     assert (taken.content(), taken.systemd.calls, taken.controllerd.requests) == (before, [], [])
 
 
+def test_second_unit_as_leader_leaves_an_app_bag_of_a_later_charm_unchanged(taken: Machine):
+    later = dataclasses.replace(relation(), local_app_data={"schema": "99"})
+
+    out = taken.run(taken.context.on.update_status(), state(later, "10.0.0.4/24"))
+
+    assert (out.unit_status, relation_of(out).local_app_data) == (BLOCKED, {"schema": "99"})
+
+
 def test_actions_of_the_second_unit_do_not_reach_the_first(taken: Machine):
     for action in ("rebuild-cluster", "stop-service", "get-cluster"):
         with taken.controllerd, pytest.raises(testing.ActionFailed, match=f"{APP}/0 uses this machine"):

@@ -282,3 +282,25 @@ def test_status_notes_set_aside_data_only_of_an_ended_epoch(machine: Machine, ta
 
     assert isinstance(out.unit_status, ops.ActiveStatus)
     assert has_facts(out.unit_status.message, "aside", "writes") == is_shown
+
+
+def test_a_new_application_stops_waiting_for_former_members_once_its_node_serves(new: Machine):
+    leave_data(new, "1")
+    new.run(new.context.on.install(), with_storage(state(None)))
+    out = new.settle(new.context.on.update_status(), with_storage(state(relation(), "10.0.0.9/24")))
+    assert "0" in on_disk(new).db_unresolved
+    new.controllerd.serve(leader="1", members=2, here=1)
+
+    with new.controllerd:
+        out = new.settle(new.context.on.update_status(), out)
+
+    assert not own_bag(out).former_members
+    assert (on_disk(new).db_unresolved, on_disk(new).departed) == ((), ("0",))
+
+
+def test_controllerd_goes_on_when_an_unused_storage_is_detached(machine: Machine):
+    machine.run(machine.context.on.start(), state(None))
+
+    machine.run(machine.context.on.storage_detaching(DATA), with_storage(state(None)))
+
+    assert machine.systemd.running

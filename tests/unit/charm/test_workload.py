@@ -281,7 +281,16 @@ def real_asking(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> Path:
     return tmp_path
 
 
-def test_hook_request_runs_outside_the_current_hook_context(real_asking: Path, monkeypatch: pytest.MonkeyPatch):
+@pytest.mark.parametrize("has_setsid", [True, False])
+def test_hook_request_runs_outside_the_current_hook_context(real_asking: Path, monkeypatch, has_setsid: bool):
+    spawn = os.posix_spawnp
+
+    def spawn_without_setsid(*args, **kwargs):
+        if "setsid" in kwargs:
+            raise NotImplementedError
+        return spawn(*args, **kwargs)
+
+    monkeypatch.setattr(os, "posix_spawnp", spawn if has_setsid else spawn_without_setsid)
     told = real_asking / "told"
     os.mkfifo(told)
     program = real_asking / "juju-exec"

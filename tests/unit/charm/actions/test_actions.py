@@ -258,3 +258,44 @@ def test_users_are_listed_flat_and_changed_by_name(machine: Machine):
 def test_action_without_controllerd_fails_with_a_remedy(machine: Machine, action: str):
     with pytest.raises(testing.ActionFailed, match="controller on this machine"):
         machine.run(machine.context.on.action(action), state(relation(FOUNDED, OWN), "10.0.0.4/24"))
+
+
+@pytest.mark.parametrize(
+    ("change", "reason"),
+    [
+        (lambda status: status.pop("cluster"), "in no cluster"),
+        (lambda status: status["cluster"]["members"][2].update(role="spare"), "2 of 3 voters"),
+        (lambda status: status.update(workers={"problem": "census fails"}), "census fails"),
+    ],
+)
+def test_pre_refresh_check_names_the_problem_of_controllerd_even_without_peers(machine: Machine, change, reason: str):
+    machine.controllerd.serve(members=3)
+    change(machine.controllerd.status)
+
+    with machine.controllerd, pytest.raises(testing.ActionFailed, match=reason):
+        machine.run(machine.context.on.action("pre-refresh-check"), state(None))
+
+
+def test_pre_refresh_check_names_a_second_unit_on_a_machine(machine: Machine):
+    machine.units(0, 1)
+    given = state(relation(FOUNDED, OWN, unit1=UnitBag(refused=True)))
+
+    with pytest.raises(testing.ActionFailed, match=with_facts("machine", f"remove {APP}/1")):
+        machine.run(machine.context.on.action("pre-refresh-check"), given)
+
+
+@pytest.mark.parametrize(("app", "reason"), [(None, "no authority yet"), (FOUNDED, "no new authority yet")])
+def test_rotate_certificates_fails_without_an_authority_or_a_writable_secret(machine: Machine, app, reason: str):
+    machine.units(0, 1)
+    foreign = dataclasses.replace(SECRET, owner=None)
+    given = dataclasses.replace(state(relation(app, OWN), "10.0.0.4/24"), secrets={foreign})
+
+    with pytest.raises(testing.ActionFailed, match=reason):
+        machine.run(machine.context.on.action("rotate-certificates"), given)
+
+
+def test_start_service_fails_if_controllerd_does_not_start(machine: Machine):
+    machine.systemd.refuses = True
+
+    with pytest.raises(testing.ActionFailed, match=with_facts("not start", "journalctl")):
+        machine.run(machine.context.on.action("start-service"), state(None))

@@ -273,3 +273,21 @@ def test_a_failed_restore_advises_a_drop_only_if_a_copy_may_exist(model, monkeyp
         model.run("restore-database", file=__file__, database="app-shop")
 
     assert ("drop" in failed.value.message) == advises
+
+
+def test_a_restore_names_the_remedy_for_a_missing_file_and_for_a_lost_quorum(model, monkeypatch, tmp_path):
+    absent = str(tmp_path / "absent.tar")
+    assert has_facts(model.refusal("restore-database", file=absent, database="app-shop"), absent, "juju scp")
+
+    def lose_quorum(*_):
+        monkeypatch.setattr(records, "read", lose_quorum)
+        raise Failure("no quorum")
+
+    monkeypatch.setattr(records, "restore", lose_quorum)
+    assert has_facts(model.refusal("restore-database", file=__file__, database="app-shop"), "no quorum", "drop")
+
+
+def test_the_list_shows_the_name_that_an_offers_consumer_has_in_its_own_model(model):
+    model.records["app-till"] = Record(name="app-till", owner="remote-0a@another", application="till")
+
+    assert "remote-0a@another (till)" in model.run("list-databases")["databases"]

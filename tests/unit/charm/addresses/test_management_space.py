@@ -186,3 +186,10 @@ def test_without_the_option_juju_is_not_asked_for_the_binding(machine: Machine, 
     machine.run(machine.context.on.config_changed(), given("", "10.1.0.4/24"))
 
     assert asked == ["db-cluster"]
+
+
+def test_a_binding_that_agents_cannot_dial_blocks_the_unit(machine: Machine):
+    out = machine.run(machine.context.on.config_changed(), given("mgmt", "127.0.0.1/8", leader=False))
+
+    assert isinstance(out.unit_status, ops.BlockedStatus)
+    assert has_facts(out.unit_status.message, "juju-mgmt-space", "127.0.0.1", "juju bind")

@@ -14,9 +14,10 @@ from scenario.mocking import _MockModelBackend
 
 import hook_facts
 import paths
+from applications import databases, records, remembered
 from controller.unit.database_records import Record
 from dbaccessor.network.tls import cert_files, grants
-from fakes.charm_machine import FOUNDED, OWN, SECRET, relation, state
+from fakes.charm_machine import FOUNDED, OWN, SECRET, relation, relation_of, state
 from message_facts import has_facts
 
 SHOP = testing.Relation("controller", remote_app_name="shop", remote_app_data={"database": "controller"})
@@ -332,3 +333,27 @@ def test_the_size_limit_is_the_last_valid_option(machine, served):
         out = again(machine, served, config={"application-database-mib": value})
         assert granted()[0].max_mib == 50
     assert "set it to 1...5120" in out.unit_status.message
+
+
+def test_an_application_keeps_its_database_if_the_peer_keys_cannot_be_read(machine):
+    out = relate(machine, SHOP)
+    peers = relation_of(out)
+    damage = dict.fromkeys((databases.PEER_KEY, remembered.PEER_KEY), "{")
+    peers = dataclasses.replace(peers, local_app_data=peers.local_app_data | damage)
+
+    after = again(machine, out, relations={peers, out.get_relation(SHOP.id)})
+
+    assert [grant.database for grant in granted()] == [bag(after)["database"]] == ["app-shop"]
+    assert bag(after)["secret-tls"] != bag(out)["secret-tls"]
+    assert all("app-shop" in relation_of(after).local_app_data[key] for key in damage)
+
+
+def test_a_database_that_got_another_owner_since_the_records_were_read_is_not_granted(machine, monkeypatch):
+    machine.controllerd.databases.records["app-shop"] = Record(name="app-shop", owner="store")
+    monkeypatch.setattr(records, "read", list)
+
+    out = relate(machine, SHOP)
+
+    assert "database" not in bag(out)
+    assert not granted()
+    assert has_facts(out.unit_status.message, "shop waits", "app-shop", "another owner")

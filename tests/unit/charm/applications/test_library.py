@@ -2,11 +2,13 @@
 
 import dataclasses
 from pathlib import Path
+from unittest import mock
 
 import ops
 import pytest
 import yaml
 from ops import testing
+from scenario.mocking import _MockModelBackend
 
 import dbaccessor
 from charms.ha_controller.v0.database import Database, DatabaseRequires
@@ -141,3 +143,34 @@ def test_write_leaves_private_files_and_returns_the_url(tmp_path):
 def test_the_example_is_short_and_requires_this_version():
     assert len((EXAMPLE / "src" / "charm.py").read_text().splitlines()) < 100
     assert f"dbaccessor-{dbaccessor.__version__}-" in (EXAMPLE / "requirements.txt").read_text()
+
+
+@pytest.mark.needs("root")
+def test_write_gives_the_files_to_the_user(tmp_path):
+    DATABASE.write(tmp_path, user=1234)
+
+    assert {(tmp_path / name).stat().st_uid for name in DATABASE.files} == {1234}
+
+
+@pytest.mark.parametrize("command", ["relation_get", "secret_get"])
+def test_only_a_refusal_of_juju_means_that_there_is_no_database(context, command):
+    changed = context.on.relation_changed(RELATION, remote_unit=0)
+
+    with mock.patch.object(_MockModelBackend, command, side_effect=ops.ModelError("permission denied")) as juju:
+        assert seen(context, changed) == []
+        juju.side_effect = ops.ModelError("connection is shut down")
+        with pytest.raises(testing.errors.UncaughtCharmError, match="shut down"):
+            context.run(changed, testing.State(relations={RELATION}))
+
+
+def test_a_failed_request_fails_the_hook_unless_the_relation_is_gone(context):
+    with mock.patch.object(_MockModelBackend, "relation_set", side_effect=ops.RelationNotFoundError) as juju:
+        assert relate_through_an_offer(context)[0] == {}
+        juju.side_effect = ops.ModelError("connection is shut down")
+        with pytest.raises(testing.errors.UncaughtCharmError, match="shut down"):
+            relate_through_an_offer(context)
+
+
+def test_the_id_is_shown_if_juju_cannot_name_the_other_model(context):
+    with mock.patch.object(_MockModelBackend, "relation_model_get", side_effect=ops.ModelError("unknown command")):
+        assert relate_through_an_offer(context)[0]["application-id"]

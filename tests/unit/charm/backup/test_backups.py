@@ -11,6 +11,7 @@ from ops import testing
 
 import paths
 from backup import due_times, last_backup, names, scheduled
+from controller.unit import hold
 from controller.unit.failure import Failure
 from dbaccessor.state import backup_times
 from fakes.charm_machine import FOUNDED, OWN, Machine, relation, state
@@ -226,3 +227,31 @@ def test_only_complete_backups_are_recorded_for_metrics(unit: Machine):
 
     status_of(unit)
     assert backup_times.read(paths.STATE_DIR) == backup_times.BackupTimes(last=made.last)
+
+
+def test_a_backup_without_controllerd_fails_with_a_remedy(machine: Machine):
+    with pytest.raises(testing.ActionFailed, match="journalctl"):
+        machine.run(machine.context.on.action("create-backup"), state(None))
+
+
+def test_a_unit_that_is_stopped_on_purpose_skips_the_scheduled_backup(machine: Machine):
+    hold.hold(machine.state_dir)
+
+    assert scheduled.main("control/0", 2) == 0
+    assert not list(paths.BACKUPS.glob("*.tar"))
+    assert not last_backup.note()
+
+
+@pytest.mark.parametrize(
+    ("upload", "is_abandoned"),
+    [
+        ("20261221T032900Z-4f1c9a2e-0.tar", True),
+        ("20261220T032900Z-4f1c9a2e-1.tar", True),
+        ("20261220T033100Z-4f1c9a2e-1.tar", False),
+        ("20261221T033100Z-4f1c9a2e-1.tar", False),
+        ("20261221T032900Z-77777777-0.tar", False),
+        ("ha.tar", False),
+    ],
+)
+def test_only_an_upload_of_this_unit_or_a_day_old_one_is_abandoned(upload: str, is_abandoned: bool):
+    assert names.is_abandoned(upload, names.new(NIGHT, UUID, "control/0", scheduled=True)) == is_abandoned

@@ -12,6 +12,7 @@ from pathlib import Path
 
 import pytest
 from boto3.s3.transfer import TransferConfig
+from botocore.stub import Stubber
 from ops import testing
 
 import paths
@@ -205,6 +206,34 @@ def test_an_attribute_that_an_upload_cannot_have_is_refused_before_any_request(h
 
     with pytest.raises(Failure, match=f"`attributes` has {header.lower()}, .*: remove it"), s3.opened(access):
         pass
+
+
+def test_a_copy_in_an_archive_is_not_read_back_and_a_listing_has_all_pages():
+    with s3.opened(parse(storage_class="glacier")) as bucket, Stubber(bucket._client) as server:
+        request = {"Bucket": "backups", "Prefix": "", "Delimiter": "/"}
+        first = {"Contents": [{"Key": "a", "Size": 1}], "NextContinuationToken": "more"}
+        second = {"Contents": [{"Key": "b", "Size": 2}]}
+        server.add_response("put_object", {})
+        server.add_response("list_objects_v2", first, request)
+        server.add_response("list_objects_v2", second, request | {"ContinuationToken": "more"})
+
+        bucket.put("a", Path(__file__))
+
+        assert bucket.sizes() == {"a": 1, "b": 2}
+
+
+def test_damaged_s3_settings_are_named_by_a_listing_and_by_a_download(machine: Machine):
+    paths.S3_ACCESS.parent.mkdir()
+    paths.S3_ACCESS.write_text("{")
+
+    assert "cannot be read" in run(machine, "list-backups")["s3-problem"]
+    with pytest.raises(Failure, match=with_facts("not fetched", "cannot be read")):
+        archives.fetched("20261221T033000Z-4f1c9a2e-1.tar")
+    assert not list(paths.BACKUPS.glob("*.tar"))
+
+
+def test_the_repr_of_the_settings_has_no_key():
+    assert not [key for key in KEYS.values() if key in repr(parse())]
 
 
 @pytest.mark.long

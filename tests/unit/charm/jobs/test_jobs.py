@@ -117,6 +117,14 @@ def test_options_that_are_reset_take_their_values_away(machine: Machine):
     assert charm_settings.read(machine.state_dir) == charm_settings.CharmSettings()
 
 
+def test_a_damaged_settings_file_is_written_again(machine: Machine):
+    (machine.state_dir / charm_settings.FILE_NAME).write_text("{")
+
+    machine.run(machine.context.on.config_changed(), configured("census: {mode: full}"))
+
+    assert charm_settings.read(machine.state_dir).settings == {"census": {"mode": "full"}}
+
+
 def test_a_removed_unit_leaves_no_secret(machine: Machine):
     machine.run(machine.context.on.install(), configured(secret=testing.Secret({"census-token": TOKEN})))
 
@@ -216,3 +224,24 @@ def test_during_a_refresh_only_packages_with_jobs_are_installed_and_removed(mach
             act(machine, "install-workers", [], file=str(with_manifolds))
         with pytest.raises(testing.ActionFailed, match="a refresh is pending"):
             act(machine, "remove-workers", [], names="tally Census")
+
+
+@pytest.mark.parametrize(
+    ("file", "reason"), [("census.whl", "full path"), (__file__, "no wheel")], ids=["path", "text"]
+)
+def test_install_workers_refuses_a_bad_file(machine: Machine, file: str, reason: str):
+    with pytest.raises(testing.ActionFailed, match=reason):
+        act(machine, "install-workers", [], file=file)
+
+
+@pytest.mark.parametrize(
+    ("action", "script", "reason"),
+    [("list-jobs", "echo 'hactl: no quorum' >&2; exit 4", "no quorum"), ("list-workers", "echo {", "cannot be read")],
+)
+def test_an_action_fails_with_the_reason_if_hactl_fails(machine: Machine, action: str, script: str, reason: str):
+    paths.HACTL.parent.mkdir()
+    paths.HACTL.write_text(f"#!/bin/sh\n{script}\n")
+    paths.HACTL.chmod(0o755)
+
+    with pytest.raises(testing.ActionFailed, match=reason):
+        machine.run(machine.context.on.action(action), state(None))

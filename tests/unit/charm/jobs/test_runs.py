@@ -63,3 +63,7 @@ def test_pre_refresh_check_names_the_scheduled_runs_in_progress(running: Machine
 
     assert running.context.action_results["runs-in-progress"] == f"job export of model prod on {APP}/0"
     assert promise in running.context.action_results["result"]
+
+
+def test_the_runs_in_progress_are_unknown_without_an_answer(machine: Machine):
+    assert runs.in_cluster({}).startswith("unknown: ")

@@ -6,9 +6,12 @@ import base64
 import dataclasses
 import json
 import lzma
+from unittest import mock
 
+import ops
 import pytest
 from ops import testing
+from scenario.mocking import _MockModelBackend
 
 from dbaccessor.conf import MetricsEndpoint
 from fakes.charm_machine import APP, FOUNDED, OWN, Machine, on_disk, relation, state
@@ -91,3 +94,29 @@ def test_invalid_metrics_port_keeps_the_current_one(machine: Machine, bad: int):
 
     assert f"option metrics-port is {bad}" in out.unit_status.message
     assert on_disk(machine).metrics == MetricsEndpoint(9100, ("127.0.0.1",))
+
+
+def test_the_metrics_stay_on_their_address_if_the_binding_cannot_be_read(machine: Machine):
+    out = machine.run(machine.context.on.config_changed(), related(SCRAPE))
+
+    with mock.patch.object(_MockModelBackend, "network_get", side_effect=ops.ModelError("no network config")):
+        out = machine.run(machine.context.on.update_status(), out)
+
+    assert on_disk(machine).metrics == MetricsEndpoint(17667, ("127.0.0.1", "10.9.0.4"))
+    assert 17667 in {port.port for port in out.opened_ports}
+
+
+def test_a_hook_goes_on_while_juju_refuses_the_databag_for_the_agent(machine: Machine, monkeypatch):
+    write = _MockModelBackend.relation_set
+
+    def refuse_the_agent(backend, relation_id, *args, **kwargs):
+        if relation_id == AGENT.id:
+            raise ops.ModelError("permission denied")
+        write(backend, relation_id, *args, **kwargs)
+
+    monkeypatch.setattr(_MockModelBackend, "relation_set", refuse_the_agent)
+
+    out = machine.run(machine.context.on.config_changed(), related(AGENT))
+
+    assert "config" not in out.get_relation(AGENT.id).local_unit_data
+    assert on_disk(machine).metrics == HERE

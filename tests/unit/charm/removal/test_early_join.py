@@ -4,8 +4,10 @@ from __future__ import annotations
 
 import dataclasses
 import datetime
+from unittest import mock
 
 import msgspec
+import ops
 import pytest
 from ops import testing
 
@@ -107,3 +109,13 @@ def test_the_unit_signs_only_with_the_published_authority(new: Machine, given: t
 
     assert not certificate(new)
     assert has_facts(out.unit_status.message, "leader", "sign", "certificate")
+
+
+def test_the_unit_signs_in_a_later_hook_if_juju_refuses_the_secret(new: Machine):
+    out = new.run(new.context.on.config_changed(), follower())
+    with mock.patch.object(ops.Model, "get_secret", side_effect=ops.ModelError("permission denied")):
+        out = new.run(new.context.on.start(), out)
+    assert not certificate(new)
+
+    new.run(new.context.on.update_status(), out)
+    assert certificate(new)

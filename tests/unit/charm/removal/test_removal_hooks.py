@@ -125,3 +125,24 @@ def test_the_configuration_names_the_controllers_that_are_being_removed(machine:
     machine.run(machine.context.on.update_status(), given)
 
     assert (leaving, on_disk(machine).leaving) == (("1",), ())
+
+
+def test_relation_broken_removes_nothing_while_the_goal_has_the_unit(machine: Machine):
+    given = machine.run(machine.context.on.start(), state(relation(FOUNDED, OWN), "10.0.0.4/24"))
+    before = machine.content()
+
+    machine.run(machine.context.on.relation_broken(relation_of(given)), given)
+
+    assert machine.systemd.running
+    assert machine.content() == before
+
+
+def test_stop_leaves_the_cluster_although_the_app_bag_cannot_be_read(machine: Machine):
+    machine.run(machine.context.on.start(), state(None))
+    damaged = dataclasses.replace(relation(), local_app_data={"schema": "99"})
+
+    with machine.controllerd:
+        machine.run(machine.context.on.stop(), state(damaged))
+
+    assert machine.controllerd.requests[-1] == "POST /leave"
+    assert not machine.systemd.running

@@ -3,10 +3,13 @@
 import dataclasses
 import json
 from pathlib import Path
+from unittest import mock
 
+import ops
 import pytest
 from cryptography import x509
 from ops import testing
+from scenario.mocking import _MockModelBackend
 
 from charms.signer.src.companyca import DAY, CompanyCA, pem
 from controller.api import external_ca
@@ -235,3 +238,23 @@ def test_host_names_are_requested_and_an_invalid_one_changes_nothing(story: Stor
         story.hooks()
 
         assert story.names == {ADDRESS, "203.0.113.4", "api.example.com"}
+
+
+def test_the_request_has_only_the_addresses_of_the_api_if_the_binding_cannot_be_read(story: Story):
+    with mock.patch.object(_MockModelBackend, "network_get", side_effect=ops.ModelError("no network config")):
+        story.hooks()
+
+    assert story.names == {ADDRESS}
+
+
+def test_a_certificate_is_not_served_without_a_link_or_if_clients_would_refuse_it(story: Story):
+    story.hooks()
+    # No link permits this name, because only the cluster's own authority may sign for it.
+    reserved = x509.SubjectAlternativeName([x509.DNSName(cert_files.API_SERVER)])
+
+    with mock.patch.object(ops.Model, "get_secret", side_effect=ops.ModelError("permission denied")):
+        story.sign(names=reserved)
+    assert app_bag(story.state).pki.links == {}
+
+    assert has_facts(story.hooks(), "own certificate", "would refuse", "juju status company")
+    assert story.served() is None
