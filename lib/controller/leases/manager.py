@@ -242,7 +242,6 @@ class Manager:
         unchanged_since: float | None = None
         attempts: dict[Token, Attempt] = {}
         while True:
-            self._check_running()
             observed = self._observer.observed
             if not self._observer.is_current() or (not fresh and observed.free_at(key) > self._clock.monotonic()):
                 await self._observer.poll_now(deadline)
@@ -263,6 +262,7 @@ class Manager:
                 if (mine := await self._granted(done, unchanged_since)) is not None:
                     return mine
                 continue
+            self._check_running()  # Not earlier: `_granted` must give up a claim that has committed after the end.
             attempt = self._attempt(key, row, duration_ms)
             attempts[attempt.row.token] = attempt
             try:

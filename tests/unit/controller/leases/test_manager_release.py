@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 import asyncio
+from unittest.mock import AsyncMock
 
 import pytest
 
 from controller.leases import Denied, Key, Lost, Token
 from dbaccessor import errors
-from fakes.lease_managers import DURATION, KEY, ManagerUnderTest, now, play
+from fakes.lease_managers import DURATION, KEY, TIMING, ManagerUnderTest, now, play
 
 
 def test_a_clean_stop_gives_the_lease_up_at_once():
@@ -157,5 +158,99 @@ def test_a_manager_that_defers_learns_later_of_a_free_lease():
         await a.manager.wait_until_free(KEY)
 
         assert 2 <= now() - began < 3
+
+    play(1, story)
+
+
+def test_wait_until_free_waits_while_this_controller_holds_the_lease():
+    async def story(a: ManagerUnderTest) -> None:
+        await a.manager.claim(KEY, DURATION)
+        waiting = asyncio.create_task(a.manager.wait_until_free(KEY))
+        await asyncio.sleep(2 * DURATION)
+        assert not waiting.done()
+
+        await a.manager.revoke(KEY)
+
+        await asyncio.wait_for(waiting, 1)
+
+    play(1, story)
+
+
+@pytest.mark.parametrize("is_taken", [False, True])
+def test_after_step_aside_the_lease_is_free_only_if_no_other_controller_has_taken_it(is_taken: bool):
+    async def story(a: ManagerUnderTest, b: ManagerUnderTest) -> None:
+        await a.manager.claim(KEY, DURATION)
+        a.manager.step_aside(3)
+        waiting = asyncio.create_task(a.manager.wait_until_free(KEY))
+        await asyncio.sleep(1)
+        assert not waiting.done()
+
+        if is_taken:
+            await b.manager.claim(KEY, DURATION)
+        await asyncio.sleep(3)
+
+        assert waiting.done() is not is_taken
+        waiting.cancel()
+
+    play(2, story)
+
+
+def test_a_claim_that_commits_after_the_stop_is_given_up():
+    async def story(a: ManagerUnderTest) -> None:
+        move = a.store.move
+
+        async def move_after_the_stop(*rows, **options):
+            await a.stop()
+            return await move(*rows, **options)
+
+        a.store.move = move_after_the_stop
+        with pytest.raises(errors.NotReady, match="has ended"):
+            await a.manager.claim(KEY, DURATION)
+
+        assert [row.holder for row in a.store.table.history] == ["0", ""]
+        assert a.manager.held(KEY) is None
+
+    play(1, story)
+
+
+def test_revoke_of_a_long_lease_returns_but_frees_it_only_after_its_worker():
+    async def story(a: ManagerUnderTest) -> None:
+        mine = await a.manager.claim(KEY, 4 * TIMING.claim_seconds)
+        with mine.in_use():
+            await a.manager.revoke(KEY)
+            assert not a.store.table.rows[KEY][0].free
+        await asyncio.sleep(DURATION)
+
+        assert a.store.table.rows[KEY][0].free
+
+    play(1, story)
+
+
+def test_revoke_without_a_leader_ends_the_lease_and_frees_it_later():
+    async def story(a: ManagerUnderTest) -> None:
+        mine = await a.manager.claim(KEY, DURATION)
+        a.store.cut = True
+        await a.manager.revoke(KEY)
+        with pytest.raises(Lost, match="given up"):
+            mine.check()
+
+        a.store.cut = False
+        await asyncio.sleep(DURATION)
+
+        assert a.store.table.rows[KEY][0].free
+
+    play(1, story)
+
+
+def test_an_unexpected_error_while_freeing_a_lease_ends_the_manager():
+    async def story(a: ManagerUnderTest) -> None:
+        mine = await a.manager.claim(KEY, DURATION)
+        a.store.move = AsyncMock(side_effect=KeyError("a bug"))
+
+        a.manager.give_up(mine)
+
+        with pytest.raises(ExceptionGroup) as ended:
+            await asyncio.wait_for(a.task, DURATION)
+        assert ended.group_contains(KeyError)
 
     play(1, story)
