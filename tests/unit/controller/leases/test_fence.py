@@ -186,3 +186,30 @@ def test_peek_neither_raises_nor_checks_the_fence():
         assert (await fenced.peek("SELECT what FROM work")).rows == (("a",),)
 
     play(story)
+
+
+def test_a_holder_goes_on_behind_the_fence_that_it_has_raised_before():
+    async def story(stage: Stage) -> None:
+        for what in ("a", "b"):
+            await stage.holder(3).fenced(stage.database).run(write(what))
+
+        assert stage.fence() == [(str(KEY), "0", 0, 3)]
+        assert stage.work() == ["a", "b"]
+
+    play(story)
+
+
+def test_an_unreadable_fence_refuses_the_write_and_keeps_the_lease():
+    async def story(stage: Stage) -> None:
+        mine = stage.holder(1)
+        fenced = mine.fenced(stage.database)
+        await fenced.run(write("a"))
+        stage.node.sqlite.execute("ALTER TABLE fence RENAME COLUMN epoch TO other")
+
+        with pytest.raises(errors.Refused, match="no such column"):
+            await fenced.run(write("b"))
+
+        assert stage.work() == ["a"]
+        mine.check()
+
+    play(story)

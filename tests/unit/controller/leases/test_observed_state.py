@@ -90,3 +90,9 @@ def test_complete_answer_removes_absent_rows():
     observed = seen(ROW)
     observed.take(Changes((), 0, complete=True), 12.0)
     assert observed.rows() == []
+
+
+def test_a_claim_answer_without_a_row_frees_the_lease():
+    observed = seen(ROW)
+    observed.note(KEY, None, 12.0)
+    assert (observed.row(KEY), observed.free_at(KEY)) == (None, 0)

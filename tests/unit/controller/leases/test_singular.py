@@ -18,7 +18,7 @@ from controller.plugins.isolation import Isolation
 from dbaccessor import errors
 from dbaccessor.client.aio.database import Database
 from dbaccessor.state.identity import Epoch
-from fakes import jumping_loop
+from fakes import jumping_loop, lease_managers
 from fakes.lease_table import MemoryStore, Table
 from fakes.sqlite_node import SqliteNode
 
@@ -299,3 +299,13 @@ def test_single_instance_worker_gets_only_a_fenced_database(kind: type):
         asking.database.close()
 
     asyncio.run(story())
+
+
+def test_a_flag_says_whether_the_lease_was_held_at_its_start():
+    async def story(a: lease_managers.ManagerUnderTest) -> None:
+        before = Singular(a.manager, KEY, DURATION)
+        await a.manager.claim(KEY, DURATION)
+
+        assert (before.check(), Singular(a.manager, KEY, DURATION).check()) == (False, True)
+
+    lease_managers.play(1, story)

@@ -13,6 +13,7 @@ from dbaccessor.member.peer_watch import PeerWatch
 from dbaccessor.member.proxy import transport
 from dbaccessor.member.proxy.advertisement import Advertisement
 from dbaccessor.member.proxy.peer_news import PeerNews
+from dbaccessor.member.proxy.revocation import Accepted
 from dbaccessor.member.roster import Roster
 from dbaccessor.network import dial
 from dbaccessor.network.handshake import Answer, Hello, Sighting
@@ -228,5 +229,43 @@ def test_a_member_without_data_joins_only_under_the_id_of_its_address(play, tmp_
 
         assert (wait is not None, new.watch.id_in_cluster()) == (waits, takes)
         assert wait is None or f"laptop={A} in `members`" in wait.remedy
+
+    play(story)
+
+
+@pytest.mark.parametrize(
+    ("real", "address", "known_as"),
+    [("b", B, "b"), ("b", NEW, B), ("a", B, B), ("c", B, B)],
+    ids=["its id", "another address", "this member's id", "a running member's id"],
+)
+def test_a_member_that_is_listed_by_address_gets_its_id_unless_that_is_in_doubt(
+    play, tmp_path, real, address, known_as
+):
+    folder = tmp_path / "new"
+    ownconf.write(folder, "a", {"a": A, B: B, "c": C}, cluster="u", tls="off", changes=conf.Changes())
+
+    async def story(scene):
+        scene.says[B] = answer(real, "b1", address=address)
+        await Scene(folder, scene.says).look()
+
+        assert Scene(folder, {}).roster.conf.others == {known_as: B, "c": C}
+
+    play(story)
+
+
+def test_a_process_is_barred_once_and_only_its_connections_end(play):
+    async def story(scene):
+        async def connect(process):
+            task = scene.proxy.thread.own(asyncio.Event().wait(), lambda: None)
+            scene.proxy.admitted.add(task, Accepted(B, Hello(purpose="raft", process=process), None))
+            return task
+
+        connections = [await scene.proxy.thread.call(connect(process)) for process in ("b1", "copy")]
+
+        for _ in range(2):
+            await scene.advertisement.bar("copy")
+
+        assert scene.dialer.barred == ("copy",)
+        assert [task.cancelling() for task in connections] == [0, 1]
 
     play(story)

@@ -73,3 +73,7 @@ def test_a_member_whose_restore_was_withdrawn_is_said_to_run():
 
     assert 101 not in cluster_view.alive
     assert has_facts(cluster_view.ailing[101], "runs", "not use", "data")
+
+
+def test_no_node_counts_as_alive_for_a_controller_without_an_identity():
+    assert not ClusterView(answers={"1": Answer(accepted=True, running=True, dqlite_id=7)}).alive

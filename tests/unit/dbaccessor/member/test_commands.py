@@ -13,15 +13,18 @@ import msgspec
 import pytest
 
 from dbaccessor import errors
+from dbaccessor.dqlite.local_node import MemberFact, Probe
 from dbaccessor.dqlite.protocol.connection import Member, Role
+from dbaccessor.member.cluster_view import ClusterView
 from dbaccessor.member.commands import Commands
 from dbaccessor.member.policy import forced_rebuild
 from dbaccessor.member.policy.actions import Reconfigure
 from dbaccessor.member.waits import Departure, StatusRecord
 from dbaccessor.member.worker import Worker
-from dbaccessor.network.handshake import Outcome
+from dbaccessor.network.handshake import Answer, Outcome, RolesReport
 from dbaccessor.state.identity import Epoch, Identity
 from dbaccessor.state.store import Store
+from fakes import jumping_loop
 from message_facts import has_facts
 
 ME = Identity(cluster_uuid="u", controller_id="0", dqlite_id=1, epoch=Epoch(1, "a"), state="member")
@@ -222,3 +225,95 @@ def test_worker_ends_with_the_fatal_failure_of_a_command(tmp_path: Path):
     with pytest.raises(ExceptionGroup) as ended:
         asyncio.run(play())
     assert ended.group_contains(RuntimeError, match=STUCK)
+
+
+def view_of(*roles: str, leader: str = "controller-1-2") -> ClusterView:
+    """Return the view of controller 0, while members with these roles all answer."""
+    facts = tuple(MemberFact(n + 1, f"controller-{n}-{n + 1}", role) for n, role in enumerate(roles))
+    usual = Answer(accepted=True, running=True, cluster_uuid="u", epoch=ME.epoch, leader=leader, roles=RolesReport())
+    answers = {str(n): msgspec.structs.replace(usual, dqlite_id=n + 1) for n in range(1, len(roles))}
+    return ClusterView(ME, Probe(leader, facts), answers)
+
+
+@pytest.mark.parametrize(("error", "fact"), [(TimeoutError(), "no leader removed"), (OSError("reset"), "reset")])
+def test_a_failed_leave_says_why_and_the_node_stays_a_member(tmp_path: Path, monkeypatch, error, fact):
+    monkeypatch.setattr("dbaccessor.member.commands.request_removal", AsyncMock(side_effect=error))
+    made = commands(Store(tmp_path))
+    made.store.save_identity(ME)
+
+    outcome = asyncio.run(made.leave())
+
+    assert (outcome.done, made.departure.leaving, made.store.identity()) == (False, False, ME)
+    assert fact in outcome.reason
+
+
+def test_a_stopped_node_neither_leaves_nor_transfers_leadership(tmp_path: Path):
+    made = commands(Store(tmp_path))
+    made.node.local = None
+
+    outcome = asyncio.run(made.leave())
+
+    assert not outcome.done and "does not run" in outcome.reason
+    assert asyncio.run(made.transfer_leadership()) is None
+
+
+@pytest.mark.parametrize("departure", [Departure(leaving=True), Departure(stopping=True)])
+def test_restart_node_does_nothing_during_a_leave_or_a_stop(tmp_path: Path, departure: Departure):
+    made = commands(Store(tmp_path))
+    made.departure = departure
+    made.executor.stop_node = AsyncMock()
+
+    asyncio.run(made.restart_node())
+
+    made.executor.stop_node.assert_not_called()
+
+
+@pytest.mark.parametrize(
+    ("leader", "target", "done", "fact"),
+    [
+        ("", "2", False, "no leader"),
+        ("controller-1-2", "1", True, "leads already"),
+        ("controller-1-2", "3", False, "one of 0, 1, 2"),
+        ("controller-1-2", "9", False, "one of 0, 1, 2"),
+    ],
+)
+def test_an_impossible_or_needless_switch_over_sends_no_request(tmp_path: Path, leader, target, done, fact):
+    made = commands(Store(tmp_path))
+    made.monitor.cluster_view = lambda: view_of("voter", "voter", "voter", "stand-by", leader=leader)
+
+    outcome = asyncio.run(made.switch_over(target))
+
+    assert (outcome.done, made.connector.mock_calls) == (done, [])
+    assert fact in outcome.reason
+
+
+@pytest.mark.parametrize("is_urgent", [False, True])
+def test_only_an_urgent_transfer_skips_the_drain(tmp_path: Path, monkeypatch, is_urgent: bool):
+    monkeypatch.setattr("dbaccessor.member.commands.hand_leadership_over", AsyncMock(return_value="controller-1-2"))
+    made = commands(Store(tmp_path))
+    made.monitor.cluster_view = lambda: view_of("voter", "voter", "voter", leader=ME.name)
+    made.drain.drained = Mock(side_effect=contextlib.nullcontext)
+
+    assert asyncio.run(made.transfer_leadership(is_urgent=is_urgent)) == "controller-1-2"
+    assert made.drain.drained.called is not is_urgent
+
+
+@pytest.mark.parametrize(("replaced_at", "result", "seconds"), [(2, "done", 2), (60, "too-late", 5)])
+def test_stop_waits_for_the_replacement_of_its_vote_until_the_deadline(
+    tmp_path: Path, monkeypatch, replaced_at, result, seconds
+):
+    def now() -> float:
+        return asyncio.get_running_loop().time()
+
+    monkeypatch.setattr("dbaccessor.member.commands.time", SimpleNamespace(monotonic=now))
+    made = commands(Store(tmp_path))
+    made.monitor.cluster_view = lambda: view_of("voter" if now() < replaced_at else "spare", "voter", "voter", "voter")
+    made.node = AsyncMock()
+    made.peers = AsyncMock()
+    made.dialer.timing.handover_seconds = 5
+    made.store.data_dir.mkdir(parents=True)
+
+    jumping_loop.run(made.stop())
+
+    (handover,) = made.status_record.handed_over.call_args.args
+    assert (handover.result, handover.seconds) == (result, pytest.approx(seconds, abs=0.2))

@@ -16,6 +16,7 @@ from dbaccessor.member import commit_barrier
 from dbaccessor.network.dial import AddressBook, Caller, Dialer
 from dbaccessor.network.handshake import Answer
 from dbaccessor.state.identity import Epoch, Identity
+from message_facts import with_facts
 
 ME = Identity(cluster_uuid="u", controller_id="0", dqlite_id=100, epoch=Epoch(1, "aa"), state="member")
 NO_PROOF = errors.NotReady("no commit")
@@ -43,3 +44,10 @@ def test_differing_log_without_a_leader_proof_raises_not_ready(monkeypatch: pyte
 @pytest.mark.parametrize("afterwards", ["", "it still differs"])
 def test_only_the_comparison_after_the_proof_counts(monkeypatch: pytest.MonkeyPatch, afterwards: str):
     assert log_problem(monkeypatch, ["it differs", afterwards], None) == afterwards
+
+
+def test_a_silent_leader_gives_no_proof():
+    peers = SimpleNamespace(answers=lambda: {"2": Answer(accepted=True, name="controller-2-8")})
+
+    with pytest.raises(errors.NotReady, match=with_facts("keeps its data", "controller-1-7")):
+        asyncio.run(commit_barrier.CommitBarrier(None, peers, None, Path()).require("controller-1-7"))

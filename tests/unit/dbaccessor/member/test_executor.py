@@ -1,23 +1,29 @@
-"""`Executor`: when a start that libdqlite refuses counts as damaged data, with and without free disk space."""
+"""`Executor`: when a refused start counts as damaged data, and what a failed or interrupted Action leaves on disk."""
 
 from __future__ import annotations
 
 import asyncio
+import threading
 from pathlib import Path
 from types import SimpleNamespace
 from unittest.mock import AsyncMock, Mock
 
+import msgspec
 import pytest
 
 from dbaccessor import errors
+from dbaccessor.dqlite.node import WriteFailed
 from dbaccessor.dqlite.workarounds import new_term
+from dbaccessor.member import epoch_inquiry
 from dbaccessor.member.cluster_view import ClusterView
 from dbaccessor.member.executor import Executor
 from dbaccessor.member.policy import actions
 from dbaccessor.member.waits import Departure
 from dbaccessor.network.handshake import Answer
-from dbaccessor.state.identity import Epoch, Identity
+from dbaccessor.state import disk_changes
+from dbaccessor.state.identity import Epoch, Identity, Journal
 from dbaccessor.state.store import Store
+from message_facts import with_facts
 
 ME = Identity(cluster_uuid="u", controller_id="0", dqlite_id=100, epoch=Epoch(1, "aa"), state="member")
 START = actions.Start("starts")
@@ -160,3 +166,150 @@ def test_repair_changes_nothing_without_the_leader_proof(executor, own, repair):
 
     assert [name for name, _, _ in steps.mock_calls] == ["stop"] * (not isinstance(repair, actions.Forget)) + ["prove"]
     assert (store.identity(), store.marked_id()) == (ME, ME.dqlite_id)
+
+
+@pytest.fixture
+def stopped(executor: Executor, own: RefusedNode) -> Executor:
+    """The executor of a stopped member that has an identity and data on its disk."""
+    own.stop = AsyncMock()
+    own.stuck = own.running = False
+    executor.proxy = AsyncMock()
+    executor.roster = Mock(conf=Mock(cluster_uuid="u"))
+    executor.commit_barrier.require = AsyncMock()
+    executor.monitor.become = lambda identity: setattr(executor.monitor, "identity", identity)
+    executor.monitor.problems = Mock()
+    executor.store.make_data_dir(ME.dqlite_id)
+    executor.store.save_identity(ME)
+    return executor
+
+
+def test_forget_drops_the_identity_after_the_leader_proof(stopped):
+    asyncio.run(stopped.execute(actions.Forget("gone", "controller-1-7")))
+
+    assert (stopped.store.identity(), stopped.monitor.identity) == (None, None)
+
+
+@pytest.mark.parametrize("change", [actions.PutAside("damaged"), actions.Reconfigure((), "alone")])
+def test_the_data_of_a_node_that_does_not_stop_is_not_changed(stopped, own, change):
+    own.stuck = True
+
+    with pytest.raises(RuntimeError, match="did not stop"):
+        asyncio.run(stopped.execute(change))
+
+    assert (stopped.store.identity(), stopped.store.marked_id()) == (ME, ME.dqlite_id)
+
+
+def test_no_node_starts_on_a_half_changed_directory(executor, own):
+    executor.store.save_journal(Journal(operation="reconfigure", dqlite_id=100, epoch=Epoch(2, "bb")))
+
+    with pytest.raises(errors.NotReady, match="interrupted change"):
+        asyncio.run(executor.execute(START))
+
+    assert own.starts == 0
+
+
+def test_a_log_that_contradicts_the_leader_is_damage_and_never_starts(executor, own):
+    executor.commit_barrier.log_problem.return_value = "entry 7 differs"
+
+    with pytest.raises(errors.Refused):
+        asyncio.run(executor.execute(START))
+
+    assert (executor.damage, own.starts) == ("entry 7 differs", 0)
+
+
+def test_a_failed_write_at_the_start_is_not_damage_and_is_retried_when_due(executor, disk, own):
+    disk.record_failure = lambda cause: setattr(disk, "failure", cause)
+    disk.is_retry_due = False
+    own.error = WriteFailed("fsync: I/O error")
+
+    for error in (WriteFailed, errors.NotReady):
+        with pytest.raises(error, match="I/O error"):
+            asyncio.run(executor.execute(START))
+    assert (executor.damage, own.starts) == ("", 1)
+
+    own.error = None
+    disk.is_retry_due = True
+    asyncio.run(executor.execute(START))
+    assert (disk.failure, own.starts) == (None, 2)
+
+
+@pytest.mark.parametrize(
+    ("error", "epoch", "raised", "damage"),
+    [
+        (OSError("no space"), ME.epoch, OSError, ""),
+        (errors.Refused("bad checksum"), ME.epoch, errors.Refused, "bad checksum"),
+        (errors.Refused("no space"), Epoch(2, "bb"), RuntimeError, ""),
+    ],
+)
+def test_a_failed_reconfiguration_needs_a_new_process_once_the_epoch_is_saved(
+    stopped, own, monkeypatch, error, epoch, raised, damage
+):
+    def fail(store, *_):
+        store.save_identity(msgspec.structs.replace(ME, epoch=epoch))
+        raise error
+
+    monkeypatch.setattr(disk_changes, "become_single_member", fail)
+
+    with pytest.raises(raised, match=str(error)):
+        asyncio.run(stopped.execute(actions.Reconfigure((), "alone")))
+
+    assert (stopped.monitor.identity.epoch, stopped.damage, own.starts) == (epoch, damage, 0)
+
+
+def test_a_cancelled_action_waits_for_its_change_on_disk(stopped):
+    may_finish = threading.Event()
+
+    async def play():
+        loop = asyncio.get_running_loop()
+        began = asyncio.Event()
+        stopped.store.put_aside = lambda _: (loop.call_soon_threadsafe(began.set), may_finish.wait(30))
+        acting = asyncio.create_task(stopped.execute(actions.PutAside("damaged")))
+        await asyncio.wait_for(began.wait(), 30)
+
+        acting.cancel()
+        ended_early, _ = await asyncio.wait({acting}, timeout=0.01)
+        may_finish.set()
+        await asyncio.wait({acting})
+
+        assert not ended_early
+        assert acting.cancelled()
+
+    asyncio.run(play())
+
+
+def test_a_join_creates_no_identity_if_the_leader_has_lost_its_followers(executor):
+    executor.monitor.identity = None
+    executor.roster.conf.noun = "member"
+
+    with pytest.raises(errors.NotReady, match="follows controller-1-7"):
+        asyncio.run(executor.execute(actions.Join("controller-1-7", "new")))
+
+    assert executor.store.identity() is None
+
+
+def test_a_stop_ends_the_copy_of_the_leaders_data_and_keeps_the_old_data(stopped, monkeypatch):
+    async def fetch(reader, staging, show, min_bytes):
+        stopped.departure.stopping = True
+        show(1, 2)
+
+    monkeypatch.setattr("dbaccessor.member.executor.data_copy.fetch", fetch)
+    stopped.dialer.open_stream = AsyncMock(return_value=(None, Mock()))
+    before = set(stopped.store.state_dir.rglob("*"))
+
+    with pytest.raises(errors.NotReady, match="told to stop"):
+        asyncio.run(stopped.execute(actions.Join("controller-1-7", "behind", anew=True)))
+
+    assert (stopped.store.identity(), set(stopped.store.state_dir.rglob("*"))) == (ME, before)
+
+
+def test_an_undecided_inquiry_is_shown_until_the_next_verdict_is_carried_out(stopped, monkeypatch):
+    wait = actions.Wait("restore", "DNS is silent", "repair that")
+    later = Epoch(3, "cc")
+    monkeypatch.setattr(epoch_inquiry, "ask", AsyncMock(side_effect=[wait, actions.Supersede(later, "it exists")]))
+
+    with pytest.raises(errors.NotReady, match=with_facts(wait.reason, wait.remedy)):
+        asyncio.run(stopped.execute(actions.Inquire("asks")))
+    asyncio.run(stopped.execute(actions.Inquire("asks")))
+
+    assert stopped.status_record.decided.call_args.args[0] == wait
+    assert stopped.store.identity().superseded == later

@@ -46,6 +46,7 @@ others = [
     *connections(socket.AF_INET, ("127.0.0.1", 0)),
     *connections(socket.AF_UNIX, ""),
     *socket.socketpair(),
+    socket.socket(socket.AF_NETLINK, socket.SOCK_RAW),
     (folder / "data.log").open("w"),
 ]
 socket.setdefaulttimeout(5)
@@ -65,4 +66,4 @@ def test_a_child_keeps_every_descriptor_except_those_of_a_running_node(tmp_path:
     )
 
     assert (done.returncode, done.stderr) == (0, "")
-    assert json.loads(done.stdout) == {"own": 0, "others": 9, "own, afterwards": 10, "still blocking": True}
+    assert json.loads(done.stdout) == {"own": 0, "others": 10, "own, afterwards": 10, "still blocking": True}

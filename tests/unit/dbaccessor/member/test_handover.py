@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 from types import SimpleNamespace
 from typing import Any, cast
+from unittest.mock import AsyncMock
 
 from dbaccessor.dqlite.protocol.connection import Member, Role
 from dbaccessor.member import commands
@@ -96,3 +98,19 @@ def test_request_removal_refuses_the_last_member():
     outcome = jumping_loop.run(commands.request_removal(None, lambda: view, me, local, None))
 
     assert outcome == Outcome(False, "this is the last member")
+
+
+def test_request_removal_outlasts_a_failed_transfer_and_a_lost_answer():
+    me = SimpleNamespace(dqlite_id=1, name="controller-0-1", controller_id="0")
+    view = SimpleNamespace(removed=False, leader="", members=MEMBERS)
+    leaders = [SimpleNamespace(leader=member.name) for member in MEMBERS[:2]]
+    local = SimpleNamespace(probe=AsyncMock(side_effect=leaders), connect=AsyncMock(side_effect=ConnectionResetError))
+    drain = SimpleNamespace(drained=contextlib.nullcontext)
+
+    async def membership(*_: object) -> Outcome:
+        view.removed = True
+        raise DialError("it does not answer")
+
+    dialer = SimpleNamespace(membership=membership)
+
+    assert jumping_loop.run(commands.request_removal(dialer, lambda: view, me, local, drain)).done

@@ -274,3 +274,14 @@ def test_member_missing_from_the_configuration_keeps_its_row_address(tmp_path: P
     asyncio.run(records.remember(ME, ClusterView(ME, Probe(ME.name, facts)), conf))
 
     assert Store(tmp_path).members().addresses == {"0": "10.0.0.10", "1": "10.0.0.11"}
+
+
+def test_a_node_that_lists_no_members_changes_no_record(tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
+    records = records_of(Store(tmp_path), AddressBook(addresses={"0": "10.0.0.10"}))
+    records.roster.known.save(recorded=5, recorded_by=("1",))
+    before = Store(tmp_path).members()
+    monkeypatch.setattr(node_rows, "rows", lambda _: asyncio.sleep(0, ((), ())))
+
+    asyncio.run(records.remember(ME, ClusterView(ME), ControllerConf(controller_id="0", generation=5)))
+
+    assert Store(tmp_path).members() == before

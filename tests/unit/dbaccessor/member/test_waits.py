@@ -72,6 +72,7 @@ def test_last_handover_is_reported_even_if_it_cannot_be_saved(tmp_path: Path):
     [
         (actions.Serve("all is well"), True, True, "serving"),
         (actions.Serve("all is well"), True, False, "starting"),
+        (actions.Serve("a rival epoch serves too", is_split=True), True, True, "waiting"),
         (actions.Serve("an election is under way"), False, True, "serving"),
         (actions.Serve("an election is under way"), False, False, "starting"),
         (actions.Wait("quorum", "two are silent"), False, True, "waiting"),
@@ -129,3 +130,10 @@ def test_a_refused_certificate_is_logged_once_with_its_remedy(tmp_path: Path, ca
     status_record.show(problems.waits())
 
     assert [r.message for r in caplog.records if r.levelname == "WARNING"] == ["member b: untrusted; do"]
+
+
+def test_unparsed_raft_messages_are_a_wait_that_names_libdqlite():
+    ((topic, reason, remedy),) = Problems(None, None, None, {}, unparsed="type 9 is unknown").waits()
+
+    assert (topic, reason) == ("raft", "type 9 is unknown")
+    assert "libdqlite" in remedy

@@ -290,3 +290,25 @@ def test_connection_problem_names_listen_failure_and_missing_certificate(tmp_pat
     assert said[1][0] == str(IN_USE)
     assert said[2][0] == f"{IN_USE}; cert.pem is not there yet"
     assert "the charm writes it" in said[2][1]
+
+
+def test_a_second_process_of_a_member_stops_its_node_and_says_why(tmp_path: Path):
+    wait = actions.Wait("duplicate", "another process is this member")
+    stops: list[str] = []
+
+    async def steps(worker: Worker) -> None:
+        worker.parts.node._node = NodeThatRuns(stops, worker)
+        worker.parts.addresses.second_process = lambda: wait
+        await worker._step()
+
+        assert (len(stops), worker.state, worker.status().reason) == (1, "waiting", wait.reason)
+
+    play(tmp_path, lambda worker: worker.parts.cluster_view(), steps)
+
+
+def test_backup_outside_a_cluster_raises_not_ready(tmp_path: Path):
+    async def steps(worker: Worker) -> None:
+        with pytest.raises(errors.NotReady, match="no cluster"):
+            worker.backup([], [], "", "")
+
+    play(tmp_path, lambda _: None, steps)

@@ -247,3 +247,32 @@ def test_non_member_cannot_delete_the_row_of_a_member(rows: set[str]):
     assert play(leader, lambda made: made.handle(asks)).done
 
     assert rows == {"controller-0-100", "controller-1-101"}
+
+
+def test_a_request_behind_an_endless_change_times_out_and_changes_nothing():
+    leader = Leader([named(0)])
+
+    async def work(made: Membership) -> Any:
+        async with leader.roles.lock:
+            return await made.handle(request("join", 1))
+
+    outcome = play(leader, work)
+
+    assert (outcome.done, leader.requests) == (False, [])
+    assert "ask again" in outcome.reason
+
+
+@pytest.mark.parametrize("step", ["settle", "poll"])
+def test_a_leader_that_is_deposed_during_a_removal_removes_no_member(step: str):
+    leader = Leader([named(0), named(1), named(2)])
+    leader.conf = msgspec.structs.replace(CONF, departed=("1",))
+
+    async def depose(*_: object) -> None:
+        leader.leads = False
+
+    leader.roles.settle = depose if step == "settle" else asyncio.sleep
+    leader.poll = depose
+
+    play(leader, lambda made: made.remove_departed())
+
+    assert (leader.leads, leader.requests) == (False, [])

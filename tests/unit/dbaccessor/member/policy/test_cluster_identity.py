@@ -10,7 +10,7 @@ from dbaccessor.member.policy.actions import Join, Serve, Start, Wait
 from dbaccessor.member.policy.decide import decide
 from dbaccessor.member.policy.situation import Running, View
 from dbaccessor.state.identity import Epoch, new_epoch
-from samples.situations import E1, GOOD, LAST, ME, NAMED, NAMES, UUID, blank, conf, member, silent
+from samples.situations import E1, GOOD, LAST, LONELY, ME, NAMED, NAMES, UUID, blank, conf, member, silent
 
 OWN = conf(application="")
 OURS = cluster_identity.of(OWN, ME, NAMES)
@@ -100,3 +100,14 @@ def test_a_new_node_joins_only_the_cluster_of_most_listed_members():
 
     assert isinstance(joins, Join) and joins.leader == NAMES[1]
     assert isinstance(waits, Wait) and "2 clusters with the same name" in waits.reason
+
+
+@pytest.mark.parametrize(
+    "view",
+    [View(conf=OWN), View(conf=OWN, disk=GOOD, running=LONELY, members=NAMES)],
+    ids=["new node", "node without a leader"],
+)
+def test_a_node_that_finds_no_leader_names_the_member_of_another_cluster(view):
+    action = decide(dataclasses.replace(view, peers=(silent("1"), silent("2")), foreign=frozenset("1")))
+
+    assert action == cluster_identity.beside_foreign("1")

@@ -34,6 +34,7 @@ def seen(identity):
         (Other("2", RIVAL, has_leader=True, backup="monday"), PutAside, PutAside),
         (Other("2", Epoch(3, "id-later"), has_leader=True), Supersede, Supersede),
         (Other("2", Epoch(3, "foreign"), is_foreign=True, has_leader=True), Wait, Wait),
+        (Other("2", Epoch(3, "foreign"), is_foreign=True), Wait, Wait),
     ],
 )
 def test_verdict_beside_an_announced_epoch(other, plain, forced):

@@ -20,6 +20,8 @@ HELLO = Hello(purpose="raft", cluster_uuid="u", epoch=EPOCH, controller_id="1", 
     ("own", "hello", "label", "sentence"),
     [
         ({}, {"purpose": "batches"}, "purpose", "does not serve that purpose"),
+        ({}, {"dqlite_id": 0}, "identity", "which node"),
+        ({}, {"dqlite_id": 1 << 64}, "identity", "which node"),
         ({}, {"cluster_uuid": "other"}, "cluster", "of cluster u"),
         ({"cluster_uuid": ""}, {}, "cluster", "(none)"),
         ({"superseded": Epoch(number=3, tag="cd")}, {}, "superseded", "superseded"),

@@ -1,15 +1,19 @@
 """The filter of an application's requests, however the network cuts them, and a node that cannot confine."""
 
 import asyncio
+import contextlib
 import socket
 
 import pytest
 
+from dbaccessor import errors
+from dbaccessor.dqlite import local_node
 from dbaccessor.dqlite.protocol import wire
 from dbaccessor.dqlite.protocol.wire import Request, RequestType
 from dbaccessor.member.proxy import confinement
 from dbaccessor.network.tls.grants import Grant
 from dbaccessor.network.tls_stream import Stream
+from fakes import fake_node
 
 REMOVE = wire.encode(Request(RequestType.REMOVE, (7,)))
 ALLOWED = 2 * wire.encode(Request(RequestType.QUERY_SQL, (0, "SELECT ?"), (REMOVE,)))
@@ -47,3 +51,32 @@ def test_the_open_fails_on_a_node_that_cannot_confine(error, told, monkeypatch):
 
         assert not is_open
         assert told in confinement._decode(application.recv(1000)).message
+
+
+OPENED = fake_node.message(4, bytes(8))
+
+
+def answer_to_open(monkeypatch, about_list, about_database=b""):
+    """Let the node give these answers on its two connections. Return the failure that the application gets."""
+    with contextlib.ExitStack() as stack:
+        ends = (stack.enter_context(end) for _ in range(3) for end in socket.socketpair())
+        application, outer, node, inner, list_node, list_inner = ends
+        monkeypatch.setattr(local_node, "open_socket", lambda _: asyncio.sleep(0, list_inner))
+        application.sendall(wire.HELLO + wire.encode(Request(RequestType.OPEN, ("shop", 0, ""))))
+        list_node.sendall(about_list)
+        node.sendall(about_database)
+        assert not asyncio.run(confinement.open_database(Stream(outer), Stream(inner), Grant("shop", "", 1, 1), 7))
+        return confinement._decode(application.recv(1000))
+
+
+@pytest.mark.parametrize(("code", "told"), [(errors.NOT_LEADER, errors.NOT_LEADER), (1, errors.NOT_FOUND)])
+def test_an_unreadable_list_of_databases_fails_the_open_with_a_code_to_retry(monkeypatch, code, told):
+    failure = answer_to_open(monkeypatch, OPENED + fake_node.failure(code, "the cause"))
+
+    assert failure.code == told
+    assert "the cause" in failure.message
+
+
+def test_a_connection_ends_if_the_node_does_not_confirm_its_limits(monkeypatch):
+    with pytest.raises(confinement.Forbidden, match="not confirmed"):
+        answer_to_open(monkeypatch, OPENED + fake_node.rows(1), OPENED + fake_node.rows(0))

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import errno
 import os
 import threading
 
@@ -183,3 +184,29 @@ def test_refused_connections_are_evicted_like_strangers(pair, monkeypatch):
             stream.sendall(hello)
             assert not handshake.decode(handshake.Answer, frame(stream)).accepted
         assert len(one.proxy.thread.serving) <= 8
+
+
+def test_the_proxy_accepts_again_after_it_had_no_free_descriptor(start, monkeypatch, caplog):
+    accept = proxy.accept
+
+    async def fail_once(_):
+        monkeypatch.setattr(proxy, "accept", accept)
+        raise OSError(errno.EMFILE, "Too many open files")
+
+    monkeypatch.setattr(proxy, "accept", fail_once)
+    one = start("1")
+    wait_for_log(caplog, "Too many open files")
+    zero = start("0")
+    zero.meet(one)
+
+    assert ask(zero).accepted
+
+
+def test_the_memory_of_logged_refusals_is_bounded(caplog, monkeypatch):
+    monkeypatch.setattr(proxy, "_MAX_CONNECTIONS", 2)
+    admitted = proxy.Proxy(None, None).admitted
+
+    for caller in "aabca":
+        admitted.count_and_log(caller, "tls", "refused")
+
+    assert [message[0] for message in caplog.messages] == list("abca")

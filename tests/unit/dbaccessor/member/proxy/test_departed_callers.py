@@ -3,14 +3,19 @@
 from __future__ import annotations
 
 import asyncio
+from unittest.mock import AsyncMock, Mock
 
 import msgspec
 import pytest
 
 from clusters.proxy_pair import EPOCH, Controller, ask, connect, connect_for_payload, joining, members, wait_for_log
+from dbaccessor.dqlite.local_node import MemberFact
 from dbaccessor.member.proxy import revocation
 from dbaccessor.network.dial import Caller, DialError, RefusedByPeer
+from dbaccessor.network.handshake import Answer, Hello
+from dbaccessor.network.tls.tls_contexts import Peer
 from dbaccessor.state.identity import Epoch
+from fakes import jumping_loop
 
 
 class TestGoneForGood:
@@ -119,3 +124,18 @@ class TestGoneForGood:
 
         assert one.answers == []
         assert one.hellos == []
+
+
+@pytest.mark.parametrize("known", [(), (MemberFact(8, "controller-1-8", "voter"),)])
+def test_a_departed_peer_keeps_its_connection_while_the_members_are_unknown(known):
+    """It may still be a voter that the quorum needs."""
+    admitted = revocation.Admitted(AsyncMock(return_value=Answer(accepted=True, members=known)), lambda: {"0"}, Mock())
+    departed = Mock()
+    without_tls = Mock()
+    admitted.add(without_tls, revocation.Accepted("127.0.0.1", Hello(purpose="raft"), None))
+    admitted.add(departed, revocation.Accepted("127.0.0.1", Hello(purpose="raft", dqlite_id=7), Peer("0")))
+
+    with pytest.raises(TimeoutError):
+        jumping_loop.run(asyncio.wait_for(admitted.watch(), 2 * revocation.POLL_SECONDS))
+
+    assert (departed.cancel.called, without_tls.cancel.called) == (bool(known), False)

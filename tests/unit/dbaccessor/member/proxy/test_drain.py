@@ -3,6 +3,7 @@
 import asyncio
 import math
 from dataclasses import dataclass
+from types import SimpleNamespace
 
 import pytest
 
@@ -68,3 +69,19 @@ def test_endless_transaction_is_shown_until_the_deadline(caplog):
     assert has_facts(shown[0], "1 open transaction", "5.0 s")
     assert shown[-1] is None
     assert "did not finish within 5 s" in caplog.text
+
+
+def test_a_cancelled_drain_lets_the_held_transactions_begin():
+    held = Client(0, is_held=True)
+
+    async def play():
+        loop = asyncio.get_running_loop()
+        thread = SimpleNamespace(loop=loop, call=loop.create_task, own=lambda work, _: loop.create_task(work))
+        draining = drain.Drain(thread, lambda: [Client(math.inf), held], lambda: "controller-0-7")
+        with pytest.raises(TimeoutError):
+            async with asyncio.timeout(drain.PATIENCE_SECONDS / 2), draining.drained():
+                pytest.fail("a transaction is still open")
+
+        assert (draining.is_active(), held.is_held) == (False, False)
+
+    jumping_loop.run(play())

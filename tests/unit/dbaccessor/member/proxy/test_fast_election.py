@@ -416,3 +416,22 @@ def test_an_election_finds_the_connections_to_another_follower_open(answers, con
     assert stay_connected(node, list(answers), monkeypatch) == conversations
     assert node.told.count((12, 3)) == early_probes + 2
     assert node.leader == node.name
+
+
+def test_a_node_that_does_not_answer_is_told_nothing(monkeypatch: pytest.MonkeyPatch):
+    monkeypatch.setattr(local_node.LocalNode, "probe", mock.AsyncMock(return_value=None))
+
+    assert told(Node(), refused, leaderless()) == []
+
+
+def test_a_failed_test_of_the_connections_does_not_prevent_the_election(monkeypatch: pytest.MonkeyPatch):
+    send_as = local_node.LocalNode.send_as
+
+    async def fail_for_other(node, sender, data):
+        if sender.name == OTHER:
+            raise ConnectionResetError
+        await send_as(node, sender, data)
+
+    monkeypatch.setattr(local_node.LocalNode, "send_as", fail_for_other)
+
+    assert set(told(Node(), refused, leaderless())) == {(11, 6)}

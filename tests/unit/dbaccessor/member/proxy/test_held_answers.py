@@ -13,9 +13,12 @@ from dbaccessor.member.proxy.pump import Pump
 from dbaccessor.network.tls_stream import Stream
 from fakes import fake_node
 
+QUERY = wire.encode(wire.Request(wire.RequestType.QUERY_SQL, (0, "SELECT ?"), (1,)))
 
-async def received_after_drain(requests, answers):
-    """Let the node answer during a drain, one answer at a time. Return what the client gets first."""
+
+@contextlib.asynccontextmanager
+async def holding(requests, answers):
+    """Let the node answer during a drain, one answer at a time. Yield the pump and the sockets of client and node."""
     loop = asyncio.get_running_loop()
     with contextlib.ExitStack() as stack:
         client, outer, inner, node = (stack.enter_context(end) for _ in range(2) for end in socket.socketpair())
@@ -33,11 +36,15 @@ async def received_after_drain(requests, answers):
                 while owed._count == pending:
                     await asyncio.sleep(0.001)
             assert pump.is_held
-            pump.resume()
-            received = await loop.sock_recv(client, 1000)
+            yield pump, client, node
             client.close()
             await running
-        return received
+
+
+async def received_after_drain(requests, answers):
+    async with holding(requests, answers) as (pump, client, _):
+        pump.resume()
+        return await asyncio.get_running_loop().sock_recv(client, 1000)
 
 
 def test_the_answer_to_begin_is_sent_after_the_drain():
@@ -53,3 +60,48 @@ def test_a_grant_from_before_the_end_of_the_drain_is_never_sent(is_split):
             pipeline.LOCK + ask_for_grant(with_time=True), answers if is_split else [b"".join(answers)]
         )
     )
+
+
+def test_a_client_that_goes_on_without_the_held_answer_gets_both_answers_in_order():
+    async def play():
+        loop = asyncio.get_running_loop()
+        async with holding(pipeline.LOCK, [fake_node.result()]) as (pump, client, node):
+            client.send(QUERY)
+            await loop.sock_recv(node, 1000)
+            node.send(fake_node.rows(1))
+
+            assert await loop.sock_recv(client, 1000) == fake_node.result() + fake_node.rows(1)
+            assert not pump.is_held
+
+    asyncio.run(play())
+
+
+def test_resume_for_a_client_that_has_left_ends_its_connection_to_the_node():
+    async def play():
+        async with holding(pipeline.LOCK, [fake_node.result()]) as (pump, client, node):
+            client.close()
+            pump.resume()
+
+            assert await asyncio.get_running_loop().sock_recv(node, 1000) == b""
+
+    asyncio.run(play())
+
+
+def test_an_answer_after_the_drain_reaches_a_slow_client_whole():
+    answer = fake_node.rows(*range(3000))
+
+    async def play():
+        loop = asyncio.get_running_loop()
+        async with holding(pipeline.LOCK, [fake_node.result()]) as (pump, client, node):
+            pump.outer.socket.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, 4096)
+            pump.resume()
+            await loop.sock_recv(client, 1000)
+            client.send(QUERY)
+            await loop.sock_recv(node, 1000)
+            await loop.sock_sendall(node, answer)
+            received = b""
+            while len(received) < len(answer) and (part := await loop.sock_recv(client, 1000)):
+                received += part
+            return received
+
+    assert asyncio.run(play()) == answer

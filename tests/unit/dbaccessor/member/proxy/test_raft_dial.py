@@ -107,3 +107,11 @@ def test_garbage_instead_of_the_preamble_raises_dial_error(dial_raft):
         with pytest.raises(DialError, match="does not speak the preamble"):
             dial_raft(server.getsockname()[1]).connect(NAME)
         thread.join()
+
+
+def test_a_dial_that_is_cancelled_on_the_proxys_thread_fails_as_a_connection_error(start):
+    async def dial():
+        raise asyncio.CancelledError
+
+    with pytest.raises(ConnectionAbortedError, match="stopping"):
+        start("0").proxy.thread.wait_for(dial(), 30)

@@ -6,7 +6,7 @@ import asyncio
 import os
 import socket
 from collections.abc import Iterator
-from unittest.mock import ANY
+from unittest.mock import ANY, Mock
 
 import msgspec
 import pytest
@@ -17,6 +17,7 @@ from dbaccessor.client.sync import dialing
 from dbaccessor.network import handshake, peer_user
 from dbaccessor.network.dial import DialError, RefusedByPeer
 from dbaccessor.network.handshake import Answer, Hello
+from dbaccessor.network.tls.grants import Grant
 from dbaccessor.network.tls.tls_contexts import Keyring
 from message_facts import has_facts, with_facts
 from samples.certificate_authority import TestAuthority
@@ -190,3 +191,32 @@ def test_client_without_a_key_names_its_own_folder(pair, authority, tmp_path):
     (folder / "key.pem").unlink()
 
     assert has_facts(search_as_client(pair[0], Keyring(folder)), "this client", folder, "key.pem")
+
+
+def test_a_proxy_without_its_certificate_serves_no_caller(pair, tmp_path, caplog):
+    zero, one = pair
+    one.proxy.keyring = Keyring(tmp_path / "empty", "1")
+
+    with pytest.raises(DialError):
+        ask(zero)
+
+    wait_for_log(caplog, "no certificate to show")
+
+
+def test_an_unexpected_error_is_logged_and_ends_only_its_connection(pair, monkeypatch, caplog):
+    zero, one = pair
+
+    with monkeypatch.context() as broken, pytest.raises(DialError):
+        broken.setattr(one.proxy, "_on_hello", Mock(side_effect=KeyError("a bug")))
+        ask(zero)
+
+    wait_for_log(caplog, "failed in an unexpected way")
+    assert ask(zero).accepted
+
+
+def test_an_application_whose_grant_has_ended_since_the_handshake_is_refused(start):
+    applications = start("0").proxy.applications
+
+    refusal = applications.admit(Mock(), "127.0.0.1", Grant("shop", "", 1, 1), Hello(purpose="client"))
+
+    assert (refusal.label, applications.connections) == ("lost", {})

@@ -12,6 +12,7 @@ from clusters.proxy_pair import Controller, connect, wait_for_log
 from dbaccessor.client.sync import dialing
 from dbaccessor.dqlite.raft import protocol, read_index
 from dbaccessor.dqlite.raft.read_index import ReadIndex
+from dbaccessor.member.proxy import transport
 from dbaccessor.network.raft_terms import RemoteTerms, TermReport
 from dbaccessor.unpatched.commit_bounds import CommitBounds
 from samples.raft_messages import append_entries, append_entries_result, message, opening, request_vote, words
@@ -68,7 +69,7 @@ def test_term_is_reported_before_the_node_has_the_whole_message(start, tls):
 @pytest.mark.parametrize("guarding", ["sender", "receiver"])
 def test_no_vote_request_passes_behind_an_unparsable_message(pair, caplog, monkeypatch, guarding):
     zero, one = pair
-    monkeypatch.setattr(zero.raft_dialer, "_on_unparsed", zero.terms.record_unparsed)
+    monkeypatch.setattr(zero.raft_dialer, "_on_unparsed", transport._RaftTraffic(lambda: zero.terms).record_unparsed)
     if guarding == "receiver":  # An earlier version forwards what it cannot parse.
         monkeypatch.setattr(zero.raft_dialer, "_guard", lambda _repeats, data: data)
     longer_result = message(protocol.APPEND_ENTRIES_RESULT, words(3, 0, 7, 0, 0))

@@ -12,6 +12,7 @@ import struct
 import time
 from collections.abc import Callable
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 
@@ -197,3 +198,35 @@ def test_a_damaged_snapshot_is_named(running: Applier, tmp_path: Path):
     running.terms.indexes.committed = 1, 9
 
     until(lambda: "snapshot-1-9-77.meta is damaged" in running.reason)
+
+
+def test_an_unknown_request_is_answered_and_changes_nothing(connect):
+    program = connect()
+
+    program.socket.send(shared_state.ADVANCE_MARK)
+
+    assert program.position_at_answer() == 2
+
+
+def test_an_unexpected_error_is_logged_with_its_traceback_and_the_replica_returns(running: Applier, caplog):
+    with pytest.MonkeyPatch.context() as broken:
+        broken.setattr(applier.Replica, "advance", Mock(side_effect=KeyError("a bug")))
+        until(lambda: "a bug" in running.reason)
+    until(lambda: not running.reason)
+
+    assert caplog.text.count("Traceback") == 1
+
+
+def test_a_replica_whose_wal_has_grown_too_long_is_built_again(running: Applier, connect, tmp_path: Path, monkeypatch):
+    monkeypatch.setattr(applier, "MAX_WAL_BYTES", 0)
+    program = connect()
+    (folder,) = (path for path in (tmp_path / shared_state.FOLDER).iterdir() if path.is_dir())
+    for index in range(3, 6):
+        assert program.shared.position == index - 1
+        store_entry(running, tmp_path)
+        running.terms.indexes.committed = 1, index
+        until(lambda index=index: program.shared.position != index - 1)
+
+    assert program.socket.recv(1) == b""
+    until(lambda: not folder.exists() and not running.reason)
+    assert connect().shared.position == 5

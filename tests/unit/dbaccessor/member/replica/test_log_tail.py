@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import contextlib
+import errno
+import os
 from pathlib import Path
 
 import pytest
@@ -135,3 +137,31 @@ def test_entries_that_only_a_snapshot_has_raise_gap(tmp_path: Path, tail: LogTai
         read(tail, 1, 6)
     tail.position = 5
     assert read(tail, 1, 6) == [(6, 8)]
+
+
+def test_a_segment_that_is_renamed_after_the_listing_is_read_the_next_time(tmp_path: Path, tail: LogTail, monkeypatch):
+    segment(tmp_path / "open-1", (1, 8))
+    opening = log_tail.SegmentReader
+
+    def rename_first(path: Path, first: int):
+        path.rename(tmp_path / f"{1:016d}-{1:016d}")
+        return opening(path, first)
+
+    monkeypatch.setattr(log_tail, "SegmentReader", rename_first)
+
+    assert read(tail, 1, 1) == []
+    assert read(tail, 1, 1) == [(1, 8)]
+
+
+def test_the_log_is_read_on_a_file_system_without_direct_io(tmp_path: Path, tail: LogTail, monkeypatch):
+    closed(tmp_path, 1, (1, 8))
+    opening = os.open
+
+    def refuse_direct(path, flags, *args, **options):
+        if flags & os.O_DIRECT:
+            raise OSError(errno.EINVAL, "Invalid argument")
+        return opening(path, flags, *args, **options)
+
+    monkeypatch.setattr(os, "open", refuse_direct)
+
+    assert read(tail, 1, 1) == [(1, 8)]

@@ -3,16 +3,18 @@
 from __future__ import annotations
 
 import contextlib
+import os
 import shutil
 import sqlite3
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 
 from dbaccessor.client.local_reads import library
 from dbaccessor.client.local_reads.queries import LocalQuery
 from dbaccessor.client.local_reads.replica_connection import ReplicaConnection
-from dbaccessor.member.replica import wal_file
+from dbaccessor.member.replica import wal_file, wal_index
 from dbaccessor.member.replica.wal_file import PAGE_BYTES, WalFile
 from dbaccessor.sql import statements
 from dbaccessor.unpatched.python_sqlite import PythonSqlite
@@ -156,3 +158,43 @@ def test_no_commit_goes_on_top_of_bytes_that_another_program_has_written(source:
 
     with pytest.raises(OSError, match="another program has changed"):
         source.write("INSERT INTO t VALUES (2)")
+
+
+def test_a_commit_from_before_the_first_lock_is_noticed(source: Source, tmp_path: Path):
+    path = Path(shutil.copy(tmp_path / "source", tmp_path / "later"))
+    with contextlib.closing(sqlite3.connect(path, isolation_level=None)) as other:
+        other.execute("INSERT INTO t VALUES ('from outside')")
+
+        with pytest.raises(OSError, match="another program"):
+            WalFile(path)
+
+
+def test_a_short_write_commits_nothing(source: Source, monkeypatch):
+    source.write("INSERT INTO t VALUES (1)")
+    pwrite = os.pwrite
+    monkeypatch.setattr(os, "pwrite", lambda descriptor, data, offset: pwrite(descriptor, data[:-1], offset))
+
+    with pytest.raises(OSError, match="disk is full"):
+        source.write("INSERT INTO t VALUES (2)")
+
+    with source.reader() as db:
+        assert db.execute("SELECT a FROM t").fetchall() == [(1,)]
+
+
+@pytest.mark.parametrize("is_released", [True, False])
+def test_the_writer_waits_for_the_write_lock_until_a_deadline(source: Source, tmp_path: Path, monkeypatch, is_released):
+    path = Path(shutil.copy(tmp_path / "source", tmp_path / "later"))
+    pauses = []
+
+    def sleep(seconds: float) -> None:
+        pauses.append(seconds)
+        if is_released:
+            other.rollback()
+
+    monkeypatch.setattr(wal_index, "time", SimpleNamespace(monotonic=lambda: len(pauses) / 10, sleep=sleep))
+    with contextlib.closing(sqlite3.connect(path)) as other:
+        other.execute("BEGIN IMMEDIATE")
+        with contextlib.nullcontext() if is_released else pytest.raises(BlockingIOError):
+            WalFile(path).close()
+
+    assert pauses

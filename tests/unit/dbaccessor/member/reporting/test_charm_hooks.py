@@ -2,17 +2,23 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Callable, Mapping, Sequence
 from types import SimpleNamespace
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 
 from dbaccessor.conf import ControllerConf
+from dbaccessor.dqlite.local_node import MemberFact, Probe
 from dbaccessor.dqlite.protocol.connection import Member, Role
+from dbaccessor.member.cluster_view import ClusterView
 from dbaccessor.member.policy.headline import Headline, Line
 from dbaccessor.member.reporting import charm_hooks
 from dbaccessor.member.reporting.charm_hooks import CharmHooks, Shown
+from dbaccessor.state.store import Store
+from fakes import jumping_loop
 from samples import situations
 
 
@@ -180,3 +186,35 @@ def test_db_state_omits_a_voter_that_the_leader_has_left_behind():
     after = charm_hooks.db_state(situations.ME, members, before, {102})
 
     assert (before.voters, after.voters) == (("0", "1", "2"), ("0", "1"))
+
+
+@pytest.fixture
+def of_a_voter(tmp_path) -> CharmHooks:
+    me = situations.ME
+    view = ClusterView(me, Probe(me.name, (MemberFact(me.dqlite_id, me.name, "voter"),)))
+    store = Store(tmp_path)
+    store.data_dir.mkdir(parents=True)
+    others = {name: Mock() for name in ("disk", "roster", "records", "status", "notify")}
+    return CharmHooks(store=store, cluster_view=lambda: view, has_charm=False, **others)
+
+
+def test_db_state_is_saved_and_announced_after_a_failed_write(of_a_voter: CharmHooks, monkeypatch):
+    def fail_once(_):
+        monkeypatch.undo()
+        raise OSError("no space")
+
+    monkeypatch.setattr(of_a_voter.store, "save_db_state", fail_once)
+
+    with pytest.raises(TimeoutError):
+        jumping_loop.run(asyncio.wait_for(of_a_voter.run(), 3))
+
+    assert (of_a_voter.db_state.role, of_a_voter.notify.call_count) == ("voter", 1)
+
+
+def test_no_db_state_is_saved_for_an_identity_that_was_given_up_meanwhile(of_a_voter: CharmHooks):
+    before = of_a_voter.cluster_view()
+    of_a_voter.cluster_view = ClusterView
+
+    jumping_loop.run(of_a_voter.update(before.identity, before))
+
+    assert of_a_voter.store.db_state() is None

@@ -72,3 +72,16 @@ def test_a_silent_connection_times_out(monkeypatch):
         assert await ask(b"") == b""
 
     beside_a_server(play)
+
+
+def test_the_end_of_the_server_closes_an_idle_connection(monkeypatch):
+    monkeypatch.setattr(metrics_http, "_ANSWER_SECONDS", 3600)
+
+    async def play():
+        async with metrics_http.serving([HOST], PORT, broken_page):
+            reader, writer = await asyncio.open_connection(HOST, PORT)
+            await ask(PROBE)  # The server has now accepted the earlier connection too.
+        with contextlib.closing(writer):
+            assert await reader.read() == b""
+
+    asyncio.run(asyncio.wait_for(play(), 30))

@@ -19,7 +19,7 @@ from dbaccessor.member.reporting import status_document
 from dbaccessor.network.dial import AddressBook
 from dbaccessor.network.handshake import Answer, RolesReport
 from dbaccessor.state.identity import Epoch, Known
-from dbaccessor.status import Cluster
+from dbaccessor.status import Cluster, Workers
 from message_facts import has_facts
 from samples.situations import GOOD, LONELY, ME, NAMED, NAMES, conf, silent
 from samples.statuses import typed
@@ -232,3 +232,16 @@ def test_member_whose_disk_is_full_reports_a_lost_quorum_only_if_no_other_leads(
     answers = {1: {"leading": others_have_a_leader, "name": NAMES[1], "members": facts}}
 
     assert told({0, 1, 2}, answers=answers, waits=(disk,)) == (health, disk["reason"], disk["remedy"])
+
+
+def test_a_listed_member_of_another_cluster_degrades_the_health():
+    wait = {"for": "cluster", "since": "", "reason": "member 3 has other data", "remedy": "correct the list"}
+
+    assert told({0, 1, 2}, LEADER, waits=[wait]) == ("degraded", wait["reason"], wait["remedy"])
+
+
+def test_a_provider_problem_degrades_the_health_and_names_its_controller():
+    health, problem, _ = told({0, 1, 2}, LEADER, answers={2: {"workers": Workers(provider_problem="LXD is down")}})
+
+    assert health == "degraded"
+    assert has_facts(problem, "controller 2", "LXD is down")
