@@ -19,6 +19,7 @@ import pytest
 
 from dbaccessor import ownconf
 from dbaccessor.dqlite import native
+from plugins import library_version
 from system import preloaded, typed_commands
 
 ROOT = Path(__file__).parents[3]
@@ -222,7 +223,7 @@ def test_signal_stops_inventory_cleanly_while_it_waits_for_input(inventory: Inve
 
     process.send_signal(number)
 
-    ended = process.wait(SECONDS), inventory.errors(0).read_text()
+    ended = process.wait(SECONDS), library_version.without_warning(inventory.errors(0).read_text())
     assert ended == (0, ""), "a service manager would call this a failure"
 
 

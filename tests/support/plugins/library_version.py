@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 
 from dbaccessor.dqlite import native
+from dbaccessor.status import UNPATCHED
 
 IS_OLD = native.load().version_info < (1, 18, 2)
 
@@ -23,3 +24,8 @@ begin_with_parameters = pytest.mark.skipif(IS_OLD, reason="this libdqlite needs 
 
 patched = pytest.mark.skipif(not native.load().pinned, reason="a distribution's libdqlite lacks our patches")
 unpatched = pytest.mark.skipif(native.load().pinned, reason="the engine does not have this fault")
+
+
+def without_warning(logged: str) -> str:
+    """Return a log without the warning that every member gives on a distribution's libdqlite."""
+    return "".join(line for line in logged.splitlines(keepends=True) if native.load().pinned or UNPATCHED not in line)

@@ -10,7 +10,7 @@ import pytest
 
 import dbaccessor
 from message_facts import has_facts
-from plugins import member_processes
+from plugins import library_version, member_processes
 
 LIBRARY = str(Path(dbaccessor.__file__).parents[1])
 LAST_WRITES = """
@@ -257,7 +257,8 @@ def stored_by(program, folder):
     done = subprocess.run(line, cwd=folder, env=environment, capture_output=True, text=True, timeout=50, check=True)
     try:
         with contextlib.closing(dbaccessor.connect(folder / "data", address)) as db:
-            return done.stderr, sorted(what for (what,) in db.execute("SELECT what FROM last"))
+            rows = sorted(what for (what,) in db.execute("SELECT what FROM last"))
+            return library_version.without_warning(done.stderr), rows
     finally:
         dbaccessor.close_all()
 

@@ -23,7 +23,7 @@ from dbaccessor.cli import entry_point
 from dbaccessor.standalone import settings
 from dbaccessor.standalone.program import launching, supervisor
 from dbaccessor.state import status_socket
-from plugins import member_processes
+from plugins import library_version, member_processes
 
 LIB = Path(__file__).parents[4] / "lib"
 ADDRESS = f"127.88.{os.getpid() % 250}.1"
@@ -74,7 +74,7 @@ def says(program):
 def finish(program):
     """Return the output of a program that must end well, and print no warning."""
     said, logged = program.communicate(timeout=90)
-    assert (program.returncode, logged) == (0, ""), said
+    assert (program.returncode, library_version.without_warning(logged)) == (0, ""), said
     return said.strip()
 
 

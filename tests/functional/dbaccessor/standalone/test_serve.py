@@ -17,7 +17,7 @@ from dbaccessor import authority, conf, dbapi, ownconf
 from dbaccessor.cli import entry_point
 from dbaccessor.standalone import wait_warnings
 from message_facts import has_facts, with_facts
-from plugins import member_processes
+from plugins import library_version, member_processes
 from system import preloaded
 
 NETWORK = f"127.87.{os.getpid() % 250}."
@@ -81,7 +81,8 @@ def test_a_member_from_variables_tells_systemd_serves_clients_and_stops_quietly(
         until(lambda: b"STOPPING=1" in systemd.recv(4096))
     assert member.wait(60) == 0
     # On a busy machine, the start can take so long that the member warns of its wait.
-    assert [line for line in (tmp_path / "said").read_text().splitlines() if wait_warnings.log.name not in line] == []
+    said = library_version.without_warning((tmp_path / "said").read_text())
+    assert [line for line in said.splitlines() if wait_warnings.log.name not in line] == []
     assert not is_ready(tmp_path / "a")
 
 
