@@ -237,7 +237,8 @@ def test_a_credential_opens_its_database_only_once_the_cluster_lists_it(cluster,
             db.execute("CREATE TABLE t (x)")
 
     link = shop.client()
-    assert shop.database in link.ask(RequestType.OPEN, (shop.database, 0, "")).message
+    answer = link.ask(RequestType.OPEN, (shop.database, 0, ""))
+    assert isinstance(answer, wire.Failure) and shop.database in answer.message
     assert link.execute("CREATE TABLE t (x)") is None
     for _ in range(20):  # If the deadline comes during a search for the leader, the error names that instead.
         with pytest.raises(dbapi.OperationalError) as refusal:

@@ -49,5 +49,6 @@ CHANGES = (
         "dbaccessor.member.node_manager:NodeManager.pace_snapshots",
         "lambda self: None",
         "tests/functional/dbaccessor/member/test_catching_up.py::test_few_large_transactions_lead_to_snapshots_and_a_short_log",
+        is_unpatched=True,  # The engine also limits the log by itself.
     ),
 )
