@@ -1,6 +1,7 @@
 """Checks the C: our own files with clang-format, and these and libdqlite's patched files with the compiler's warnings.
 
 Only this check makes errors of warnings. A user's build does not, because a later compiler may warn of more.
+After a change of a patch, it first compiles libdqlite.
 """
 
 from __future__ import annotations

@@ -47,13 +47,20 @@ def export(files: Files, patches: Path, repository: Path) -> None:
     """Replace the patches with the commits after the tag `pinned`. Writes nothing unless they apply to `files`."""
     if not (repository / ".git").exists():
         raise BuildError(f"{repository} is no repository: make it with `scripts/patches checkout`")
+    if not _git(repository, "branch", "--show-current"):
+        raise BuildError(
+            f"{repository} is on no branch, so patches would be lost: finish the rebase, or switch to main"
+        )
     if _git(repository, "status", "--porcelain", "--untracked-files=no"):
         raise BuildError(f"{repository} has changes that are not committed: commit them")
+    if added := _git(repository, "ls-files", "--others", "--exclude-standard", "*.[ch]").decode().splitlines():
+        raise BuildError(f"{repository} has the new file {added[0]}, which no patch can add: move it to engine/src")
     old = _read(patches)
     if _git(repository, "config", "--default=", _KNOWN_PATCHES).decode().strip() != sources.checksum_of(old):
         raise BuildError(
-            f"{patches} has changed since {repository} was made: check out into another folder, and bring your"
-            " commits there with `git fetch` and `git cherry-pick`"
+            f"{patches} has changed since {repository} was made, or `--sqlite` is wrong. If you have edited a patch,"
+            " undo that with `git restore`. After a pull, check out into another folder, and bring your commits there"
+            " with `git fetch` and `git cherry-pick`"
         )
     new: Files = {}
     for commit in _git(repository, "rev-list", "--reverse", "pinned..HEAD").decode().split():
@@ -65,6 +72,7 @@ def export(files: Files, patches: Path, repository: Path) -> None:
     _write(new, patches)
     for name in old.keys() - new.keys():
         (patches / name).unlink()
+        print(f"patches: deleted {name}, because no commit names it", file=sys.stderr)
     _git(repository, "config", _KNOWN_PATCHES, sources.checksum_of(new))
 
 

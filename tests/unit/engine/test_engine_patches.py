@@ -50,19 +50,22 @@ def test_a_commit_becomes_a_patch_that_names_its_function_and_survives_a_round_t
     assert patching.apply_all(exported, PINNED) == {"x.c": CHANGED}
 
 
-def test_export_deletes_the_patch_of_a_dropped_commit(folders):
+def test_export_deletes_the_patch_of_a_dropped_commit(folders, capsys):
     patches, repository = folders
     git(repository, "reset", "--hard", "pinned")
 
     engine_patches.export(PINNED, patches, repository)
 
     assert read(patches) == {}
+    assert "deleted 0005-two.patch" in capsys.readouterr().err
 
 
 @pytest.mark.parametrize(
     ("slip", "message"),
     [
         (lambda _, repository: (repository / "x.c").write_text(""), "not committed"),
+        (lambda _, repository: git(repository, "checkout", "pinned"), "no branch"),
+        (lambda _, repository: (repository / "y.h").touch(), "new file y.h"),
         (lambda _, repository: commit(repository, "x.c", b"a\n", ""), "names no file"),
         (lambda _, repository: commit(repository, "x.c", b"a\n", "Patch: 0004-a.patch"), "renumber"),
         (lambda _, repository: commit(repository, "y.c", b"a\n", "Patch: 0006-a.patch"), "existing files"),
