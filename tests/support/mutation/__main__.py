@@ -176,11 +176,11 @@ def try_all(changes: Sequence[Change], folder: Path) -> dict[Change, Verdict]:
 
 def main() -> None:
     parser = argparse.ArgumentParser(prog="tox -e mutation --", description=__doc__)
-    parser.add_argument("word", nargs="?", default="", help="try only changes that have this word in them")
-    word = parser.parse_args().word
-    changes = [change for change in CHANGES if word in repr(change)]
+    parser.add_argument("words", nargs="*", default=[""], help="try only changes that contain one of these words")
+    words = parser.parse_args().words
+    changes = [change for change in CHANGES if any(word in repr(change) for word in words)]
     if not changes:
-        parser.error(f"no change has {word!r} in it")
+        parser.error(f"no change has {' or '.join(map(repr, words))} in it")
     with tempfile.TemporaryDirectory(prefix="mutation-") as folder:
         found = try_all(changes, Path(folder))
     missed = {change: verdict_ for change, verdict_ in found.items() if verdict_.word != "caught"}

@@ -93,9 +93,11 @@ def test_an_empty_write_does_not_succeed_without_the_voters(empty, db, monkeypat
         await database.execute(POLL)
         monkeypatch.setattr("dbaccessor.client.aio.shared_write._RECENT_SECONDS", 60)
         monkeypatch.setattr("dbaccessor.client.aio.shared_write._RESERVE_SECONDS", 0)
+        async with database.transaction():  # Many calls that wait behind it form a group.
+            calls = [asyncio.create_task(database.execute(POLL, deadline_seconds=0.5)) for _ in range(count)]
+            await asyncio.sleep(0)
         monkeypatch.setattr(LeaderCheck, "is_confirmed", refuse)
         monkeypatch.setattr(LeaderCheck, "confirm", refuse)
-        calls = [database.execute(POLL, deadline_seconds=0.3) for _ in range(count)]
         return await asyncio.gather(*calls, return_exceptions=True)
 
     outcomes = with_database(empty, story)

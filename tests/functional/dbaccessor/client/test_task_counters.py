@@ -39,6 +39,8 @@ def test_changes_counts_only_within_the_transaction(play):
         async with database.transaction() as tx:
             await tx.execute("DELETE FROM t")
             assert await seen_by(tx, "changes()") == 3
+        async with database.transaction() as tx:
+            assert await seen_by(tx, "changes()") == 0
 
     play(story)
 

@@ -22,6 +22,7 @@ SCHEMA = """
 """
 UPDATE = "UPDATE t SET n = ? WHERE id = ?"
 ROWS = [(n, n) for n in range(1, 601)]
+ROLL_BACK_AT_ZERO = "CREATE TRIGGER guard AFTER UPDATE ON t WHEN new.n = 0 BEGIN SELECT raise(ROLLBACK, 'zero'); END"
 CHANGED = "SELECT count(*) FROM t WHERE n > 0"
 
 
@@ -99,9 +100,24 @@ def test_no_row_is_stored_after_one_has_ended_the_transaction(connect):
     assert connect().execute(CHANGED).scalar() == 0
 
 
+def test_no_row_of_a_series_is_stored_after_a_trigger_has_ended_the_transaction(connect, empty):
+    """Only the asyncio client sends a series although the schema has such a trigger."""
+
+    async def story():
+        async with await dbaccessor.connect_async(**empty) as database, database.transaction() as tx:
+            await tx.executemany(UPDATE, [*ROWS[:4], (0, 5), *ROWS[5:9]])
+
+    connect().executescript(ROLL_BACK_AT_ZERO)
+
+    with pytest.raises(errors.Refused, match="zero"):
+        asyncio.run(story())
+
+    assert connect().execute(CHANGED).scalar() == 0
+
+
 def test_a_row_behind_a_failing_one_cannot_end_the_transaction(connect):
     db = connect()
-    db.executescript("CREATE TRIGGER guard AFTER UPDATE ON t WHEN new.n = 0 BEGIN SELECT raise(ROLLBACK, 'no'); END")
+    db.executescript(ROLL_BACK_AT_ZERO)
 
     with pytest.raises(dbapi.IntegrityError, match="UNIQUE"):
         db.executemany(UPDATE, [*ROWS[:3], (1, 4), (0, 5)])

@@ -46,7 +46,7 @@ CHANGES = (
         "engine/src/local_transaction.c",
         old="t->changes.digest != earlier_digest",
         instead="false",
-        test=f"{_REPEATS}::test_an_error_comes_at_its_statement_and_the_transaction_goes_on",
+        test=f"{_REPEATS}::test_a_violation_has_the_leaders_outcome_and_moves_only_if_it_leaves_changes",
     ),
     Change(
         "a deposed leader may answer a shared write that changes nothing",

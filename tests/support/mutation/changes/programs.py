@@ -37,7 +37,7 @@ CHANGES = (
         "the rows of executemany behind one that has ended the transaction commit by themselves",
         "dbaccessor.dqlite.protocol.series:_GUARD",
         "'SELECT 1 WHERE 0'",
-        "tests/functional/dbaccessor/dbapi/test_executemany.py::test_no_row_is_stored_after_one_has_ended_the_transaction",
+        "tests/functional/dbaccessor/dbapi/test_executemany.py::test_no_row_of_a_series_is_stored_after_a_trigger_has_ended_the_transaction",
     ),
     Change(
         "the rows of executemany behind one that has failed stay",
