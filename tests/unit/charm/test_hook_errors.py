@@ -20,7 +20,7 @@ from fakes.charm_machine import AUTHORITY, FOUNDED, OWN, REQUEST, SECRET, Machin
 from removal import handover
 from tls import certificate_secret, certificates
 
-FULL = "the disk of {} is full: it needs 24 MiB and free inodes; free some space there, and this controller continues"
+FULL = "the disk of {} is full: it needs 24 MiB and free inodes; free some space there, and this member continues"
 
 
 @pytest.fixture
