@@ -47,6 +47,8 @@ INSERT INTO keyed VALUES ('a', '1'), ('b', 1.0);
 INSERT INTO words (words) VALUES ('rebuild');
 INSERT INTO boxes VALUES (1, 2, 3);
 ANALYZE;
+-- Some Pythons' SQLite also stores samples for its planner, which the engine neither writes nor reads.
+DROP TABLE IF EXISTS sqlite_stat4;
 """
 COUNTED = """
 CREATE TABLE item (n, content, PRIMARY KEY (n) ON CONFLICT ABORT);
