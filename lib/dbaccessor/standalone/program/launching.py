@@ -19,7 +19,10 @@ from dbaccessor.embedded import launcher
 from dbaccessor.standalone.settings import Settings
 
 _LAUNCH_SECONDS: Final = 30.0
-_MAX_CRASH_BYTES: Final = 2000
+_MAX_CRASH_BYTES: Final = 64 << 10
+_MAX_CRASH_CHARACTERS: Final = 2000
+# Python ends its report of a crash with these long parts, which would push the cause out of our message.
+_APPENDIX = re.compile(r"\n(?:Extension modules:|Current thread's C stack trace)")
 # A failed assertion comes after the records of libdqlite's crash trace, which only the file needs.
 _CRASH_TRACE = re.compile(r"\A.*\n\t \d+ \d+ [^\n]*\n", re.DOTALL)
 # The other variables that begin with PYTHON tune or instrument the program, and are not meant for the member.
@@ -72,7 +75,7 @@ def last_words(state_dir: Path) -> str:
     """Return the end of what the latest member has written to stderr."""
     with contextlib.suppress(OSError), (state_dir / launcher.CRASH_FILE).open("rb") as file:
         file.seek(max(0, file.seek(0, os.SEEK_END) - _MAX_CRASH_BYTES))
-        words = file.read().decode(errors="replace").partition("\nExtension modules:")[0]
+        words = _APPENDIX.split(file.read().decode(errors="replace"))[0][-_MAX_CRASH_CHARACTERS:]
         return _CRASH_TRACE.sub("", words).strip()
     return ""
 
