@@ -75,8 +75,9 @@ class Interrupter:
             self._visit(frame, event)
         return self._trace
 
-    def _profile(self, frame, event, _argument):
-        if event == "c_return":
+    def _profile(self, frame, event, function):
+        # Only Python 3.14 has a point after a lock's `__enter__`. It then keeps the lock (docs/reference/tested.md).
+        if event == "c_return" and (sys.version_info < (3, 14) or function.__name__ != "__enter__"):
             self._visit(frame, event)
 
     def _visit(self, frame, event):

@@ -1,6 +1,7 @@
 """An operator's mistakes with the directories of real members: no cluster is replaced, or mixed with another."""
 
 import json
+import os
 import shutil
 import subprocess
 import sys
@@ -334,6 +335,10 @@ def test_a_staging_cluster_is_refreshed_from_a_backup(members, capsys, tmp_path)
             assert keys(staging, 0) == keys(members, 0) == set(range(1, count + 1))
 
 
+needs_memfd = pytest.mark.skipif(not hasattr(os, "memfd_create"), reason="0.3.0 cannot use TLS on conda's Python")
+
+
+@needs_memfd
 def test_a_cluster_of_version_0_3_0_gets_one_id_one_member_at_a_time(members, released):
     members.form(library=released)
     before = wait_until_healthy(members)
@@ -373,6 +378,7 @@ def test_two_rolling_restarts_from_a_release_keep_every_row_and_the_sql_function
     assert not list(members.root.glob("*/aside"))
 
 
+@needs_memfd
 def test_a_program_uses_the_member_in_a_thread_of_version_0_3_0_and_then_starts_its_own(members, released):
     run_alone(members, 0, library=released)
     db = dbaccessor.connect(**{**members.arguments(0), "members": ()}, autocommit=True, wait_seconds=60)
