@@ -19,6 +19,9 @@ queries_on_threads = pytest.mark.skipif(IS_OLD, reason="this libdqlite runs quer
 missing_databases_refused = pytest.mark.skipif(IS_OLD, reason="this libdqlite dumps a database that is not there")
 
 returning = pytest.mark.skipif(IS_OLD, reason="this libdqlite cannot run RETURNING")
+explains_writes = pytest.mark.skipif(IS_OLD, reason="this libdqlite cannot run EXPLAIN of a write")
+large_temporary_tables = pytest.mark.skipif(IS_OLD, reason="this libdqlite crashes on a temporary table on disk")
+waits_for_lock = pytest.mark.skipif(IS_OLD, reason="this libdqlite lets no writer wait for the write lock")
 vacuum = pytest.mark.skipif(IS_OLD, reason="this libdqlite cannot run VACUUM")
 begin_with_parameters = pytest.mark.skipif(IS_OLD, reason="this libdqlite needs BEGIN in a request of its own")
 

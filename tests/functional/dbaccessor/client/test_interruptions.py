@@ -409,7 +409,18 @@ def reach(story, point, kind):
     return False
 
 
-@pytest.mark.parametrize("story", [Read, LocalRead, Write, WriteInTransaction, Commit, Block, SharedCommit])
+@pytest.mark.parametrize(
+    "story",
+    [
+        Read,
+        LocalRead,
+        Write,
+        WriteInTransaction,
+        Commit,
+        Block,
+        pytest.param(SharedCommit, marks=library_version.waits_for_lock),
+    ],
+)
 def test_an_exception_at_a_sample_of_points(interrupt, story):
     interrupt(story, lambda points: random.Random(SEED).sample(points, SAMPLE))
 
@@ -419,7 +430,7 @@ def test_an_exception_at_a_sample_of_points(interrupt, story):
     [
         (WriteInTransaction, "client/sync/stream.py"),
         (Block, "dbapi/block.py"),
-        (SharedCommit, "dqlite/protocol/wire_connection.py"),
+        pytest.param(SharedCommit, "dqlite/protocol/wire_connection.py", marks=library_version.waits_for_lock),
     ],
 )
 def test_an_exception_at_the_last_points_of_a_file(interrupt, story, file):

@@ -255,6 +255,7 @@ def test_a_query_ends_at_its_limit(empty):
         db.execute(endless)
 
 
+@library_version.queries_on_threads
 def test_a_query_that_has_used_up_its_time_on_a_live_leader_is_not_repeated(empty):
     endless = "WITH RECURSIVE c(x) AS (SELECT 1 UNION ALL SELECT x + 1 FROM c) SELECT count(*) FROM c"
     db = dbaccessor.connect(**empty, statement_seconds=1, wait_seconds=3600)

@@ -12,6 +12,7 @@ from dbaccessor import dbapi
 from dbaccessor.client.sync.connection import SyncConnection
 from dbaccessor.dqlite import native
 from dbaccessor.dqlite.protocol.connection import Connection
+from plugins import library_version
 
 WIDE = [f"{'w' * 200}{n}" for n in range(30)]
 
@@ -94,6 +95,7 @@ def test_a_view_without_a_table_is_never_stale(db, read):
         assert read("SELECT n FROM v") == (n,)
 
 
+@library_version.returning
 def test_a_write_is_compiled_with_the_newest_schema(db, tasks):
     run, database = tasks
     shape(db, "a")

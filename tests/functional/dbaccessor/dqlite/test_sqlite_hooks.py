@@ -19,6 +19,7 @@ from dbaccessor.dqlite.protocol.connection import Connection
 from dbaccessor.dqlite.raft import disk_log
 from dbaccessor.dqlite.workarounds import interrupts, size_limits
 from dbaccessor.unpatched import abandoned_statements
+from plugins import library_version
 from plugins.library_version import unpatched
 
 TABLE = "CREATE TABLE t (n INTEGER NOT NULL PRIMARY KEY, b BLOB)"
@@ -172,6 +173,7 @@ def test_an_open_connection_follows_a_limit_that_rises(limited: InProcess, monke
     play(limited, story)
 
 
+@library_version.large_temporary_tables
 def test_a_temporary_table_goes_to_disk_and_does_not_count(limited: InProcess):
     async def story(database: Database) -> None:
         async with database.transaction() as tx:

@@ -11,6 +11,7 @@ import pytest
 
 import dbaccessor
 from clusters.served_members import LIBRARY, Served
+from plugins import library_version
 from programs import orm_writer
 from samples import releases
 
@@ -82,6 +83,7 @@ def check_kills(shop, count):
         assert "repeat the transaction: nothing was stored" in errors[0]
 
 
+@library_version.returning
 def test_planned_stop_fails_no_request_and_a_kill_at_most_one(tmp_path):
     with open_shop(tmp_path) as shop:
         check_planned_stops(shop, 1)

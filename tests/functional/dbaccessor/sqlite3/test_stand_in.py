@@ -15,6 +15,7 @@ import dbaccessor
 from dbaccessor import dbapi
 from dbaccessor import sqlite3 as stand_in
 from dbaccessor.dbapi import extensions
+from plugins import library_version
 
 TABLES = """
     CREATE TABLE t (id INTEGER PRIMARY KEY, name TEXT UNIQUE, born DATE, is_new BOOLEAN NOT NULL DEFAULT 0);
@@ -61,6 +62,7 @@ def test_a_new_database_looks_empty(connect):
     assert list(db.iterdump()) == ["BEGIN TRANSACTION;", "COMMIT;"]
 
 
+@library_version.returning
 def test_data_that_resembles_the_schema_is_not_changed(same):
     same(
         "CREATE TABLE table_info (type)",

@@ -10,6 +10,7 @@ import pytest
 import dbaccessor
 from dbaccessor.client.local_reads import library
 from dbaccessor.client.sync.connection import SyncConnection
+from plugins import library_version
 
 QUERIES = (
     "SELECT price, twice(price), * FROM t WHERE twice(twice(?)) ORDER BY name COLLATE backwards",
@@ -51,6 +52,7 @@ def test_a_query_with_a_function_in_python_converts_its_columns(member, monkeypa
     assert ours == results(sqlite3.connect(":memory:", detect_types=sqlite3.PARSE_DECLTYPES))
 
 
+@library_version.returning
 def test_the_types_come_in_the_round_trip_of_the_statement(connect, monkeypatch):
     monkeypatch.setitem(sqlite3.converters, "MONEY", lambda data: decimal.Decimal(data.decode()))
     db = connect(detect_types=sqlite3.PARSE_DECLTYPES)
