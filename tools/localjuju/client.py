@@ -123,8 +123,11 @@ class Client:
                 raise ClientError(f"the run did not come up: {said.strip() or 'it said nothing'}")
             select.select([], [], [], 0.02)
 
-    def destroy(self, timeout_seconds: float = 30.0) -> bool:
-        """End the run and remove every trace of it. False if there was none."""
+    def destroy(self, timeout_seconds: float = 180.0) -> bool:
+        """End the run and remove every trace of it. False if there was none.
+
+        This can take long, because each LXD container has a root file system to delete.
+        """
         was_there = self.home.is_locked() or self.home.path.joinpath(".localjuju").exists()
         deadline = time.monotonic() + timeout_seconds
         with contextlib.suppress(ClientError):
