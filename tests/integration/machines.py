@@ -114,7 +114,7 @@ class Hosts:
         """Freeze the services and cut the network. A host of localjuju boots again as soon as it is killed."""
         for unit in units:
             self._client.call("cut", units=[unit])
-            self._client.call("pause", unit=unit)
+            self._client.call("pause", unit=unit, only_services=True)
 
     def power_on(self, *units: str) -> None:
         for unit in units:

@@ -15,8 +15,10 @@ class FaultVerbs:
     async def do_kill(self, unit: str) -> dict[str, list[str]]:
         return {"killed": await self._daemon.agent(unit).host.manage("kill", "--kill-whom=main", "--signal=SIGKILL")}
 
-    async def do_pause(self, unit: str) -> dict[str, list[str]]:
-        return {"paused": await self._daemon.agent(unit).host.freeze()}
+    async def do_pause(self, unit: str, only_services: bool = False) -> dict[str, list[str]]:
+        """With `only_services`, an LXD container can still run hooks. A reboot ends that pause."""
+        host = self._daemon.agent(unit).host
+        return {"paused": await (host.manage("freeze") if only_services else host.freeze())}
 
     async def do_resume(self, unit: str) -> dict[str, list[str]]:
         return {"resumed": await self._daemon.agent(unit).host.thaw()}
