@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import sys
+import time
 import uuid
 from collections.abc import Awaitable, Callable
 
@@ -15,7 +16,8 @@ from controller.domain.providers.interface import Gone, Instance, Provider, Refu
 from controller.domain.providers.local import LocalProvider
 
 SPEC = Spec("machine-1")
-_TRIES = 5
+_RETRY_SECONDS = 120
+_PAUSE_SECONDS = 0.1
 # Gives a provider whose instances have this tag.
 Maker = Callable[[str], Provider]
 
@@ -194,11 +196,13 @@ class RetryingProvider:
         self._provider = provider
 
     async def start(self, uuid: str, spec: Spec) -> Instance:
-        for _ in range(_TRIES - 1):
+        deadline = time.monotonic() + _RETRY_SECONDS
+        while time.monotonic() < deadline:
             try:
                 return await self._provider.start(uuid, spec)
             except TryAgain as error:
                 print(error, file=sys.stderr, flush=True)
+            await asyncio.sleep(_PAUSE_SECONDS)
         return await self._provider.start(uuid, spec)
 
 
