@@ -6,6 +6,7 @@ import ipaddress
 import json
 import os
 import subprocess
+import time
 from collections.abc import Sequence
 
 import jubilant
@@ -117,9 +118,23 @@ class Hosts:
             self._client.call("pause", unit=unit, only_services=True)
 
     def power_on(self, *units: str) -> None:
+        """Return when the hosts can run commands, as `lxc start` does."""
+        before = {unit: self._first_process(unit) for unit in units}
         for unit in units:
             self._client.call("reboot", unit=unit)
         self._client.call("heal", units=list(units))
+        deadline = time.monotonic() + 120
+        while down := [unit for unit in units if self._first_process(unit) in (None, before[unit])]:
+            assert time.monotonic() < deadline, f"the hosts of {down} have not booted"
+            time.sleep(0.1)
+
+    def _first_process(self, unit: str) -> int | None:
+        from localjuju.client import ClientError
+
+        try:
+            return self._client.call("enter", unit=unit)["pid"]
+        except ClientError:
+            return None
 
     def stop_juju(self, *_: str) -> None:
         self._client.call("stop-juju")
