@@ -117,7 +117,7 @@ async def dial(
 
     `connect` may raise OSError, TimeoutError, EOFError or PeerError: then `dial` goes on with the other addresses.
     After any other exception, `dial` ends and raises it. `discard` closes a connection that succeeded too late. No dial
-    is still running when this function returns or raises.
+    is still running when this function returns or raises, and only the returned connection is still open.
     """
     made: list[tuple[HostPort, _T]] = []
     failures: dict[HostPort, Failure] = {}
@@ -140,7 +140,19 @@ async def dial(
 
     waiting = deque(dict.fromkeys(addresses))
     running: dict[HostPort, asyncio.Task[None]] = {}
-    winner: tuple[HostPort, _T] | None = None
+
+    async def close_all_but(kept: tuple[HostPort, _T] | None) -> None:
+        for task in running.values():
+            task.cancel()
+        await asyncio.gather(*running.values(), return_exceptions=True)
+        unused = [each for each in made if each is not kept]
+        await asyncio.gather(*map(close, unused), return_exceptions=True)
+
+    async def close(unused: tuple[HostPort, _T]) -> None:
+        made.remove(unused)
+        async with asyncio.timeout(_DISCARD_SECONDS):
+            await discard(unused[1])
+
     try:
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(pace.total):
@@ -156,12 +168,10 @@ async def dial(
                         if task.done():
                             task.result()  # Re-raise any unexpected exception from `connect`.
         winner = made[0] if made else None
-    finally:
-        for task in running.values():
-            task.cancel()
-        await asyncio.gather(*running.values(), return_exceptions=True)
-        late = [connection for address, connection in made if winner is None or address != winner[0]]
-        await asyncio.gather(*(_close(discard, connection) for connection in late), return_exceptions=True)
+        await close_all_but(winner)
+    except BaseException:
+        await close_all_but(None)  # A cancelled caller does not get the winner either.
+        raise
     if winner is None:
         silent = {address: Failure(address, Kind.SILENCE, f"no answer within {pace.total:g} s") for address in running}
         raise _error({**silent, **failures}.values())
@@ -199,8 +209,3 @@ def _error(failures: Collection[Failure]) -> DialError:
             return DialError("there is no address to dial", ())
         case _:
             return DialError("no controller can be reached", failures)
-
-
-async def _close(discard: Callable[[_T], Awaitable[None]], connection: _T) -> None:
-    async with asyncio.timeout(_DISCARD_SECONDS):
-        await discard(connection)

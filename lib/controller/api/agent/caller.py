@@ -165,7 +165,11 @@ class Caller:
                 connected = await self._connect_with(last_good, instead_of=conf)
             except (DialError, Refusal, BadAgentConf):
                 raise error from None
-        await asyncio.to_thread(self._file.keep)
+        try:
+            await asyncio.to_thread(self._file.keep)
+        except BaseException:
+            await connected.connection.close()
+            raise
         return connected
 
     async def _connect_with(self, conf: AgentConf, instead_of: AgentConf | None = None) -> Connected:

@@ -223,6 +223,23 @@ def test_cancelled_dial_leaves_no_attempt_running():
     jumping_loop.run(inside())
 
 
+@pytest.mark.parametrize("second", [(0, None), NEVER], ids=["two succeed", "one succeeds"])
+def test_dial_that_is_cancelled_at_any_point_leaves_no_connection_open(second):
+    async def is_cancelled_after(steps: int) -> bool:
+        net = Net(a=(PACE.interval, None), b=second)
+        task = asyncio.create_task(dial.dial([A, B], net.connect, discard=net.discard, pace=PACE))
+        await asyncio.sleep(PACE.interval)
+        for _ in range(steps):
+            await asyncio.sleep(0)
+        task.cancel()
+        await asyncio.wait([task])
+        assert net.open == (0 if task.cancelled() else 1), steps
+        assert len(asyncio.all_tasks()) == 1
+        return task.cancelled()
+
+    assert {jumping_loop.run(is_cancelled_after(steps)) for steps in range(20)} == {True, False}
+
+
 def test_hanging_discard_does_not_block_dial():
     net = Net(a=(0.2, None), b=(0, None))
 

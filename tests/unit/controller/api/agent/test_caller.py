@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import random
+import threading
 from collections.abc import AsyncIterator, Awaitable, Callable
 from pathlib import Path
 
@@ -245,6 +246,24 @@ def test_refused_new_password_is_reported_and_the_old_one_kept(tmp_path: Path):
             assert story.conf.oldpassword == "first" == story.world.passwords[TAG]
 
     play(tmp_path, script, TEXT.replace("apipassword: first", "oldpassword: first"))
+
+
+def test_caller_that_is_cancelled_during_the_backup_of_its_file_closes_the_connection(tmp_path: Path):
+    began = threading.Event()
+    may_end = threading.Event()
+
+    def keep() -> None:
+        began.set()
+        may_end.wait(10)
+
+    async def script(story: Story) -> None:
+        story.file.keep = keep
+        async with story.running():
+            await story.until(began.is_set, "the backup begins")
+            assert story.world.connected()
+        may_end.set()
+
+    assert play(tmp_path, script).world.connected() == {}
 
 
 def test_rejected_password_reports_the_remedy_and_slows_retries(tmp_path: Path):
