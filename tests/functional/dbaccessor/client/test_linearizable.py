@@ -275,8 +275,9 @@ def test_three_members_serve_no_stale_read(three: Cluster, late: bool, ask: Call
     find_no_old_answer(three, 3, ask, late)
 
 
-# Put early, a question seldom gets an old value.
-@pytest.mark.parametrize("late", [pytest.param(False, marks=pytest.mark.long), True])
+# It repeats an election until the read wins a race, which can take a minute.
+@pytest.mark.long
+@pytest.mark.parametrize("late", [False, True])
 def test_unconfirmed_reads_return_stale_values(three: Cluster, late: bool):
     """The mode's name warns of stale values. This also proves that the test above would detect them."""
 

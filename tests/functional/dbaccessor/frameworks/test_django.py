@@ -7,7 +7,7 @@ import sys
 import pytest
 
 from clusters.embedded_members import Members
-from plugins import library_version
+from plugins import library_version, member_processes
 
 # Django is configured once for each process.
 SET_UP = """
@@ -160,7 +160,7 @@ def test_django(empty, story):
 
 def test_an_old_test_database_is_deleted_only_after_a_yes(tmp_path):
     member = Members(tmp_path, count=1).arguments(0)
-    line = [sys.executable, "-c", SET_UP + OLD_TEST_DATABASE, json.dumps(member)]
+    line = [*member_processes.SHELL, sys.executable, "-c", SET_UP + OLD_TEST_DATABASE, json.dumps(member)]
 
     done = subprocess.run(line, capture_output=True, text=True, timeout=120)
 
