@@ -117,7 +117,7 @@ async def dial(
 
     `connect` may raise OSError, TimeoutError, EOFError or PeerError: then `dial` goes on with the other addresses.
     After any other exception, `dial` ends and raises it. `discard` closes a connection that succeeded too late. No dial
-    is still running when this function returns or raises, and only the returned connection is still open.
+    is still running when this function returns or raises.
     """
     made: list[tuple[HostPort, _T]] = []
     failures: dict[HostPort, Failure] = {}

@@ -278,8 +278,10 @@ class Caller:
             self._connected = None
             for task in reasons:
                 task.cancel()
-            await asyncio.gather(*reasons, return_exceptions=True)
-            await connection.close()
+            try:
+                await asyncio.gather(*reasons, return_exceptions=True)
+            finally:
+                await connection.close()
 
     async def _until_unlisted(self, address: HostPort) -> str:
         seen: tuple[int, ...] = ()

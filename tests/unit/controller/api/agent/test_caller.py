@@ -323,6 +323,20 @@ def test_caller_keeps_the_newest_epoch_and_refuses_older_ones(tmp_path: Path):
     play(tmp_path, script)
 
 
+def test_caller_that_is_cancelled_while_it_leaves_an_address_closes_the_connection(tmp_path: Path, monkeypatch):
+    monkeypatch.setattr(caller, "_POLL_SECONDS", 0.01)
+
+    async def script(story: Story) -> None:
+        async with story.running(), asyncio.timeout(10):
+            await story.caller.connected()
+            story.file.update(lambda c: agent_conf.with_servers(c, [(host(7),)]))
+            while story.caller.report()["connected"]:
+                await asyncio.sleep(0)
+            assert story.world.connected()
+
+    assert play(tmp_path, script).world.connected() == {}
+
+
 def test_caller_reconnects_only_if_its_address_leaves_the_list(tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
     monkeypatch.setattr(caller, "_POLL_SECONDS", 0.01)
 
