@@ -118,7 +118,7 @@ class Hosts:
             self._client.call("pause", unit=unit, only_services=True)
 
     def power_on(self, *units: str) -> None:
-        """Return when the hosts can run commands, as `lxc start` does."""
+        """Return when each host has a new first process, as `lxc start` does. Its services start later."""
         before = {unit: self._first_process(unit) for unit in units}
         for unit in units:
             self._client.call("reboot", unit=unit)
