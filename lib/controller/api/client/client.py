@@ -158,7 +158,8 @@ class Client:
         """
         if self.connection.over is not None:
             await self.close()
-            await self.reconnect()
+            if self.connection.over is not None:  # Another task may have logged in meanwhile.
+                await self.reconnect()
         return await self.connection.call(type, version, request, params, kind, deadline_seconds=deadline_seconds)
 
     async def reconnect(self) -> None:
@@ -171,8 +172,14 @@ class Client:
             raise ClientError(f"not logged in to {known.name}: run `hactl login {known.name}`")
         if not password:
             raise ClientError(f"the password of {user} at {known.name} is not stored: run `hactl login {known.name}`")
-        self.connection, self.login = await self._connect_and_log_in(known, user, password)
-        result = self.login
+        previous = getattr(self, "connection", None)
+        made, result = await self._connect_and_log_in(known, user, password)
+        if previous is not None and self.connection is not previous and self.connection.over is None:
+            # Another task has logged in first. With a lock, the tasks' failures would come one timeout after another.
+            await made.close()
+            return
+        self.connection = made
+        self.login = result
         try:
             self._store.remember_login(
                 known.name,

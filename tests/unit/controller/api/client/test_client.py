@@ -13,7 +13,7 @@ import filelock
 import pytest
 
 from clusters.apiserver import Served
-from controller.api import messages, passwords, registration
+from controller.api import connection, messages, passwords, registration
 from controller.api.client.client import Client, ClientError, Denied, NotNow, Unavailable, Untrusted
 from controller.api.client.entries import Account, Entry
 from controller.api.client.store import LOCK, Store, StoreError, Unknown
@@ -322,6 +322,27 @@ def test_call_reconnects_when_its_controller_has_stopped(tmp_path: Path):
             await client.call("Pinger", 1, "Ping")
             assert str(client.connection.address) in cluster.addresses[1:]
             assert cluster.endpoints()[0] == str(client.connection.address)
+
+    play(tmp_path, story)
+
+
+def test_calls_that_reconnect_together_keep_one_connection(tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
+    made = []
+    connect = connection.connect
+
+    async def recording(*arguments, **options):
+        made.append(await connect(*arguments, **options))
+        return made[-1]
+
+    monkeypatch.setattr(connection, "connect", recording)
+
+    async def story(cluster: Cluster) -> None:
+        cluster.know()
+        async with await cluster.connect() as client:
+            await cluster.all[0].stop()
+            await client.connection.until_over()
+            await asyncio.gather(*(client.call("Pinger", 1, "Ping") for _ in range(3)))
+            assert [each for each in made if each.over is None] == [client.connection]
 
     play(tmp_path, story)
 
