@@ -40,7 +40,11 @@ async def serving(hosts: Sequence[str] | None, port: int, page: Page) -> AsyncIt
             transports.abort(still_open[0].transport)
         task = asyncio.create_task(_answer(reader, writer, page))
         callers[task] = writer
-        task.add_done_callback(lambda done: transports.abort(callers.pop(done).transport))
+        task.add_done_callback(close)
+
+    def close(task: asyncio.Task[None]) -> None:
+        transports.abort(callers[task].transport)
+        del callers[task]  # A writer that is freed while it is open gives a ResourceWarning.
 
     server = await asyncio.start_server(accept, hosts, port, limit=_MAX_REQUEST_BYTES, start_serving=False)
     try:
