@@ -405,6 +405,9 @@ def reach(story, point, kind):
             story.db._session.abandon()
             raise
         if interrupter.raised:
+            # A traced generator keeps the interrupter alive. The exception's frames may hold a connection to the
+            # replica, and then no fork of a later test would read locally.
+            interrupter.raised = None
             return True
     return False
 
