@@ -172,10 +172,11 @@ class Client:
             raise ClientError(f"not logged in to {known.name}: run `hactl login {known.name}`")
         if not password:
             raise ClientError(f"the password of {user} at {known.name} is not stored: run `hactl login {known.name}`")
-        previous = getattr(self, "connection", None)
+        previous = getattr(self, "connection", None)  # There is none before the first login.
         made, result = await self._connect_and_log_in(known, user, password)
         if previous is not None and self.connection is not previous and self.connection.over is None:
-            # Another task has logged in first. With a lock, the tasks' failures would come one timeout after another.
+            # Another task has logged in first. No lock prevents that: while no controller answers, each task would
+            # have to wait for the timeouts of all tasks before it.
             await made.close()
             return
         self.connection = made

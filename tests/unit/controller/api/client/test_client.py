@@ -341,7 +341,17 @@ def test_calls_that_reconnect_together_keep_one_connection(tmp_path: Path, monke
         async with await cluster.connect() as client:
             await cluster.all[0].stop()
             await client.connection.until_over()
-            await asyncio.gather(*(client.call("Pinger", 1, "Ping") for _ in range(3)))
+            *early, late = (asyncio.create_task(client.call("Pinger", 1, "Ping")) for _ in range(3))
+            close = client.connection.close
+
+            async def close_slowly() -> None:
+                """Hold one call up until the others have their new connection."""
+                await close()
+                if asyncio.current_task() is late:
+                    await asyncio.wait(early)
+
+            client.connection.close = close_slowly
+            await asyncio.gather(*early, late)
             assert [each for each in made if each.over is None] == [client.connection]
 
     play(tmp_path, story)
