@@ -2,6 +2,9 @@
 
 Only this check makes errors of warnings. A user's build does not, because a later compiler may warn of more.
 After a change of a patch, it first compiles libdqlite.
+
+The check generates no code, which would take three times as long. So it misses the warnings of the later passes, such
+as that of an unused static variable.
 """
 
 from __future__ import annotations
