@@ -1,4 +1,4 @@
-"""`juju refresh --path` from 0.2.0, 0.4.0, 0.5.0 and 0.6.0 needs no further option, and keeps the data.
+"""`juju refresh --path` from 0.2.0, or from 0.4.0 and later, needs no further option, and keeps the data.
 
 test_workers.py begins with 0.3.0.
 """
@@ -15,7 +15,9 @@ RELEASE = "6fb2aac9"
 
 
 @pytest.mark.parametrize(
-    "commit", [RELEASE, "bd6b14e0", "a271cc13", "21d2124b"], ids=["0.2.0", "0.4.0", "0.5.0", "0.6.0"]
+    "commit",
+    [RELEASE, "bd6b14e0", "a271cc13", "21d2124b", "bb1954f6"],
+    ids=["0.2.0", "0.4.0", "0.5.0", "0.6.0", "0.7.0"],
 )
 def test_three_units_are_refreshed(deployment: Deployment, tmp_path: Path, commit: str):
     deployment.deploy(3, charm_files.released(deployment.charm, tmp_path, commit))

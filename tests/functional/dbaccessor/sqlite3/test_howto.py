@@ -73,8 +73,9 @@ def test_a_program_moves_to_a_cluster_with_its_data(tmp_path, folder, has_starte
 
 @pytest.mark.long
 @pytest.mark.parametrize("command", ["gunicorn", "uvicorn", "python run_server.py"])
-def test_a_server_with_its_own_command_writes_to_the_cluster(tmp_path, command):
-    page = save_programs("docs/how-to", tmp_path)
+@pytest.mark.parametrize("folder", ["docs/how-to", "tests/golden/released-docs/bb1954f6"], ids=["today", "0.7.0"])
+def test_a_server_with_its_own_command_writes_to_the_cluster(tmp_path, folder, command):
+    page = save_programs(folder, tmp_path)
     (tmp_path / "wiki.py").write_text(WIKI)
     name, *words = re.search(rf"^{command} --.*", page, re.MULTILINE)[0].split()
     line = [Path(sys.executable).with_name(name), *words, "--host" if name == "uvicorn" else "--bind", NETWORK + "1"]
