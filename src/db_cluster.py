@@ -224,13 +224,16 @@ class AppBag:
         extra: Mapping[str, object],
         application: str = "",
         dying: Collection[str] = (),
+        removed: Collection[str] = (),
+        pending: Collection[str] = (),
         metrics: conf.MetricsEndpoint | None = None,
         provisional_address: str | None = None,
         failure_domain: str = "",
     ) -> conf.ControllerConf:
         """Return the values for the controller.conf of the controller `controller_id`.
 
-        `dying` are the units that are being removed, but are still in Juju's goal-state.
+        `dying` are the units that are being removed, but are still in Juju's goal-state. `removed` are no longer in it,
+        and `pending` have not started yet.
         """
         newest = DbState.parse(self.db_state)
         return conf.ControllerConf(
@@ -243,6 +246,8 @@ class AppBag:
             db_unresolved=tuple(self.unresolved),
             departed=tuple(self.departed),
             leaving=tuple(sorted(i for i, unit in self.units.items() if unit in dying)),
+            removed=tuple(sorted(i for i, unit in self.units.items() if unit in removed)),
+            pending_units=tuple(sorted(pending)),
             db_voters=newest.voters if newest else (),
             db_last_index=newest.last_index if newest else 0,
             db_last_term=newest.last_term if newest else 0,
@@ -265,7 +270,8 @@ class AppBag:
         owner = next((i for i, known in self.addresses.items() if known == address), "")
         if not owner:
             return "waiting for the leader to publish this unit's address"
-        return f"{address} is the address of controller {owner}, too: give this machine an address of its own"
+        name = self.units.get(owner) or f"controller {owner}"
+        return f"{address} is the address of {name}, too: give this machine an address of its own"
 
     def digest(self) -> str:
         return digest(self.conf("-", network_latency_ms=10, extra={}))

@@ -96,6 +96,18 @@ class Facts:
         return db_cluster.controller_id(self.unit, self.own, self.app)
 
     @property
+    def pending_units(self) -> frozenset[str]:
+        """The units that Juju has added, but that neither the leader nor this unit has seen in the relation."""
+        if self.goal is None or self.relation is None:
+            return frozenset()
+        return self.goal.alive - {self.unit, *self.app.units.values(), *(unit.name for unit in self.relation.units)}
+
+    @property
+    def removed_units(self) -> frozenset[str]:
+        """The units that no longer exist, although the leader still lists them."""
+        return frozenset(filter(None, self.app.units.values())) - self.goal.named if self.goal else frozenset()
+
+    @property
     def ports(self) -> Ports:
         """The ports of all controllers: once published, they stay the same."""
         return self.app.ports if self.app.generation else self.options.ports or Ports()

@@ -46,6 +46,7 @@ class Reconciler:
         self._unit = charm.unit
         self._node: control_socket.Status | None = None
         self._has_seen_node = False
+        self._staying_units = frozenset[str]()
         self._backup_note: str | None = None
         self._api_note: str | None = None
         self.status = HookStatus()
@@ -130,7 +131,7 @@ class Reconciler:
             return None
         if hold.is_held(paths.STATE_DIR):
             return unit_status.held(self._unit.name)
-        return unit_status.one_line(unit_status.of_cluster(self._node, self.status.notes))
+        return unit_status.one_line(unit_status.of_cluster(self._node, self.status.notes, self._staying_units))
 
     def _keep_voting_until_removed(self, facts: Facts) -> None:
         logger.info("this unit is leaving: nothing is published or rendered")
@@ -261,6 +262,7 @@ class Reconciler:
         )
         self.status.add(unit_status.of_node(self._node, *notes))
         self._has_seen_node = True
+        self._staying_units = facts.goal.alive if facts.goal is not None else frozenset()
         today = datetime.datetime.now(datetime.UTC).date()
         self.status.previous_note = unit_status.after_loss(facts.app.previous, self._node, today)
 

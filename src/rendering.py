@@ -49,6 +49,8 @@ def _write(charm: ops.CharmBase, facts: Facts, app: db_cluster.AppBag, address: 
         extra=facts.on_disk.extra if facts.on_disk else {},
         application=charm.app.name,
         dying=facts.goal.dying if facts.goal is not None else (),
+        removed=facts.removed_units,
+        pending=facts.pending_units,
         metrics=facts.metrics,
         provisional_address=early_join.provisional_address(facts, app, address),
         failure_domain=facts.zone,

@@ -16,7 +16,7 @@ import ops
 from control_socket import Status
 from db_cluster import PreviousCluster
 from dbaccessor.state import free_space
-from dbaccessor.status import PROVIDER_ADVICE, Cluster, Line, without_node_ids
+from dbaccessor.status import GROWING, NOT_HA, PROVIDER_ADVICE, VOTERS, Cluster, Line, without_node_ids
 from dbaccessor.support import natural_order
 from dbaccessor.support.sanitize import plain
 
@@ -60,7 +60,7 @@ def full_disk(folder: object) -> str:
 def awaiting_units(units: Collection[str]) -> ops.StatusBase:
     """Return the status of a new unit that the leader cannot admit, because these units have not started."""
     named = ", ".join(natural_order.sort(units))
-    return ops.WaitingStatus(f"waiting for {named} to start; remove a unit whose machine does not come up")
+    return ops.WaitingStatus(f"waiting for {named} to start")
 
 
 def held(unit: str) -> ops.StatusBase:
@@ -68,16 +68,19 @@ def held(unit: str) -> ops.StatusBase:
     return ops.MaintenanceStatus(f"controllerd is stopped on purpose; to start it: juju run {unit} start-service")
 
 
-def of_cluster(status: Status | None, notes: str = "") -> ops.StatusBase:
+def of_cluster(status: Status | None, notes: str = "", units: Collection[str] = ()) -> ops.StatusBase:
     """Return the application's status: the cluster in a few words, as the leader unit's node sees it.
 
     `notes` is appended, and says for example why the leader cannot publish new addresses. An operator need act only if
-    a note persists.
+    a note persists. `units` are those that should exist. controllerd may not know the newest of them yet.
     """
     if status is None:
         shown: ops.StatusBase = ops.WaitingStatus("the leader's controllerd does not answer yet")
     else:
         shown = _shown(status, status.headline.cluster if status.headline is not None else None)
+        cluster = status.cluster
+        if cluster is not None and cluster.advice.startswith(NOT_HA) and len(units) >= VOTERS:
+            shown = type(shown)(shown.message.replace(cluster.advice, GROWING))
     return type(shown)(f"{shown.message}; {notes}") if notes else shown
 
 

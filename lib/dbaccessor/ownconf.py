@@ -146,7 +146,7 @@ def render(view: ControllerConf) -> str:
     known = {
         key: value
         for key, value in msgspec.to_builtins(view).items()
-        if key not in ("extra", "units") and value is not None
+        if key not in ("extra", "units", "removed", "pending-units") and value is not None
     }
     document = {**known, **view.extra}
     text = yaml.safe_dump(document, sort_keys=False)

@@ -17,13 +17,14 @@ from dbaccessor.support.node_names import without_node_ids as without_node_ids
 
 SCHEMA = 1
 NOT_HA = "not HA: may lose 0"  # How `Cluster.advice` begins if the cluster is healthy but not highly available.
+GROWING = f"{NOT_HA}; waiting for the new units to join"
 PROVIDER_ADVICE = "see `hactl machines`"
 UNPATCHED = (
     "libdqlite is unpatched, so a statement or a full disk can crash a member:"
     " docs/reference/unpatched-libdqlite.md in the project's source says what else is lost, and how to get the engine"
 )
 
-_VOTERS = 3
+VOTERS = 3
 # The alert HAControllerDatabaseNearlyFull has the same threshold.
 NEARLY_FULL_PERCENT = 80
 
@@ -96,7 +97,7 @@ class Cluster(msgspec.Struct, frozen=True, rename="kebab", kw_only=True):
         if len(self.members) <= 2:  # Any restart loses the quorum in such a cluster, so waiting would not help.
             return None
         answering = sum(member.answers for member in self.members if member.role == "voter")
-        wanted = min(_VOTERS, sum(member.answers for member in self.members))
+        wanted = min(VOTERS, sum(member.answers for member in self.members))
         if answering < wanted:
             return f"{answering} of {wanted} voters"
         return None if self.has_quorum_without_this_member else "the quorum would be lost"

@@ -17,6 +17,8 @@ LATENCY_DEFAULT_MS: Final = 60
 _MUTE_SECONDS = 5.0
 # Before a member's data is replaced, that member counts as absent only after this much silence.
 ABSENT_SECONDS = 10.0
+# A member that has been silent for less than this may only be rebooting, so the charm advises no repair yet.
+REBOOT_SECONDS = 60.0
 
 
 @dataclass(frozen=True)

@@ -67,7 +67,8 @@ def _against_any(cluster: Cluster | None) -> str | None:
     if cluster.leader is None:
         return f"the cluster has no leader: {cluster.advice or 'see `hactl status`'}"
     if cluster.silent:
-        return f"controller {', '.join(cluster.silent)} does not answer: revive it, or remove its unit"
+        silent = ", ".join(m.unit or f"controller {m.controller_id}" for m in cluster.members if not m.answers)
+        return f"{silent} does not answer: unless it is restarting, revive it or remove its unit"
     if problem := cluster.restart_problem():
         return f"{problem}: wait until the members' roles are settled"
     return None

@@ -44,12 +44,12 @@ def writes(client: Client, unit: str) -> bool:
 
 
 def waits_for(client: Client, unit: str) -> str:
-    """Return the controllers whose answer the unit's node waits for, "" for none."""
+    """Return the units whose answer the unit's node waits for, "" for none."""
     try:
         status = json.loads(charm_run.hactl(client, unit, "status", "--format", "json").stdout)
     except (ClientError, OSError, ValueError):
         return ""
-    return "".join(w["reason"].partition("an answer of controller ")[2] for w in status["waits"] if w["for"] == "start")
+    return "".join(w["reason"].partition("an answer of ")[2] for w in status["waits"] if w["for"] == "start")
 
 
 def until(fact: Callable[[], bool], seconds: float, what: str) -> None:
@@ -76,8 +76,8 @@ def test_two_units_refuse_writes_after_power_cut_until_recovered(client: Client)
     """Controller 0 may have continued alone meanwhile."""
     client.call("cut", units=[UNITS[0]])
     client.call("restart-all")
-    until(lambda: waits_for(client, UNITS[0]) == "1, 2", 30, "controller 0 waits for the others")
-    until(lambda: [waits_for(client, unit) for unit in UNITS[1:]] == ["0", "0"], 30, "the others wait for it")
+    until(lambda: waits_for(client, UNITS[0]) == ", ".join(UNITS[1:]), 30, "controller 0 waits for the others")
+    until(lambda: [waits_for(client, unit) for unit in UNITS[1:]] == [UNITS[0]] * 2, 30, "the others wait for it")
     assert not writes(client, UNITS[1])
 
     recovered = client.exec(UNITS[1], ["hactl", "recover", "--apply"])

@@ -40,7 +40,7 @@ class Fault:
     end: Callable[[Client], object]
     itself: str
     application: str
-    others: str = "controller 0 does not answer"
+    others: str = f"{UNITS[0]} does not answer"
 
 
 def sh(client: Client, line: str) -> str:
@@ -78,8 +78,8 @@ FAULTS = {
     "cut off": Fault(
         lambda client: client.call("cut", units=[UNITS[0]]),
         lambda client: client.call("heal", units=[]),
-        "blocked: no quorum: controller 1, 2 do not answer; revive controller 1, 2, or",
-        "blocked: no quorum: controller 1, 2 do not answer",
+        f"blocked: no quorum: {UNITS[1]}, {UNITS[2]} do not answer",
+        f"blocked: no quorum: {UNITS[1]}, {UNITS[2]} do not answer",
     ),
     "without its address": Fault(
         lambda client: move(client, "10.77.0.10", "10.77.0.99"),
@@ -91,7 +91,7 @@ FAULTS = {
         fill,
         lambda client: sh(client, "rm /var/lib/ha-controller/filler"),
         "blocked: the disk of /var/lib/ha-controller is full",
-        "controller 0: the disk of /var/lib/ha-controller is full",
+        f"{UNITS[0]}: the disk of /var/lib/ha-controller is full",
         others="3/3 nodes",
     ),
 }
@@ -114,7 +114,7 @@ def test_unit_and_app_status_report_a_fault_and_its_end(three_units: Client, nam
         return (
             shown[UNITS[0]].startswith(fault.itself)
             and all(fault.others in shown[unit] for unit in UNITS[1:])
-            and (fault.application if leads else "controller 0") in shown[charm_run.APP]
+            and (fault.application if leads else UNITS[0]) in shown[charm_run.APP]
         )
 
     fault.begin(client)

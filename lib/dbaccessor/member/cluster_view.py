@@ -33,7 +33,7 @@ class ClusterView:
 
     `answers` has the other controllers' recent answers, by id. `own` is what this controller answers to them.
     `outdated` are the controllers that have not answered since the leader changed: they may name the previous one.
-    `last_answers`, `absences` and `unsettled` are those of `PeerWatch`.
+    `last_answers`, `absences`, `unsettled` and `unchanged_seconds` are those of `PeerWatch`.
     """
 
     identity: Identity | None = None
@@ -45,6 +45,7 @@ class ClusterView:
     last_answers: Mapping[str, Answer] = field(default_factory=dict)
     absences: Mapping[str, str] = field(default_factory=dict)
     unsettled: frozenset[str] = frozenset()
+    unchanged_seconds: Mapping[str, float] = field(default_factory=dict)
 
     @cached_property
     def leader(self) -> str:

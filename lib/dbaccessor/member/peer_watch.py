@@ -13,6 +13,7 @@ import time
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 
+from dbaccessor import timing
 from dbaccessor.dqlite.raft.disk_log import LastEntry
 from dbaccessor.member.policy.cluster_identity import ClusterIdentity
 from dbaccessor.member.policy.situation import Peer
@@ -29,7 +30,7 @@ _LOCAL_DELAY_SECONDS = 0.25
 # If a round begins this much too late, this process was stopped, or the machine was suspended.
 _PAUSE_SECONDS = 1.0
 # A controller that has announced a restart or a stop counts as failed after this time. A hold has no limit.
-_ABSENCE_SECONDS = 60.0
+_ABSENCE_SECONDS = timing.REBOOT_SECONDS
 _ANNOUNCE_SECONDS = 0.25
 
 
@@ -42,6 +43,7 @@ class _Record:
     asked_at: float = float("-inf")  # When the question for `answer` was sent.
     answered_at: float = float("-inf")
     steady_since: float = float("inf")  # Since when it has answered without a break, and named the same leader.
+    changed_at: float = float("inf")  # When it last went silent, or began to answer as it does now.
     silent_since: float | None = None
     unanswered: int = 0
     problem: str = ""
@@ -129,6 +131,11 @@ class PeerWatch:
         grace = self._dialer.timing.lag_seconds
         return frozenset(i for i, r in self._records.items() if r.asked_at < max(leader_since, r.steady_since) + grace)
 
+    def unchanged_seconds(self) -> dict[str, float]:
+        """Return for how long each controller has been silent, or has given the same state and leader."""
+        now = time.monotonic()
+        return {i: max(0.0, now - record.changed_at) for i, record in self._records.items()}
+
     def peers(self, cluster: ClusterIdentity) -> tuple[Peer, ...]:
         now = time.monotonic()
         fresh = self.answers()
@@ -185,6 +192,7 @@ class PeerWatch:
     def _peer(
         self, controller_id: str, record: _Record, answer: Answer | None, cluster: ClusterIdentity, now: float
     ) -> Peer:
+        unchanged_seconds = max(0.0, now - record.changed_at)
         if answer is None:
             silent = None if record.silent_since is None else now - record.silent_since
             if silent is not None and record.unanswered < _QUESTIONS:
@@ -195,6 +203,7 @@ class PeerWatch:
                 controller_id,
                 silent_seconds=silent,
                 absence=absence,
+                unchanged_seconds=unchanged_seconds,
                 distrusted=record.distrusted,
                 last_epoch=last.epoch if last is not None and cluster.includes(last.cluster_uuid, last.epoch) else None,
             )
@@ -216,6 +225,7 @@ class PeerWatch:
             gave_up_data=answer.gave_up_data,
             tentative_epoch=answer.tentative_epoch,
             retiring=answer.retiring,
+            unchanged_seconds=unchanged_seconds,
         )
 
     async def _ask(self, controller_id: str, address: str) -> None:
@@ -248,6 +258,7 @@ class PeerWatch:
             return
         if record.problem or not _is_steady(record.answer, answer):
             record.steady_since = time.monotonic()
+            record.changed_at = record.steady_since
         record.answered_at = time.monotonic()
         record.answer = answer
         record.asked_at = asked_at
@@ -260,6 +271,8 @@ class PeerWatch:
 
     @staticmethod
     def _silent(record: _Record, since: float, problem: str) -> None:
+        if not record.problem:
+            record.changed_at = since
         record.problem = problem
         record.unanswered += 1
         if record.silent_since is None:

@@ -38,4 +38,5 @@ class ViewBuilder:
             last_answers=peers.last_answers(),
             absences=peers.absences(),
             unsettled=peers.unsettled(self.node.leader_since),
+            unchanged_seconds=peers.unchanged_seconds(),
         )

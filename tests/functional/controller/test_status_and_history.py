@@ -45,8 +45,8 @@ def test_status_and_history_follow_a_switchover_a_restart_and_a_forced_reconfigu
     hactl.ask(cluster.state_dir(0), "sql", "--write", "--yes", "CREATE TABLE t (n DEFAULT 'hunter2')")
 
     for file, said, advice in (
-        (hold.RESTART_DUE, "controller 1 is restarting", ""),
-        (hold.FILE_NAME, "controller 1 is stopped on purpose", "to start it: juju run app/6 start-service"),
+        (hold.RESTART_DUE, "app/6 is restarting", ""),
+        (hold.FILE_NAME, "app/6 is stopped on purpose", "to start it: juju run app/6 start-service"),
     ):
         (cluster.state_dir(1) / file).touch()
         cluster.terminate(1)

@@ -8,7 +8,7 @@ import pytest
 from ops import testing
 
 import workload
-from db_cluster import UnitBag
+from db_cluster import UnitBag, digest
 from dbaccessor import conf, timing
 from fakes.charm_machine import (
     APP,
@@ -56,6 +56,8 @@ def test_a_founder_named_by_a_hook_that_failed_is_never_acted_on(machine: Machin
 
 
 def test_follower_renders_the_published_map_and_reports_it(machine: Machine):
+    machine.units(0, 1)
+
     out = machine.run(machine.context.on.config_changed(), state(relation(FOUNDED, OWN), "10.0.0.4/24", leader=False))
 
     metrics = conf.MetricsEndpoint(17667, ("127.0.0.1",))
@@ -65,6 +67,16 @@ def test_follower_renders_the_published_map_and_reports_it(machine: Machine):
     assert on_disk(machine) == wanted
     assert (own_bag(out).rendered, own_bag(out).digest) == (4, FOUNDED.digest())
     assert app_bag(out) == FOUNDED
+
+
+def test_controller_conf_names_the_pending_unit_for_which_a_departure_waits(machine: Machine):
+    machine.units(0, 2)
+
+    machine.run(machine.context.on.update_status(), state(relation(FOUNDED, OWN), "10.0.0.4/24"))
+
+    written = on_disk(machine)
+    assert (written.pending_units, written.removed, written.departed) == (("control/2",), ("1",), ())
+    assert digest(written) == FOUNDED.digest()
 
 
 def test_the_leader_renders_a_changed_map_in_the_same_hook(machine: Machine):

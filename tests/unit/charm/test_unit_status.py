@@ -82,3 +82,14 @@ def test_a_problem_of_lxd_points_to_hactl_status_before_juju_cuts_it():
     status = Mock(cluster=Cluster(problem=problem, advice=PROVIDER_ADVICE), headline=Headline(line, line))
 
     assert unit_status.of_cluster(status).message == f"degraded: see `hactl status`: {problem}"
+
+
+@pytest.mark.parametrize("count", [2, 3])
+def test_of_cluster_advises_more_units_only_if_juju_has_fewer_than_three(count: int):
+    advice = "not HA: may lose 0; add units until there are three"
+    status = replaced(said(LEADER, Line("active", f"1 voter; {advice}")), cluster=replaced(HEALTHY, advice=advice))
+
+    message = unit_status.of_cluster(status, units=[f"c/{n}" for n in range(count)]).message
+
+    assert message.startswith("1 voter; not HA")
+    assert ("add units" in message) == (count < 3)

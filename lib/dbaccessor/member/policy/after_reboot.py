@@ -25,9 +25,11 @@ def wait(view: View, identity: Identity) -> Wait | None:
     if not missing:
         return None
     strange = {p.controller_id for p in view.peers if p.answers}
-    named = ", ".join(f"{i} (answers without data of this epoch)" if i in strange else i for i in missing)
+    silent = view.named(*(i for i in missing if i not in strange))
+    others = (f"{view.named(i)} (answers without data of this epoch)" for i in missing if i in strange)
+    named = ", ".join(filter(None, (silent, *others)))
     return Wait(
         "start",
-        f"after the reboot, this node waits for Juju's start hook, or for an answer of controller {named}",
+        f"after the reboot, this node waits for Juju's start hook, or for an answer of {named}",
         f"start the machines of these controllers; if they are gone for good, use {remedies.of(view.conf).recover}",
     )

@@ -248,20 +248,22 @@ def _join(view: View, conf: ControllerConf, *, resuming: bool) -> Join | Wait:
     if not members:
         if mixed := cluster_identity.notice(view):
             return mixed
-        if distrusted := ", ".join(p.controller_id for p in view.peers if p.distrusted):
-            reason = f"this {view.noun} reaches {view.noun} {distrusted}, but a certificate is refused"
+        if distrusted := view.named(*(p.controller_id for p in view.peers if p.distrusted)):
+            reason = f"this {view.noun} reaches {distrusted}, but a certificate is refused"
             return Wait("join", reason, remedies.of(conf).trust)
         strangers = ", ".join(p.controller_id for p in view.peers if p.name and not p.same_cluster)
         if strangers and conf.mode is Mode.STANDALONE:
             reason = f"the cluster of member {strangers} is not named {conf.cluster_uuid!r}"
             return Wait("join", reason, "give all members the same `cluster`, or correct `members`")
-        silent = ", ".join(p.controller_id for p in view.peers if not p.answers)
+        silent = view.named(*(p.controller_id for p in view.peers if not p.answers))
         if conf.cluster_uuid in view.disk.held and not resuming:
             remedy = (
                 f"start one of the others; if all have put their data aside, use {_recover(view)} with those folders"
             )
         elif conf.bootstrapped and conf.mode is Mode.STANDALONE and not resuming:
             remedy = f"the other members must start too{remedies.of(conf).bootstrap}"
+        elif any(remedies.may_be_rebooting(conf, peer.unchanged_seconds) for peer in view.peers):
+            remedy = ""
         elif conf.bootstrapped:
             remedy = f"start one of the others{'' if resuming else remedies.of(conf).bootstrap}"
         else:
@@ -283,13 +285,14 @@ def _join(view: View, conf: ControllerConf, *, resuming: bool) -> Join | Wait:
         if peer.leader and peer.epoch is not None and peer.epoch == newest and not stopping & {peer.name, peer.leader}:
             verb = "resumes joining" if resuming else "joins"
             return Join(peer.leader, f"{verb} cluster {conf.cluster_uuid} through its leader {peer.leader}")
-    names = ", ".join(p.controller_id for p in members)
-    remedy = "revive the other members"
+    names = view.named(*(p.controller_id for p in members))
+    # A new unit cannot tell an election from a lost quorum. The members can, and Juju shows their status too.
+    remedy = "if this persists, see their status" if conf.mode is Mode.CHARM else "revive the other members"
     if not conf.has_rule(Rule.TRUST_EMPTY_MEMBERS):
         remedy += "; if this member had data, mount its disk"
         if all(p.empty for p in members) and all(p.answers for p in view.peers):
             remedy += "; if their cluster is gone for good, stop all members, and move their state directories away"
-    return Wait("join", f"no leader among the members that answer: {view.noun} {names}", remedy)
+    return Wait("join", f"no leader among the members that answer: {names}", remedy)
 
 
 def _running(view: View, conf: ControllerConf, identity: Identity, running: Running) -> Action:

@@ -36,7 +36,7 @@ def rival_notice(view: View, identity: Identity) -> Wait | None:
         if rival_of(identity.epoch, peer.epoch):
             return Wait(
                 "epoch",
-                f"{view.noun} {peer.controller_id} and this one are in rival epochs {peer.epoch} and {identity.epoch}",
+                f"{view.named(peer.controller_id)} and this one are in rival epochs {peer.epoch} and {identity.epoch}",
                 f"decide which data counts, with {remedies.of(view.conf).recover}",
             )
     return None

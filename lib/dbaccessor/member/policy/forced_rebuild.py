@@ -57,7 +57,7 @@ def plan(view: View, voters: frozenset[str], *, force: bool) -> Reconfigure | st
 def _other_epoch_or_leader(view: View, identity: Identity) -> str | None:
     for peer in view.holders:
         if peer.leader:
-            follows = f"{view.noun} {peer.controller_id} follows {peer.leader}"
+            follows = f"{view.named(peer.controller_id)} follows {peer.leader}"
             return f"the cluster has a quorum: {follows}; fix the connection to it"
     if newer := newer_epoch(view, identity):
         # Refuse, because a rebuild here could begin an epoch with the same number as `newer`. The worker is about to
@@ -84,10 +84,10 @@ def _is_behind(view: View, identity: Identity, running: Running) -> str | None:
             continue
         if peer.running:
             return (
-                f"{view.noun} {peer.controller_id} has not reported yet where its log ends; ask again in a few seconds"
+                f"{view.named(peer.controller_id)} has not reported yet where its log ends; ask again in a few seconds"
             )
         return (
-            f"{view.noun} {peer.controller_id} has data of this cluster, its node does not run, and it has not told"
+            f"{view.named(peer.controller_id)} has data of this cluster, its node does not run, and it has not told"
             f" where its log ends: ask again in a few seconds; if this stays, get that node to run ({told.status} there"
             " says why not), or, to give up the writes that only it has, stop"
             f" {told.process} there and do it with {told.force}"
@@ -95,9 +95,9 @@ def _is_behind(view: View, identity: Identity, running: Running) -> str | None:
     newest = max(same_epoch, key=lambda p: (p.last, p.running), default=None)
     if newest is None or newest.last <= running.last:
         return None
-    sentence = f"{view.noun} {newest.controller_id} has a newer log ({newest.last}; here {running.last})"
+    sentence = f"{view.named(newest.controller_id)} has a newer log ({newest.last}; here {running.last})"
     if newest.running:
-        return f"{sentence}: run it on {view.noun} {newest.controller_id}"
+        return f"{sentence}: run it on {view.named(newest.controller_id)}"
     return (
         f"{sentence}, and its node does not run: get that node to run ({told.status} there says why not), or use"
         f" {told.recover} with its directory"
@@ -128,10 +128,10 @@ def _silent_majority(view: View, identity: Identity, voters: frozenset[str]) -> 
     told = remedies.of(view.conf)
     if len(silent) == 1:
         return (
-            f"{view.noun} {silent[0]} does not answer, and may have continued alone: revive it, or, if you know that"
+            f"{view.named(silent[0])} does not answer, and may have continued alone: revive it, or, if you know that"
             f" it is off, do it with {told.force}"
         )
     return (
-        f"{view.noun}s {', '.join(silent)} do not answer, and together they would be a quorum: revive one of them, or,"
+        f"{view.named(*silent)} do not answer, and together they would be a quorum: revive one of them, or,"
         f" if you know that all of them are off, do it with {told.force}"
     )

@@ -21,7 +21,8 @@ def of(status: Status) -> Headline:
     local = _controller(status)
     cluster = status.cluster
     if cluster is None:
-        return Headline(local, Line("waiting", "no cluster yet"))
+        # Only Juju's leader unit shows the second line. It may be a new unit of a cluster that already serves.
+        return Headline(local, Line("waiting", "the leader unit has not joined the cluster yet; see the units' status"))
     if not _serves(status) or any(wait.for_ == "listen" for wait in status.waits):
         return Headline(local, local)  # This controller cannot judge the cluster now, so repeat its own line.
     return Headline(local, Line("active", "; ".join([_cluster(cluster), *_fullness(status)])))

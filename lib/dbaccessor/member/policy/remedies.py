@@ -11,10 +11,11 @@ from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Final
 
+from dbaccessor import timing
 from dbaccessor.conf import ControllerConf
 from dbaccessor.dqlite.workarounds import size_limits
 from dbaccessor.modes import Mode
-from dbaccessor.status import NEARLY_FULL_PERCENT, DatabaseSize
+from dbaccessor.status import GROWING, NEARLY_FULL_PERCENT, NOT_HA, VOTERS, DatabaseSize
 from dbaccessor.support import natural_order
 
 _ABSENT: Final = {
@@ -55,9 +56,6 @@ class Remedies:
     spread: str
     trust: str
     bootstrap: str  # Added to another remedy if this controller has never had data of the cluster.
-
-    def revive(self, silent: Iterable[str], *, has_quorum: bool) -> str:
-        return f"revive {self.noun} {', '.join(silent)}, or {self.gone_with_quorum if has_quorum else self.gone}"
 
 
 CHARM: Final = Remedies(
@@ -124,30 +122,56 @@ STANDALONE: Final = Remedies(
 _BY_MODE: Final = {Mode.CHARM: CHARM, Mode.IN_PROCESS: IN_PROCESS, Mode.STANDALONE: STANDALONE}
 
 
+def named(conf: ControllerConf | None, controller_ids: Iterable[str]) -> str:
+    """Return these controllers as operators know them: by their Juju units, whose numbers may differ from the ids."""
+    units = conf.units if conf is not None else {}
+    ids = natural_order.sort(controller_ids)
+    names = [units[i] for i in ids if i in units]
+    if without_unit := [i for i in ids if i not in units]:
+        names.append(f"{of(conf).noun} {', '.join(without_unit)}")
+    return ", ".join(names)
+
+
+def may_be_rebooting(conf: ControllerConf | None, unchanged_seconds: float) -> bool:
+    """Return whether it is too early to advise a repair. Only the charm waits, because Juju shows advice unasked."""
+    return of(conf) is CHARM and unchanged_seconds < timing.REBOOT_SECONDS
+
+
 def silence(
-    conf: ControllerConf | None, silent: Collection[str], absences: Mapping[str, str] = {}, *, has_quorum: bool = True
+    conf: ControllerConf | None,
+    silent: Collection[str],
+    absences: Mapping[str, str] = {},
+    *,
+    has_quorum: bool = True,
+    rebooting: Collection[str] = (),
 ) -> tuple[str, str]:
     """Return what is wrong if these controllers do not answer, and the remedy, "" if there is none.
 
     A controller whose unit is being removed cannot be revived, so it is named only if no other controller is silent.
+    `rebooting` are the controllers for which it is too early to advise a repair.
     """
-    noun = of(conf).noun
-    leaving = (*conf.departed, *conf.leaving) if conf is not None else ()
+    leaving = (*conf.departed, *conf.leaving, *conf.removed) if conf is not None else ()
     staying = natural_order.sort(i for i in silent if i not in leaving)
     if missing := [i for i in staying if not absences.get(i)]:
-        verb = "does" if len(missing) == 1 else "do"
-        return f"{noun} {', '.join(missing)} {verb} not answer", of(conf).revive(missing, has_quorum=has_quorum)
+        problem = f"{named(conf, missing)} {'does' if len(missing) == 1 else 'do'} not answer"
+        if failed := [i for i in missing if i not in rebooting]:
+            gone = of(conf).gone_with_quorum if has_quorum else of(conf).gone
+            return problem, f"revive {named(conf, failed)}, or {gone}"
+        return problem, "" if has_quorum else "unless this is a reboot, check the machines and the network"
     if staying:
         units = conf.units if conf is not None else {}
         held = " ".join(units.get(i, "UNIT") for i in staying if absences[i] == "hold")
-        problem = "; ".join(f"{noun} {i} {_ABSENT.get(absences[i], _ABSENT['stop'])}" for i in staying)
+        problem = "; ".join(f"{named(conf, [i])} {_ABSENT.get(absences[i], _ABSENT['stop'])}" for i in staying)
         return problem, f"to start it: juju run {held} start-service" if held else ""
-    verb = "is" if len(silent) == 1 else "are"
-    return f"{noun} {', '.join(natural_order.sort(silent))} {verb} being removed", ""
+    return f"{named(conf, silent)} {'is' if len(silent) == 1 else 'are'} being removed", ""
 
 
 def no_quorum(
-    conf: ControllerConf | None, silent: Collection[str], members: Collection[str], absences: Mapping[str, str] = {}
+    conf: ControllerConf | None,
+    silent: Collection[str],
+    members: Collection[str],
+    absences: Mapping[str, str] = {},
+    rebooting: Collection[str] = (),
 ) -> tuple[str, str]:
     """Return a problem and its remedy, for a cluster that has no quorum because `silent` controllers do not answer.
 
@@ -155,18 +179,31 @@ def no_quorum(
     """
     if not silent:
         return f"no quorum, though every {of(conf).noun} that was not removed answers", of(conf).rebuild
-    if lost := [i for i in silent if i in members]:
-        reason, remedy = silence(conf, lost, absences, has_quorum=False)
-        return f"no quorum: {reason}", remedy
-    verb = "has" if len(silent) == 1 else "have"
-    return f"no quorum until {of(conf).noun} {', '.join(natural_order.sort(silent))} {verb} started", ""
+    lost = [i for i in silent if i in members]
+    if not lost:
+        return f"no quorum until {named(conf, silent)} {'has' if len(silent) == 1 else 'have'} started", ""
+    if conf is not None and conf.pending_units and set(lost) <= {*conf.removed, *conf.departed}:
+        pending = natural_order.sort(conf.pending_units)
+        return (
+            f"no quorum: waiting for {', '.join(pending)} to start, because a new unit may bring newer data",
+            f"to continue without waiting: juju remove-unit --force {' '.join(pending)}",
+        )
+    reason, remedy = silence(conf, lost, absences, has_quorum=False, rebooting=rebooting)
+    return f"no quorum: {reason}", remedy
 
 
 def split(conf: ControllerConf | None, rivals: Sequence[str]) -> tuple[str, str]:
     """Return the problem and the remedy if these controllers are in a rival epoch."""
     verb = "is" if len(rivals) == 1 else "are"
-    problem = f"the cluster has split: {of(conf).noun} {', '.join(rivals)} {verb} in a rival epoch"
+    problem = f"the cluster has split: {named(conf, rivals)} {verb} in a rival epoch"
     return problem, f"stop the writers, and decide which data counts, with {of(conf).recover}"
+
+
+def too_few_members(conf: ControllerConf | None) -> str:
+    """Return the advice for a healthy cluster of one or two members."""
+    if conf is not None and len(conf.units.keys() - {*conf.leaving, *conf.removed}) + len(conf.pending_units) >= VOTERS:
+        return GROWING
+    return f"{NOT_HA}; {of(conf).grow}"
 
 
 def critical_domains(conf: ControllerConf | None, domains: Sequence[str]) -> str | None:
@@ -178,11 +215,11 @@ def awaited(conf: ControllerConf | None, members: Collection[str]) -> str | None
     """Return the advice for a member of `connect` or `serve` that lists more than these members; None for none."""
     if conf is None or conf.mode is not Mode.STANDALONE or not (missing := conf.db_bind_addresses.keys() - {*members}):
         return None
-    named = ", ".join(natural_order.sort(missing))
+    ids = ", ".join(natural_order.sort(missing))
     if len(missing) > 1:
-        problem = f"members {named} are listed, but have not joined"
+        problem = f"members {ids} are listed, but have not joined"
         return f"{problem}: if they run, see their status; otherwise start them, or use dbaccessor remove-member"
-    problem = f"member {named} is listed, but has not joined"
+    problem = f"member {ids} is listed, but has not joined"
     return f"{problem}: if it runs, see its status; otherwise start it, or use dbaccessor remove-member"
 
 
@@ -211,11 +248,11 @@ def of(conf: ControllerConf | None) -> Remedies:
 
 def nearly_full(databases: Sequence[DatabaseSize]) -> tuple[str, str]:
     """Return the problem and its remedy for databases that are close to their limits. Neither names a present size."""
-    named = ", ".join(sorted(f"{database.name} (limit {database.limit_bytes >> 20} MiB)" for database in databases))
+    names = ", ".join(sorted(f"{database.name} (limit {database.limit_bytes >> 20} MiB)" for database in databases))
     if len(databases) == 1:
-        problem = f"database {named} is over {NEARLY_FULL_PERCENT}% full"
+        problem = f"database {names} is over {NEARLY_FULL_PERCENT}% full"
     else:
-        problem = f"databases {named} are over {NEARLY_FULL_PERCENT}% full"
+        problem = f"databases {names} are over {NEARLY_FULL_PERCENT}% full"
     # Only a related application has a lower limit.
     if any(database.limit_bytes < size_limits.MAX_DATABASE_BYTES for database in databases):
         return problem, "delete rows, or raise application-database-mib"

@@ -85,7 +85,7 @@ def _leader_or_rival(view: View, identity: Identity) -> Wait | None:
     """Return a Wait if any peer follows a leader, or is in a rival epoch."""
     for peer in view.holders:
         if peer.leader:
-            return Wait("leader", f"no leader here, but {view.noun} {peer.controller_id} follows {peer.leader}")
+            return Wait("leader", f"no leader here, but {view.named(peer.controller_id)} follows {peer.leader}")
     return epochs.rival_notice(view, identity)
 
 
@@ -114,9 +114,12 @@ def _configuration_names_others(view: View, conf: ControllerConf) -> Wait | None
         silent = [i for i in asked if not view.peer(i).answers]
         if not silent and (doubt := witnesses.doubt(view, named)):
             return Wait("leader", f"no quorum: {doubt}", witnesses.REMEDY)
+        if not silent and any(view.peer(i).unchanged_seconds < _ELECTION_HOLDS * view.hold_seconds for i in named):
+            return Wait("leader", ELECTION)  # A peer has just returned, and needs time to start its node and to vote.
         members = [controller_of(name) for name in view.members]
+        rebooting = [i for i in silent if remedies.may_be_rebooting(conf, view.peer(i).unchanged_seconds)]
         absences = {i: view.peer(i).absence for i in silent}
-        return Wait("leader", *remedies.no_quorum(conf, silent, members, absences))
+        return Wait("leader", *remedies.no_quorum(conf, silent, members, absences, rebooting))
     # Require a configuration newer than the last join, or it might omit the controller that joined. Accept the same
     # generation if the configuration names all controllers that joined in it: they have no data, as checked above.
     names_all = bool(view.recorded_by) and set(view.recorded_by) <= conf.others.keys()
@@ -150,8 +153,8 @@ def _members_not_silent(view: View, others: tuple[str, ...]) -> Wait | None:
         if peer.answers and not witnesses.shows_no_entries(peer) and peer.superseded is None:
             return Wait(
                 "leader",
-                f"no leader; {view.noun} {peer.controller_id} is removed but still answers with data of this cluster",
-                f"stop {remedies.of(view.conf).process} on {view.noun} {peer.controller_id}",
+                f"no leader; {view.named(peer.controller_id)} is removed but still answers with data of this cluster",
+                f"stop {remedies.of(view.conf).process} on {view.named(peer.controller_id)}",
             )
         if not peer.answers and peer.silent_seconds is None:
             remedy = f"if this stays, use {remedies.of(view.conf).recover}"

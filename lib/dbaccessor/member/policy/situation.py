@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from dataclasses import dataclass, field
 
 from dbaccessor.conf import ControllerConf
@@ -69,6 +70,7 @@ class Peer:
     - `last_epoch`: its epoch of this cluster before it went silent; None if it has provably stopped
     - `tentative_epoch`: the epoch that it wants to announce, after a restore
     - `retiring`: it is about to stop or to leave
+    - `unchanged_seconds`: for how long it has been silent, or given the same state and leader. This only delays advice
     """
 
     controller_id: str
@@ -91,6 +93,7 @@ class Peer:
     last_epoch: Epoch | None = None
     tentative_epoch: Epoch | None = None
     retiring: bool = False
+    unchanged_seconds: float = math.inf
 
 
 @dataclass(frozen=True)
@@ -131,6 +134,9 @@ class View:
     @property
     def noun(self) -> str:
         return remedies.of(self.conf).noun
+
+    def named(self, *controller_ids: str) -> str:
+        return remedies.named(self.conf, controller_ids)
 
     @property
     def holders(self) -> list[Peer]:

@@ -14,7 +14,7 @@ import msgspec
 
 from dbaccessor.conf import ControllerConf
 from dbaccessor.dqlite import quorum
-from dbaccessor.dqlite.protocol.connection import Role
+from dbaccessor.dqlite.protocol.connection import Member, Role
 from dbaccessor.dqlite.workarounds.wal_watch import WalWatch
 from dbaccessor.member.cluster_view import ClusterView
 from dbaccessor.member.database_sizes import DatabaseSizes
@@ -98,6 +98,15 @@ def _verdict(
     noun = remedies.of(conf).noun
     ailing = view.ailing
     absent = [m for m in members if m.dqlite_id not in view.alive]
+    rebooting = [
+        i
+        for i in (controller_of(m.name) for m in absent)
+        if remedies.may_be_rebooting(conf, view.unchanged_seconds.get(i, 0.0))
+    ]
+
+    def name(member: Member) -> str:
+        return remedies.named(conf, [controller_of(member.name)])
+
     if not running:
         return "down", "", f"the database node of this {noun} does not run"
     if identity.state == "joining":
@@ -111,21 +120,21 @@ def _verdict(
             return "no-quorum", wait.reason, wait.remedy
         if absent and not quorum.has_quorum(members, view.alive):
             missing = [controller_of(m.name) for m in absent]
-            return "no-quorum", *remedies.no_quorum(conf, missing, missing, view.absences)
+            return "no-quorum", *remedies.no_quorum(conf, missing, missing, view.absences, rebooting)
         return "no-quorum", "", ""  # With a quorum, an election needs no help.
     if rivals := natural_order.sort(view.rivals):
         return "degraded", *remedies.split(conf, rivals)
     if wait := next((w for w in waits if w.for_ == "cluster"), None):
         return "degraded", wait.reason, wait.remedy
-    ailments = [f"{noun} {controller_of(m.name)}: {ailing[m.dqlite_id]}" for m in members if m.dqlite_id in ailing]
+    ailments = [f"{name(m)}: {ailing[m.dqlite_id]}" for m in members if m.dqlite_id in ailing]
     if silent := [controller_of(m.name) for m in absent if m.dqlite_id not in ailing]:
-        problem, remedy = remedies.silence(conf, silent, view.absences)
+        problem, remedy = remedies.silence(conf, silent, view.absences, rebooting=rebooting)
         return "degraded", problem, "; ".join(filter(None, [remedy, *ailments]))
     if ailments:
         return "degraded", "", "; ".join(ailments)
     for member in members:
         if problem := view.running[member.dqlite_id].workers.problem or "":
-            return "degraded", f"controller {controller_of(member.name)}: {problem}", "see `hactl engine` there"
+            return "degraded", f"{name(member)}: {problem}", "see `hactl engine` there"
     if off_target := quorum.off_target(members):
         return (
             "degraded",
@@ -136,11 +145,11 @@ def _verdict(
         if problem := view.running[member.dqlite_id].workers.job_problem or "":
             return "degraded", problem, "see `hactl jobs`"
         if problem := view.running[member.dqlite_id].workers.provider_problem or "":
-            return "degraded", f"controller {controller_of(member.name)}: {problem}", PROVIDER_ADVICE
+            return "degraded", f"{name(member)}: {problem}", PROVIDER_ADVICE
     if awaited := remedies.awaited(conf, {controller_of(m.name) for m in members}):
         return "healthy", "", awaited if len(members) > 2 else f"{NOT_HA}; {awaited}"
     if len(members) <= 2:
-        return "healthy", "", f"{NOT_HA}; {remedies.of(conf).grow}"
+        return "healthy", "", remedies.too_few_members(conf)
     return "healthy", "", remedies.critical_domains(conf, quorum.critical_domains(members, view.domains)) or ""
 
 

@@ -207,7 +207,7 @@ def test_a_new_unit_names_the_unit_whose_machine_delays_its_certificate(machine:
 
     out = machine.run(machine.context.on.start(), state(relation(app, OWN), "10.0.0.4/24", leader=leader))
 
-    assert out.unit_status.message.startswith("waiting for control/2 to start;")
+    assert out.unit_status.message == "waiting for control/2 to start"
 
 
 def test_a_member_does_not_wait_for_the_machine_of_a_new_unit(machine: Machine):

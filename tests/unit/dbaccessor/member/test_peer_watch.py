@@ -233,3 +233,18 @@ def test_a_peer_is_unsettled_for_some_seconds(says, monkeypatch, before, leader_
         return found[2:]
 
     assert asyncio.run(play()) == [{"1"}, {"1"}, set()]
+
+
+def test_unchanged_seconds_restart_when_a_peer_goes_silent_and_when_it_returns(says, monkeypatch):
+    async def play() -> list[float]:
+        made = watch({"1": "10.0.0.1"})
+        gone = DialError("gone")
+        seconds = []
+        for now, answer in ((0, said()), (50, said()), (60, gone), (90, gone), (100, said()), (103, said())):
+            monkeypatch.setattr(peer_watch, "time", SimpleNamespace(monotonic=lambda now=now: now))
+            says["10.0.0.1"] = answer
+            await made._ask("1", "10.0.0.1")
+            seconds.append(made.unchanged_seconds()["1"])
+        return seconds
+
+    assert asyncio.run(play()) == [0, 50, 0, 30, 0, 3]

@@ -101,6 +101,16 @@ def test_a_long_election_is_no_lost_quorum():
         assert isinstance(lost, Wait) and "no quorum" in lost.reason, change
 
 
+@pytest.mark.parametrize("running", [True, False])
+def test_rebuild_is_not_advised_right_after_the_peers_return(running: bool):
+    returned = tuple(member(i, running=running, unchanged_seconds=2.0) for i in "12")
+
+    action = decide(dataclasses.replace(SURVIVOR, conf=conf(), peers=returned))
+
+    assert action == Wait("leader", action.reason)
+    assert has_facts(action.reason, "election")
+
+
 def test_remedy_does_not_ask_to_revive_an_unstarted_controller():
     action = decide(dataclasses.replace(REPLACED, peers=(*SURVIVOR.peers, blank("4"))))
     assert isinstance(action, Wait)

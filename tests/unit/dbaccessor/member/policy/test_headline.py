@@ -126,11 +126,12 @@ def test_controller_that_does_not_serve_shows_why_in_both_lines(status: dict[str
     assert shown.controller == shown.cluster == Line(level, text)  # type: ignore[arg-type]
 
 
-def test_there_is_no_cluster_before_the_first_configuration():
+def test_unit_without_a_cluster_does_not_claim_that_there_is_none():
     shown = lines("waiting", cluster=None, reason="there is no controller configuration file yet")
 
     assert shown.controller == Line("waiting", "there is no controller configuration file yet")
-    assert shown.cluster == Line("waiting", "no cluster yet")
+    assert shown.cluster.level == "waiting"
+    assert has_facts(shown.cluster.text, "leader unit", "not joined")
 
 
 @pytest.mark.parametrize(("limit_mib", "names_option"), [(1024, True), (5120, False)])

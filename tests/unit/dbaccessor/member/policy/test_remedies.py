@@ -15,6 +15,7 @@ import dbaccessor
 from dbaccessor import conf
 from dbaccessor.member.policy import remedies
 from dbaccessor.member.policy.decide import decide
+from dbaccessor.member.policy.situation import Peer, View
 from dbaccessor.standalone import settings
 from dbaccessor.standalone.process import member_conf
 from message_facts import has_facts
@@ -107,3 +108,24 @@ def test_member_whose_peers_answer_without_a_node_is_not_told_to_rebuild_first()
     wait = decide(dataclasses.replace(SURVIVOR, conf=served, peers=peers))
 
     assert wait.remedy.startswith("see dbaccessor status on the other members")
+
+
+def test_controller_without_a_unit_is_named_by_its_id():
+    assert remedies.named(msgspec.structs.replace(NAMED, units={"2": "ha/0"}), ["10", "2", "1"]) == (
+        "ha/0, controller 1, 10"
+    )
+
+
+def test_new_unit_advises_no_repair_while_the_members_elect_a_leader():
+    wait = decide(View(conf=NAMED, peers=(member("1", running=True), member("2", running=True))))
+
+    assert has_facts(wait.reason, "no leader")
+    assert "revive" not in wait.remedy
+
+
+@pytest.mark.parametrize(("seconds", "advises_repair"), [(5.0, False), (600.0, True)])
+def test_new_unit_advises_a_repair_only_after_a_long_silence(seconds: float, advises_repair: bool):
+    wait = decide(View(conf=NAMED, peers=tuple(Peer(i, unchanged_seconds=seconds) for i in "12")))
+
+    assert has_facts(wait.reason, "no member", "answers")
+    assert bool(wait.remedy) == advises_repair

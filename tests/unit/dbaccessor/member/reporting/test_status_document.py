@@ -18,7 +18,7 @@ from dbaccessor.member.policy.situation import View
 from dbaccessor.member.reporting import status_document
 from dbaccessor.network.dial import AddressBook
 from dbaccessor.network.handshake import Answer, RolesReport
-from dbaccessor.state.identity import Epoch, Known
+from dbaccessor.state.identity import Epoch, Known, controller_of
 from dbaccessor.status import Cluster, Workers
 from message_facts import has_facts
 from samples.situations import GOOD, LONELY, ME, NAMED, NAMES, conf, silent
@@ -109,19 +109,20 @@ def section_of(view: Any, dropped: Iterable[str] = (), **more: Any) -> Cluster:
     return document.build().cluster
 
 
-def view_of(own, members, answering, leader, changes):
+def view_of(own, members, answering, leader, changes, unchanged_seconds=600.0):
     """The view of controller 0. `changes` has, by controller, what it answers beyond the ordinary."""
     facts = tuple(MemberFact(m.dqlite_id, m.name, str(m.role)) for m in members)
     usual = {"accepted": True, "running": True, "cluster_uuid": own.cluster_uuid, "epoch": own.epoch, "leader": leader}
     answers = {str(n): Answer(**{**usual, "dqlite_id": 100 + n, **changes.get(n, {})}) for n in answering}
     own_answer = answers.pop("0")
-    return ClusterView(own, Probe(leader, facts), answers, own=own_answer)
+    unchanged = {controller_of(m.name): unchanged_seconds for m in members}
+    return ClusterView(own, Probe(leader, facts), answers, own=own_answer, unchanged_seconds=unchanged)
 
 
 def told(answering: set[int], leader: str = "", state: str = "member", **more: Any) -> tuple[str, str, str]:
     """The health of controller 0's cluster, what is wrong and what to do, while these controllers' nodes answer."""
     own = msgspec.structs.replace(ME, state=state)
-    view = view_of(own, MEMBERS, answering, leader, more.get("answers", {}))
+    view = view_of(own, MEMBERS, answering, leader, more.get("answers", {}), more.get("unchanged_seconds", 600.0))
     section = section_of(view, **more)
     return section.health, section.problem, section.advice
 
@@ -245,3 +246,56 @@ def test_a_provider_problem_degrades_the_health_and_names_its_controller():
 
     assert health == "degraded"
     assert has_facts(problem, "controller 2", "LXD is down")
+
+
+UNITS = {"0": "ha/2", "1": "ha/0", "2": "ha/1"}
+
+
+def test_silent_controllers_are_named_by_their_units():
+    _, problem, advice = told({0}, conf=conf(units=UNITS))
+
+    assert has_facts(problem, "ha/0, ha/1")
+    assert has_facts(advice, "revive ha/0, ha/1")
+
+
+@pytest.mark.parametrize(("answering", "leader"), [({0, 1}, LEADER), ({0}, "")])
+def test_no_repair_is_advised_while_a_silent_unit_may_be_rebooting(answering: set[int], leader: str):
+    _, problem, advice = told(answering, leader, conf=conf(units=UNITS), unchanged_seconds=30.0)
+
+    assert has_facts(problem, "ha/1", "not answer")
+    assert "revive" not in advice and "remove" not in advice
+    assert bool(advice) == (not leader), "the API fails fast only if the status has advice"
+
+
+def test_a_removed_unit_is_not_revived_while_its_departure_waits():
+    waiting = conf(units=UNITS, removed=("2",), pending_units=("ha/3",))
+
+    assert told({0, 1}, LEADER, conf=waiting) == ("degraded", "ha/1 is being removed", "")
+
+
+def test_lost_quorum_names_the_pending_unit_that_delays_the_departures():
+    _, problem, advice = told({0}, conf=conf(units=UNITS, removed=("1", "2"), pending_units=("ha/3",)))
+
+    assert has_facts(problem, "no quorum", "ha/3", "start")
+    assert advice.endswith("juju remove-unit --force ha/3")
+
+
+@pytest.mark.parametrize("changes", [{"removed": ("1",)}, {"leaving": ("1", "2")}])
+def test_pending_unit_is_not_blamed_while_a_silent_unit_still_exists(changes: dict[str, object]):
+    assert "ha/3" not in " ".join(told({0}, conf=conf(units=UNITS, pending_units=("ha/3",), **changes)))
+
+
+@pytest.mark.parametrize(
+    ("changes", "needs_units"),
+    [
+        ({"units": UNITS}, False),
+        ({"units": {"0": "ha/0"}, "pending_units": ("ha/1", "ha/2")}, False),
+        ({"units": {"0": "ha/0"}, "pending_units": ("ha/1",)}, True),
+        ({"units": UNITS, "leaving": ("1",)}, True),
+    ],
+)
+def test_more_units_are_advised_only_if_fewer_than_three_exist(changes: dict[str, object], needs_units: bool):
+    section = section_of(view_of(ME, MEMBERS[:1], {0}, LEADER, {}), conf=conf(**changes))
+
+    assert section.advice.startswith("not HA")
+    assert ("add units" in section.advice) == needs_units
