@@ -149,7 +149,7 @@ def test_stdout_has_only_the_backup_and_a_closed_pipe_is_no_backup(directory, tm
 @pytest.mark.long
 def test_the_commands_for_files_folders_and_pipes_run_as_typed(shell, tmp_path):
     assert "shop.tar is whole" in shell(block("Make a backup"))
-    assert f"{tmp_path}/backup-" in shell(block("Keep the last backups in a folder"))
+    assert f"{tmp_path}/backup-" in shell(block("Keep recent backups in a directory"))
     assert "stdin is whole" in shell(block("Use a pipe"))
     assert "main.sqlite is a plain SQLite file" in shell(block("Export or import a SQLite file"))
     assert "schema_patch" in shell(block("Try a backup, or make a staging copy"))
