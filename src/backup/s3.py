@@ -7,6 +7,7 @@ import hashlib
 import logging
 import ssl
 import tempfile
+import urllib.parse
 from collections.abc import Callable, Iterator
 from pathlib import Path
 from types import SimpleNamespace
@@ -24,6 +25,7 @@ from dbaccessor.support.sanitize import MAX_REASON_CHARACTERS, plain
 
 ATTEMPTS = 5
 _TRANSFER = TransferConfig(multipart_threshold=64 << 20, multipart_chunksize=16 << 20, max_concurrency=2)
+_REDIRECT_STATUSES = (301, 302, 307, 308)
 
 for chatty in ("boto3", "botocore", "s3transfer", "urllib3"):
     logging.getLogger(chatty).setLevel(logging.CRITICAL)  # Their records quote requests, with the access key.
@@ -59,6 +61,29 @@ def opened(access: Access, *, in_hook: bool = False) -> Iterator[Bucket]:
         raise Failure(plain(reason, MAX_REASON_CHARACTERS)) from None
 
 
+def _reject_redirect(http_response: Any, parsed: dict[str, Any], **_: object) -> None:
+    """Raise Failure with the remedy if the response says that the bucket is served elsewhere."""
+    error = parsed.get("Error", {})
+    # AWS sends this error instead of a redirect for a bucket in an opt-in region.
+    is_in_opt_in_region = error.get("Code") == "IllegalLocationConstraintException"
+    if http_response.status_code not in _REDIRECT_STATUSES and not is_in_opt_in_region:
+        return
+    if region := http_response.headers.get("x-amz-bucket-region") or error.get("Region"):
+        raise Failure(
+            f"the bucket is in region {region}: set `region` to {region} and `endpoint` to that region's URL"
+            " (for AWS, unset `endpoint`)"
+        )
+    location = urllib.parse.urlsplit(http_response.headers.get("location", ""))
+    target = f"{location.scheme}://{location.netloc}" if location.netloc else error.get("Endpoint", "another URL")
+    raise Failure(f"the server redirects to {target}: set `endpoint` and `region` to those of the bucket")
+
+
+def _reject_redirected_region_lookup(response: tuple[Any, dict[str, Any]] | None, **_: object) -> None:
+    """botocore asks HeadBucket for a redirect's region, and recurses forever if that is redirected without one too."""
+    if response is not None and "x-amz-bucket-region" not in response[0].headers:
+        _reject_redirect(*response)
+
+
 class Bucket:
     def __init__(self, client: Any, access: Access) -> None:
         self._client = client
@@ -67,6 +92,8 @@ class Bucket:
         self.url = f"s3://{access.bucket}/{access.folder}"
         for operation in ("PutObject", "UploadPart"):
             client.meta.events.register(f"before-call.s3.{operation}", conditionally_calculate_md5)
+        client.meta.events.register("after-call.s3", _reject_redirect)
+        client.meta.events.register("needs-retry.s3.HeadBucket", _reject_redirected_region_lookup)
         members = client.meta.service_model.operation_model("PutObject").input_shape.members
         # `upload_file` refuses some headers of PutObject, such as If-None-Match. A checksum would fit only one file.
         allowed = {name for name in S3Transfer.ALLOWED_UPLOAD_ARGS if not name.startswith("Checksum")}

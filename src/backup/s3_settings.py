@@ -13,6 +13,8 @@ from collections.abc import Mapping
 import msgspec
 
 _ENDPOINT = re.compile(r"(?:(https?)://)?([\w.-]+|\[[0-9a-f:]+\])(:[0-9]{1,5})?(/[\w./-]*)?", re.ASCII | re.IGNORECASE)
+_AWS_GLOBAL_ENDPOINT = re.compile(r"https://s3(-external-1)?\.amazonaws\.com\.?(:443)?")
+_AWS_REGION = re.compile(r"([a-z]+-){2,}[0-9]+")
 
 
 class Access(msgspec.Struct, frozen=True, rename="kebab"):
@@ -56,6 +58,11 @@ def parse(published: Mapping[str, str], environment: Mapping[str, str]) -> Acces
     host = url[2].lower()
     host = host.removeprefix(f"{bucket}.") if host.startswith(f"{bucket}.s3.") else host
     endpoint = f"{scheme}://{host}{url[3] or ''}{(url[4] or '').rstrip('/').removesuffix(f'/{bucket}')}"
+    if _AWS_GLOBAL_ENDPOINT.fullmatch(endpoint) and given.get("endpoint"):
+        # This host serves only us-east-1, and boto3 follows a redirect to another region only without an endpoint.
+        # It then derives the host from the region, so a placeholder such as `default` must not reach it.
+        endpoint = ""
+        region = region if _AWS_REGION.fullmatch(region) else ""
     headers = [re.fullmatch(r"\s*([\w-]+)\s*[=:]\s*([ -~]*?)\s*", entry) for entry in _list(given, "attributes", ",")]
     if None in headers:
         raise ValueError("its attributes are no list of HEADER=VALUE")

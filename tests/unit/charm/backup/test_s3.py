@@ -6,14 +6,19 @@ import base64
 import dataclasses
 import datetime
 import http.server
+import io
 import json
 import os
+import urllib.parse
 from pathlib import Path
 
 import pytest
 from boto3.s3.transfer import TransferConfig
+from botocore.awsrequest import AWSResponse
+from botocore.httpsession import URLLib3Session
 from botocore.stub import Stubber
 from ops import testing
+from urllib3 import HTTPResponse
 
 import paths
 from backup import archives, names, s3, s3_relation, s3_settings, scheduled
@@ -198,6 +203,100 @@ def test_upload_applies_attributes_retries_and_verifies(tmp_path: Path):
     sent = [server.uploads[1][f"x-amz-{name}"] for name in ("server-side-encryption", "meta-owner", "storage-class")]
     assert (len(server.uploads), sent) == (3, ["aws:kms", "ops", "STANDARD_IA"])
     assert server.uploads[1]["Content-MD5"]
+
+
+class FakeAws:
+    """Replaces botocore's transport. Only the hosts of `region` serve the bucket, and all others send `redirect`."""
+
+    def __init__(self) -> None:
+        self.region = "us-west-2"
+        self.redirect = (301, "PermanentRedirect", {"x-amz-bucket-region": self.region})
+        self.objects: dict[str, bytes] = {}
+
+    def send(self, request) -> AWSResponse:
+        url = urllib.parse.urlsplit(request.url)
+        host = url.hostname.removeprefix("backups.")
+        key = url.path.removeprefix("/backups")
+        status, headers, body = 200, {}, b""
+        if host.replace("s3.amazonaws", "s3.us-east-1.amazonaws") != f"s3.{self.region}.amazonaws.com":
+            status, code, headers = self.redirect
+            body = f"<Error><Code>{code}</Code></Error>".encode()
+        elif request.method == "PUT":
+            self.objects[key] = request.body.read()
+        elif url.query:
+            body = b"<ListBucketResult/>"
+        else:
+            body = self.objects[key]
+        raw = HTTPResponse(io.BytesIO(b"" if request.method == "HEAD" else body), preload_content=False)
+        return AWSResponse(request.url, status, {**headers, "content-length": str(len(body))}, raw)
+
+
+@pytest.fixture
+def aws(monkeypatch: pytest.MonkeyPatch) -> FakeAws:
+    fake = FakeAws()
+    monkeypatch.setattr(URLLib3Session, "send", fake.send)
+    return fake
+
+
+def upload_after_probe(access: s3_settings.Access) -> None:
+    with s3.opened(access, in_hook=True) as bucket:
+        bucket.try_out("probe")
+    with s3.opened(access) as bucket:
+        bucket.put("backup.tar", Path(__file__))
+
+
+@pytest.mark.parametrize(
+    "changes",
+    [
+        {"endpoint": ""},
+        {"endpoint": "https://s3.amazonaws.com"},
+        {"endpoint": "S3.amazonaws.com.:443/backups/"},
+        {"endpoint": "https://backups.s3.amazonaws.com", "s3_uri_style": "host"},
+        {"endpoint": "https://s3-external-1.amazonaws.com"},
+        {"endpoint": "https://s3.amazonaws.com", "region": ""},
+        {"endpoint": "https://s3.amazonaws.com", "region": "eu-west-1"},
+    ],
+    ids=str,
+)
+def test_the_global_aws_endpoint_reaches_a_bucket_in_another_region(aws: FakeAws, changes: dict[str, str]):
+    upload_after_probe(parse(**{"region": aws.region} | changes))
+
+    assert aws.objects["/backup.tar"] == Path(__file__).read_bytes()
+
+
+def test_the_global_aws_endpoint_ignores_a_placeholder_region(aws: FakeAws):
+    aws.region = "us-east-1"
+    aws.redirect = (404, "NoSuchHost", {})
+
+    upload_after_probe(parse(endpoint="https://s3.amazonaws.com", region="default"))
+
+    assert "/backup.tar" in aws.objects
+
+
+@pytest.mark.parametrize(
+    ("endpoint", "redirect", "fact"),
+    [
+        ("s3.eu-west-1.amazonaws.com", (301, "PermanentRedirect", {"x-amz-bucket-region": "us-west-2"}), "us-west-2"),
+        ("http://s3.amazonaws.com", (307, "TemporaryRedirect", {"x-amz-bucket-region": "us-west-2"}), "us-west-2"),
+        (
+            "s3.eu-west-1.amazonaws.com",
+            (400, "IllegalLocationConstraintException", {"x-amz-bucket-region": "af-south-1"}),
+            "af-south-1",
+        ),
+        ("http://s3.example.com", (301, "", {"location": "https://s3.example.com/backups"}), "https://s3.example.com"),
+    ],
+)
+@pytest.mark.parametrize("operation", ["probe", "upload", "download"])
+def test_any_other_redirect_names_the_region_or_the_target(aws: FakeAws, endpoint, redirect, fact, operation):
+    aws.redirect = redirect
+    operations = {
+        "probe": lambda bucket: bucket.try_out("probe"),
+        "upload": lambda bucket: bucket.put("backup.tar", Path(__file__)),
+        "download": lambda bucket: bucket.get("backup.tar", len),
+    }
+
+    with pytest.raises(Failure, match=with_facts(fact, "`endpoint`")), s3.opened(parse(endpoint=endpoint)) as bucket:
+        operations[operation](bucket)
 
 
 @pytest.mark.parametrize("header", ["colour", "If-None-Match", "If-Match", "Content-MD5", "x-amz-checksum-sha256"])
