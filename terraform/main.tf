@@ -8,6 +8,20 @@ resource "terraform_data" "first_machines" {
   }
 }
 
+locals {
+  storage_names = var.storage == null ? "" : join(",", keys(var.storage))
+}
+
+# The provider sends a new storage directive to Juju only with a charm refresh. Otherwise the apply succeeds, but new
+# units get no storage.
+resource "terraform_data" "first_storage" {
+  input = local.storage_names
+
+  lifecycle {
+    ignore_changes = [input]
+  }
+}
+
 resource "juju_application" "controller" {
   name       = var.app_name
   model_uuid = var.model_uuid
@@ -47,6 +61,11 @@ resource "juju_application" "controller" {
         : length(setsubtract(terraform_data.first_machines.input, var.machines)) == 0
       )
       error_message = "This change of `machines` could delete the data. Move the units with Juju, and wait until the old ones are gone. Then apply with -replace for this module's terraform_data.first_machines."
+    }
+
+    precondition {
+      condition     = local.storage_names == terraform_data.first_storage.input
+      error_message = "Cannot add or remove an entry in `storage` after deployment: new units would not reflect the change. Restore the variable, and run `juju refresh ${var.app_name} --storage data=POOL,SIZE` when you next upgrade the charm. See \"Add storage to a deployed application\" in the module's README."
     }
   }
 }

@@ -1,4 +1,4 @@
-# `terraform init && terraform test`, with Terraform 1.7 or later. It uses the provider's schema, and needs no Juju.
+# `terraform init && terraform test`, with Terraform 1.14 or later. It uses the provider's schema, and needs no Juju.
 mock_provider "juju" {}
 
 variables {

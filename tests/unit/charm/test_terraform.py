@@ -45,5 +45,6 @@ def test_the_module_refuses_every_plan_that_replaces_the_application():
     """terraform/tests checks the variables with Terraform itself. Its mock of the provider never replaces anything."""
     code = re.sub(r"#.*", "", (MODULE / "main.tf").read_text())
 
-    assert re.findall(r'^resource "(\w+)"', code, re.MULTILINE) == ["terraform_data", "juju_application"]
+    resources = re.findall(r'^resource "(\w+)"', code, re.MULTILINE)
+    assert [kind for kind in resources if kind != "terraform_data"] == ["juju_application"]
     assert re.search(r"lifecycle {\s+prevent_destroy = true\s", code)
