@@ -60,7 +60,8 @@ class UnitActions(ops.Object):
                 writes += "; one unit's restart may interrupt a run on the other, so refresh when the runs have ended"
             else:
                 writes += "; each unit first waits up to an hour for its runs in progress"
-        event.set_results({"result": f"ready; {writes}", "next": f"juju refresh {self._charm.app.name}"})
+        command = f"juju refresh {self._charm.app.name} --path FILE  # from Charmhub: omit --path"
+        event.set_results({"result": f"ready; {writes}", "next": command})
 
     def resume_refresh(self, event: ops.ActionEvent) -> None:
         if workload.due_seconds() is None:

@@ -27,6 +27,9 @@ def against_refresh(status: Status | str, units: Mapping[str, UnitBag]) -> list[
             problems.append(f"{unit} uses the machine of another unit: remove {unit}")
         elif not bag.code:
             problems.append(f"{unit} is stopped on purpose, or has not started yet: juju run {unit} start-service")
+        elif not (bag.serves_with or bag.db_state):
+            state = "has not joined the cluster yet" if bag.address else "has no unique address on db-cluster"
+            problems.append(f"{unit} {state}: see its status")
         elif bag.serves_with != bag.code:
             problems.append(f"{unit} has not restarted since the last refresh or change of an option: see its status")
     return problems

@@ -165,11 +165,11 @@ def test_three_units_that_are_refreshed_restart_one_by_one(three_units: Client, 
     assert "leads now" in run(client, first, "switchover")["result"]
     client.wait(lambda _: leading(client) not in ("", first), 20, "another leader")
 
-    def advice() -> str | None:
-        return client.call("run", unit=first, action="pre-refresh-check")[first]["results"].get("next")
+    def advice() -> str:
+        return client.call("run", unit=first, action="pre-refresh-check")[first]["results"].get("next", "")
 
     # On a busy machine, a member can miss one round of questions, and the check then rightly says no.
-    client.wait(lambda _: advice() == f"juju refresh {APP}", 30, "pre-refresh-check to agree")
+    client.wait(lambda _: advice().startswith(f"juju refresh {APP} --path"), 30, "pre-refresh-check to agree")
 
     with watched(client, tmp_path) as files:
         client.call("stop-juju")  # So that each unit hears of both changes in one hook.

@@ -119,10 +119,21 @@ def test_pre_refresh_check_lists_every_obstacle(machine: Machine):
     assert has_facts(silent, "controller 2", "not answer", "revive", "remove")
     assert has_facts(outdated, f"{APP}/1", "not restarted")
     assert has_facts(stopped, f"{APP}/2", "stopped", f"juju run {APP}/2 start-service")
-    assert machine.context.action_results == {
-        "result": "ready; the units restart one by one",
-        "next": f"juju refresh {APP}",
-    }
+    assert machine.context.action_results["result"] == "ready; the units restart one by one"
+    assert machine.context.action_results["next"].startswith(f"juju refresh {APP} --path")
+
+
+@pytest.mark.parametrize(("address", "reason"), [("", "no unique address"), ("10.0.0.5", "not joined")])
+def test_pre_refresh_check_reports_why_a_unit_has_never_served(machine: Machine, address: str, reason: str):
+    machine.controllerd.serve()
+    machine.units(0, 1)
+    peers = relation(FOUNDED, UnitBag(code="c", serves_with="c"), unit1=UnitBag("1", address, code="c"))
+
+    with machine.controllerd, pytest.raises(testing.ActionFailed) as refused:
+        machine.run(machine.context.on.action("pre-refresh-check"), state(peers))
+
+    assert has_facts(refused.value.message, f"{APP}/1", reason)
+    assert "restarted" not in refused.value.message
 
 
 def test_rotate_certificates_runs_on_leader_one_at_a_time(machine: Machine):
