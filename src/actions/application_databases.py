@@ -170,13 +170,14 @@ class DatabaseActions(ops.Object):
 
     def _require_one_version(self) -> None:
         """A leader of 0.5.0 may crash on a database that has shrunk, and no member of 0.5.0 frees it at once."""
-        peers = self.model.get_relation(db_cluster.ENDPOINT)
-        if peers is None:
+        relation = self.model.get_relation(db_cluster.ENDPOINT)
+        if relation is None:
             return
-        for unit in (self._charm.unit, *peers.units):
-            bag = db_cluster.UnitBag.parse(peers.data[unit])
+        own = self._charm.unit
+        peers = hook_facts.peers(relation, own, hook_facts.goal_state())
+        for unit, bag in {own.name: db_cluster.UnitBag.parse(relation.data[own]), **peers}.items():
             if bag.code and bag.serves_with != workload.installed_code():
-                raise Failure(f"{unit.name} does not run this unit's code yet: let its refresh or restart finish first")
+                raise Failure(f"{unit} does not run this unit's code yet: let its refresh or restart finish first")
 
     def _requests(self) -> databases.Requests:
         return databases.read_requests(
