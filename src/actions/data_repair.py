@@ -6,6 +6,7 @@ import shlex
 from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 
+import controller_conf
 import hactl_process
 import paths
 from controller.unit import hold
@@ -39,7 +40,7 @@ def restore(unit: str, file: str, *, new_cluster: bool, apply: bool, log: Callab
     return {
         **({"careful": careful} if workers else {}),
         "would-do": f"replace the data of all units with {len(saved['databases'])} databases from {file}",
-        "lost": f"everything that was written after {saved['made']}",
+        "lost": plan["lost"],
         **_removed(plan),
         "next": _again(unit, "restore-backup", {"new-cluster": new_cluster, "file": file}),
     }
@@ -54,11 +55,18 @@ def recover(
     answer = hactl_process.run(["recover", "--into", str(paths.STATE_DIR), *switches], found, log)
     (chosen,) = (d for d in answer["directories"] if d["chosen"])
     source = f"{chosen['directory']}, whose log ends at index {chosen['index']}"
-    lost = "; ".join(f"{x['directory']}: {x['what']}" for x in answer["losses"])
+    on_disk = controller_conf.read(paths.STATE_DIR)
+    units = on_disk.units if on_disk is not None else {}
+
+    def name(member: Mapping[str, str]) -> str:
+        return units.get(member["controller-id"], f"controller {member['controller-id']}")
+
+    losses = [f"{x['directory']}: {x['what']}" for x in answer["losses"]]
+    losses += [f"{name(x)}: {x['what']}" for x in answer["member-losses"]]
     results = {
         "done" if apply else "would-do": f"continue with the data in {source}",
-        "lost": lost or "nothing that can be seen from here",
-        "not-compared": ", ".join(f"controller {x['controller-id']}" for x in answer["not-given"]),
+        "lost": "; ".join(losses) or "nothing that can be seen from here",
+        "not-compared": ", ".join(dict.fromkeys(map(name, answer["not-given"]))),
         "careful": hactl_process.with_parameters("; ".join(answer["warnings"])),
     }
     given = {"salvage": salvage, "force": force, "from": " ".join(directories)}

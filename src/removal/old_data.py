@@ -20,6 +20,7 @@ import paths
 import storage
 import workload
 from control_socket import Status
+from controller.unit import old_storage
 from db_cluster import UnitBag
 from dbaccessor.state.identity import Members
 from dbaccessor.support import files, natural_order
@@ -49,7 +50,7 @@ def take_over(model: ops.Model, facts: Facts) -> Facts:
         return dataclasses.replace(facts, own=own)
     workload.stop()
     storage.forget_settings(paths.STATE_DIR)
-    target = paths.STATE_DIR / _ASIDE / time.strftime("storage-%Y%m%dT%H%M%SZ", time.gmtime())
+    target = paths.STATE_DIR / _ASIDE / time.strftime(f"{old_storage.PREFIX}%Y%m%dT%H%M%SZ", time.gmtime())
     target.mkdir(mode=0o700, parents=True, exist_ok=True)
     for entry in paths.STATE_DIR.iterdir():
         if entry.name not in _NOT_MOVED:
@@ -81,17 +82,18 @@ def objection(facts: Facts) -> str | None:
 def status(facts: Facts, node: Status | None) -> ops.StatusBase | None:
     """Return what an operator must do about old data: attach more of it, or see to what was put aside."""
     cluster = node.cluster if node is not None else None
-    aside = {folder: hook_facts.identity(folder) for folder in sorted((paths.STATE_DIR / _ASIDE).glob("storage-*"))}
+    aside = {folder: hook_facts.identity(folder) for folder in old_storage.directories(paths.STATE_DIR)}
     if node is not None and node.serves and cluster is not None:
         for folder, old in aside.items():
             # A leader has all that was committed in its epoch. A member left only after the others had its writes.
             is_covered = old.has_left or old.epoch == cluster.epoch
-            if old.cluster_uuid and not (old.cluster_uuid == cluster.uuid and is_covered):
+            is_settled = (old.cluster_uuid == cluster.uuid and is_covered) or old_storage.is_recovered(folder)
+            if old.cluster_uuid and not is_settled:
                 # Recovery refuses the identity of another cluster. Without it, the data gets this cluster's.
                 source = folder if old.cluster_uuid == cluster.uuid else folder / _DATA
                 return ops.BlockedStatus(
-                    f"{folder} may hold writes that the cluster lacks: move it away, or first replace all of the"
-                    f" cluster's data with it: juju run {facts.unit} recover-cluster force=true from={source}"
+                    f"{folder} may hold writes that the cluster lacks: move it away, or see in a dry run what"
+                    f" going back to it would discard: juju run {facts.unit} recover-cluster force=true from={source}"
                 )
         return None
     known = _read(_STORAGES, dict[str, str])

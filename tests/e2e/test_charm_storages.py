@@ -9,6 +9,7 @@ import pytest
 from clusters import charm_run
 from clusters.charm_run import APP, ROOT
 from localjuju.client import Client
+from message_facts import has_facts
 
 NEW = "second"
 
@@ -102,10 +103,10 @@ def test_the_command_in_the_status_recovers_a_storage_of_another_cluster(client:
     client.call("add-unit", app=APP, attach_storage=["data/0"])
     advice = message(client.wait(lambda status: "may hold writes" in message(status), 120, "the advice"))
 
-    run(run(advice)["next"])
+    dry_run = run(advice)
+    assert has_facts(dry_run["lost"], "/var/lib/ha-controller:", f"{APP}/1:")
+    run(dry_run["next"])
 
-    assert client.exec(unit, ["mv", advice.split()[0], "/var/lib/old-data"]).returncode == 0
-    client.call("run", unit=unit, action="start-service", deadline_seconds=70)  # This updates the status.
     client.wait(lambda status: has_members(status, 2), 120, "two members")
     for number in (1, 2):
         write(client, number, f"later_{number}")

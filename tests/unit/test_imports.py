@@ -127,6 +127,7 @@ def test_the_charm_takes_from_lib_only_the_formats_of_files_and_the_socket():
         "controller.unit.hold",
         "controller.unit.planned_stop",
         "controller.unit.database_records",
+        "controller.unit.old_storage",
         "dbaccessor.state.identity",
         "dbaccessor.support.text.reader",
         "dbaccessor.support.text.yaml_text",

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import dataclasses
+import functools
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import AbstractContextManager
 from pathlib import Path
@@ -53,15 +54,20 @@ def plan(request: Request, *, strict: bool = False, inquiry: Inquiry | None = No
             f"{found.chosen.path} is not a member's own state directory: name one for the result with --into"
         )
     where = force_new_cluster.target(place, found.chosen.identity)
+    chosen = found.chosen
+    given = (c for c in found.candidates if c.path.resolve() == place.resolve())
+    found = comparison.replacing(found, next(given, None) or comparison.inspect(place))
+    ask = functools.partial(force_new_cluster.ask_other_controllers, where, inquiry or Inquiry(), found.candidates)
     try:
-        where = force_new_cluster.ask_other_controllers(
-            where, inquiry or Inquiry(), found.candidates, chosen=found.chosen, force=request.force
-        )
+        where = ask(chosen=chosen, force=request.force)
+        answers = where.answers
     except force_new_cluster.CannotRecover as error:
         if strict:
             raise
         found = dataclasses.replace(found, warnings=(*found.warnings, str(error)), needs_force=True)
-    return Result(found, where)
+        answers = ask(force=True).answers  # Show what `--force` would cost. Asking changes nothing.
+    losses = tuple((a.controller_id, loss) for a in answers if (loss := force_new_cluster.member_loss(chosen, a)))
+    return Result(dataclasses.replace(found, member_losses=losses), where)
 
 
 def apply(
@@ -102,6 +108,7 @@ def document(result: Result) -> dict[str, Any]:
         "controller-id": None if where is None else where.controller_id,
         "cluster-uuid": None if where is None else where.cluster_uuid,
         "losses": [{"directory": str(x.path), "what": x.sentence, "entries": x.entries} for x in plan.losses],
+        "member-losses": [{"controller-id": member, "what": what} for member, what in plan.member_losses],
         "not-given": [{"controller-id": k.controller_id, "name": k.name, "role": k.role} for k in plan.absent],
         "warnings": list(plan.warnings),
         "needs-force": plan.needs_force,
@@ -142,15 +149,17 @@ def lines(result: Result, next_step: Callable[[], str], on_loss: str = "") -> It
     source = "" if plan.chosen.state_dir == place else f" into {place}"
     epoch = f"epoch {done.epoch}" if done is not None else f"an epoch numbered {plan.epoch_number} or above"
     yield Line(f"{verb} {plan.chosen.path}{source}: member {where.controller_id} alone, in {epoch}", style="bold")
-    yield Line("  lost:" if plan.losses else "  lost: nothing that these directories show")
+    yield Line("  lost:" if plan.losses or plan.member_losses else "  lost: nothing that these directories show")
     for loss in plan.losses:
         yield Line(f"    {loss.path}: {loss.sentence}", style="yellow")
+    for member, what in plan.member_losses:
+        yield Line(f"    member {member}: {what}", style="yellow")
     for known in plan.absent:
         role = f", {known.role}" if known.role else ""
         yield Line(f"  not given, may be newer: member {known.controller_id} ({known.name}{role})", style="yellow")
     for warning in plan.warnings:
         yield Line(f"  careful: {warning}", style="bold yellow")
-    if on_loss and (plan.losses or plan.absent):
+    if on_loss and (plan.losses or plan.member_losses or plan.absent):
         yield Line(f"  {on_loss}", style="yellow")
     yield Line()
     if done is not None:

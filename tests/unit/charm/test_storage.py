@@ -12,6 +12,7 @@ from ops import testing
 
 import controller_conf
 import paths
+from controller.unit import old_storage
 from db_cluster import AppBag, UnitBag, assigned_id
 from dbaccessor.support import files
 from fakes.charm_machine import APP, FOUNDED, OWN, Machine, app_bag, on_disk, own_bag, relation, state
@@ -304,3 +305,22 @@ def test_controllerd_goes_on_when_an_unused_storage_is_detached(machine: Machine
     machine.run(machine.context.on.storage_detaching(DATA), with_storage(state(None)))
 
     assert machine.systemd.running
+
+
+@pytest.mark.parametrize("source", ["", "dqlite"])
+def test_status_advises_a_dry_run_until_the_cluster_is_recovered_from_the_old_data(new: Machine, source: str):
+    new.run(new.context.on.install(), with_storage(state(None)))
+    old = new.state_dir / "aside" / "storage-1"
+    old.mkdir(parents=True)
+    (old / "identity.json").write_text(json.dumps({"cluster-uuid": "another"}))
+    new.controllerd.serve()
+    given = with_storage(state(relation(FOUNDED, OWN), "10.0.0.4/24"))
+
+    with new.controllerd:
+        before = new.run(new.context.on.update_status(), given).unit_status
+        old_storage.mark_recovered(new.state_dir, old / source)
+        after = new.run(new.context.on.update_status(), given).unit_status
+
+    assert has_facts(before.message, "dry run", "recover-cluster")
+    assert "apply=" not in before.message
+    assert before.name == "blocked" != after.name

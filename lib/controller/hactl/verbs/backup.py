@@ -284,10 +284,24 @@ def require_access(directories: Iterable[Path]) -> None:
             pass  # The caller reports a path that is missing or is not a directory.
 
 
+def _lost_by_restore(manifest: Manifest, where: Target) -> str:
+    """Return which writes a restore discards. The backup's time is the limit only within the backup's own epoch."""
+    current = where.store.identity()
+    later_writes = f"everything that was written after {manifest.made}"
+    if where.cluster_uuid == manifest.cluster_uuid:
+        if current is None or current.epoch == manifest.epoch:
+            return later_writes
+        if current.epoch.number > manifest.epoch.number:
+            return f"{later_writes}, and everything that was written in epochs after {manifest.epoch.number}"
+    return f"all current data of cluster {where.cluster_uuid}, because the backup is from another cluster or epoch"
+
+
 def _print_plan(
     file: Path, manifest: Manifest, where: Target, workers: list[str], removal: Removal, format: Format
 ) -> None:
+    lost = _lost_by_restore(manifest, where)
     document = {
+        "lost": lost,
         "workers": workers,
         "into": str(where.store.state_dir),
         "controller-id": where.controller_id,
@@ -299,7 +313,7 @@ def _print_plan(
         f"would restore {file} into {where.store.state_dir}, in a new epoch:",
         f"  controller {where.controller_id} alone, cluster {where.cluster_uuid}",
         f"  {len(manifest.databases)} databases, saved {manifest.made} by controller {manifest.controller_id}",
-        f"  lost: everything that was written after {manifest.made}",
+        f"  lost: {lost}",
         *_removal_lines(removal),
         "  each other controller puts its data aside and rejoins",
         "nothing was changed; do it without --dry-run",

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 from pathlib import Path
 from typing import Annotated
 
@@ -11,7 +12,7 @@ from controller.domain.history import events
 from controller.hactl import output, unit_service
 from controller.hactl.output import Format, FormatOption
 from controller.hactl.verbs import backup
-from controller.unit import unix_http
+from controller.unit import old_storage, unix_http
 from controller.unit.failure import REFUSED, Failure
 
 
@@ -75,3 +76,5 @@ def recover(
 
 def _record(state_dir: Path, source: Path) -> None:
     events.spool(state_dir, events.new(events.Kind.RESTORE, f"recover {source}", unix_http.actor()))
+    with contextlib.suppress(OSError):  # The recovery is complete, and only the unit's status depends on this.
+        old_storage.mark_recovered(state_dir, source)

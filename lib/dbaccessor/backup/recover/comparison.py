@@ -82,7 +82,8 @@ class Plan:
     `chosen` becomes the only member, in epoch `epoch_number`. If no directory can be chosen, `refusal` says why.
 
     `absent` are the members whose directories were not given: their data may be newer. `needs_force` is true if another
-    controller has a leader or newer data. The last warning then names that controller.
+    controller has a leader or newer data. The last warning then names that controller. `member_losses` are pairs of a
+    running controller's id and what it discards when it hears of the new epoch.
     """
 
     candidates: tuple[Candidate, ...]
@@ -93,6 +94,7 @@ class Plan:
     absent: tuple[Known, ...] = ()
     warnings: tuple[str, ...] = ()
     needs_force: bool = False
+    member_losses: tuple[tuple[str, str], ...] = ()
 
 
 def inspect(path: Path) -> Candidate:
@@ -172,6 +174,24 @@ def compare(candidates: Sequence[Candidate], use: Path | None = None, *, salvage
     )
 
 
+def replacing(plan: Plan, target: Candidate) -> Plan:
+    """Return the plan with what `target` loses. Its data is replaced even if it is not among the candidates. Pure."""
+    chosen = plan.chosen
+    assert chosen is not None
+    if target is chosen or any(loss.path == target.path for loss in plan.losses):
+        return plan
+    loss = _loss(chosen, target)
+    its = target.identity
+    if loss is None and target.has_entries and its and chosen.identity and its.epoch != chosen.identity.epoch:
+        loss = Loss(target.path, f"any writes that only it received in epoch {its.epoch}")
+    named = {k.name for k in plan.absent} | {c.identity.name for c in (*plan.candidates, target) if c.identity}
+    return dataclasses.replace(
+        plan,
+        losses=plan.losses if loss is None else (*plan.losses, loss),
+        absent=(*plan.absent, *(k for k in members_known([target]) if k.name not in named)),
+    )
+
+
 def _check(chosen: Candidate, salvage: bool) -> None:
     if chosen.problem:
         raise Undecided(f"{chosen.path}: {chosen.problem}")
@@ -244,7 +264,7 @@ def _loss(chosen: Candidate, other: Candidate) -> Loss | None:
             return None
         return Loss(other.path, f"all entries after index {chosen.log.index}: {chosen.log.damage}")
     if not other.has_entries:
-        return None
+        return Loss(other.path, f"any entries that it had: {other.log.damage}") if other.log.damage else None
     if its is None or mine is None:
         return Loss(other.path, "its data cannot be compared, because its epoch is not known")
     if (its.cluster_uuid, its.epoch) != (mine.cluster_uuid, mine.epoch):

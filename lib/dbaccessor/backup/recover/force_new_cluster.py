@@ -38,7 +38,7 @@ class Target:
     """The controller that gets the recovered data. `epoch_number` is the highest known epoch number.
 
     The new epoch supersedes the members of the cluster with the id `cluster_id`. With "", it begins a new cluster.
-    With `is_forced`, it supersedes them even if they serve.
+    With `is_forced`, it supersedes them even if they serve. `answers` are those of the other controllers, once asked.
     """
 
     store: Store
@@ -47,6 +47,7 @@ class Target:
     epoch_number: int = 0
     cluster_id: str = ""
     is_forced: bool = False
+    answers: tuple[Answer, ...] = ()
 
 
 @contextlib.contextmanager
@@ -256,7 +257,20 @@ def ask_other_controllers(
     if chosen is not None and not force:
         _refuse_newer(chosen, answers)
     heard = [e.number for a in answers.values() for e in (a.epoch, a.superseded, a.tentative_epoch) if e is not None]
-    return dataclasses.replace(where, epoch_number=max([where.epoch_number, *heard]))
+    return dataclasses.replace(where, epoch_number=max([where.epoch_number, *heard]), answers=tuple(answers.values()))
+
+
+def member_loss(chosen: Candidate, answer: Answer) -> str | None:
+    """Return what the answering controller discards if `chosen` begins a new epoch, None if nothing is known."""
+    if not answer.holds_data or answer.epoch is None or answer.superseded is not None:
+        return None
+    if chosen.identity is None or answer.epoch != chosen.identity.epoch:
+        return f"all writes of epoch {answer.epoch} that the chosen data lacks"
+    if answer.leader:
+        return f"all writes after index {chosen.log.index}: its cluster is still serving"
+    if disk_log.LastEntry(answer.last_term, answer.last_index) > chosen.reach:
+        return f"its newer log, which ends at index {answer.last_index}"
+    return None
 
 
 def _refuse_newer(chosen: Candidate, answers: Mapping[str, Answer]) -> None:

@@ -13,6 +13,7 @@ import pytest
 
 from clusters.loopback import Cluster
 from clusters.offline import database, hactl, insert, json_output, rows
+from controller.unit import old_storage
 from dbaccessor.dqlite import node
 from dbaccessor.dqlite.raft import disk_log
 from dbaccessor.modes import Mode
@@ -291,3 +292,25 @@ def test_second_recover_resumes_a_killed_one(cluster):
     cluster.start(0)
     cluster.wait(lambda: cluster.serving(0), "it serves")
     assert rows(cluster, [0]) == [0, 1, 2]
+
+
+def test_dry_run_from_aside_lists_the_live_data_and_the_serving_members(cluster):
+    cluster.form(2)
+    here = cluster.state_dir(0)
+    insert(cluster, range(2), range(3))
+    old = shutil.copytree(here, here.parent / "old", ignore=shutil.ignore_patterns("*.socket"))
+    (here / "aside").mkdir(exist_ok=True)
+    old = old.rename(here / "aside" / "storage-1")
+    insert(cluster, range(2), range(3, 9))
+    words = ("recover", old, "--into", here)
+
+    for force in ((), ("--force",)):
+        plan = json_output(hactl(*words, *force, "--format", "json"))
+        assert [loss["directory"] for loss in plan["losses"]] == [str(here)]
+        assert [loss["controller-id"] for loss in plan["member-losses"]] == ["1"]
+    assert "member 1: all writes after index" in hactl(*words, "--force").stdout
+    assert not old_storage.is_recovered(old)
+
+    cluster.terminate(0)
+    assert hactl(*words, "--force", "--apply").returncode == 0
+    assert old_storage.is_recovered(old)

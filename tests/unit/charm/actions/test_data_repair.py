@@ -10,6 +10,7 @@ import ops
 import pytest
 from ops import testing
 
+import controller_conf
 import paths
 from controller.unit import hold
 from fakes.charm_machine import FOUNDED, OWN, Machine, relation, state
@@ -23,6 +24,7 @@ PLAN = {
     ],
     "refusal": "",
     "losses": [{"directory": "/old", "what": "2 entries", "entries": 2}],
+    "member-losses": [],
     "not-given": [{"controller-id": "1", "name": "controller-1-5", "role": "voter"}],
     "warnings": [],
     "needs-force": False,
@@ -65,7 +67,7 @@ def run(machine: Machine, action: str, **params: object) -> dict[str, Any]:
 def test_restore_dry_run_reports_losses_and_the_apply_command(machine: Machine, hactl: Hactl, tmp_path: Path):
     file = tmp_path / "ha.tar"
     file.touch()
-    hactl.answers({"archive": ARCHIVE})
+    hactl.answers({"archive": ARCHIVE, "lost": "all writes after 2026-11-22T03:00:00Z"})
 
     results = run(machine, "restore-backup", file=str(file))
 
@@ -95,7 +97,7 @@ def test_restore_runs_when_apply_names_the_unit(machine: Machine, hactl: Hactl, 
 @pytest.mark.parametrize("apply", ["", "control/0"])
 def test_restore_names_the_databases_that_it_removes(machine: Machine, hactl: Hactl, tmp_path: Path, apply: str):
     (tmp_path / "ha.tar").touch()
-    hactl.answers({"archive": ARCHIVE, "rows": {}, "removal-warning": "app-blog is removed"})
+    hactl.answers({"archive": ARCHIVE, "lost": "", "rows": {}, "removal-warning": "app-blog is removed"})
 
     results = run(machine, "restore-backup", file=str(tmp_path / "ha.tar"), apply=apply)
 
@@ -140,6 +142,15 @@ def test_recover_dry_run_reports_chosen_data_and_unknowns(machine: Machine, hact
         "not-compared": "controller 1",
         "next": "juju run control/0 recover-cluster apply=control/0 salvage=true 'from=/old /new'",
     }
+
+
+def test_recover_dry_run_names_the_units_that_would_discard_data(machine: Machine, hactl: Hactl):
+    controller_conf.write(FOUNDED.conf("0", network_latency_ms=60, extra={}), machine.state_dir)
+    hactl.answers({**PLAN, "losses": [], "member-losses": [{"controller-id": "1", "what": "its newer log"}]})
+
+    results = run(machine, "recover-cluster", force=True)
+
+    assert (results["lost"], results["not-compared"]) == ("control/1: its newer log", "control/1")
 
 
 def test_recover_dry_run_with_warnings_suggests_no_next_step(machine: Machine, hactl: Hactl):

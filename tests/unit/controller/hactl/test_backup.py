@@ -13,6 +13,7 @@ from collections.abc import Iterator
 from contextlib import closing
 from pathlib import Path
 
+import msgspec
 import pytest
 from typer.testing import CliRunner
 
@@ -179,3 +180,23 @@ def test_a_backup_goes_to_stdout_alone_and_is_read_from_stdin(short: Path, tmp_p
     assert made.stdout == content
     assert b"stdout written and checked" in made.stderr
     assert b"would restore stdin" in hactl("restore", "-", "--into", "new", "--dry-run", stdin=content).stdout
+
+
+@pytest.mark.parametrize(
+    ("epoch", "switches", "facts"),
+    [
+        (ME.epoch, [], ["written after t"]),
+        (archive.Epoch(3, "later"), [], ["written after t", "epochs after 1"]),
+        (archive.Epoch(1, "rival"), [], ["all current data"]),
+        (ME.epoch, ["--new-cluster"], ["all current data"]),
+    ],
+)
+def test_dry_run_limits_the_loss_to_later_writes_only_in_the_backups_epoch(tmp_path: Path, epoch, switches, facts):
+    file = small_archive(tmp_path / "b.tar")
+    store = Store(tmp_path / "state")
+    store.save_identity(msgspec.structs.replace(ME, epoch=epoch))
+    words = ["restore", str(file), "--into", str(store.state_dir), "--force", "--dry-run", "--format", "json"]
+
+    done = CliRunner().invoke(app, [*words, *switches])
+
+    assert has_facts(json.loads(done.stdout)["lost"], *facts)

@@ -236,3 +236,33 @@ def test_directories_of_two_clusters_with_one_name_need_use():
     assert "different clusters with one name (aa, ff)" in compare([ours, theirs]).refusal
     assert picked(ours, candidate(1, Epoch(5, "aa-ee"))) == 1
     assert comparison.of_one_cluster([ours, theirs], ours.identity) == [ours]
+
+
+@pytest.mark.parametrize(
+    ("target", "facts"),
+    [
+        (candidate(1, TWO, index=25), ["15 entries"]),
+        (candidate(1, Epoch(3, "dd")), ["all", "epoch 3"]),
+        (candidate(1, ONE), ["only it", "epoch 1"]),
+        (candidate(1, TWO, cluster="other"), ["all", "cluster other"]),
+        (candidate(1, TWO, index=0, damage="open-1 is damaged"), ["open-1 is damaged"]),
+    ],
+)
+def test_replacing_reports_the_loss_of_a_target_that_is_not_a_candidate(target: Candidate, facts: list[str]):
+    (loss,) = comparison.replacing(compare([candidate(0, TWO)]), target).losses
+
+    assert loss.path == target.path
+    assert has_facts(loss.sentence, *facts)
+
+
+def test_replacing_reports_each_loss_once_and_none_for_an_older_log():
+    newer = candidate(1, index=25)
+
+    assert len(comparison.replacing(compare([candidate(0), newer], Path("/d/0")), newer).losses) == 1
+    assert comparison.replacing(compare([candidate(0)]), candidate(1, index=3)).losses == ()
+
+
+def test_replacing_names_the_members_that_only_the_target_knows():
+    plan = comparison.replacing(compare([candidate(0)]), candidate(1, known=voters(0, 1, 2)))
+
+    assert [k.controller_id for k in plan.absent] == ["2"]
