@@ -130,8 +130,9 @@ list-backups:
 restore-backup:
   description: |
     Replace the data of the whole cluster by the data of a backup. Without `apply`, the action only says what it would
-    do and what would be lost. Databases that the backup lacks are removed, and the result `removed` names them. Run it
-    on one unit. The other units join again by themselves. Each unit keeps its old data under aside/.
+    do and what would be lost. Databases that the backup lacks are removed, and the result `removed` names them. Their
+    applications then wait, their jobs are paused, and their models forget their machines. Run it on one unit. The other
+    units join again by themselves. Each unit keeps its old data under aside/.
   params:
     file:
       type: string

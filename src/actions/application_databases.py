@@ -160,6 +160,8 @@ class DatabaseActions(ops.Object):
             remembered.write(self._charm, [each for each in earlier if each.name != record.name])
             if record not in absent:
                 records.drop(record)
+            elif stored := next((each for each in records.read_missing() if each.name == record.name), None):
+                records.drop(stored)
             self._reconcile(event)  # An application may have waited because of this database.
             event.set_results({"done": f"{record.name} is deleted. Earlier backups still have it"})
 

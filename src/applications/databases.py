@@ -127,6 +127,8 @@ def read_missing(charm: ops.CharmBase, found: Sequence[Record]) -> list[Record]:
         Record(name=access.database, owner=access.owner, request=access.request, charm=access.charm, relation=relation)
         for relation, access in read_accesses(charm).items()
     ]
+    # A new deployment remembers nothing, but the backup that it has restored may know the owners.
+    earlier += [record for record in records.read_missing() if all(record.name != each.name for each in earlier)]
     return ownership.find_missing(earlier, found)
 
 
@@ -190,12 +192,12 @@ def _settle(
     problems: dict[ops.Relation, Exception] = dict(requests.unreadable)
     try:
         found = records.read() if requests.requesters else []
+        missing = read_missing(charm, found) if requests.requesters else []
     except Failure as error:
         # During a refresh, controllerd may not know this request yet. An application that has its database needs none.
         waiting = (each for each in requests.requesters if not each.current or _is_passing(error))
         problems |= {by_id[each.relation]: error for each in waiting}
     else:
-        missing = read_missing(charm, found)
         decisions = requests.decide(found, accesses, missing)
         stored = {record.name: record for record in found}
         for requester in requests.requesters:

@@ -15,6 +15,11 @@ def read() -> list[Record]:
     return control_client.get(paths.STATE_DIR, "/databases/records", dict[str, list[Record]])["records"]
 
 
+def read_missing() -> list[Record]:
+    """Return the records whose databases a restored backup lacked. A controllerd before 0.8.0 reports none."""
+    return control_client.get(paths.STATE_DIR, "/databases/records", dict[str, list[Record]]).get("missing", [])
+
+
 def create(wanted: Record) -> Record:
     """Create the database for its owner unless it exists. Return the record of a new one, which has no details yet."""
     request = {"name": wanted.name, "owner": wanted.owner}

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import contextlib
 import sqlite3
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Final
 
@@ -57,6 +57,21 @@ async def add(databases: Databases, name: str, owner: str) -> str:
 async def records(databases: Databases) -> list[Record]:
     """Return the records of all databases whose names are those of applications."""
     found = await databases.database(CONTROLLER).run(read, read_only=True, deadline_seconds=_DEADLINE_SECONDS)
+    return _of_applications(found)
+
+
+async def listing(databases: Databases) -> dict[str, list[Record]]:
+    """Return the `records`, and those of the databases that are `missing` because a restored backup lacked them."""
+
+    async def read_both(tx: Transaction) -> tuple[dict[str, Record], dict[str, Record]]:
+        return await read(tx), await _read_missing(tx)
+
+    controller = databases.database(CONTROLLER)
+    present, missing = await controller.run(read_both, read_only=True, deadline_seconds=_DEADLINE_SECONDS)
+    return {"records": _of_applications(present), "missing": _of_applications(missing)}
+
+
+def _of_applications(found: Mapping[str, Record]) -> list[Record]:
     return [record for name, record in sorted(found.items()) if name.startswith(PREFIX)]
 
 
@@ -76,7 +91,10 @@ async def update(databases: Databases, changes: Sequence[Change]) -> None:
 async def replace(tx: Transaction, change: Change) -> None:
     """Make the change unless it is made. Raises Refused if the record is not the one on which the caller decided."""
     name = change.before.name
-    if (await read(tx)).get(name) not in (change.before, change.after):
+    current = (await read(tx)).get(name)
+    if current is None and change.after.state == "dropping":
+        current = (await _read_missing(tx)).get(name)
+    if current not in (change.before, change.after):
         raise errors.Refused(f"the owner or the state of {name} has changed meanwhile: see list-databases")
     await write(tx, change.after)
 
@@ -94,6 +112,18 @@ async def read(tx: Transaction) -> dict[str, Record]:
             record = Record(name=name, state="ready" if owner else "unrecorded", owner=owner)
         found[name] = record
     return found
+
+
+async def _read_missing(tx: Transaction) -> dict[str, Record]:
+    """Return the records of the databases that have an owner, but do not exist."""
+    present = await read(tx)
+    details = await _read_table(tx, _DETAILS)
+    missing = {}
+    for name, owner in (await _read_table(tx, _OWNERS)).items():
+        if name not in present:
+            record = decoding.from_json(details[name], Record) if name in details else None
+            missing[name] = record if record is not None and record.owner == owner else Record(name=name, owner=owner)
+    return missing
 
 
 async def write(tx: Transaction, record: Record) -> None:

@@ -198,6 +198,24 @@ async def records_after(tx: Transaction, change_number: int) -> dict[JobId, Stor
     }
 
 
+def pause_in(database: Path, missing: Collection[str]) -> None:
+    """Pause the jobs whose databases are `missing`, in a controller database that is being restored.
+
+    Otherwise a job would continue on an empty database, and might repeat all its work. Raises BadArchive.
+    """
+    try:
+        with closing(archive.connect(database)) as connection:
+            if not connection.execute("PRAGMA table_info(controller_job)").fetchall():
+                return
+            for name, model, state in connection.execute("SELECT name, model, state FROM controller_job").fetchall():
+                if JobId(name, model).database in missing:
+                    paused = msgspec.json.encode(decoding.from_json(state, Record).pause()).decode()
+                    update = "UPDATE controller_job SET state = ? WHERE name = ? AND model = ?"
+                    connection.execute(update, (paused, name, model))
+    except (sqlite3.Error, msgspec.DecodeError, TypeError) as error:
+        raise archive.BadArchive(f"the backup's list of jobs cannot be read: {error}") from error
+
+
 def packages_in(database: Path) -> list[str]:
     """Return the packages with jobs in a controller database that was taken from a backup. Raises BadArchive."""
     try:

@@ -25,7 +25,8 @@ class Content:
     """What a restore gets from a backup.
 
     `databases` are the files that have content. `rows` counts the rows of each table in the archive. `entered` names
-    the databases that were missing in the list of databases, and `members` the cluster's members at the time.
+    the databases that were missing in the list of databases, and `members` the cluster's members at the time. `missing`
+    names the databases that were listed, but are not in the archive.
     """
 
     manifest: Manifest
@@ -33,6 +34,7 @@ class Content:
     rows: dict[str, dict[str, int]]
     entered: tuple[str, ...]
     members: tuple[Known, ...]
+    missing: tuple[str, ...] = ()
 
 
 def check(path: Path, scratch: Path | None = None) -> Manifest:
@@ -48,14 +50,14 @@ def unpack(path: Path, folder: Path) -> Content:
         archive.check_database(name, file)
     try:
         rows = {name: _count_rows(file) for name, file in files.items()}
+        missing = database_list.unlist_missing(files)
         databases, entered = database_list.complete(files, folder / f"{CONTROLLER}.sqlite")
         former = _take_members(files, rows)
     except (sqlite3.Error, errors.Refused) as error:
         raise BadArchive(f"{path} cannot be restored: {error}") from error
     # A database that was listed, but had no content yet, is an empty file in the archive.
-    return Content(
-        manifest, {name: file for name, file in databases.items() if file.stat().st_size}, rows, entered, former
-    )
+    with_content = {name: file for name, file in databases.items() if file.stat().st_size}
+    return Content(manifest, with_content, rows, entered, former, missing)
 
 
 def _count_rows(path: Path) -> dict[str, int]:

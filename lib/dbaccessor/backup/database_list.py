@@ -3,13 +3,15 @@
 Each database stores a random id, its incarnation (`dbaccessor.client.aio.namespaces`). If its row does not have the
 same id, the next `create_database` deletes the database's content. A correct row may be missing for two reasons: the
 archive has only some databases, or a database was deleted and created again during the backup.
+
+A database that the archive lacks must have no row, or its clients would silently continue on an empty one.
 """
 
 from __future__ import annotations
 
 import asyncio
 import sqlite3
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from contextlib import closing
 from pathlib import Path
 from typing import Any, cast
@@ -46,6 +48,24 @@ def complete(files: Mapping[str, Path], new: Path) -> tuple[dict[str, Path], tup
         raise errors.Refused(
             f"the list of databases cannot be completed, so restored databases would later be emptied: {error}"
         ) from error
+
+
+def missing(controller: Path, saved: Collection[str]) -> tuple[str, ...]:
+    """Return the databases that a backup's controller database lists, but that are not in `saved`."""
+    with closing(archive.open_database(controller)) as database:
+        if not database.execute("PRAGMA table_info(namespace_list)").fetchall():
+            return ()
+        listed = database.execute("SELECT namespace FROM namespace_list ORDER BY namespace").fetchall()
+    return tuple(str(name) for (name,) in listed if name not in saved)
+
+
+def unlist_missing(files: Mapping[str, Path]) -> tuple[str, ...]:
+    """Delete the rows of the databases that the unpacked archive lacks, and return their names."""
+    names = missing(files[CONTROLLER], files) if CONTROLLER in files and files[CONTROLLER].stat().st_size else ()
+    if names:
+        with closing(archive.connect(files[CONTROLLER])) as controller:
+            controller.executemany("DELETE FROM namespace_list WHERE namespace = ?", [(name,) for name in names])
+    return names
 
 
 def _mark(path: Path) -> _Mark | None:

@@ -23,6 +23,10 @@ class Removal:
     names: tuple[str, ...] | None
     warning: str | None
 
+    def with_effects(self, effects: Collection[str]) -> Removal:
+        """Return this removal with further sentences in its warning."""
+        return Removal(self.names, _joined(self.warning, *effects) or None)
+
 
 def compare(manifest: Manifest, present: Collection[str] | None, *, may_be_stale: bool = False) -> Removal:
     """Return what restoring this backup removes from a cluster with the databases `present`, None if unknown.

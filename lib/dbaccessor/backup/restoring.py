@@ -49,13 +49,14 @@ def restore(
     inquiry: Inquiry | None = None,
     shown: Progress | None = None,
     present: Collection[str] | None = None,
+    adjust: Callable[[checking.Content], None] = lambda _: None,
 ) -> Restored:
     """Restore `file` into the state directory `into`, which the caller has locked.
 
     If `into` has no controller.conf, the data goes to the controller `member`, by default to the one that made `file`.
     With `keep_name`, a new cluster may have the name of the backup's, and differ from it only by its id. Pass the
     `inquiry` of an earlier `prepare`, so that a silent member is waited for only once. `progress` gets warnings, and
-    `shown` the current step. For `present`, see `removal`.
+    `shown` the current step. For `present`, see `removal`. `adjust` may change the unpacked databases.
 
     Raises BadArchive, CannotRecover or OSError. After an error, nothing has changed. The only exception is a
     CannotRecover whose text says that the restore stopped half way.
@@ -80,6 +81,7 @@ def restore(
     def build(staging: Path, identity: Identity) -> tuple[Known, ...]:
         shown.set("checking the backup")
         content = checking.unpack(file, where.store.make_unpacked())
+        adjust(content)
         rows.update(content.rows)
         for name in content.entered:
             progress(f"{name}: added to the list of databases, because the backup's list has no correct row for it")

@@ -10,6 +10,7 @@ from controller.unit.database_records import Change, Record
 class FakeDatabases:
     def __init__(self) -> None:
         self.records: dict[str, Record] = {}
+        self.missing: dict[str, Record] = {}
         self.is_earlier_version = False
 
     @property
@@ -18,7 +19,10 @@ class FakeDatabases:
 
     def routes(self) -> dict:
         answers = {
-            ("GET", "/databases/records"): lambda _: {"records": list(self.records.values())},
+            ("GET", "/databases/records"): lambda _: {
+                "records": list(self.records.values()),
+                "missing": list(self.missing.values()),
+            },
             ("GET", "/databases/sizes"): lambda _: dict.fromkeys(self.records, 3 << 20),
             ("POST", "/databases/add-application"): self._add,
             ("POST", "/databases/records"): self._update,
@@ -50,5 +54,6 @@ class FakeDatabases:
 
     def _drop(self, asked):
         name = asked["record"]["name"]
+        self.missing.pop(name, None)
         self.records[name] = Record(name=name, state="dropped")
         return {"result": None}

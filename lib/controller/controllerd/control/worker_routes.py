@@ -112,7 +112,7 @@ ROUTES: Final = (
         (_NAME, _OWNER),
         key="owner",
     ),
-    Route("GET", "/databases/records", domain_schema.NAME, application_databases.records, key="records"),
+    Route("GET", "/databases/records", domain_schema.NAME, application_databases.listing),
     Route("POST", "/databases/records", domain_schema.NAME, application_databases.update, (_CHANGES,), key="result"),
     Route("GET", "/databases/sizes", domain_schema.NAME, database_upkeep.sizes),
     Route(

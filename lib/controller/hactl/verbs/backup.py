@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import sqlite3
 import sys
 from collections.abc import Callable, Iterable
 from contextlib import closing, redirect_stdout
@@ -16,11 +17,12 @@ from controller.hactl import output, unit_service
 from controller.hactl.output import Format, FormatOption
 from controller.unit import control_client, unix_http
 from controller.unit.failure import Failure
-from dbaccessor.backup import archive, checking, earlier_file, pipes, progress, removed_databases
+from dbaccessor.backup import archive, checking, database_list, earlier_file, pipes, progress, removed_databases
 from dbaccessor.backup.archive import BadArchive, Manifest
 from dbaccessor.backup.removed_databases import Removal
 from dbaccessor.cli import interrupts
 from dbaccessor.support import files
+from dbaccessor.support.sanitize import plain
 
 if TYPE_CHECKING:  # At run time, `hactl backup` must not load the C library.
     from dbaccessor.backup.recover.force_new_cluster import Target
@@ -38,6 +40,11 @@ UNKNOWN_INSTANCES = (
 # `hactl restore` warns about instances only if the database "controller" has this table. A program that embeds only
 # `dbaccessor` has neither this table nor machines.
 _MODELS = "model"
+_MISSING_EFFECTS = {
+    "model-": "the models of these databases continue with empty ones, and forget their machines",
+    "job-": "the jobs of these databases are paused, and resume-job starts them on empty ones",
+    "app-": "the applications of these databases wait for hand-over-database",
+}
 
 ForceOption = Annotated[
     bool, typer.Option(help="Do it even if another controller has a leader, and put that controller's data aside.")
@@ -195,10 +202,12 @@ def restore(
         if workers := _workers_in(file):
             output.warn(f"the backup has workers, which every controller will run: {', '.join(workers)}")
         present = _databases_of_cluster(place)
+        effects = _effects_of_missing_databases(file, manifest)
         if dry_run:
             if not new_cluster and _has_models(file):
                 output.warn(UNKNOWN_INSTANCES)
-            _print_plan(source, manifest, where, workers, restoring.removal(manifest, where, present), format)
+            removal = restoring.removal(manifest, where, present).with_effects(effects)
+            _print_plan(source, manifest, where, workers, removal, format)
             return
         place.mkdir(mode=0o700, parents=True, exist_ok=True)
         interrupts.describe(force_new_cluster.outcome_in(place))
@@ -212,6 +221,7 @@ def restore(
                 progress=output.warn,
                 inquiry=inquiry,
                 present=present,
+                adjust=_pause_jobs_without_database,
             )
             text = f"restore {source.name}, made {manifest.made} by {manifest.version}"
             events.spool(place, events.new(events.Kind.RESTORE, text, unix_http.actor()))
@@ -219,13 +229,14 @@ def restore(
         raise Failure(str(error)) from error
     except OSError as error:
         raise Failure(f"nothing was changed: {error}") from error
+    removal = done.removal.with_effects(effects)
     document: dict[str, Any] = {
         "into": str(place),
         "controller-id": done.identity.controller_id,
         "cluster-uuid": done.identity.cluster_uuid,
         "epoch": msgspec.to_builtins(done.identity.epoch),
         "rows": {name: sum(tables.values()) for name, tables in done.rows.items()},
-        **_removal_fields(done.removal),
+        **_removal_fields(removal),
     }
     if not new_cluster and _MODELS in done.rows.get("controller", ()):
         output.warn(UNKNOWN_INSTANCES)
@@ -234,7 +245,7 @@ def restore(
         f"epoch {done.identity.epoch}"
     )
     rows = (f"  {name}: {count} rows, as in the archive" for name, count in document["rows"].items())
-    output.print_result(format, document, [head, *rows, *_removal_lines(done.removal), unit_service.next_step()])
+    output.print_result(format, document, [head, *rows, *_removal_lines(removal), unit_service.next_step()])
 
 
 def _databases_of_cluster(state_dir: Path) -> tuple[str, ...] | None:
@@ -262,6 +273,28 @@ def _workers_in(file: Path) -> list[str]:
     with archive.scratch_folder() as folder:
         database = archive.unpack(file, Path(folder), only="controller", skims=True)[1].get("controller")
         return [] if database is None else [*store.wheels_in(database), *packages_in(database)]
+
+
+def _effects_of_missing_databases(file: Path, manifest: Manifest) -> list[str]:
+    """Return what happens to the models, jobs and applications that the backup has without their databases."""
+    with archive.scratch_folder() as folder:
+        database = archive.unpack(file, Path(folder), only="controller", skims=True)[1].get("controller")
+        try:
+            missing = () if database is None else database_list.missing(database, [e.name for e in manifest.databases])
+        except sqlite3.Error as error:
+            raise BadArchive(f"the backup's list of databases cannot be read: {error}") from error
+    return [
+        f"{effect}: {plain(', '.join(names), None)}"
+        for prefix, effect in _MISSING_EFFECTS.items()
+        if (names := [name for name in missing if name.startswith(prefix)])
+    ]
+
+
+def _pause_jobs_without_database(content: checking.Content) -> None:
+    from controller.scheduler.store import pause_in
+
+    if content.missing:
+        pause_in(content.databases["controller"], content.missing)
 
 
 def _has_models(file: Path) -> bool:

@@ -8,6 +8,7 @@ from clusters.offline import hactl, json_output
 from dbaccessor.backup import removed_databases
 from dbaccessor.cli import entry_point
 from dbaccessor.state.store import Store
+from message_facts import has_facts
 
 
 def test_restore_and_import_name_the_databases_that_the_file_lacks(tmp_path, capsys):
@@ -30,7 +31,7 @@ def test_restore_and_import_name_the_databases_that_the_file_lacks(tmp_path, cap
     with closing(sqlite3.connect(tmp_path / "plain")) as plain:
         plain.execute("CREATE TABLE t (n)")
     assert entry_point.main(["import", str(here), str(tmp_path / "plain"), "--put-aside"]) == 0
-    assert f"because the file lacks them: leases, {', '.join(models)}\n" in capsys.readouterr().out
+    assert "because the file lacks them: leases\n" in capsys.readouterr().out
 
     data = Store(here).data_dir
     assert removed_databases.listed_in(data) == ("controller", "main")
@@ -70,3 +71,44 @@ def test_a_member_that_may_be_behind_names_the_databases_that_stay(tmp_path):
         )
 
     assert "all are removed except controller" in planned["removal-warning"]
+
+
+def test_applications_and_jobs_wait_after_a_restore_that_lacks_their_databases(tmp_path):
+    backup = tmp_path / "part.tar"
+    with Cluster(tmp_path) as cluster:
+        cluster.form(1)
+        here = cluster.state_dir(0)
+
+        def ask(method, target, body=None):
+            status, answer = cluster.request(0, method, target, 20, body)
+            assert status == 200, answer
+            return answer
+
+        cluster.wait(lambda: hactl("--state-dir", here, "add-model", "blog").returncode == 0, "a model")
+        for name in ("shop", "wiki"):
+            ask("POST", "/databases/add-application", {"name": f"app-{name}", "owner": name})
+        for sql in (
+            "INSERT INTO namespace_list (namespace, incarnation) VALUES ('job-mail', 'i1'), ('job-sweep', 'i2')",
+            "INSERT INTO controller_job (name, model, state) VALUES ('mail', '', '{}'), ('sweep', '', '{}')",
+        ):
+            ask("POST", "/sql/write", {"sql": sql, "apply": True})
+        saved = [word for name in ("controller", "app-wiki", "job-sweep") for word in ("--namespace", name)]
+        assert hactl("--state-dir", here, "backup", backup, *saved).returncode == 0
+        cluster.terminate(0)
+
+        restore = ("--state-dir", here, "restore", backup, "--put-aside", "--format", "json")
+        for words in (("--dry-run",), ()):
+            warning = json_output(hactl(*restore, *words))["removal-warning"]
+            assert has_facts(warning, "machines: model-", "empty ones: job-mail;", "hand-over-database: app-shop")
+        cluster.start(0)
+        cluster.wait(lambda: hactl("--state-dir", here, "add-model", "news").returncode == 0, "it serves")
+
+        listing = ask("GET", "/databases/records")
+        assert [[record["name"] for record in listing[key]] for key in ("records", "missing")] == [
+            ["app-wiki"],
+            ["app-shop"],
+        ]
+        paused = "SELECT name FROM controller_job WHERE state ->> 'is-paused'"
+        assert ask("POST", "/sql", {"sql": paused})["rows"] == [["mail"]]
+        ask("POST", "/databases/drop", {"record": listing["missing"][0]})
+        assert ask("GET", "/databases/records")["missing"] == []

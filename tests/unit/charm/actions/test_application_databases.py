@@ -296,3 +296,21 @@ def test_the_list_shows_the_name_that_an_offers_consumer_has_in_its_own_model(mo
     model.records["app-till"] = Record(name="app-till", owner="remote-0a@another", application="till")
 
     assert "remote-0a@another (till)" in model.run("list-databases")["databases"]
+
+
+@pytest.mark.parametrize(
+    ("action", "params"),
+    [
+        ("hand-over-database", {"database": "new", "application": "blog"}),
+        ("drop-database", {"database": "app-blog", "confirm": "app-blog"}),
+    ],
+)
+def test_an_application_waits_for_a_database_that_only_the_restored_backup_remembers(model, machine, action, params):
+    machine.controllerd.databases.missing["app-blog"] = Record(name="app-blog", owner="blog", request="blog")
+
+    model.relate(blog := asking("blog"))
+
+    assert model.told(blog) is None
+    assert has_facts(model.state.unit_status.message, "app-blog is missing")
+    model.run(action, **params)
+    assert model.told(blog) not in (None, "app-blog")

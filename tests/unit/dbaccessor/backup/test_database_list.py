@@ -103,3 +103,14 @@ def test_complete_raises_refused_if_a_row_cannot_be_inserted(tmp_path: Path):
 
     with pytest.raises(errors.Refused, match="the list of databases cannot be completed.*UNIQUE"):
         database_list.complete(files, tmp_path / "unused")
+
+
+def test_unlist_missing_deletes_only_the_rows_of_databases_that_the_archive_lacks(tmp_path: Path):
+    rows = "INSERT INTO namespace_list VALUES ('saved', 'i1', 0), ('absent', 'i2', 0), ('begun', 'i3', 0)"
+    files = {"controller": file(tmp_path, "controller", LIST, rows), "saved": made_for(tmp_path, "saved", "i1")}
+    files["begun"] = tmp_path / "begun.sqlite"
+    files["begun"].touch()
+
+    assert database_list.unlist_missing(files) == ("absent",)
+    assert ask(files["controller"], ROWS) == [("begun", "i3", 0), ("saved", "i1", 0)]
+    assert not list(tmp_path.glob("*-wal")), "a restore reads only the main file"
