@@ -8,6 +8,7 @@ from typing import Any
 
 import pytest
 
+from clusters import charm_run
 from localjuju.client import Client
 from system.typed_commands import Terminal, commands
 
@@ -140,3 +141,25 @@ def test_documented_restore_and_recover_commands_work_repeatedly(three_units: Cl
         three_units.call("resume", unit=UNITS[2])
         operator.wait_for_three_voters()
         assert all(operator.has(unit, *range(1, 3 + n)) for unit in UNITS)
+
+
+@pytest.mark.long
+@pytest.mark.timeout(600)
+def test_survivor_names_the_stuck_replacement_and_continues_after_its_removal(client: Client, tmp_path: Path):
+    operator = Operator(client, tmp_path)
+    client.call("deploy", path=str(charm_run.ROOT), name=APP, units=2)
+    client.wait(lambda status: charm_run.has_voters(status, 2), 120, "two voters")
+    client.wait_settled(180)
+    client.call("cut", units=[UNITS[1]])
+    client.call("pause", unit=UNITS[1], only_services=True)
+    client.call("model-config", changes={"provisioning-delay": "3600"})
+    client.call("add-unit", app=APP)
+    client.call("remove-unit", units=[UNITS[1]], force=True)
+
+    remedy = f"juju remove-unit --force {UNITS[2]}"
+    client.wait(lambda _: remedy in operator.message(UNITS[0]), 120, "the status names the replacement")
+    assert "revive" not in operator.message(UNITS[0])
+    assert remedy in client.exec(UNITS[0], ["hactl", "status"]).stdout
+
+    client.call("remove-unit", units=[UNITS[2]], force=True)
+    client.wait(lambda _: operator.message(UNITS[0]).startswith("active: leader, 1/1"), 120, "it continues alone")

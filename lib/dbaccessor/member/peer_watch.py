@@ -225,6 +225,7 @@ class PeerWatch:
             gave_up_data=answer.gave_up_data,
             tentative_epoch=answer.tentative_epoch,
             retiring=answer.retiring,
+            members=tuple(m.name for m in answer.members),
             unchanged_seconds=unchanged_seconds,
         )
 

@@ -116,6 +116,8 @@ def _configuration_names_others(view: View, conf: ControllerConf) -> Wait | None
             return Wait("leader", f"no quorum: {doubt}", witnesses.REMEDY)
         if not silent and any(view.peer(i).unchanged_seconds < _ELECTION_HOLDS * view.hold_seconds for i in named):
             return Wait("leader", ELECTION)  # A peer has just returned, and needs time to start its node and to vote.
+        if not silent and (replaced := _replaced_data(view, conf)):
+            return replaced
         members = [controller_of(name) for name in view.members]
         rebooting = [i for i in silent if remedies.may_be_rebooting(conf, view.peer(i).unchanged_seconds)]
         absences = {i: view.peer(i).absence for i in silent}
@@ -131,6 +133,26 @@ def _configuration_names_others(view: View, conf: ControllerConf) -> Wait | None
             remedies.of(conf).newer_conf,
         )
     return None
+
+
+def _replaced_data(view: View, conf: ControllerConf) -> Wait | None:
+    """Return a Wait if members run on old disks, whose nodes the newest log has replaced. Such nodes cannot vote."""
+    identity = view.disk.identity
+    if identity is None or view.running is None:
+        return None
+    local = Peer(identity.controller_id, name=identity.name, last=view.running.last, members=view.last_members)
+    nodes = [local, *(peer for peer in view.holders if peer.epoch == identity.epoch)]
+    newest = max(nodes, key=lambda node: node.last)
+    listed = set(map(controller_of, newest.members))
+    replaced = [n.controller_id for n in nodes if n.controller_id in listed and n.name not in newest.members]
+    if not replaced:
+        return None
+    return Wait(
+        "leader",
+        f"no quorum: the data of {view.named(*replaced)} is from before a rejoin under a new identity",
+        f"put the newer data back; if it is lost, stop {view.named(*replaced)}, and rebuild the cluster on"
+        f" {view.named(newest.controller_id)} with {remedies.of(conf).force}, which can lose writes",
+    )
 
 
 def _not_known_to_have_left(view: View, conf: ControllerConf) -> set[str]:

@@ -63,6 +63,7 @@ class Peer:
     - `empty`: its node has no vote and no log entries: it is a spare, or the leader has not added it yet
     - `name`: its node's raft name
     - `votes`: whether it is a voter according to its own log; None if the log does not say
+    - `members`: the raft names of the members in its own log. This only words the status
     - `copied`: its data directory is a copy, so its node does not start in this epoch
     - `gave_up_data`: it has no identity, and its disk records that it gave up its data of this cluster
     - `absence`: what it announced before it went silent (`dbaccessor.status.Absence`). This only words the status
@@ -94,6 +95,7 @@ class Peer:
     tentative_epoch: Epoch | None = None
     retiring: bool = False
     unchanged_seconds: float = math.inf
+    members: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True)
@@ -123,7 +125,7 @@ class View:
     # False after a reboot, until a charm hook has run or the node has started (see `after_reboot`).
     may_start: bool = True
     # The raft names of all members, from the leader's list or, if no leader answers, from the stopped node's log.
-    # Used only while `may_start` is False.
+    # Used while `may_start` is False, and to word the status.
     last_members: tuple[str, ...] = ()
     hold_seconds: float = 2.5
 

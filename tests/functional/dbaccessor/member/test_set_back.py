@@ -9,6 +9,7 @@ import pytest
 
 from clusters.loopback import Cluster
 from clusters.offline import hactl, insert, lead, rows
+from dbaccessor.modes import Mode
 from system.typed_commands import block
 
 pytestmark = pytest.mark.long
@@ -101,3 +102,31 @@ def test_founder_set_back_to_single_member_state_rejoins(cluster: Cluster):
     cluster.wait(lambda: whole(cluster), "it has its vote again")
     assert "its log names no other voter" in (cluster.root / "0.log").read_text(), "the founder must never lead alone"
     assert rows(cluster, range(3)) == [1, 2, 3]
+
+
+def test_status_names_the_members_that_got_their_replaced_disks_back_and_its_remedy_works(tmp_path):
+    with Cluster(tmp_path, mode=Mode.IN_PROCESS) as cluster:
+        cluster.form(3)
+        for n in (1, 2):
+            cluster.terminate(n)
+            cluster.state_dir(n).rename(tmp_path / f"old-{n}")
+            cluster.configure(range(3))
+            cluster.start(n)
+            cluster.settled(3)
+        insert(cluster, range(3), [1, 2])
+        cluster.kill(1, 2)
+        for n in (1, 2):
+            cluster.state_dir(n).rename(tmp_path / f"new-{n}")
+            (tmp_path / f"old-{n}").rename(cluster.state_dir(n))
+        cluster.start(1, 2)
+
+        def is_named(n: int) -> bool:
+            shown = cluster.status(n).get("cluster") or {}
+            return "data of controller 1, 2" in shown.get("problem", "") and "on controller 0" in shown["advice"]
+
+        cluster.wait(lambda: all(map(is_named, range(3))), "every status names them")
+        cluster.kill(1, 2)
+        cluster.wait(lambda: cluster.request(0, "POST", "/rebuild", 30, {"force": True})[1]["done"], "the rebuild")
+        cluster.start(1, 2)
+        cluster.wait(lambda: whole(cluster), "they have rejoined")
+        assert rows(cluster, range(3)) == [1, 2]

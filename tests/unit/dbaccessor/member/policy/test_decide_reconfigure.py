@@ -13,7 +13,7 @@ from dbaccessor.member.policy.actions import Reconfigure, Serve, Wait
 from dbaccessor.member.policy.decide import decide
 from dbaccessor.member.policy.situation import View
 from message_facts import has_facts
-from samples.situations import ALONE, E1_OTHER, E2, GOOD, LONELY, ME, NAMES, SURVIVOR, blank, conf, member, silent
+from samples.situations import ALONE, E1_OTHER, E2, GOOD, LAST, LONELY, ME, NAMES, SURVIVOR, blank, conf, member, silent
 
 
 def test_last_survivor_reconfigures_when_all_conditions_hold():
@@ -283,3 +283,16 @@ def test_third_member_that_may_have_reconfigured_blocks_reconfigure(third, depar
 def test_silence_shorter_than_the_hold_is_an_election():
     view = dataclasses.replace(SURVIVOR, running=dataclasses.replace(LONELY, silent_seconds=1.0))
     assert isinstance(decide(view), Serve)
+
+
+@pytest.mark.parametrize(("newest", "replaced"), [("0", "controller 1, 2"), ("1", "controller 0, 2")])
+def test_members_that_run_on_replaced_data_are_named_with_the_remedy(newest: str, replaced: str):
+    rejoined = tuple(name if str(n) == newest else f"controller-{n}-20{n}" for n, name in enumerate(NAMES))
+    logs = {i: (LastEntry(9, 90), rejoined) if i == newest else (LAST, NAMES) for i in "012"}
+    peers = tuple(member(i, running=True, name=NAMES[int(i)], last=logs[i][0], members=logs[i][1]) for i in "12")
+    running = dataclasses.replace(LONELY, last=logs["0"][0])
+
+    action = decide(dataclasses.replace(SURVIVOR, conf=conf(), running=running, peers=peers, last_members=logs["0"][1]))
+
+    assert has_facts(action.reason, "no quorum", replaced, "new identity")
+    assert has_facts(action.remedy, f"stop {replaced}", f"rebuild the cluster on controller {newest}")
