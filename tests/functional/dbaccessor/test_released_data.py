@@ -15,8 +15,10 @@ import pytest
 
 from clusters.loopback import Cluster
 from clusters.offline import database, hactl
+from dbaccessor import DbAccessor
 from dbaccessor.dqlite import native
 from dbaccessor.modes import Mode
+from plugins import library_version
 from system import private_network
 
 RELEASED = Path(__file__).parents[2] / "golden" / "released-data"
@@ -40,20 +42,69 @@ def read(cluster: Cluster, numbers: list[int], name: str, sql: str) -> list[list
     return asyncio.run(inside())
 
 
-@pytest.mark.long
-@pytest.mark.parametrize("folder", EMBEDDED, ids=lambda path: path.name)
-def test_the_state_directories_of_a_released_cluster_continue_with_every_row(cluster: Cluster, folder: Path):
+def unpack_embedded_members(cluster: Cluster, folder: Path) -> None:
     cluster.mode = Mode.IN_PROCESS
     for n in range(3):
         cluster.state_dir(n).mkdir(mode=0o700)
         subprocess.run(["tar", "xf", folder / f"embedded-{n}.tar.gz", "-C", cluster.state_dir(n)], check=True)
     cluster.configure([0, 1, 2], generation=2, bootstrapped=True, **{"cluster-uuid": "inventory-1"})
 
+
+@pytest.mark.long
+@pytest.mark.parametrize("folder", EMBEDDED, ids=lambda path: path.name)
+def test_the_state_directories_of_a_released_cluster_continue_with_every_row(cluster: Cluster, folder: Path):
+    unpack_embedded_members(cluster, folder)
+
     cluster.start(0, 1, 2)
     cluster.wait(lambda: cluster.serving(0, 1, 2), "all serve")
 
     found = read(cluster, [0, 1, 2], "inventory", "SELECT name FROM item ORDER BY name")
     assert found == [[f"item of {n}"] for n in range(3)]
+
+
+async def check_deleted_databases(member: DbAccessor) -> None:
+    """`freed`, `reused` and `waiting` were deleted. `reused` was created again, and `waiting` has not shrunk yet."""
+    assert sorted(await member.databases()) == ["controller", "inventory", "reused", "visits"]
+    inventory = member.database("inventory")
+    items = await inventory.read("SELECT name FROM item ORDER BY name")
+    assert [name for (name,) in items.rows] == [f"item of {n}" for n in range(3)]
+    assert await inventory.scalar("SELECT count(*) FROM schema_patch") == 2
+    assert tuple(await member.database("reused").one("SELECT *, count(*) FROM pad")) == (7, "café", 1)
+    assert tuple(await member.database("visits").one("SELECT count(*), sum(b) FROM pad")) == (100, 4950)
+
+    async with asyncio.timeout(60):
+        while await member.database("controller").scalar("SELECT count(*) FROM namespace_to_shrink"):
+            await asyncio.sleep(0.1)
+
+    for name in ("freed", "waiting"):
+        await member.create_database(name)
+        tables = await member.database(name).read("SELECT name FROM sqlite_schema WHERE tbl_name NOT GLOB 'schema_*'")
+        assert not tables.rows
+
+
+@pytest.mark.long
+@library_version.patched
+@pytest.mark.parametrize("source", ["disks", "backup"])
+def test_released_members_with_shrunk_and_deleted_databases_continue(cluster: Cluster, source: str):
+    folder = RELEASED / "format-7"
+    numbers = range(3 if source == "disks" else 1)
+    if source == "disks":
+        unpack_embedded_members(cluster, folder)
+    else:
+        cluster.mode = Mode.IN_PROCESS
+        cluster.configure([0], **{"cluster-uuid": "inventory-1"})
+        restored = hactl("restore", folder / "embedded-backup.tar.gz", "--into", cluster.state_dir(0))
+        assert restored.returncode == 0, restored.stderr
+
+    async def play() -> None:
+        async with contextlib.AsyncExitStack() as stack:
+            starting = (stack.enter_async_context(DbAccessor(cluster.state_dir(n))) for n in numbers)
+            *_, member = await asyncio.gather(*starting)
+            if source == "disks":
+                assert member.status()["cluster"]["id"] == "7f3d15e926f3f188"
+            await check_deleted_databases(member)
+
+    asyncio.run(play())
 
 
 @pytest.mark.parametrize(

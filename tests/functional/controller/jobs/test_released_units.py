@@ -22,7 +22,7 @@ JOBS = {
 VALUES = [(1, "café ☕ 漢字", 0.1, "X'00FF'"), (2, None, -1e308, "NULL"), (2**63 - 1, "", 3.0, "X''")]
 
 # The samples have no private keys, so each unit gets a new certificate.
-UNITS = """
+START = """
 import gzip, pathlib, subprocess, sys
 from clusters import hactl, offline
 from clusters.cut_cluster import CutCluster
@@ -69,6 +69,9 @@ with job_files.open_folder() as root, CutCluster(root, prefix="10.77.0") as clus
     cluster.wait(lambda: cluster.serving(*numbers), "all serve")
     cluster.wait(lambda: "up to date" in hactl.run(cluster.state_dir(0), "workers").stdout, "the workers are loaded")
     cluster.wait(lambda: cluster.status(0).get("workers", {}).get("ready"), "the workers are ready")
+"""
+# This reads what the samples of 0.5.0 and 0.6.0 share.
+MODELS_AND_JOBS = """
     hactl.ask(cluster.state_dir(0), "run-job", "tally", "--wait")
     jobs = ask("/jobs", name="")["jobs"]
     wheels = ask("/workers")["installed"]["wheels"] + ask("/jobs/packages")["packages"]
@@ -99,13 +102,39 @@ RECORDS_AND_LINGER = """
     found["runs"]["linger"] = [run for run in runs("linger") if run["outcome"] != "skipped"]
     found["linger"] = rows("job-linger", "SELECT attempt FROM linger")
 """
+# The sample of 0.7.0 is from another cluster, which was restored from an older backup.
+AFTER_A_RESTORE = """
+    cluster.wait(lambda: "cut off" in hactl.run(cluster.state_dir(0), "status").stdout, "the status reports the run")
+    records = ask("/databases/records")["records"]
+    found = {
+        "status": hactl.run(cluster.state_dir(0), "status").stdout,
+        "databases": [name for (name,) in rows("controller", "SELECT namespace FROM namespace_list")],
+        "records": {record["name"]: (record["state"], record["owner"], record["request"]) for record in records},
+        "notes": {record["name"]: record["note"] for record in records},
+        "grants": [grant.database for grant in grants.read(cluster.state_dir(0) / "tls")],
+        "users": [user["name"] for user in ask("/users")["users"]],
+        "history": rows("controller", "SELECT kind, text FROM controller_event"),
+        "packages": {wheel["name"]: wheel["sha256"][:16] for wheel in ask("/jobs/packages")["packages"]},
+        "jobs": {job["name"]: job["schedule"] for job in ask("/jobs", name="")["jobs"]},
+    }
+    ask("/databases/restore", file=unzip("backup-partial.tar"), database="app-blog", name="app-blog.partial")
+    copies = [record["name"] for record in records if record["state"] == "ready"]
+    found["released"] = {name: values(name) for name in ("controller", *copies, "app-blog.partial")}
+    found["runs"] = [run for run in runs("cutoff") if run["outcome"] != "skipped"]
+    found["cutoff"] = rows("job-cutoff", "SELECT attempt FROM cutoff")
+"""
 
 
-def play(story, folder, source, packages, hosts):
-    """Return all that the story has found, after checking what each release's sample has."""
+def run_scenario(steps, folder, source, packages, hosts):
+    """Start the sample's units, run the steps, and return their variable `found`."""
     named = ", ".join(f"{name} 1" for name in sorted(packages))
-    said = private_network.run_isolated(f"{story}print(found)", RELEASED / folder, source, named, *hosts)
-    found = ast.literal_eval(said.splitlines()[-1])
+    output = private_network.run_isolated(f"{START}{steps}print(found)", RELEASED / folder, source, named, *hosts)
+    return ast.literal_eval(output.splitlines()[-1])
+
+
+def play(further_steps, folder, source, packages, hosts):
+    """Return all that the scenario has found, after checking what the samples of 0.5.0 and 0.6.0 share."""
+    found = run_scenario(MODELS_AND_JOBS + further_steps, folder, source, packages, hosts)
 
     assert found["packages"] == packages
     machines = {model: [(m["state"], m["manual"]) for m in listed] for model, listed in found["machines"].items()}
@@ -128,7 +157,7 @@ def outcomes(found, job):
 @pytest.mark.long
 @pytest.mark.parametrize("source", ["disks", "backup"])
 def test_units_of_0_5_0_continue_with_all_that_they_stored(source):
-    found = play(UNITS, "format-5", source, PACKAGES, hosts=(10, 11, 12))
+    found = play("", "format-5", source, PACKAGES, hosts=(10, 11, 12))
 
     assert found["released"] == {"controller": VALUES, "app-shop": VALUES}
     assert found["owners"] == [("app-shop", "shop")]
@@ -157,7 +186,7 @@ def test_units_of_0_6_0_continue_with_all_that_they_stored(source, minutes, ling
     }
     related = ("shop-1-373dbbab", "shop-3-4bc5aa2f", "journal-4-6437938c")
 
-    found = play(UNITS + RECORDS_AND_LINGER, "format-6", source, packages, hosts=(10, 14, 15))
+    found = play(RECORDS_AND_LINGER, "format-6", source, packages, hosts=(10, 14, 15))
 
     assert found["released"] == {"controller": VALUES, "app-shop": VALUES[1:]}
     assert found["copies"] == [VALUES] * 4
@@ -181,6 +210,40 @@ def test_units_of_0_6_0_continue_with_all_that_they_stored(source, minutes, ling
     assert [run["outcome"] for run in found["runs"]["linger"]] == ["succeeded"] * lingered
     assert "thread" in found["runs"]["linger"][0]["output"]
     assert found["linger"] == [(1,)] * lingered
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("source", ["disks", "backup"])
+def test_units_of_0_7_0_continue_with_all_that_they_stored(source):
+    wheel = RELEASED / "format-7" / "cutoff-1-py3-none-any.whl"
+    packages = {"cutoff": hashlib.sha256(wheel.read_bytes()).hexdigest()[:16]}
+    dropped, owned, restored = (f"app-shop.20270102t00{time}" for time in ("2242", "2259", "2611"))
+    copies = ("app-shop", owned, restored)
+
+    found = run_scenario(AFTER_A_RESTORE, "format-7", source, packages, hosts=(10, 13, 14))
+
+    model = "model-63319568-a840-4061-a9e5-73afece8ed60"
+    assert sorted(found["databases"]) == [*copies, "job-cutoff", "leases", model]
+    assert found["released"] == dict.fromkeys(("controller", *copies, "app-blog.partial"), VALUES)
+    assert found["records"] == {
+        "app-shop": ("ready", "", "shop"),
+        dropped: ("dropped", "", ""),
+        owned: ("ready", "shop", "shop"),
+        restored: ("ready", "", "shop"),
+    }
+    assert owned in found["notes"][dropped]
+    assert found["grants"] == ([owned] if source == "disks" else [])
+    assert sorted(found["users"]) == ["admin", "blog-2-c6c24dd8@relation", "shop-1-5aea3937@relation"]
+    assert len(found["history"]) >= 31
+    assert found["packages"] == packages == {"cutoff": "3daa2310e0cfc10a"}
+    assert found["jobs"] == {"cutoff": "0 4 1 1 * UTC"}
+    assert "degraded" in found["status"]
+    # The schedule adds a run each 1 January. The requested one has no slot, and must not be repeated.
+    (requested,) = (run for run in found["runs"] if not run["slot"])
+    assert requested["outcome"] == "succeeded"
+    assert "cut off" in requested["reason"]
+    assert found["cutoff"] == [(1,)] * len(found["cutoff"])
+    assert 1 <= len(found["cutoff"]) <= len(found["runs"])
 
 
 @pytest.mark.long

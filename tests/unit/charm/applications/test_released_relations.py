@@ -1,4 +1,4 @@
-"""The relations that 0.6.0 has served go on under a newer charm, and under a newer charm library."""
+"""The relations that 0.6.0 and 0.7.0 served continue under a newer charm, and under a newer charm library."""
 
 import contextlib
 import dataclasses
@@ -16,14 +16,17 @@ from ops import testing
 from charms.ha_controller.v0.database import Database, DatabaseRequires
 from controller.unit.database_records import Record
 from fakes.charm_machine import FOUNDED, OWN, SECRET, relation, state
+from message_facts import has_facts
 
 FOLDER = Path(__file__).parents[3] / "golden" / "released-data" / "format-6"
+AFTER_A_RESTORE = FOLDER.with_name("format-7")
 CREDENTIAL = {"tls-cert": "CERT", "tls-key": "KEY"}
+PEER_KEYS = ("applications", "database-owners")
 DATABASES = {1: "app-shop.20261231t234301", 3: "app-shop.47331a273b23f642", 4: "app-blog"}
 
 
-def relations_in(*names):
-    units = [unit for name in names for unit in yaml.safe_load((FOLDER / name).read_text()).values()]
+def relations_in(*names, folder=FOLDER):
+    units = [unit for name in names for unit in yaml.safe_load((folder / name).read_text()).values()]
     return {seen["relation-id"]: seen for unit in units for seen in unit["relation-info"]}
 
 
@@ -32,10 +35,11 @@ def answers():
     return relations_in("databags-shop.yaml", "databags-journal.yaml")
 
 
-def test_each_relation_keeps_its_database_its_credential_and_its_keys(machine, answers):
-    bags = {number: seen["application-data"] for number, seen in relations_in("databags.yaml").items()}
+def take_over(machine, folder):
+    """Run two hooks on the sample's relations, with the databases that it grants. Return the state and the grants."""
+    bags = {number: seen["application-data"] for number, seen in relations_in("databags.yaml", folder=folder).items()}
     peers = relation(FOUNDED, OWN)
-    peers.local_app_data["applications"] = bags.pop(0)["applications"]
+    peers.local_app_data.update({key: bag for key, bag in bags.pop(0).items() if key in PEER_KEYS})
     accesses = json.loads(peers.local_app_data["applications"])
     related = [
         testing.Relation("controller", id=number, remote_app_name=bag["application"], remote_app_data=bag)
@@ -53,7 +57,13 @@ def test_each_relation_keeps_its_database_its_credential_and_its_keys(machine, a
 
     machine.controllerd.serve()
     with machine.controllerd:
-        out = machine.run(machine.context.on.update_status(), given)
+        for _ in range(2):
+            given = machine.run(machine.context.on.update_status(), given)
+    return given, accesses
+
+
+def test_each_relation_keeps_its_database_its_credential_and_its_keys(machine, answers):
+    out, accesses = take_over(machine, FOLDER)
 
     for number, database in DATABASES.items():
         told = out.get_relation(number).local_app_data
@@ -61,6 +71,21 @@ def test_each_relation_keeps_its_database_its_credential_and_its_keys(machine, a
         assert (told["database"], told["secret-tls"]) == (database, released["secret-tls"])
         assert told["tls-ca"].endswith(accesses[str(number)]["authority"])
         assert released.keys() <= told.keys()
+
+
+def test_a_served_application_keeps_its_database_and_a_waiting_one_gets_no_empty_one(machine):
+    released = relations_in("databags-shop.yaml", folder=AFTER_A_RESTORE)[1]["application-data"]
+
+    out, accesses = take_over(machine, AFTER_A_RESTORE)
+
+    shop, blog = (out.get_relation(number).local_app_data for number in (1, 2))
+    assert (shop["database"], shop["secret-tls"]) == ("app-shop.20270102t002259", released["secret-tls"])
+    assert shop["tls-ca"].endswith(accesses["1"]["authority"])
+    assert released.keys() <= shop.keys()
+    assert not {"database", "secret-tls"} & blog.keys()
+    assert list(machine.controllerd.databases.records) == [shop["database"]]
+    assert out.unit_status.name == "blocked"
+    assert has_facts(out.unit_status.message, "app-blog", "missing", "application=blog")
 
 
 class Site(ops.CharmBase):
@@ -86,6 +111,24 @@ def test_the_library_reads_the_released_answer(site, answers, number):
 
     endpoints = tuple(f"10.77.0.{host}:17666" for host in (10, 14, 15))
     assert found == Database(DATABASES[number], endpoints, told["tls-ca"], "CERT", "KEY")
+
+
+def test_the_library_finds_a_database_only_for_the_served_application(site):
+    def get_database(name):
+        (seen,) = relations_in(name, folder=AFTER_A_RESTORE).values()
+        bag = seen["application-data"]
+        secrets = {testing.Secret(CREDENTIAL, id=bag["secret-tls"])} if "secret-tls" in bag else set()
+        given = testing.State(relations={testing.Relation("controller", remote_app_data=bag)}, secrets=secrets)
+        with site(site.on.upgrade_charm(), given) as manager:
+            return manager.charm.databases["controller"].get_database()
+
+    shop = get_database("databags-shop.yaml")
+
+    assert (shop.name, shop.endpoints) == (
+        "app-shop.20270102t002259",
+        tuple(f"10.77.0.{n}:17666" for n in (10, 13, 14)),
+    )
+    assert get_database("databags-blog.yaml") is None
 
 
 @pytest.mark.parametrize("endpoint", ["controller", "second"])
