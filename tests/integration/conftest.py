@@ -15,7 +15,7 @@ import pytest
 import pytest_asyncio
 from deployment import APP, WAIT_SECONDS, Deployment
 from juju.application import Application
-from machines import ON_LOCALJUJU
+from machines import ON_LOCALJUJU, ensure_second_network
 from pytest_operator.plugin import OpsTest
 
 ROOT = Path(__file__).resolve().parents[2]
@@ -35,6 +35,13 @@ def pytest_collection_modifyitems(items: list[pytest.Function]) -> None:
     if with_libjuju and jubilant.Juju().version().major >= 4:
         for item in with_libjuju:
             item.add_marker(pytest.mark.skip(reason="pytest-operator needs python-libjuju, which refuses Juju 4"))
+
+
+@pytest.fixture(scope="session", autouse=True)
+def _second_network() -> None:
+    """The tests of bindings need it. Juju discovers subnets when it adds a model, so it must exist before the first."""
+    if not ON_LOCALJUJU:
+        ensure_second_network()
 
 
 @pytest.fixture(scope="session")

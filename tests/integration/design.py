@@ -87,7 +87,7 @@ class Design(contextlib.ExitStack):
 
     def require_ambiguous_unit(self) -> None:
         if not self._has_ambiguous_unit:
-            pytest.skip("this test goes on from the one with the ambiguous address")
+            pytest.fail("this test continues test_an_ambiguous_address_needs_a_binding: select that test too")
 
     def check_agent_conf(self, units: int) -> None:
         self.deployment.settle(units)
@@ -119,6 +119,42 @@ class Design(contextlib.ExitStack):
         assert self.client.stored()[0] == second
         # The dials overlap, so on a busy machine another address sometimes wins.
         assert sum(self.client.stored()[0] == self.client.log_in() for _ in range(6)) >= 4
+
+    def sync_client(self) -> set[str]:
+        """Log in until the client's file has exactly the units' addresses, and return them."""
+        addresses = set().union(*self._addresses().values())
+        until(
+            f"{addresses} in the client's file", lambda: self.client.log_in() and {*self.client.stored()} == addresses
+        )
+        return addresses
+
+    def check_client_learns_new_addresses(self) -> None:
+        """Units have been added since the client's last login, and the next login must store their addresses."""
+        before = set(self.client.stored())
+
+        assert self.sync_client() > before, "the client must have registered before the units were added"
+
+    def power_off_all_but_one(self) -> list[str]:
+        """Power off all units but one, which is not Juju's leader. Return their names."""
+        units = set(self.deployment.units())
+        survivor = max(units - {self.deployment.leader_unit()})
+        lost = sorted(units - {survivor})
+        self._check_rows()
+        # Losing the majority can lose the latest writes, so let the survivor catch up first.
+        self.deployment.stop_writing()
+        self.deployment.rows(survivor)
+
+        self.deployment.machines.power_off(*lost)
+        return lost
+
+    def check_forced_reconfiguration(self, before: dict[str, Any]) -> None:
+        """The survivor continues the cluster `before` in the next epoch, with every acknowledged row."""
+        self.deployment.settle(1)
+        (cluster,) = self.clusters()
+        assert [member["role"] for member in cluster["members"]] == ["voter"]
+        assert (cluster["uuid"], cluster["epoch"]["number"]) == (before["uuid"], before["epoch"]["number"] + 1)
+        self.deployment.resume_writing()
+        self.deployment.check_rows()
 
     def check_provisioner_failover(self) -> None:
         """Freeze the provisioner's controller, which must not take its work up again when it wakes."""

@@ -14,6 +14,7 @@ import pytest
 
 # `localjuju as-juju` sets it. Without it, the tests run on the Juju controller that you are logged in to.
 ON_LOCALJUJU = "LOCALJUJU_HOME" in os.environ
+SECOND_NETWORK = "ha-test0"
 
 
 def lxc(*words: str) -> str:
@@ -22,6 +23,26 @@ def lxc(*words: str) -> str:
     )
     assert done.returncode == 0, f"lxc {' '.join(words)}: {done.stderr}"
     return done.stdout
+
+
+def spare_networks() -> dict[str, str]:
+    """Return the IPv4 subnet of each LXD bridge that the default profile does not use, by name."""
+    profiles = json.loads(lxc("profile", "list", "--format", "json"))
+    (devices,) = (profile["devices"] for profile in profiles if profile["name"] == "default")
+    used = {device.get("network") or device.get("parent") for device in devices.values()}
+    return {
+        network["name"]: str(ipaddress.ip_network(address, strict=False))
+        for network in json.loads(lxc("network", "list", "--format", "json"))
+        if network["type"] == "bridge"
+        and network["name"] not in used
+        and "/" in (address := network["config"].get("ipv4.address", "none"))
+    }
+
+
+def ensure_second_network() -> None:
+    """Create a second LXD network if there is none. It is never deleted, because a kept model may still use it."""
+    if not spare_networks():
+        lxc("network", "create", SECOND_NETWORK, "ipv4.address=auto", "ipv4.nat=true", "ipv6.address=none")
 
 
 class Containers:
@@ -79,17 +100,16 @@ class Containers:
         """Give the model's machines a second network card, and return its subnet. Only new machines configure it."""
         profiles = json.loads(lxc("profile", "list", "--format", "json"))
         (profile,) = (one["name"] for one in profiles if self._juju.show_model().short_name in one["name"])
-        used = {
-            device.get("network") for one in profiles for device in one["devices"].values() if one["name"] == "default"
-        }
         known = self._juju.cli("subnets")
-        for network in json.loads(lxc("network", "list", "--format", "json")):
-            address = network["config"].get("ipv4.address", "none")
-            subnet = str(ipaddress.ip_network(address, strict=False)) if "/" in address else None
-            if subnet and subnet in known and network["name"] not in used:
-                lxc("profile", "device", "add", profile, "eth1", "nic", "name=eth1", f"network={network['name']}")
+        spare = spare_networks()
+        for name, subnet in spare.items():
+            if subnet in known:
+                lxc("profile", "device", "add", profile, "eth1", "nic", "name=eth1", f"network={name}")
                 return subnet
-        pytest.skip("LXD has only one network: run `lxc network create second`")
+        pytest.fail(
+            f"model {self._juju.model} has no subnet of LXD's other networks ({', '.join(spare)}), probably because "
+            "it is older than they are: run the tests in a new model"
+        )
 
 
 class Hosts:

@@ -35,9 +35,16 @@ async def test_one_unit_is_a_controller(ops_test: OpsTest, built_charm: Path, de
 
 @pytest.mark.skip_if_deployed
 async def test_add_unit_makes_one_cluster_of_three(ops_test: OpsTest, design: Design):
+    await to_thread(design.sync_client)  # The next test needs a client that knows only the first unit.
+
     await ops_test.model.applications[APP].add_unit(2)
 
     await to_thread(design.check_one_cluster, 3)
+
+
+@pytest.mark.skip_if_deployed
+async def test_a_client_updates_its_addresses_when_it_connects(app: Application, design: Design):
+    await to_thread(design.check_client_learns_new_addresses)
 
 
 async def test_three_units_vote_and_one_leads(app: Application, design: Design):
@@ -106,3 +113,20 @@ async def test_the_last_unit_continues_the_cluster(app: Application, design: Des
 
     await to_thread(design.check_single_controller)
     assert [cluster["uuid"] for cluster in await to_thread(design.clusters)] == [uuid]
+
+
+@pytest.mark.long
+async def test_the_last_unit_reconfigures_itself_after_a_forced_removal(
+    ops_test: OpsTest, app: Application, design: Design
+):
+    if (units := len(await to_thread(design.deployment.units))) < 3:
+        await app.add_unit(3 - units)
+        await to_thread(design.check_one_cluster, 3)
+    before, *_ = await to_thread(design.clusters)
+    await to_thread(design.sync_client)
+    lost = await to_thread(design.power_off_all_but_one)
+
+    await ops_test.juju("remove-unit", "--force", "--no-prompt", *lost, check=True)
+
+    await to_thread(design.check_forced_reconfiguration, before)
+    await to_thread(design.sync_client)  # The client drops the addresses of the removed units.

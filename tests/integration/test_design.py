@@ -39,3 +39,13 @@ def test_the_design_from_one_unit_to_four_and_back(deployment: Deployment, tmp_p
 
         juju.remove_unit(f"{APP}/1", f"{APP}/2")
         design.check_single_controller()
+
+        design.sync_client()
+        juju.add_unit(APP, num_units=2)
+        design.check_one_cluster(3)
+        design.check_client_learns_new_addresses()
+
+        before, *_ = design.clusters()
+        juju.remove_unit(*design.power_off_all_but_one(), force=True)
+        design.check_forced_reconfiguration(before)
+        design.sync_client()
