@@ -4,12 +4,15 @@ from __future__ import annotations
 
 import ctypes
 
-_MIN_VERSION = 11800
+# Earlier versions can corrupt stored data, so they are used only if the user names one.
+MIN_VERSION = "1.18.2"
+MIN_NAMED_VERSION = "1.18.0"
 
 
-def is_usable(name: str) -> bool:
-    """Return whether the linker finds libdqlite 1.18 or later under this name. The library stays loaded."""
+def is_usable(name: str, min_version: str = MIN_VERSION) -> bool:
+    """Return whether the linker finds at least this version of libdqlite under `name`. The library stays loaded."""
+    major, minor, release = map(int, min_version.split("."))
     try:
-        return bool(ctypes.CDLL(name).dqlite_version_number() >= _MIN_VERSION)
+        return bool(ctypes.CDLL(name).dqlite_version_number() >= major * 10000 + minor * 100 + release)
     except (OSError, AttributeError):
         return False

@@ -66,9 +66,10 @@ def _choose_library() -> Path | None:
 def _require_a_fallback(reason: Unavailable) -> None:
     if not fallback.is_usable(recipe.LIBRARY):
         sys.exit(
-            f"engine: cannot be built, because {reason}. This machine has no libdqlite >= 1.18 either, so no member"
-            " could start. Fix the cause, or install what scripts/wheel builds on another machine. To install without"
-            " a library, as a client may, set HA_CONTROLLER_LIBDQLITE=none for pip."
+            f"engine: cannot be built, because {reason}. This machine has no libdqlite >= {fallback.MIN_VERSION}"
+            " either, and earlier versions can corrupt stored data. Fix the cause, or install what scripts/wheel builds"
+            " on another machine. To install without a library, as a client may, set HA_CONTROLLER_LIBDQLITE=none for"
+            " pip."
         )
 
 

@@ -31,7 +31,7 @@ def build_wheel(scratch: Path) -> tuple[Path, bool]:
     except Unavailable as reason:
         # SQLite has no fallback here: the wheel may be installed over data that needs the pinned version.
         sqlite = recipe.build_shared_sqlite()
-        library = _find_libdqlite(given or recipe.LIBRARY, reason)
+        library = _find_libdqlite(given, reason)
         print(f"wheel: using the unpatched {library} instead of the engine, because {reason}", file=sys.stderr)
         # auditwheel copies the libraries that the linker would find.
         search = filter(None, (str(sqlite.parent), os.environ.get("LD_LIBRARY_PATH")))
@@ -64,11 +64,16 @@ def _run(environment: dict[str, str], *command: str | Path, folder: Path = ROOT 
         raise BuildError(f"{command[0]} has failed:\n{done.stdout}{done.stderr}")
 
 
-def _find_libdqlite(name: str, reason: Unavailable) -> Path:
-    if not fallback.is_usable(name):
+def _find_libdqlite(given: str | None, reason: Unavailable) -> Path:
+    name = given or recipe.LIBRARY
+    min_version = fallback.MIN_NAMED_VERSION if given else fallback.MIN_VERSION
+    if not fallback.is_usable(name, min_version):
         raise BuildError(
-            f"{reason}, and {name} is missing or older than 1.18: `scripts/setup --system-libdqlite` installs one"
+            f"{reason}, and {name} is missing or older than {min_version}:"
+            " `scripts/setup --system-libdqlite` installs one"
         )
+    if not fallback.is_usable(name):
+        print(f"wheel: {name} is older than {fallback.MIN_VERSION} and can corrupt stored data", file=sys.stderr)
     if "/" in name:
         return Path(name).resolve()
     return Path(re.findall(r"/.*libdqlite\.so\S*", Path("/proc/self/maps").read_text())[0])

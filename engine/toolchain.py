@@ -70,7 +70,7 @@ def run(folder: Path, *command: str | Path) -> None:
     except (subprocess.CalledProcessError, subprocess.TimeoutExpired) as error:
         raise BuildError(
             f"{command[0]} has failed:\n{(error.output or b'').decode(errors='replace')[-3000:]}\n"
-            "If this machine has libdqlite >= 1.18, HA_CONTROLLER_LIBDQLITE=libdqlite.so.0 selects that instead"
+            "If this machine has libdqlite >= 1.18.2, HA_CONTROLLER_LIBDQLITE=libdqlite.so.0 selects that instead"
         ) from error
 
 

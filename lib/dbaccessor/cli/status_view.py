@@ -9,7 +9,7 @@ from typing import Final, NamedTuple
 from dbaccessor.cli.table import Line, columns
 from dbaccessor.member.policy import remedies, tentative_epoch
 from dbaccessor.status import NOT_HA, UNPATCHED, Cluster, Member, Status, without_node_ids
-from dbaccessor.support import natural_order
+from dbaccessor.support import advisories, natural_order
 
 HEALTHY = 0
 DEGRADED = 3
@@ -132,6 +132,8 @@ def _problems(status: Status, now: datetime.datetime) -> Iterator[tuple[str, str
         yield f"without an address yet: controller {', '.join(natural_order.sort(conf.db_unresolved))}", ""
     for note in status.address_notes:
         yield note, ""
+    if advisory := advisories.for_libdqlite(status.dqlite_version):
+        yield advisory
     if status.dqlite_patched is False:
         yield UNPATCHED, ""
     if not status.dqlite_proven:

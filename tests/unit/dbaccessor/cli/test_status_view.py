@@ -220,6 +220,15 @@ def test_unpatched_library_is_named_only_if_the_member_says_so_and_status_stays_
     assert status_view.exit_code(parsed(**{"dqlite-patched": False})) == 0
 
 
+@pytest.mark.parametrize("version", ["1.18.0", "1.18.1"])
+def test_libdqlite_that_corrupts_data_is_reported_with_its_remedy(version):
+    _, problem, remedy, *_ = text(**{"dqlite-version": version}).splitlines()
+
+    assert has_facts(problem, "libdqlite", "can corrupt stored data")
+    assert has_facts(remedy, "to do", "reinstall")
+    assert "corrupt" not in text(**{"dqlite-version": "1.18.2"})
+
+
 def test_address_note_is_shown_and_status_stays_healthy():
     note = "controller 2 has no address in juju-mgmt-space mgmt: agents get all of its addresses"
 
