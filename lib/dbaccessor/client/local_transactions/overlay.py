@@ -108,7 +108,9 @@ class Overlay:
 
     def __init__(self, path: Path) -> None:
         self.is_open = True
-        self._busy = threading.Lock()
+        # On Python 3.14, a signal handler's exception can leave `with` without releasing the lock
+        # (https://github.com/python/cpython/issues/148874). The same thread must still be able to call `close`.
+        self._busy = threading.RLock()
         self._guard = _TransactionGuard()
         self._definitions: Definitions = ()
         self._foreign_keys: bool | None = None
@@ -151,7 +153,11 @@ class Overlay:
 
     @property
     def is_between_statements(self) -> bool:
-        return not self._busy.locked()
+        # An RLock has no `locked` before Python 3.14.
+        if self._busy._is_owned() or not self._busy.acquire(blocking=False):  # type: ignore[attr-defined]
+            return False
+        self._busy.release()
+        return True
 
     def close(self) -> None:
         with self._busy:

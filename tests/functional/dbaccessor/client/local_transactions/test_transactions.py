@@ -297,6 +297,25 @@ def test_a_child_that_is_forked_within_a_transaction_reads_locally(site):
     assert site.titles() == ["home", "news"]
 
 
+def test_an_exception_that_leaves_the_overlay_locked_reaches_the_program(site, monkeypatch):
+    """On Python 3.14, a signal handler's exception can leave a `with` statement without releasing its lock."""
+
+    def leak_lock(self, call):
+        interrupted.append(self)
+        self._busy.acquire()
+        raise KeyboardInterrupt
+
+    interrupted = []
+    with monkeypatch.context() as patch, pytest.raises(KeyboardInterrupt), site.db.transaction():
+        patch.setattr(overlay.Overlay, "run", leak_lock)
+        site.db.execute(ADD, ("lost",))
+    with site.db.transaction():
+        site.db.execute(ADD, ("news",))
+
+    assert [(each.is_open, each.is_between_statements) for each in interrupted] == [(False, False)]
+    assert site.titles() == ["home", "news"]
+
+
 def test_a_python_function_waits_for_the_replica_or_asks_for_a_repetition(site, monkeypatch):
     has_leaders_state = ReplicaClient.has_leaders_state
 
