@@ -22,6 +22,8 @@ MAX_INPUT_BYTES: Final = 512 << 10  # They travel as one value, which a leader m
 
 # The leader's words for a time that its clock has not reached.
 TIME_AHEAD: Final = "the leader's clock was set back"
+# The leader waits at most 50 ms for its clock to reach a time that the replica has used (engine/src/inputs.c).
+MAX_ADVANCE_MICROSECONDS: Final = 45_000
 _GRANT: Final = struct.Struct("<3Q2q")
 
 
@@ -41,7 +43,7 @@ class Grant(NamedTuple):
     - `max_pages`: the size at which the database is full
     - `build` and `estimates`: digests of its SQLite, and of what its query planner knows (engine/src/digests.h)
     - `clock_offset`: the microseconds from our monotonic clock to its wall clock, or None if it has not told its time.
-      The grant has taken time to arrive, so this is slightly too low.
+      The grant has taken time to arrive, so this is too low until `correct_clock` has advanced it.
     """
 
     term: int
@@ -56,10 +58,29 @@ class Grant(NamedTuple):
         """Return None if the leader is changing the members, or has answered in a later version's format."""
         if not isinstance(answer, bytes) or len(answer) != _GRANT.size:
             return None
-        # Unlike `time.monotonic`, this is the engine's clock even in a program whose tests replace the time.
-        own_time = time.clock_gettime_ns(time.CLOCK_MONOTONIC) // 1000
-        clock_offset = leaders_time - own_time if isinstance(leaders_time, int) else None
+        clock_offset = leaders_time - monotonic_microseconds() if isinstance(leaders_time, int) else None
         return cls._make((*_GRANT.unpack(answer), clock_offset))
+
+    def correct_clock(self, asked_at: int, known_skew: int) -> tuple[Grant, int]:
+        """Advance the leader's time toward our wall clock, so that 'now' is not before an earlier `time.time()`.
+
+        `asked_at` is the monotonic time of the request. `known_skew` is how far our clock is certainly ahead of the
+        leader's. That part of the difference stays, because COMMIT would have to wait for it with the write lock held.
+        Returns the corrected grant and the updated skew. All values are microseconds.
+        """
+        if self.clock_offset is None:
+            return self, known_skew
+        wall_time = time.clock_gettime_ns(time.CLOCK_REALTIME) // 1000
+        now = monotonic_microseconds()
+        lag = wall_time - (now + self.clock_offset)
+        skew = max(known_skew, lag - (now - asked_at))  # The grant cannot be older than its request.
+        advance = min(max(lag - skew, 0), MAX_ADVANCE_MICROSECONDS)
+        return self._replace(clock_offset=self.clock_offset + advance), skew
+
+
+def monotonic_microseconds() -> int:
+    """Unlike `time.monotonic`, this is the engine's clock even in a program whose tests replace the time."""
+    return time.clock_gettime_ns(time.CLOCK_MONOTONIC) // 1000
 
 
 class Effect(NamedTuple):

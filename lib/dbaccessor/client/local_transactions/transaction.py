@@ -152,6 +152,7 @@ class ReplicaTransaction(ReplayableTransaction[SyncConnection]):
             await connection.execute("ROLLBACK", deadline_seconds=self._leader_check.left(deadline))
         witness_terms: dict[str, int] = {}
         replica_client.ask_witnesses(witness_terms)  # This goes before the lock, because a witness may be frozen.
+        asked_at = leader_requests.monotonic_microseconds()
         answer = await connection.lock_and_query(
             leader_requests.ask_for_grant(with_time=connection.takes_inputs and self._overlays.records_inputs),
             deadline_seconds=self._leader_check.left(deadline),
@@ -164,6 +165,9 @@ class ReplicaTransaction(ReplayableTransaction[SyncConnection]):
         elif (grant := Grant.decode(*answer.rows[0])) is None or connection.anchor is None:
             self._leave_replica("the members are changing, or the database is full", is_passing=True)
         else:
+            grant, connection.clock_skew_microseconds = grant.correct_clock(
+                asked_at, connection.clock_skew_microseconds
+            )
             self._lock_for_replica = _Lock(replica_client, grant, witness_terms)
 
     def _enter_replica(self, connection: SyncConnection, lock: _Lock) -> None:

@@ -113,6 +113,25 @@ def shift_leaders_time(monkeypatch, seconds):
     monkeypatch.setattr(leader_requests.Grant, "decode", lambda grant, at: decode(grant, at + int(seconds * 1e6)))
 
 
+def test_the_time_is_not_before_the_programs_after_a_grant_that_was_slow_to_arrive(three, monkeypatch):
+    def decode_late(*answer):
+        time.sleep(0.02)
+        return decode(*answer)
+
+    site = Site(three)
+    decode = leader_requests.Grant.decode
+    monkeypatch.setattr(leader_requests.Grant, "decode", decode_late)
+    lags_ms = []
+    for _ in range(10):
+        with site.db.transaction():
+            site.db.execute("DELETE FROM history")
+            own_ms = time.time_ns() // 1_000_000
+            lags_ms.append(own_ms - site.db.execute(f"SELECT round({NOW} * 1000)").scalar())
+            assert obstacle(site.db) is None
+
+    assert min(lags_ms) <= 0  # A stalled machine may exceed what the client compensates.
+
+
 def test_the_time_comes_from_the_leader_and_goes_on_within_the_transaction(site, monkeypatch):
     shift_leaders_time(monkeypatch, -3600)
     with site.db.transaction():
