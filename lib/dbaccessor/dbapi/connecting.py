@@ -61,6 +61,10 @@ def connect(
     docs/reference/dbapi.md describes the other arguments. From `timeout` on, they are those of sqlite3.
     With `like_sqlite3`, the connection behaves like one of `dbaccessor.sqlite3`.
     """
+    try:
+        clusters.refuse_during_shutdown()
+    except errors.Refused as error:
+        raise exceptions.translate(error) from error
     if uri:
         raise exceptions.NotSupportedError("a replicated database has no file, and so no URI: give `directory`")
     if like_sqlite3:

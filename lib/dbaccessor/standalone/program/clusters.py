@@ -124,10 +124,18 @@ def _this_process() -> _Process:
     return _processes.get(os.getpid()) or _processes.setdefault(os.getpid(), _Process())
 
 
+def refuse_during_shutdown() -> None:
+    """Raise Refused if the interpreter can no longer import modules or run the client's threads."""
+    if sys.is_finalizing():
+        raise errors.Refused(
+            "cannot connect while the interpreter is ending: connect before the program exits, or store your last rows"
+            " in an `atexit` function"
+        )
+
+
 def get(settings: Settings) -> Cluster:
     """Return this process's Cluster for these settings. The first call starts it. Raises Refused."""
-    if sys.is_finalizing():  # The client's threads would never run.
-        raise errors.Refused("the interpreter is ending: store your last rows earlier, in a function of `atexit`")
+    refuse_during_shutdown()
     process = _this_process()
     with process.lock:
         if settings not in process.clusters:

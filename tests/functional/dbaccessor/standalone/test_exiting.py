@@ -305,6 +305,28 @@ def test_nothing_is_finalized_in_a_program_without_a_cluster():
     assert subprocess.check_output(line, env={**os.environ, "PYTHONPATH": LIBRARY}, timeout=50) == b"by Python"
 
 
+@pytest.mark.parametrize(
+    "call", ["dbaccessor.sqlite3.connect('main', directory='data')", "sqlite3.connect('app.db')", "connect('data')"]
+)
+def test_a_first_connection_in_a_finalizer_is_refused_with_advice(tmp_path, call):
+    program = f"""
+import sqlite3, dbaccessor.sqlite3
+from dbaccessor import connect
+dbaccessor.sqlite3.redirect("app.db", "data")
+
+class Figures:
+    def __del__(self):
+        {call}
+
+figures = Figures()
+"""
+    options = {"cwd": tmp_path, "env": {**os.environ, "PYTHONPATH": LIBRARY}, "timeout": 50}
+
+    done = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, check=True, **options)
+
+    assert has_facts(done.stderr.splitlines()[-1], "connect before", "atexit")
+
+
 def test_a_root_log_handler_can_make_the_first_connection(tmp_path):
     errors, names = stored_by(ROOT_HANDLER, tmp_path)
 
