@@ -273,6 +273,11 @@ class Connection(Extensions):
         return self._transactions.query_aside(sql, *values)
 
     @exclusive
+    def _is_absent_from_schema(self, name: str) -> bool:
+        """Return False without a query if a transaction is open, because the query could take the write lock."""
+        return not self._transactions.is_open and self._user_in_schema(name) is None
+
+    @exclusive
     def _end(self, verb: str) -> None:
         self._rules.end(verb)
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import functools
 import logging
 from collections.abc import Callable
@@ -110,6 +111,9 @@ class Extensions:
     def _query(self, sql: str, *values: str) -> Rows:
         raise NotImplementedError
 
+    def _is_absent_from_schema(self, name: str) -> bool:
+        raise NotImplementedError
+
     def _refuse_if_in_schema(self, name: str) -> None:
         """Refuse to replace a built-in that a statement may use without naming it, as through a column or a trigger."""
         if user := self._user_in_schema(name):
@@ -123,15 +127,22 @@ class Extensions:
         return next((user for user, sql in found if rewriting.called(sql, {name.upper()})), None)
 
     def _define_regexp(self, function: regexp_samples.Function | None, *, deterministic: bool) -> None:
-        search = None if function is None else regexp_samples.compare(function)
-        differs = function is not None and (search is None or search.has_other_answers)
-        if differs and (user := self._user_in_schema(regexp.REGEXP)):
-            if search is None:
+        definition = None if function is None else regexp_samples.Definition(function, deterministic=deterministic)
+        if definition is not None and (user := self._find_regexp_conflict(definition)):
+            if definition.sample() is None:
                 raise exceptions.NotSupportedError(
                     f"{regexp.DIFFERS}; {user} would keep using the member's: give yours another name"
                 )
             regexp.warn_of_stand_in()
-        self._runner.functions.define_regexp(function, search, deterministic=deterministic)
+        self._runner.functions.define_regexp(definition)
+
+    def _find_regexp_conflict(self, definition: regexp_samples.Definition) -> str | None:
+        """Return the name of a schema object that uses the member's `regexp`, if this one gives other answers."""
+        # Checking the schema first avoids sampling. A framework's function has no side effects, so skip that query.
+        with contextlib.suppress(exceptions.Error):
+            if not regexp.is_of_framework(definition.function) and self._is_absent_from_schema(regexp.REGEXP):
+                return None
+        return self._user_in_schema(regexp.REGEXP) if definition.differs() else None
 
     def _define(self, method: str, name: str, implementation: object, *count: int, **options: bool) -> None:
         self._check_open()

@@ -11,7 +11,7 @@ from collections.abc import Callable
 from dbaccessor import errors
 from dbaccessor.dbapi import declared_types, peewee_dates, regexp, rewriting
 from dbaccessor.dbapi.exceptions import REMOTE, NotSupportedError
-from dbaccessor.dbapi.regexp_samples import Function, Search
+from dbaccessor.dbapi.regexp_samples import Definition
 from dbaccessor.dbapi.transactions import LocalQueries, Transactions
 from dbaccessor.dqlite.protocol.results import Result, TypedResult
 from dbaccessor.sql.statements import Kind, Statement
@@ -27,6 +27,7 @@ class Functions:
         self.names: set[str] = set()
         """The names that the leader lacks, in capitals."""
         self.regexp = regexp.Regexp()
+        self.unsampled_regexp: Definition | None = None
         self.substitutes: tuple[rewriting.Substitute, ...] = (peewee_dates.PeeweeDates(),)
         self._transactions = transactions
         self._local = local
@@ -50,15 +51,26 @@ class Functions:
         else:
             self._local.has_definitions = True
 
-    def define_regexp(self, function: Function | None, search: Search | None, *, deterministic: bool) -> None:
-        """Note a definition of `regexp`. `search` is None unless the member's own can stand in for it."""
-        self.regexp.search = search
-        self.regexp.prefers_own = search is not None and not regexp.is_of_framework(function)
-        self.define("create_function", "regexp", None if search else function, 2, deterministic=deterministic)
-        if function is not None and search is not None and self.regexp.prefers_own and self._local is not None:
+    def define_regexp(self, definition: Definition | None) -> None:
+        """Note a definition of `regexp`. Until `sample_regexp`, the member's is assumed to be able to stand in."""
+        self.unsampled_regexp = definition
+        self.regexp.search = None
+        self.regexp.prefers_own = definition is not None and not regexp.is_of_framework(definition.function)
+        self.define("create_function", "regexp", None, 2)
+        if definition is not None and self.regexp.prefers_own and self._local is not None:
             # The member's is deterministic, so an index may use it. SQLite would then reject any other kind.
-            self.define("create_function", "regexp", regexp.tolerant(function, search), 2, deterministic=True)
+            self.define("create_function", "regexp", regexp.tolerant(definition), 2, deterministic=True)
             self.names.discard(regexp.REGEXP)
+
+    def sample_regexp(self, sql: str) -> None:
+        """Call this before the member's `regexp` could run for `sql`. A function that differs then joins `names`."""
+        if (definition := self.unsampled_regexp) is None or not rewriting.called(sql, {regexp.REGEXP}):
+            return
+        self.regexp.search = definition.sample()
+        if self.regexp.search is None:
+            self.define("create_function", "regexp", definition.function, 2, deterministic=definition.deterministic)
+            self.regexp.prefers_own = False
+        self.unsampled_regexp = None
 
     def tries_own_regexp(self, statement: Statement) -> bool:
         """Return whether a REGEXP in this statement goes to `run_with_own_regexp` first."""

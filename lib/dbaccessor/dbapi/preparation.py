@@ -63,6 +63,8 @@ class Preparer:
     def _rewrite(self, sql: str, words: frozenset[str]) -> Prepared:
         statement = statements.read(sql)
         is_definition = statement.verb in ("CREATE", "ALTER")
+        if "regexp" in words:
+            self._functions.sample_regexp(sql)
         edits: list[Edit] = []
         for rewrite in self._rewrites:
             is_triggered = not words.isdisjoint(rewrite.triggers)

@@ -9,7 +9,7 @@ from typing import Final
 
 from dbaccessor.dbapi import rewriting
 from dbaccessor.dbapi.exceptions import NotSupportedError
-from dbaccessor.dbapi.regexp_samples import Function, Search
+from dbaccessor.dbapi.regexp_samples import Definition, Function, Search
 from dbaccessor.dbapi.rewriting import Edit
 from dbaccessor.sql.tokens import Token
 from dbaccessor.support import interruptions
@@ -50,9 +50,9 @@ class Regexp(rewriting.Rewrite):
 
     def __init__(self) -> None:
         self.search: Search | None = None
-        """None unless the program has defined a `regexp` for which the member's can stand in."""
+        """None unless samples have shown that the member's `regexp` can stand in for the program's."""
         self.prefers_own = False
-        """Whether a query calls that function nevertheless, where it can."""
+        """Whether a query calls the program's function where it can, and otherwise the member's."""
 
     def applies_to(self, sql: str) -> bool:
         return self.search is not None and (self.search.has_other_answers or bool(self.search.refused_types))
@@ -70,22 +70,24 @@ def is_of_framework(function: object) -> bool:
     return str(getattr(function, "__module__", "")).partition(".")[0] in _FRAMEWORKS
 
 
-def tolerant(function: Function, search: Search) -> Function:
+def tolerant(definition: Definition) -> Function:
     """Return the function, but with the member's rules where it fails for NULL or a number.
 
     Otherwise, a query would fail on a replica for a row that it accepts on the leader.
     """
+    function = definition.function
 
     def regexp(pattern: object, value: object) -> object:
         try:
             return function(pattern, value)
         except Exception as error:
             interruptions.pass_on(error)
-            if pattern is None or value is None:
+            has_null = pattern is None or value is None
+            if not (has_null or isinstance(value, int | float)) or (search := definition.sample()) is None:
+                raise
+            if has_null:
                 return False if search.is_false_for_null else None
-            if isinstance(value, int | float):
-                return function(pattern, str(value))
-            raise
+            return function(pattern, str(value))
 
     return regexp
 

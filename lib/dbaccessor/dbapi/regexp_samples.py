@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import functools
 import re
 from collections.abc import Callable
 from typing import Any, Final, NamedTuple
@@ -73,6 +74,21 @@ def compare(function: Function) -> Search | None:
     read_as_text = {kind for kind, pair in others.items() if pair == _SEARCHES or (pair == _FAILS and kind != "blob")}
     refused_types = tuple(kind for kind in others if kind not in read_as_text)
     return Search(for_null == _FALSE, takes_only_text=False, refused_types=refused_types)
+
+
+class Definition:
+    """A program's `regexp`. It is sampled as late as possible and only once, because it may have side effects."""
+
+    def __init__(self, function: Function, *, deterministic: bool) -> None:
+        self.function = function
+        self.deterministic = deterministic
+        self.sample = functools.cache(lambda: compare(function))
+        """Returns what `compare` returns."""
+
+    def differs(self) -> bool:
+        """Return whether the function has any answer that differs from that of the member's `regexp`."""
+        search = self.sample()
+        return search is None or search.has_other_answers
 
 
 def _answers(function: Function, matching_pattern: str, value: object) -> tuple[object, object]:

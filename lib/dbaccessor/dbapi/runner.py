@@ -109,9 +109,16 @@ class Runner:
         """Use the program's `regexp` if possible, and otherwise the member's. Also return the edits of `sql`."""
         statement, edits = prepared
         if self.functions.tries_own_regexp(statement):
+            # Outside a transaction, nothing replays the query, so a local read needs no samples and no rewriting.
+            may_skip_samples = self.functions.unsampled_regexp is not None and not self._transactions.is_open
+            result = self.functions.run_with_own_regexp(statement, values, statement) if may_skip_samples else None
+            if result is not None:
+                return result, edits
             try:
                 substitute, edits = self.preparer.read(sql)
             except exceptions.NotSupportedError:
+                return self.functions.run("regexp", statement, values), edits
+            if not self.functions.regexp.prefers_own:  # The samples have just shown a difference.
                 return self.functions.run("regexp", statement, values), edits
             substitute = substitute.with_types if self._wants_types else substitute
             if (result := self.functions.run_with_own_regexp(statement, values, substitute)) is not None:

@@ -26,20 +26,23 @@ from dbaccessor.support import interruptions
 
 # The leader's node answers no other request while it copies a database, which takes about a second for each GB.
 MAX_BYTES = 256 << 20
+# For a query that the leader could answer instead, a copy is worthwhile only if it takes a few tens of milliseconds.
+MAX_OPTIONAL_BYTES = 4 << 20
 _SIZE_QUERY: Final = Query("SELECT page_count * page_size FROM pragma_page_count, pragma_page_size")
 
 
-def read(route: SessionRoute, query: LocalQuery) -> Rows | None:
+def read(route: SessionRoute, query: LocalQuery, max_bytes: int) -> Rows | None:
     """Return a linearizable result, or None if the cluster has enough voters for replicas.
 
-    Raises DbAccessorError, and SchemaMismatch if the query asks for another version of the schema.
+    Raises Refused if the database is larger than `max_bytes`, other DbAccessorErrors, and SchemaMismatch if the query
+    asks for another version of the schema.
     """
     retries = route.retries()
     try:
         # The files are deleted at the end of this block. The open connection can still read them until it closes.
         with tempfile.TemporaryDirectory(prefix="dbaccessor-") as folder:
             path = Path(folder, "copy")
-            is_fetched = finish(retries.run(_fetch_if_cluster_is_small, route, path, retries.deadline))
+            is_fetched = finish(retries.run(_fetch_if_cluster_is_small, route, path, max_bytes, retries.deadline))
             if not is_fetched:
                 return None
             connection = ReplicaConnection(library.chosen(), path, query.definitions)
@@ -52,30 +55,35 @@ def read(route: SessionRoute, query: LocalQuery) -> Rows | None:
         raise errors.Refused(f"the query needs a copy of the database in the temporary directory: {error}") from error
 
 
-async def _fetch_if_cluster_is_small(route: SessionRoute, path: Path, deadline: float) -> bool:
+async def _fetch_if_cluster_is_small(route: SessionRoute, path: Path, max_bytes: int, deadline: float) -> bool:
     """If the cluster has too few voters for replicas, write the database to `path`, and return True."""
     leader = route.borrow(deadline, writes=False)
     try:
         voters = [member for member in await leader.cluster() if member.role is Role.VOTER]
         is_small = len(voters) < MIN_VOTERS
-        if is_small:
-            await _fetch(route, leader, path, deadline)
+        is_too_large = is_small and await _measure_bytes(route, leader, deadline) > max_bytes
+        if is_small and not is_too_large:
+            await _fetch(route, leader, path)
         route.release(leader)
     finally:
         route.close_borrowed()
+    if is_too_large:
+        raise errors.Refused(
+            f"the database {route.database} has more than {max_bytes >> 20} MiB, so a query with a function in"
+            f" Python needs a replica: run {MIN_VOTERS} members, or compute the value in the program"
+        )
     return is_small
 
 
-async def _fetch(route: SessionRoute, leader: SyncConnection, path: Path, deadline: float) -> None:
+async def _measure_bytes(route: SessionRoute, leader: SyncConnection, deadline: float) -> int:
     # This read also confirms that the node still leads. So the copy has every commit from before the query began.
     size = await route.leader_check.run(leader, _SIZE_QUERY, deadline, route.limits.wait_seconds)
     if isinstance(size, errors.Refused):
         raise size
-    if size.returned.scalar() > MAX_BYTES:
-        raise errors.Refused(
-            f"the database {route.database} has more than {MAX_BYTES >> 20} MiB, so a query with a function in"
-            f" Python needs a replica: run {MIN_VOTERS} members, or compute the value in the program"
-        )
+    return int(size.returned.scalar())
+
+
+async def _fetch(route: SessionRoute, leader: SyncConnection, path: Path) -> None:
     files = (path, path.with_name(f"{path.name}-wal"))
     await leader.dump(
         route.database, files=lambda number: files[number].open("wb"), deadline_seconds=route.limits.statement_seconds

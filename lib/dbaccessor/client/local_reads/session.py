@@ -75,7 +75,8 @@ class LocalSession(Session):
         If waiting would not help, it returns the reason instead of a result.
 
         `leader_sql` is a query with the same declared types that the leader can compile. `substitute` is one that the
-        leader may run instead. With it, the wait is short, happens once for each outage, and ends with a reason.
+        leader may run instead. With it, the wait is short, happens once for each outage, and ends with a reason. And a
+        cluster without replicas copies only a small database: for a larger one, this method raises Refused.
         """
         if statement.verb not in LOCAL_VERBS:
             return f"{statement.verb} runs on the leader"
@@ -84,7 +85,9 @@ class LocalSession(Session):
         query = LocalQuery(statement, values, timeout_seconds=self._limits.statement_seconds, definitions=definitions)
         moment = max(freshness.required_moment(self._stale_seconds), self._used_leader_at)
         wait_seconds = self._limits.wait_seconds
+        max_copy_bytes = fetched_copy.MAX_BYTES
         if substitute is not None:
+            max_copy_bytes = fetched_copy.MAX_OPTIONAL_BYTES
             wait_seconds = 0 if self._has_waited_in_vain else min(wait_seconds, _SHORT_WAIT_SECONDS)
         deadline = time.monotonic() + wait_seconds
         state_at_start = self.reader.state
@@ -92,7 +95,7 @@ class LocalSession(Session):
             result = self._read_replica(query, moment, leader_sql)
             state = self.reader.state
             if result is None and state.lasting:
-                result = self._read_fetched_copy(query, leader_sql)
+                result = self._read_fetched_copy(query, leader_sql, max_copy_bytes)
             if result is not None:
                 self._has_waited_in_vain = False
                 return result
@@ -122,13 +125,13 @@ class LocalSession(Session):
             return None
         return self._make_result(query.statement, rows, types)
 
-    def _read_fetched_copy(self, query: LocalQuery, leader_sql: str) -> Result | None:
+    def _read_fetched_copy(self, query: LocalQuery, leader_sql: str, max_bytes: int) -> Result | None:
         """Run the query on a copy of the leader's database. Return None if there are enough voters for replicas."""
         types: list[str] = []
         if query.statement.wants_types:
             query = self._with_types(query, leader_sql, types)
         try:
-            rows = self._guarded(fetched_copy.read, self._route, query)
+            rows = self._guarded(fetched_copy.read, self._route, query, max_bytes)
         except SchemaMismatch:
             raise errors.NotReady("the schema has changed while the query began: repeat it") from None
         finally:

@@ -1,5 +1,6 @@
 """Beside a replica, a query calls the program's `regexp`. The member's stands in where that cannot run."""
 
+import contextlib
 import re
 import sqlite3
 
@@ -29,6 +30,10 @@ def with_joker(pattern, text):
     """Differs from the member's only for a text that no sample has. It fails for NULL and for numbers."""
     assert pattern != "forbidden"
     return text == "joker" or re.search(pattern, text) is not None
+
+
+def ignoring_case(pattern, text):
+    return re.search(pattern, text, re.IGNORECASE) is not None
 
 
 @pytest.fixture(scope="module")
@@ -62,6 +67,53 @@ def test_a_query_calls_the_programs_own_function(db):
         find(db, "forbidden")
     with pytest.raises(dbapi.Error, match="no such column"):
         db.execute("SELECT missing REGEXP 'a'")
+
+
+def test_a_function_is_sampled_only_when_the_members_must_stand_in(three):
+    def recording(pattern, text):
+        seen.append(text)
+        return re.search(pattern, text) is not None
+
+    seen = []
+    name, _ = replica_writer.new_database(three, "CREATE TABLE word (text); INSERT INTO word VALUES ('tea')")
+    with contextlib.closing(replica_writer.connect(three.root / "0", name)) as db:
+        db.create_function("regexp", 2, recording)
+        db.execute("UPDATE word SET text = 'regexp'")
+        assert find(db, "^r") == seen == ["regexp"]
+
+        assert db.execute("DELETE FROM word WHERE text REGEXP '^r'").rowcount == 1
+        assert "banana" in seen
+        seen.clear()
+        db.execute("DELETE FROM word WHERE text REGEXP '^r'")
+        assert seen == []
+
+
+def test_defining_a_function_takes_no_write_lock(db):
+    db.execute("BEGIN")
+
+    db.create_function("regexp", 2, with_joker)
+
+    assert db._session.transaction.work is None
+
+
+def test_an_unsampled_function_that_differs_is_never_replaced(three, monkeypatch):
+    name, _ = replica_writer.new_database(three, "CREATE TABLE word (text); INSERT INTO word VALUES ('Tea')")
+    with contextlib.closing(replica_writer.connect(three.root / "0", name, wait_seconds=2)) as db:
+        db.create_function("regexp", 2, ignoring_case)
+        assert find(db, "^t") == ["Tea"]
+        with pytest.raises(dbapi.OperationalError, match="user-defined function"):
+            db.execute("SELECT NULL REGEXP 'a'")
+        with db.transaction():
+            assert find(db, "^t") == ["Tea"]
+
+        db.create_function("regexp", 2, ignoring_case)
+        with pytest.raises(dbapi.NotSupportedError, match="regexp is defined in Python"):
+            db.executemany("DELETE FROM word WHERE text REGEXP ?", [["^t"]])
+
+        db.create_function("regexp", 2, ignoring_case)
+        monkeypatch.setattr(LocalReader, "read", lambda *_: None)
+        with pytest.raises(dbapi.Unavailable, match="needs the replica"):
+            find(db, "^t")
 
 
 def test_the_members_stands_in_for_writes_and_on_the_leader_and_the_log_says_so_once(db, caplog):
