@@ -4,6 +4,7 @@ import functools
 import re
 import sqlite3
 
+from programs.compared import facts
 from programs.compared.facts import attempt, note
 
 _SCHEMA = "CREATE TABLE mail (address); INSERT INTO mail VALUES ('ann@example.com'), ('Bob@example.org')"
@@ -39,6 +40,21 @@ def regexp(connect):
         attempt(f"{name} in a query", db.execute, "SELECT address REGEXP 'bob|com' FROM mail")
         attempt(f"{name} in a write", db.execute, "UPDATE mail SET address = address WHERE address REGEXP 'bob|com'")
         db.commit()
+
+
+def regexp_with_side_effects(connect):
+    def recording(pattern, text):
+        seen.append(text)
+        return re.search(pattern, text) is not None
+
+    seen = []
+    connect().executescript(_SCHEMA)
+    db = connect()
+    attempt("is defined", db.create_function, "regexp", 2, recording)
+    note("values after the definition", seen)
+    if "directory" in facts.arguments():  # Only a replica can call the function.
+        attempt("query", db.execute, "SELECT address REGEXP 'com' FROM mail")
+        note("values after the query", seen)
 
 
 def regexp_in_a_check(connect):

@@ -112,6 +112,28 @@ def on_the_cluster(connect):
     _play(_HALFWAY | _LAST_WRITES, connect(), "redirected.db", redirect)
 
 
+def first_connection_in_a_finalizer(connect):
+    db = connect()
+    db.executescript("CREATE TABLE figure (n)")
+    program = textwrap.dedent(f"""
+        import dbaccessor.sqlite3 as sqlite3
+
+        class Figures:
+            def __del__(self):
+                db = sqlite3.connect("main", **{facts.arguments()})
+                db.execute("INSERT INTO figure VALUES (7)")
+                db.commit()
+                db.close()
+
+        figures = Figures()
+    """)
+    done = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, timeout=100, check=False)
+    is_stored = bool(db.execute("SELECT n FROM figure").fetchall())
+    is_explained = "connect" in done.stderr.strip().rpartition("\n")[2]
+    facts.note("stores its row, or explains why not", is_stored or is_explained)
+    db.executescript("DROP TABLE figure")
+
+
 def in_a_plain_file(_):
     with contextlib.closing(sqlite3.connect("plain.db")) as db:
         _play(_HALFWAY, db, "plain.db", "")
