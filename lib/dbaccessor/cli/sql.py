@@ -11,7 +11,7 @@ from typing import ClassVar
 
 from dbaccessor import dbapi, errors
 from dbaccessor.cli import interrupts, shell, table
-from dbaccessor.dbapi import pragmas
+from dbaccessor.dbapi import dumps, pragmas
 from dbaccessor.sql import internal_tables, statements
 from dbaccessor.standalone import member_client, paths
 from dbaccessor.support.sanitize import plain
@@ -83,11 +83,12 @@ class Shell:
         if text.lstrip().startswith("."):
             self._run_command(*shell.split_command(text))
             return
+        text, values = dumps.bind_long_literals(text)
         if not pragmas.parse(text) and (statement := statements.read(text)).kind is not statements.Kind.READ:
             if not self._may_write:
                 raise errors.Refused(f"{statement.verb} may change something: to allow that, add --write")
             interrupts.defer()
-        cursor = self._connection.execute(text)
+        cursor = self._connection.execute(text, values)
         self._show([name for name, *_ in cursor.description or ()], cursor.fetchall(), cursor.rowcount)
         self._done += 1
         if self._may_write:

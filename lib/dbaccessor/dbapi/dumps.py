@@ -6,6 +6,7 @@ the database unreadable for all members. So the pragma is never sent, and these 
 
 from __future__ import annotations
 
+import itertools
 import re
 from collections.abc import Callable, Iterator, Sequence
 from typing import Final
@@ -14,9 +15,10 @@ from dbaccessor.dbapi import rewriting
 from dbaccessor.dbapi.rewriting import NOTHING, Edit
 from dbaccessor.dbapi.transactions import Transactions
 from dbaccessor.dqlite.protocol.results import Result
-from dbaccessor.sql import tokens
+from dbaccessor.sql import statements, tokens
 from dbaccessor.sql.rows import Rows
 from dbaccessor.sql.tokens import Token, quoted
+from dbaccessor.sql.values import Value
 
 _TEXT: Final = r"'((?:[^']++|'')*+)'"
 _VIRTUAL_TABLE: Final = re.compile(
@@ -31,6 +33,9 @@ _SHADOWS: Final = (
 _TABLES: Final = "SELECT name FROM sqlite_schema WHERE type = 'table'"
 # The samples of ANALYZE. Few builds of SQLite have them, and they only tune.
 _SAMPLES: Final = re.compile(r'\s*INSERT INTO "?sqlite_stat[34]"? VALUES')
+# Shorter literals stay in the statement: 2,000 columns of them fit, even with four bytes for each character.
+_MIN_BOUND_CHARACTERS: Final = 100
+_HEX: Final = re.compile("[0-9a-fA-F]*+")
 _ESCAPE: Final = re.compile(r"\\(?:\\|u([0-9a-fA-F]{4}))")
 
 
@@ -62,6 +67,33 @@ class Unistr(rewriting.Rewrite):
             if is_call and "\\" not in _ESCAPE.sub("", text.text):
                 plain = _ESCAPE.sub(lambda it: chr(int(it[1], 16)) if it[1] else "\\", text.text.replace("''", "'"))
                 yield Edit(name.start, closing.end, rewriting.literal(plain))
+
+
+def bind_long_literals(sql: str) -> tuple[str, list[Value]]:
+    """Return an INSERT that exceeds the length limit with its long literals as parameters, and their values.
+
+    Any other statement is returned unchanged. Raises Refused if `sql` is not a single statement.
+    """
+    if len(sql.encode(errors="replace")) <= statements.MAX_SQL_BYTES:
+        return sql, []
+    found = tokens.split(sql)
+    if not found or not found[0].is_word("INSERT", "REPLACE") or any(t.kind in ("mark", "named") for t in found):
+        return sql, []
+    if edits := list(Unistr().edits(sql, found)):
+        sql = rewriting.apply(sql, edits)
+        found = tokens.split(sql)
+    edits = []
+    values: list[Value] = []
+    for previous, token in itertools.pairwise(itertools.dropwhile(lambda it: not it.is_word("VALUES"), found)):
+        if sql[token.start] != "'" or len(token.text) < _MIN_BOUND_CHARACTERS:
+            continue
+        if not (previous.is_word("X") and previous.end == token.start):
+            edits.append(Edit(token.start, token.end, " ? "))
+            values.append(token.text.replace("''", "'"))
+        elif _HEX.fullmatch(token.text) and len(token.text) % 2 == 0:
+            edits.append(Edit(previous.start, token.end, " ? "))
+            values.append(bytes.fromhex(token.text))
+    return rewriting.apply(sql, edits), values
 
 
 def _load(sql: str, run: Callable[[str], Rows]) -> bool:

@@ -114,6 +114,19 @@ def test_sql_loads_a_dump_keeps_cr_in_texts_and_names_the_line_of_an_error(run, 
     assert found["rows"] == [["a\r\nb\rc"], [{"blob": "ff"}]]
 
 
+def test_sql_loads_a_dump_whose_rows_exceed_the_length_of_a_statement(run, directory, monkeypatch):
+    rows = [(bytes(range(256)) * 12_000, "short"), (None, "it's é;\n" * 200_000)]
+    with contextlib.closing(sqlite3.connect(":memory:")) as file:
+        file.execute("CREATE TABLE photo (content, caption)")
+        file.executemany("INSERT INTO photo VALUES (?, ?)", rows)
+        monkeypatch.setattr(sys, "stdin", io.TextIOWrapper(io.BytesIO("\n".join(file.iterdump()).encode())))
+
+    run("sql", "--write", directory)
+
+    found = json.loads(run("sql", "--format", "json", directory, "SELECT * FROM photo"))
+    assert found["rows"] == [[{"blob": rows[0][0].hex()}, "short"], [None, rows[1][1]]]
+
+
 def test_wrong_files_and_names_change_nothing(run, directory, tmp_path):
     (tmp_path / "text").write_text("not a database " * 100)
     new = ("import", tmp_path / "new")
