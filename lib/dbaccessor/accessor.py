@@ -15,6 +15,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import logging
+import os
 from collections.abc import AsyncGenerator, Sequence
 from pathlib import Path
 from typing import Any, cast
@@ -47,8 +48,8 @@ class DbAccessor:
     `dbaccessor.process.ends_on_error` around the block, so that the process then exits.
     """
 
-    def __init__(self, state_dir: Path, *, version: int = 0, ready_seconds: float = 60) -> None:
-        self._state_dir = state_dir
+    def __init__(self, state_dir: str | os.PathLike[str], *, version: int = 0, ready_seconds: float = 60) -> None:
+        self._state_dir = Path(state_dir)
         self._version = version
         self._ready_seconds = ready_seconds
         self._worker: Worker | None = None
@@ -167,7 +168,7 @@ class DbAccessor:
         return await self._running.databases.names(deadline_seconds=deadline_seconds)
 
     async def backup(
-        self, file: Path, databases: Sequence[str] | None = None, *, deadline_seconds: float = 10
+        self, file: str | os.PathLike[str], databases: Sequence[str] | None = None, *, deadline_seconds: float = 10
     ) -> Manifest:
         """Write these databases (None for all) into `file`, as they are at one moment. Return the file's manifest.
 
@@ -182,7 +183,7 @@ class DbAccessor:
             raise errors.Refused(f"there is no database {missing[0]}")
         parts = self._running.backup(wanted, listed, str(self._version), native.load().version)
         async with contextlib.aclosing(cast("AsyncGenerator[bytes, None]", parts)):
-            return await backup.to_file(file, parts)
+            return await backup.to_file(Path(file), parts)
 
     def metrics(self) -> bytes:
         """Return the metrics for Prometheus.

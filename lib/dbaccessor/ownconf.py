@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import contextlib
 import json
+import os
 from collections.abc import Iterable, Mapping
 from pathlib import Path
 from typing import Literal
@@ -32,7 +33,7 @@ _LIST_MEMBER = (
 
 
 def write(
-    state_dir: Path,
+    state_dir: str | os.PathLike[str],
     controller_id: str,
     addresses: Mapping[str, str],
     *,
@@ -68,6 +69,7 @@ def write(
     Raises BadConf, and leaves the file unchanged, if the values or the existing file are not valid, if the state
     directory belongs to another cluster or controller, or if an old member is neither in `addresses` nor in `departed`.
     """
+    state_dir = Path(state_dir)
     path = state_dir / conf.FILE_NAME
     mode = Mode.IN_PROCESS if changes is None else Mode.STANDALONE
     store = Store(state_dir)

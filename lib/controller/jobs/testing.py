@@ -6,6 +6,7 @@ import asyncio
 import datetime
 import inspect
 import logging
+import os
 import tempfile
 import threading
 import time
@@ -34,7 +35,9 @@ class Harness:
     ValueError for a wrong setting, schedule or patch.
     """
 
-    def __init__(self, job: Job, settings: Mapping[str, object] | None = None, database: Path | None = None) -> None:
+    def __init__(
+        self, job: Job, settings: Mapping[str, object] | None = None, database: str | os.PathLike[str] | None = None
+    ) -> None:
         if not isinstance(job, Job):
             raise TypeError(f"{job!r} is no job: put @job above it")
         definition = job.definition
@@ -50,7 +53,7 @@ class Harness:
         self._previous: Outcome | None = None
         self._channels: list[SqliteChannel] = []
         self._folder = tempfile.TemporaryDirectory(prefix="job-")
-        self._file = database or Path(self._folder.name) / "job.db"
+        self._file = Path(database) if database else Path(self._folder.name) / "job.db"
         try:
             sqlite_channel.apply_patches(self._file, definition.patches)
         except BaseException:

@@ -70,7 +70,7 @@ def test_a_transaction_may_have_any_size_until_a_second_member_joins(cluster: Cl
 
     async def run() -> None:
         cluster.configure([0])
-        async with DbAccessor(cluster.state_dir(0)) as accessor:
+        async with DbAccessor(str(cluster.state_dir(0))) as accessor:
             await accessor.create_database("m", [schema.parse("0001-t.sql", "CREATE TABLE t (b BLOB);")])
             await write_much(accessor)
             cluster.configure([0, 1])

@@ -36,7 +36,7 @@ def test_backup_holds_all_rows_and_failed_backup_replaces_nothing(cluster: Clust
             await accessor.create_database(name, [FIRST])
             await insert(accessor, name, number)
 
-        made = await accessor.backup(file)
+        made = await accessor.backup(str(file))
         assert [entry.name for entry in made.databases] == ["controller", "m0", "m1"]
         assert (made.controller_id, made.version) == ("0", "7")
         before = file.read_bytes()

@@ -70,8 +70,8 @@ def default_directory() -> Path:
 class Store:
     """A client's controllers.yaml and accounts.yaml. A write waits up to `lock_seconds` for another process's lock."""
 
-    def __init__(self, directory: Path | None = None, *, lock_seconds: float = _LOCK_SECONDS) -> None:
-        self.directory = directory or default_directory()
+    def __init__(self, directory: str | os.PathLike[str] | None = None, *, lock_seconds: float = _LOCK_SECONDS) -> None:
+        self.directory = Path(directory) if directory else default_directory()
         self._lock_seconds = lock_seconds
 
     def controllers(self) -> Content[Entry]:

@@ -10,6 +10,7 @@ from __future__ import annotations
 import functools
 import hashlib
 import itertools
+import os
 import re
 from collections.abc import Collection, Iterator, Sequence
 from dataclasses import dataclass
@@ -59,8 +60,10 @@ class Patch:
         return any(statements.dropped_table(statement) is not None for statement in self.statements)
 
 
-def load(folder: Path | Traversable) -> tuple[Patch, ...]:
+def load(folder: str | os.PathLike[str] | Traversable) -> tuple[Patch, ...]:
     """Return the patches of a folder in order. Raises ValueError if a name, number or encoding is wrong."""
+    if isinstance(folder, str | os.PathLike):
+        folder = Path(folder)
     files = sorted((f for f in folder.iterdir() if _MEANT_AS_PATCH.fullmatch(f.name)), key=lambda f: f.name)
     patches = tuple(parse(file.name, reader.read(file, _MAX_PATCH_BYTES)) for file in files)
     check_numbers(patches)

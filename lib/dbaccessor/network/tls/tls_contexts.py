@@ -93,9 +93,13 @@ class Keyring:
     """
 
     def __init__(
-        self, directory: Path, controller_id: str | None = None, *, now: Callable[[], datetime.datetime] | None = None
+        self,
+        directory: str | os.PathLike[str],
+        controller_id: str | None = None,
+        *,
+        now: Callable[[], datetime.datetime] | None = None,
     ) -> None:
-        self.directory = directory
+        self.directory = Path(directory)
         self.controller_id = controller_id
         self._now = now or (lambda: datetime.datetime.now(datetime.UTC))
         self._lock = threading.Lock()
