@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import importlib.metadata
+import importlib.util
 import re
 import tomllib
 from pathlib import Path
@@ -12,9 +13,10 @@ from packaging.requirements import Requirement
 from packaging.utils import canonicalize_name
 
 import lock_export
+from plugins import capabilities
 
 ROOT = Path(__file__).parents[2]
-FILES = ["requirements.txt", "tests/requirements.txt", "tests/integration/requirements.txt"]
+FILES = list(lock_export.FILES.values())
 
 
 def lines(name: str) -> list[str]:
@@ -63,7 +65,7 @@ def test_requirements_are_exported_from_the_lock_file(group: str, name: str):
     )
 
 
-@pytest.mark.parametrize("group", ["dev", "integration"])
+@pytest.mark.parametrize("group", ["dev", "packing", "integration"])
 def test_every_dependency_of_a_group_is_exported(group: str):
     groups = tomllib.loads((ROOT / "pyproject.toml").read_text())["tool"]["poetry"]["group"]
     frozen = pins("requirements.txt") | pins(lock_export.FILES[group])
@@ -77,7 +79,7 @@ def test_the_lock_file_names_no_server():
     assert [line for line in facts if "://" in line or line == "[package.source]"] == []
 
 
-@pytest.mark.parametrize("name", FILES[1:])
+@pytest.mark.parametrize("name", ["tests/requirements.txt", "tests/integration/requirements.txt"])
 def test_the_test_environments_add_to_the_runtime_and_change_nothing_in_it(name: str):
     included = (ROOT / name).parent / lines(name)[0].removeprefix("-r ")
 
@@ -85,9 +87,21 @@ def test_the_test_environments_add_to_the_runtime_and_change_nothing_in_it(name:
     assert pins("requirements.txt").keys() & pins(name).keys() == set()
 
 
-def test_the_frozen_files_name_every_package_that_their_packages_need():
+def test_the_quick_tests_need_no_charmcraft():
+    """It needs pygit2, which gets its wheel for a new Python late, and cannot be compiled without libgit2."""
+    assert {"charmcraft", "pygit2"} <= pins("tests/packing/requirements.txt").keys() - pins(
+        "tests/requirements.txt"
+    ).keys()
+
+
+@pytest.mark.parametrize("has_charmcraft", [False, True], ids=["quick", "full"])
+def test_the_frozen_files_name_every_package_that_their_packages_need(has_charmcraft: bool):
     """scripts/setup installs exactly these files, without looking at what a package asks for."""
     frozen = pins("requirements.txt") | pins("tests/requirements.txt")
+    if has_charmcraft:
+        if importlib.util.find_spec("charmcraft") is None:
+            capabilities.report_missing("charmcraft", "`scripts/setup` without --quick installs it")
+        frozen |= pins("tests/packing/requirements.txt")
     frozen["pip"] = "99"  # Comes with Python. charmcraft needs a newer one to pack, which no test does.
 
     missing = {

@@ -90,6 +90,23 @@ def test_pack_fails_without_a_new_file_and_prints_no_old_one(tmp_path: Path, cha
     assert "packing with" in done.stderr
 
 
+@pytest.mark.parametrize(
+    ("command", "system", "advice"),
+    [("demo", "Darwin", "only on Linux"), ("test", "Darwin", "only on Linux"), ("demo", "Linux", "util-linux")],
+)
+def test_readme_commands_say_in_one_line_that_they_need_linux_and_flock(tmp_path: Path, command, system, advice):
+    for program in ("bash", "dirname", "id"):
+        (tmp_path / program).symlink_to(shutil.which(program))
+    (tmp_path / "uname").write_text(f"#!/bin/sh\necho {system}\n")
+    (tmp_path / "uname").chmod(0o755)
+
+    line = [ROOT / "scripts" / command, "--quick"]
+    done = subprocess.run(line, env={"PATH": str(tmp_path)}, capture_output=True, text=True, check=False)
+
+    assert (done.returncode, done.stdout, done.stderr.count("\n")) == (1, "", 1)
+    assert advice in done.stderr
+
+
 def test_wheel_says_in_one_line_what_to_install(tmp_path: Path):
     for program in ("bash", "dirname"):
         (tmp_path / program).symlink_to(shutil.which(program))

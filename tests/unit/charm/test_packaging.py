@@ -27,6 +27,7 @@ import db_cluster
 import options
 from addresses import management_space
 from dbaccessor import timing
+from plugins import capabilities
 
 if TYPE_CHECKING:
     from charmcraft.models.project import PlatformCharm
@@ -35,9 +36,15 @@ ROOT = Path(__file__).parents[3]
 ENGINE = "lib/dbaccessor/dqlite/libdqlite.so.0"
 
 
+def require_charmcraft() -> None:
+    if importlib.util.find_spec("charmcraft") is None:
+        capabilities.report_missing("charmcraft", "`scripts/setup` without --quick installs it")
+
+
 @pytest.fixture(scope="module")
 def project() -> "PlatformCharm":
     """The project as charmcraft itself puts it together and checks it; unknown keys are refused."""
+    require_charmcraft()
     from charmcraft import preprocess
     from charmcraft.models.project import CharmcraftProject, PlatformCharm
 
@@ -60,6 +67,7 @@ def test_charmcraft_accepts_the_project(project: "PlatformCharm"):
 
 
 def test_charmcraft_metadata_model_accepts_the_metadata():
+    require_charmcraft()
     from charmcraft.models.metadata import CharmMetadataLegacy
 
     metadata = CharmMetadataLegacy.unmarshal(yaml.safe_load((ROOT / "metadata.yaml").read_text()))
