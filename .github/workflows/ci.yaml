@@ -37,7 +37,7 @@ jobs:
     # All tests run on Debian 12, as root. They make network namespaces and mounts of their own.
     container:
       image: debian:12
-      options: --privileged
+      options: --privileged --init # Some tests orphan a process, which process 1 must reap.
     timeout-minutes: 60
     permissions:
       contents: read
@@ -172,7 +172,7 @@ jobs:
       # The build fails if a library needs a newer glibc.
       AUDITWHEEL_PLAT: manylinux_2_28_${{ matrix.machine }}
     steps:
-      - run: dnf install -y gcc git python3.12
+      - run: dnf install -y gcc git make python3.12
       - uses: actions/checkout@de0fac2e4500dabe0009e67214ff5f5447ce83dd # v6.0.2
         with:
           persist-credentials: false
@@ -247,8 +247,9 @@ jobs:
       actions: read
       id-token: write
     steps:
-      - name: Download the wheels
+      - name: Download the wheels and the sdist
         env:
           GH_TOKEN: ${{ github.token }}
         run: gh run download "$GITHUB_RUN_ID" --repo "$GITHUB_REPOSITORY" --pattern 'wheel-*'
-      - run: pipx run --spec 'twine>=6.1' twine upload --non-interactive --skip-existing wheel-*/*.whl
+      # Each architecture builds the same sdist. It has the engine's sources, so it installs after mirrors have dropped them.
+      - run: pipx run --spec 'twine>=6.1' twine upload --non-interactive --skip-existing wheel-*/*.whl wheel-x86_64/*.tar.gz

@@ -154,7 +154,8 @@ class Spaces:
         for kind in self._KINDS:
             with contextlib.suppress(OSError):
                 if self._name(process, kind) in self._names:
-                    return True
+                    # A zombie stays forever in a container whose process 1 reaps no orphans.
+                    return (process / "stat").read_text().rpartition(")")[2].split()[0] != "Z"
         return False
 
     @staticmethod
