@@ -11,7 +11,6 @@ from typing import Any
 
 import pytest
 
-from dbaccessor import timing
 from dbaccessor.dqlite import local_node
 from dbaccessor.dqlite.local_node import MemberFact
 from dbaccessor.dqlite.protocol import wire
@@ -23,6 +22,7 @@ from dbaccessor.network.handshake import Answer, Hello, MembershipRequest, Outco
 from dbaccessor.network.raft_terms import Terms
 from dbaccessor.network.tls.tls_contexts import Keyring
 from dbaccessor.state.identity import Epoch, node_name
+from samples import timings
 
 EPOCH = Epoch(1, "aa")
 MEGABYTES = 8 << 20
@@ -59,7 +59,7 @@ class Controller:
         self.terms: Terms | None = self.run(1)
         self.answers: list[Answer] = []
         caller = Caller("u", EPOCH, controller_id, self.dqlite_id)
-        self.dialer = Dialer(caller, AddressBook(), timing.for_latency(50), self.answers.append)
+        self.dialer = Dialer(caller, AddressBook(), timings.PATIENT, self.answers.append)
         self.raft_dialer = RaftDialer(self.dialer, self.proxy.thread, lambda: lambda _: None)
         self.use(keyring)
         self.node = socket.socket(socket.AF_UNIX)
@@ -79,7 +79,7 @@ class Controller:
         """A dialer of a program beside this controller, which knows its address."""
         assert self.proxy.listening is not None
         ip, port = self.proxy.listening
-        made = Dialer(Caller("u", EPOCH), AddressBook(port, {self.controller_id: ip}), timing.for_latency(50))
+        made = Dialer(Caller("u", EPOCH), AddressBook(port, {self.controller_id: ip}), timings.PATIENT)
         made.keyring = keyring
         return made
 

@@ -11,6 +11,7 @@ import pytest
 from clusters.proxy_pair import EPOCH, free_port
 from dbaccessor.member.proxy.proxy import Proxy
 from dbaccessor.network.handshake import Answer, Outcome
+from samples import timings
 
 PEER = Answer(
     accepted=True,
@@ -43,3 +44,9 @@ def proxy() -> Iterator[Proxy]:
     loop.call_soon_threadsafe(loop.stop)
     thread.join()
     loop.close()
+
+
+@pytest.fixture(autouse=True)
+def _patient_proxies(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Let a proxy wait as long for a handshake as its caller does. A test of this timeout sets its own."""
+    monkeypatch.setattr("dbaccessor.member.proxy.proxy._PREAMBLE_SECONDS", timings.PATIENT.connect_tls_seconds)

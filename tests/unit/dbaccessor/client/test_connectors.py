@@ -8,7 +8,7 @@ from collections.abc import AsyncIterator
 
 import pytest
 
-from dbaccessor import errors, timing
+from dbaccessor import errors
 from dbaccessor.client.connectors import MemberConnector, OutsideConnector
 from dbaccessor.dqlite.local_node import Probe
 from dbaccessor.network import handshake
@@ -17,6 +17,7 @@ from dbaccessor.network.handshake import Answer
 from dbaccessor.state.identity import Epoch
 from fakes import jumping_loop
 from message_facts import with_facts
+from samples import timings
 
 
 class Questions:
@@ -79,7 +80,7 @@ class NodeManager:
 
 
 def member(own: NodeManager) -> MemberConnector:
-    dialer = Dialer(Caller("uuid", None, "0", 1), AddressBook(addresses={"1": "127.0.0.1"}), timing.for_latency())
+    dialer = Dialer(Caller("uuid", None, "0", 1), AddressBook(addresses={"1": "127.0.0.1"}), timings.PATIENT)
     return MemberConnector(dialer, lambda: own)  # type: ignore[arg-type,return-value]
 
 

@@ -10,13 +10,14 @@ from unittest.mock import AsyncMock
 
 import pytest
 
-from dbaccessor import errors, timing
+from dbaccessor import errors
 from dbaccessor.dqlite.raft import log_comparison
 from dbaccessor.member import commit_barrier
 from dbaccessor.network.dial import AddressBook, Caller, Dialer
 from dbaccessor.network.handshake import Answer
 from dbaccessor.state.identity import Epoch, Identity
 from message_facts import with_facts
+from samples import timings
 
 ME = Identity(cluster_uuid="u", controller_id="0", dqlite_id=100, epoch=Epoch(1, "aa"), state="member")
 NO_PROOF = errors.NotReady("no commit")
@@ -26,7 +27,7 @@ def log_problem(monkeypatch: pytest.MonkeyPatch, comparisons: list[str], proof: 
     monkeypatch.setattr(log_comparison, "contradiction", AsyncMock(side_effect=comparisons))
     monkeypatch.setattr(commit_barrier, "require", AsyncMock(side_effect=proof))
     leader = Answer(accepted=True, controller_id="1", name="controller-1-7")
-    dialer = Dialer(Caller(), AddressBook(addresses={"1": "127.0.0.1"}), timing.for_latency())
+    dialer = Dialer(Caller(), AddressBook(addresses={"1": "127.0.0.1"}), timings.PATIENT)
     peers: Any = SimpleNamespace(answers=lambda: {"1": leader})
     view: Any = SimpleNamespace(leader_answer=leader)
     return asyncio.run(commit_barrier.CommitBarrier(dialer, peers, lambda: view, Path()).log_problem(ME))

@@ -12,7 +12,6 @@ from pathlib import Path
 import pytest
 
 from clusters.proxy_pair import EPOCH
-from dbaccessor import timing
 from dbaccessor.client import connectors
 from dbaccessor.client.connectors import OutsideConnector
 from dbaccessor.epoch import Epoch
@@ -22,11 +21,12 @@ from dbaccessor.network.dial import AddressBook, Caller, Dialer, DialError
 from dbaccessor.network.handshake import Answer
 from dbaccessor.network.tls.tls_contexts import Keyring
 from message_facts import with_facts
+from samples import timings
 from samples.certificate_authority import TestAuthority
 
 
 def dialer(port: int) -> Dialer:
-    return Dialer(Caller("u", EPOCH, "0", 100), AddressBook(port, {"1": "127.0.0.1"}), timing.for_latency())
+    return Dialer(Caller("u", EPOCH, "0", 100), AddressBook(port, {"1": "127.0.0.1"}), timings.PATIENT)
 
 
 def test_frames_are_bounded_and_typed():

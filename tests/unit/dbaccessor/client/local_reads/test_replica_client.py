@@ -14,7 +14,6 @@ from pathlib import Path
 
 import pytest
 
-from dbaccessor import timing
 from dbaccessor.client.local_reads import freshness, replica_client, shared_state
 from dbaccessor.client.local_reads.replica_client import ReplicaClient
 from dbaccessor.client.sync import dialing
@@ -24,6 +23,7 @@ from dbaccessor.member.replica.offer_server import OfferServer
 from dbaccessor.network import raft_terms
 from dbaccessor.network.dial import AddressBook, Caller, Dialer, DialError
 from dbaccessor.network.raft_terms import TermReport, Terms
+from samples import timings
 
 EPOCH = Epoch(1, "a")
 LEADER, SECOND, THIRD, STAND_BY = (f"controller-{n}-{n + 1}" for n in range(4))
@@ -42,7 +42,7 @@ class Machine:
         self.terms.begin(7)
         self.terms.watch(self.server.shared.show_term)
         self.server.shared.position = 10
-        self.dialer = Dialer(Caller("u", EPOCH), AddressBook(), timing.for_latency())
+        self.dialer = Dialer(Caller("u", EPOCH), AddressBook(), timings.PATIENT)
         self.others: dict[str, socket.socket] = {}
 
         def open_socket(_dialer: Dialer, _caller: Caller, name: str, _purpose: str) -> socket.socket:

@@ -14,6 +14,7 @@ import time
 import pytest
 
 from clusters.proxy_pair import Controller, ask, connect, connect_for_payload, raw, wait_for_log
+from dbaccessor import timing
 from dbaccessor.member.proxy import proxy
 from dbaccessor.network import handshake
 from dbaccessor.network.dial import AddressBook, DialError
@@ -128,6 +129,7 @@ def test_slow_peer_has_a_bounded_buffer_and_blocks_no_other(pair):
 
 def test_silent_peer_raises_dial_error_within_the_connect_timeout(pair):
     zero, _ = pair
+    zero.dialer.timing = timing.for_latency()
     with socket.create_server(("127.0.0.1", 0)) as silent:  # The kernel accepts, and no answer comes.
         zero.dialer.book = AddressBook(silent.getsockname()[1], {"1": "127.0.0.1"})
         started = time.monotonic()

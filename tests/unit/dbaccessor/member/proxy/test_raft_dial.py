@@ -13,11 +13,11 @@ import msgspec
 import pytest
 
 from clusters.proxy_pair import EPOCH, free_port
-from dbaccessor import timing
 from dbaccessor.member.proxy.proxy_thread import ProxyThread
 from dbaccessor.member.proxy.raft_dial import RaftDialer
 from dbaccessor.network.dial import AddressBook, Caller, Dialer, DialError, RefusedByPeer
 from dbaccessor.state.identity import Epoch
+from samples import timings
 
 NAME = "controller-1-101"
 
@@ -28,7 +28,7 @@ def dial_raft() -> Iterator[Callable[..., RaftDialer]]:
     thread = ProxyThread()
 
     def make(port: int, **seconds: float) -> RaftDialer:
-        pace = dataclasses.replace(timing.for_latency(), **seconds)
+        pace = dataclasses.replace(timings.PATIENT, **seconds)
         return RaftDialer(
             Dialer(Caller("u", EPOCH, "0", 100), AddressBook(port, {"1": "127.0.0.1"}), pace),
             thread,
