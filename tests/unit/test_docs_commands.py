@@ -59,6 +59,7 @@ def test_options_exist():
 def test_hactl_has_the_verbs_and_their_options(command: str):
     verbs = typer.main.get_command(app).commands
 
-    for verb, *words in arguments_of(command):
+    for arguments in arguments_of(command):
+        verb, *words = arguments[2:] if arguments[0] == "--state-dir" else arguments
         known = {option for parameter in verbs[verb].params for option in (*parameter.opts, *parameter.secondary_opts)}
         assert {word.partition("=")[0] for word in words if word.startswith("-")} <= known, verb
