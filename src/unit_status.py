@@ -17,7 +17,7 @@ from control_socket import Status
 from db_cluster import PreviousCluster
 from dbaccessor.state import free_space
 from dbaccessor.status import GROWING, NOT_HA, PROVIDER_ADVICE, VOTERS, Cluster, Line, without_node_ids
-from dbaccessor.support import natural_order
+from dbaccessor.support import advisories, natural_order
 from dbaccessor.support.sanitize import plain
 
 _LOSS_SHOWN = datetime.timedelta(days=7)
@@ -32,7 +32,9 @@ def of_node(status: Status | None, *notes: str | None) -> ops.StatusBase:
     if not isinstance(shown, ops.ActiveStatus):
         return shown
     unproven = "" if status.dqlite_proven else f"libdqlite {status.dqlite_version} is untested"
-    return ops.ActiveStatus("; ".join(text for text in (shown.message, unproven, *notes) if text))
+    advisory = advisories.for_libdqlite(status.dqlite_version)
+    unsafe = f"{advisory.problem}: see `hactl status`" if advisory else ""
+    return ops.ActiveStatus("; ".join(text for text in (shown.message, unsafe, unproven, *notes) if text))
 
 
 def one_line(status: ops.StatusBase) -> ops.StatusBase:

@@ -116,6 +116,7 @@ def test_the_charm_takes_from_lib_only_the_formats_of_files_and_the_socket():
         "dbaccessor.conf",
         "dbaccessor.epoch",
         "dbaccessor.errors",
+        "dbaccessor.support.advisories",
         "dbaccessor.support.files",
         "dbaccessor.support.majority",
         "dbaccessor.support.natural_order",

@@ -9,6 +9,7 @@ from pathlib import Path
 from dbaccessor.dqlite import native
 from dbaccessor.dqlite.raft import guards
 from dbaccessor.status import UNPATCHED
+from dbaccessor.support import advisories
 
 log = logging.getLogger(__name__)
 
@@ -21,4 +22,6 @@ def choose(data_dir: Path, is_changing: Callable[[], bool]) -> guards.Guards:
     from dbaccessor.unpatched.raft_guards import RaftGuards
 
     log.warning(UNPATCHED)
+    if advisory := advisories.for_libdqlite(library.version):
+        log.warning("%s", advisory)
     return RaftGuards(data_dir, is_changing, is_proven=library.proven)

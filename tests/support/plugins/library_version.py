@@ -6,8 +6,12 @@ import pytest
 
 from dbaccessor.dqlite import native
 from dbaccessor.status import UNPATCHED
+from dbaccessor.support import advisories
 
 IS_OLD = native.load().version_info < (1, 18, 2)
+_ADVISORY = advisories.for_libdqlite(native.load().version)
+# What every member logs about this library when it starts.
+WARNINGS = [str(warning) for warning in (None if native.load().pinned else UNPATCHED, _ADVISORY) if warning]
 
 # Older ones keep it on their heap: nobody sees how long a log is, and they survive it.
 wal_index_in_files = pytest.mark.skipif(IS_OLD, reason="this libdqlite does not keep its wal-index in files")
@@ -30,5 +34,5 @@ unpatched = pytest.mark.skipif(native.load().pinned, reason="the engine does not
 
 
 def without_warning(logged: str) -> str:
-    """Return a log without the warning that every member gives on a distribution's libdqlite."""
-    return "".join(line for line in logged.splitlines(keepends=True) if native.load().pinned or UNPATCHED not in line)
+    """Return a log without `WARNINGS`."""
+    return "".join(line for line in logged.splitlines(keepends=True) if not any(text in line for text in WARNINGS))

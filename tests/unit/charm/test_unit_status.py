@@ -10,6 +10,7 @@ import unit_status
 from control_socket import Status
 from dbaccessor.epoch import Epoch
 from dbaccessor.status import PROVIDER_ADVICE, Cluster, Conf, Headline, Line, Member
+from message_facts import has_facts
 
 MEMBERS = tuple(Member(controller_id=str(n), role="voter", leader=not n, answers=True) for n in range(3))
 HEALTHY = Cluster(uuid="u-1", leader="0", health="healthy", ha=True, may_lose=1, members=MEMBERS)
@@ -44,6 +45,13 @@ LEADER, BLOCKED = Line("active", "leader, 3/3 nodes"), Line("blocked", "no quoru
 )
 def test_of_node_shows_the_node_status_from_controllerd(status: Status | None, shown: ops.StatusBase):
     assert unit_status.of_node(status) == shown
+
+
+def test_of_node_warns_of_a_libdqlite_that_corrupts_data():
+    shown = unit_status.of_node(replaced(said(LEADER), dqlite_version="1.18.0"))
+
+    assert isinstance(shown, ops.ActiveStatus)
+    assert has_facts(shown.message, LEADER.text, "can corrupt stored data", "hactl status")
 
 
 @pytest.mark.parametrize(

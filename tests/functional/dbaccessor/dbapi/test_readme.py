@@ -28,7 +28,7 @@ def start(n, folder, shell=member_processes.SHELL):
 
 @library_version.returning
 def test_three_members_count_their_visits(tmp_path):
-    warning = "" if native.load().pinned else f"{UNPATCHED}\n"
+    warning = "".join(f"{line}\n" for line in library_version.WARNINGS)
 
     with contextlib.ExitStack() as stack:
         members = []
@@ -43,7 +43,7 @@ def test_three_members_count_their_visits(tmp_path):
             capture_output=True,
             text=True,
         )
-        assert (UNPATCHED in status.stdout) == bool(warning)
+        assert (UNPATCHED in status.stdout) != native.load().pinned
         for member in members:
             print(file=member.stdin, flush=True)
 

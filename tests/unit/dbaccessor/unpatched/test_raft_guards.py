@@ -10,18 +10,28 @@ from dbaccessor.dqlite import native
 from dbaccessor.dqlite.raft import protocol
 from dbaccessor.dqlite.raft.following import Following
 from dbaccessor.member import guard_choice
+from message_facts import has_facts
 from samples import raft_messages
 
 OPENING = raft_messages.opening(8)
 
 
-def choose(monkeypatch, folder, *, pinned, is_changing=bool):
-    monkeypatch.setattr(native, "load", lambda: SimpleNamespace(pinned=pinned, proven=True))
+def choose(monkeypatch, folder, *, pinned, is_changing=bool, version="1.18.7"):
+    library = SimpleNamespace(pinned=pinned, proven=True, version=version)
+    monkeypatch.setattr(native, "load", lambda: library)
     return guard_choice.choose(folder, is_changing)
 
 
 def pieces(message):
     return protocol.Messages().feed(memoryview(OPENING + message))
+
+
+def test_the_log_warns_of_a_libdqlite_that_corrupts_data(monkeypatch, tmp_path, caplog):
+    choose(monkeypatch, tmp_path, pinned=False, version="1.18.2")
+    assert "corrupt" not in caplog.text
+
+    choose(monkeypatch, tmp_path, pinned=False, version="1.18.0")
+    assert has_facts(caplog.text, "can corrupt stored data", "reinstall")
 
 
 def test_no_vote_request_leaves_an_unpatched_node_during_its_change_of_members(monkeypatch, tmp_path):
