@@ -35,7 +35,7 @@ GIVEN = {"bucket": "backups", "endpoint": "http://127.0.0.1:1", **KEYS}
 HACTL = """#!/bin/sh
 for file; do :; done
 [ "$1" = restore ] || echo saved >"$file"
-echo '{"databases": [{"name": "controller"}], "archive": {"databases": [], "made": "today"}}'
+echo '{"databases": [{"name": "controller"}], "archive": {"databases": [], "made": "today"}, "lost": "later writes"}'
 """
 
 
