@@ -26,15 +26,19 @@ def main() -> None:
     parser.add_argument(
         "--sanitizer", action="store_true", help="install nothing; build with AddressSanitizer, and print the file"
     )
+    parser.add_argument(
+        "--may-fall-back", action="store_true", help="accept an older SQLite if the pinned one cannot be downloaded"
+    )
     options = parser.parse_args()
     packages = options.packages
+    is_installed = recipe.is_installed(packages, may_fall_back=options.may_fall_back)
     if options.check:
-        sys.exit(not recipe.is_installed(packages))
+        sys.exit(not is_installed)
     try:
         if options.sanitizer:
             print(recipe.build(variant=recipe.SANITIZER_FLAGS))
-        elif not recipe.is_installed(packages):
-            recipe.install(recipe.build(), packages)
+        elif not is_installed:
+            recipe.install(recipe.build(may_fall_back=options.may_fall_back), packages)
     except Unavailable as reason:
         print(reason)
         sys.exit(3)

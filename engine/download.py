@@ -9,7 +9,7 @@ import subprocess
 import tempfile
 import time
 import urllib.request
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Mapping
 from pathlib import Path
 
 from engine import sources
@@ -24,14 +24,23 @@ _SILENCE_SECONDS = 30
 _DOWNLOAD_SECONDS = 600
 
 
-def obtain_all(wanted: Iterable[Source], cache: Path) -> dict[Source, Files]:
-    """Return the verified files of each source. Raises as `obtain` does, but names every source that is missing."""
+def obtain_all(
+    wanted: Iterable[Source], cache: Path, fallbacks: Mapping[Source, Source] | None = None
+) -> dict[Source, Files]:
+    """Return the verified files of each source, or of its entry in `fallbacks` if no server has it.
+
+    Raises as `obtain` does, but names every source that is missing.
+    """
     files = {}
     missing = []
     for source in wanted:
         try:
             files[source] = obtain(source, cache)
         except Unavailable as reason:
+            if fallbacks and (fallback := fallbacks.get(source)):
+                with contextlib.suppress(Unavailable):
+                    files[fallback] = obtain(fallback, cache)
+                    continue
             missing.append(str(reason))
     if missing:
         raise Unavailable("; ".join(missing))

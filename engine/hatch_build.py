@@ -60,7 +60,15 @@ def _choose_library() -> Path | None:
     """Return the library for the wheel, or None if the user has chosen one of the machine."""
     if chosen := os.environ.get(recipe.WHEEL_LIBRARY_VARIABLE):
         return Path(chosen)
-    return None if os.environ.get("HA_CONTROLLER_LIBDQLITE") else recipe.build(_say)
+    if os.environ.get("HA_CONTROLLER_LIBDQLITE"):
+        return None
+    installed = _installed_engine()
+    return recipe.build(_say, may_fall_back=not installed.exists() or recipe.has_fallback_sqlite(installed))
+
+
+def _installed_engine() -> Path:
+    """pip builds with the Python that it installs into."""
+    return Path(sysconfig.get_path("platlib"), recipe.PACKAGE_PATH)
 
 
 def _require_a_fallback(reason: Unavailable) -> None:
@@ -74,9 +82,8 @@ def _require_a_fallback(reason: Unavailable) -> None:
 
 
 def _refuse_to_replace_an_engine(reason: Unavailable) -> None:
-    """Existing data may need the SQLite of the installed version. pip builds with the Python that it installs into."""
-    installed = Path(sysconfig.get_path("platlib"), recipe.PACKAGE_PATH)
-    if installed.exists():
+    """Existing data may need the SQLite of the installed version."""
+    if _installed_engine().exists():
         sys.exit(
             f"engine: cannot be built, because {reason}. The installed version stays, because it brings its own"
             " SQLite, and this machine's may be too old for your data. Fix the cause, or install a wheel."

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import re
 import shutil
 import sys
@@ -10,6 +11,7 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 from engine import cache, download, patching, progress, sources, toolchain
+from engine.errors import Unavailable
 from engine.sources import Files, Source
 
 LIBRARY = "libdqlite.so.0"
@@ -22,6 +24,10 @@ _HERE = Path(__file__).parent
 
 # What a statement or a stored schema can use in Debian's SQLite, on which released versions ran.
 _SQLITE_FEATURES = ("--fts3", "--fts4", "--fts5", "--rtree", "--dbstat", "--update-limit", "--column-metadata")
+# The same for the fallback's older `configure`, which lacks options for the last two.
+_FALLBACK_FEATURES = ("--enable-fts3", "--enable-fts4", "--enable-fts5", "--enable-rtree", "--enable-update-limit")
+_FALLBACK_FLAGS = ("-DSQLITE_ENABLE_DBSTAT_VTAB", "-DSQLITE_ENABLE_COLUMN_METADATA")
+SQLITE_PATCHES = {sources.SQLITE: "patches/sqlite", sources.FALLBACK_SQLITE: "patches/fallback-sqlite"}
 SQLITE_FLAGS = (
     "-DSQLITE_ENABLE_FTS3_PARENTHESIS",
     "-DSQLITE_ENABLE_PREUPDATE_HOOK",
@@ -61,14 +67,22 @@ def _print_step(step: str) -> None:
     print(f"engine: {step}", file=sys.stderr)
 
 
-def build(say: progress.Say = _print_step, variant: Variant = ()) -> Path:
-    """Return the engine's file in the cache, after building it if necessary. Raises BuildError."""
+def build(say: progress.Say = _print_step, variant: Variant = (), *, may_fall_back: bool = False) -> Path:
+    """Return the engine's file in the cache, after building it if necessary. Raises BuildError.
+
+    With `may_fall_back`, the engine gets `sources.FALLBACK_SQLITE` if the pinned SQLite is unavailable.
+    """
     entry = _engine_entry(variant)
     if not entry.exists():
         toolchain.check()
         say("a first build takes about two minutes")
         with progress.steps(say, "waiting for another build") as begin, cache.lock():
-            cache.fill(entry, lambda target: _build_engine(target, begin, variant))
+            begin("getting the sources (step 1 of 3)")
+            fallbacks = {sources.SQLITE: sources.FALLBACK_SQLITE} if may_fall_back else {}
+            files = download.obtain_all(sources.ALL, cache.folder(), fallbacks)
+            sqlite = sources.SQLITE if sources.SQLITE in files else _prepare_fallback(say)
+            entry = _engine_entry(variant, sqlite)
+            cache.fill(entry, lambda target: _build_engine(target, begin, files, sqlite, variant))
     return entry / LIBRARY
 
 
@@ -76,7 +90,7 @@ def build_shared_sqlite() -> Path:
     """Return the pinned SQLite as a library of its own, for a wheel with the machine's libdqlite."""
     toolchain.check()
     with progress.steps(_print_step, f"building {sources.SQLITE}"), cache.lock():
-        sqlite = _compile_sqlite(download.obtain(sources.SQLITE, cache.folder()), ())
+        sqlite = _compile_sqlite(sources.SQLITE, download.obtain(sources.SQLITE, cache.folder()), ())
         flags = ["-std=c11", f"-I{sqlite}/include"]
         local_reads = _compile("local-reads", _read("src/*.[ch]"), ["src/local_query.c"], flags)
         objects = [*sqlite.glob("*.o"), *local_reads.glob("*.o")]
@@ -87,14 +101,28 @@ def build_shared_sqlite() -> Path:
 
 def build_parts() -> tuple[Path, list[Path]]:
     """Return the folders with the engine's patched sources and objects: that of libdqlite, and those that it needs."""
-    *dependencies, libdqlite = (cache.folder() / name for name in build().with_name("parts").read_text().split())
+    built = filter(Path.exists, (_engine_entry((), sqlite) for sqlite in SQLITE_PATCHES))
+    entry = next(built, None) or build(may_fall_back=True).parent
+    *dependencies, libdqlite = (cache.folder() / name for name in (entry / "parts").read_text().split())
     return libdqlite, dependencies
 
 
-def is_installed(packages: Path) -> bool:
-    """Return whether the package has the engine of this recipe, even if it came from another user's cache."""
+def is_installed(packages: Path, *, may_fall_back: bool = False) -> bool:
+    """Return whether the package has the engine of this recipe, even if it came from another user's cache.
+
+    With `may_fall_back`, one with the fallback SQLite counts too, until the pinned source needs no download.
+    """
+    symbols = [_recipe_symbol()]
+    is_at_hand = os.environ.get(sources.SQLITE.variable) or (cache.folder() / sources.SQLITE.archive_name).exists()
+    if may_fall_back and not is_at_hand:
+        symbols.append(_recipe_symbol(sqlite=sources.FALLBACK_SQLITE))
     target = packages / PACKAGE_PATH
-    return target.exists() and _recipe_symbol().encode() in target.read_bytes()
+    return target.exists() and any(symbol.encode() in target.read_bytes() for symbol in symbols)
+
+
+def has_fallback_sqlite(library: Path) -> bool:
+    """Return whether an engine of any release has the fallback SQLite, whose source id begins with its checksum."""
+    return sources.FALLBACK_SQLITE.checksum[:40].encode() in library.read_bytes()
 
 
 def install(library: Path, packages: Path) -> None:
@@ -107,33 +135,43 @@ def install(library: Path, packages: Path) -> None:
         partial.replace(target)
 
 
-def _engine_entry(variant: Variant) -> Path:
-    return cache.entry("engine", _read("*.py"), _read("**/*.[ch]"), _read("patches/**/*.patch"), variant)
+def _engine_entry(variant: Variant, sqlite: Source = sources.SQLITE) -> Path:
+    return cache.entry("engine", _read("*.py"), _read("**/*.[ch]"), _read("patches/**/*.patch"), variant, sqlite)
 
 
-def _recipe_symbol(variant: Variant = ()) -> str:
+def _recipe_symbol(variant: Variant = (), sqlite: Source = sources.SQLITE) -> str:
     """Return the name of a symbol that marks the library with a digest of all its inputs."""
-    return f"dbaccessor_{_engine_entry(variant).name.replace('-', '_')}"
+    return f"dbaccessor_{_engine_entry(variant, sqlite).name.replace('-', '_')}"
 
 
-def _build_engine(target: Path, begin: progress.Say, variant: Variant) -> None:
-    begin("getting the sources (step 1 of 3)")
-    files = download.obtain_all(sources.ALL, cache.folder())
-    begin(f"compiling {sources.SQLITE}, {sources.LIBUV} and {sources.LZ4} (step 2 of 3)")
-    dependencies = _compile_dependencies(files, variant)
+def _prepare_fallback(say: progress.Say) -> Source:
+    """Warn of the fallback SQLite, and return it. Raises Unavailable if this machine cannot build it."""
+    problem = f"the source of {sources.SQLITE} cannot be downloaded"
+    remedy = f"set {sources.SQLITE.variable} to a copy of {sources.SQLITE.upstream_url}"
+    if shutil.which("tclsh") is None:
+        raise Unavailable(f"{problem}, and {sources.FALLBACK_SQLITE} needs tclsh: install the package tcl, or {remedy}")
+    say(f"{problem}, so the engine gets {sources.FALLBACK_SQLITE}, which lacks security fixes. To avoid that, {remedy}")
+    return sources.FALLBACK_SQLITE
+
+
+def _build_engine(
+    target: Path, begin: progress.Say, files: dict[Source, Files], sqlite: Source, variant: Variant
+) -> None:
+    begin(f"compiling {sqlite}, {sources.LIBUV} and {sources.LZ4} (step 2 of 3)")
+    dependencies = _compile_dependencies(files, sqlite, variant)
     begin(f"compiling {sources.LIBDQLITE} (step 3 of 3)")
     parts = [*dependencies, _compile_libdqlite(files[sources.LIBDQLITE], dependencies, variant)]
     (target / "parts").write_text("\n".join(part.name for part in parts))
     (target / "exports").write_text(_EXPORTS)
     objects = [file for part in parts for file in sorted(part.glob("*.o"))]
     # With -Bsymbolic, libdqlite calls this SQLite even if the process has loaded another one.
-    flags = ("-Wl,-Bsymbolic", "-Wl,--version-script=exports", f"-Wl,--defsym={_recipe_symbol(variant)}=0")
+    flags = ("-Wl,-Bsymbolic", "-Wl,--version-script=exports", f"-Wl,--defsym={_recipe_symbol(variant, sqlite)}=0")
     toolchain.link(target / LIBRARY, objects, *flags, *variant)
 
 
-def _compile_dependencies(files: dict[Source, Files], variant: Variant) -> list[Path]:
+def _compile_dependencies(files: dict[Source, Files], sqlite_source: Source, variant: Variant) -> list[Path]:
     with ThreadPoolExecutor(1) as pool:  # SQLite is one file, which leaves the other cores free.
-        sqlite = pool.submit(_compile_sqlite, files[sources.SQLITE], variant)
+        sqlite = pool.submit(_compile_sqlite, sqlite_source, files[sqlite_source], variant)
         libuv = _compile_libuv(files[sources.LIBUV], variant)
         return [libuv, _compile_lz4(files[sources.LZ4], variant), sqlite.result()]
 
@@ -171,12 +209,14 @@ def _compile(part: str, files: Files, names: list[str], flags: list[str]) -> Pat
     return cache.fill(cache.entry(part, sources.checksum_of(files), sorted(names), flags, toolchain.CFLAGS), make)
 
 
-def _compile_sqlite(files: Files, variant: Variant) -> Path:
+def _compile_sqlite(sqlite: Source, files: Files, variant: Variant) -> Path:
     """Return a folder with sqlite3.o and include/sqlite3.h, and include/sqlite3.c for checking the appendix."""
     appendix = (_HERE / "sqlite_appendix.c").read_bytes()
-    patches = _read("patches/sqlite/*.patch")
-    flags = " ".join((*toolchain.CFLAGS, *SQLITE_FLAGS, *variant))
-    configure = ("./configure", "--disable-tcl", "--disable-readline", *_SQLITE_FEATURES, f"CFLAGS={flags}")
+    patches = _read(f"{SQLITE_PATCHES[sqlite]}/*.patch")
+    is_fallback = sqlite == sources.FALLBACK_SQLITE
+    flags = " ".join((*toolchain.CFLAGS, *SQLITE_FLAGS, *(_FALLBACK_FLAGS if is_fallback else ()), *variant))
+    features = (*_FALLBACK_FEATURES, "--disable-shared") if is_fallback else _SQLITE_FEATURES
+    configure = ("./configure", "--disable-tcl", "--disable-readline", *features, f"CFLAGS={flags}")
 
     def make(target: Path) -> None:
         # SQLite's build refuses a path with a space. Otherwise prefer the cache, because /tmp may forbid programs.
@@ -189,10 +229,10 @@ def _compile_sqlite(files: Files, variant: Variant) -> Path:
             _write({f"include/{file}": (source / file).read_bytes() for file in ("sqlite3.c", "sqlite3.h")}, target)
             with (source / "sqlite3.c").open("ab") as amalgamation:
                 amalgamation.write(appendix)
-            toolchain.run(source, "make", "TOP=.", "sqlite3.o")
+            toolchain.run(source, "make", "TOP=.", "sqlite3.lo" if is_fallback else "sqlite3.o")  # libtool writes both.
             shutil.copy(source / "sqlite3.o", target)
 
-    return cache.fill(cache.entry("sqlite", sources.SQLITE.checksum, configure, appendix, *patches.items()), make)
+    return cache.fill(cache.entry("sqlite", sqlite.checksum, configure, appendix, *patches.items()), make)
 
 
 def _read(pattern: str) -> Files:

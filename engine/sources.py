@@ -62,6 +62,15 @@ SQLITE = Source(
     upstream_url="https://sqlite.org/2026/sqlite-src-3530400.zip",
     checksum="bf7c7f30031888f4e796e429ab3978879485813aaca6f641c7b33e4e09459bcc",
 )
+# That of Debian 13, for a machine that reaches only Debian's mirrors after they have dropped the version above. It
+# lacks later security fixes, so no published wheel and no packed charm may contain it.
+FALLBACK_SQLITE = Source(
+    name="SQLite",
+    version="3.46.1",
+    debian_path="pool/main/s/sqlite3/sqlite3_3.46.1.orig.tar.xz",
+    upstream_url="https://sqlite.org/2024/sqlite-src-3460100.zip",
+    checksum="c9c2ab54ba1f5f46360f1b4f35d849cd3f080e6fc2b6c60e91b16c63f69a1e33",
+)
 # libuv and LZ4 are those of Debian 13, which its mirrors keep for years.
 LIBUV = Source(
     name="libuv",

@@ -9,7 +9,7 @@ import subprocess
 import sys
 from pathlib import Path
 
-from engine import cache, download, patching, sources
+from engine import cache, download, patching, recipe, sources
 from engine.errors import BuildError
 from engine.sources import Files
 
@@ -114,12 +114,15 @@ def main() -> None:
     commands = {"checkout": check_out, "export": export}
     parser = argparse.ArgumentParser(prog="scripts/patches", description=__doc__)
     parser.add_argument("command", choices=commands, help="make the repository, or write the patches back from it")
-    parser.add_argument("folder", nargs="?", type=Path, help="default: build/patched/libdqlite or build/patched/sqlite")
+    parser.add_argument("folder", nargs="?", type=Path, help="default: a folder in build/patched")
     parser.add_argument("--sqlite", action="store_true", help="work on SQLite instead of libdqlite")
+    parser.add_argument("--fallback-sqlite", action="store_true", help="work on the fallback SQLite instead")
     options = parser.parse_intermixed_args()
     source = sources.SQLITE if options.sqlite else sources.LIBDQLITE
-    patches = ROOT / ("engine/patches/sqlite" if options.sqlite else "engine/patches")
-    repository = options.folder or ROOT / "build/patched" / source.name.lower()
+    source = sources.FALLBACK_SQLITE if options.fallback_sqlite else source
+    patches = ROOT / "engine" / recipe.SQLITE_PATCHES.get(source, "patches")
+    name = "libdqlite" if source == sources.LIBDQLITE else patches.name
+    repository = options.folder or ROOT / "build/patched" / name
     try:
         commands[options.command](download.obtain(source, cache.folder()), patches, repository)
     except (BuildError, OSError) as problem:

@@ -19,6 +19,14 @@ WITH_A_RECIPE = ("a271cc13", "21d2124b", "bb1954f6")
 # The marks for a test of such a release, which may have to build that engine first.
 BUILDING = (pytest.mark.long, pytest.mark.timeout(900))
 WITH_AN_ENGINE = [pytest.param(name, marks=BUILDING) for name, commit in COMMITS.items() if commit in WITH_A_RECIPE]
+_BUILD = """
+from engine import errors, recipe
+try:
+    print(recipe.build())
+except errors.Unavailable as reason:
+    print(reason)
+    raise SystemExit(3)
+"""
 
 
 def unpack(commit, folder, *parts, engine_at=ENGINE):
@@ -35,10 +43,11 @@ def unpack(commit, folder, *parts, engine_at=ENGINE):
 @functools.cache
 def engine_of(commit):
     """Return the file that the release's own recipe builds. The first build takes minutes, and is cached."""
-    program = "from engine import recipe; print(recipe.build())"
     with tempfile.TemporaryDirectory() as folder:
         _extract(commit, folder, "engine")
-        built = subprocess.run([sys.executable, "-c", program], cwd=folder, capture_output=True, text=True, check=False)
+        built = subprocess.run([sys.executable, "-c", _BUILD], cwd=folder, capture_output=True, text=True, check=False)
+    if built.returncode == 3:
+        pytest.skip(f"the engine of {commit} cannot be built, because {built.stdout.strip()}")
     assert built.returncode == 0, built.stderr
     return Path(built.stdout.strip())
 
