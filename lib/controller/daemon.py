@@ -128,6 +128,7 @@ class Daemon:
             "dqlite_version": library.version,
             "dqlite_proven": library.proven,
             "dqlite_patched": library.pinned,
+            "sqlite_version": library.sqlite_version,
         }
         node_routes = NodeRoutes(
             worker, self._loop, facts, self.report, self._metrics, self._address_notes, self._leave

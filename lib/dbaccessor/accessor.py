@@ -233,6 +233,7 @@ class DbAccessor:
             dqlite_version=library.version,
             dqlite_proven=library.proven,
             dqlite_patched=library.pinned,
+            sqlite_version=library.sqlite_version,
         )
 
     def nudge(self) -> None:

@@ -173,6 +173,7 @@ class Status(msgspec.Struct, frozen=True, rename="kebab", kw_only=True):
     dqlite_version: str = ""
     dqlite_proven: bool = True
     dqlite_patched: bool | None = None  # None if an earlier version has sent the document.
+    sqlite_version: str = ""
     state: str
     reason: str = ""
     since: str = ""

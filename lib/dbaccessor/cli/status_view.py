@@ -134,6 +134,8 @@ def _problems(status: Status, now: datetime.datetime) -> Iterator[tuple[str, str
         yield note, ""
     if advisory := advisories.for_libdqlite(status.dqlite_version):
         yield advisory
+    if status.dqlite_patched and (advisory := advisories.for_engine(status.sqlite_version)):
+        yield advisory
     if status.dqlite_patched is False:
         yield UNPATCHED, ""
     if not status.dqlite_proven:

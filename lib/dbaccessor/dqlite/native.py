@@ -104,6 +104,11 @@ class Library:
             self.proven = self.version in versions.PROVEN
             self.guards = node_guards.UnpatchedGuards(path, ffi, c)
 
+    @property
+    def sqlite_version(self) -> str:
+        number = int(self.c.sqlite3_libversion_number())
+        return f"{number // 1_000_000}.{number // 1000 % 1000}.{number % 1000}"
+
     def has(self, symbol: str) -> bool:
         try:
             getattr(self.c, symbol)

@@ -1,4 +1,4 @@
-"""Chooses the guards of raft for the loaded libdqlite, and warns of an unpatched one."""
+"""Chooses the guards of raft for the loaded libdqlite, and warns of an unpatched or outdated one."""
 
 from __future__ import annotations
 
@@ -18,6 +18,8 @@ def choose(data_dir: Path, is_changing: Callable[[], bool]) -> guards.Guards:
     """Return the guards that the loaded library needs. `is_changing` returns whether the node changes the members."""
     library = native.load()
     if library.pinned:
+        if advisory := advisories.for_engine(library.sqlite_version):
+            log.warning("%s", advisory)
         return guards.NONE
     from dbaccessor.unpatched.raft_guards import RaftGuards
 

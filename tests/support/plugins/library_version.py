@@ -9,7 +9,11 @@ from dbaccessor.status import UNPATCHED
 from dbaccessor.support import advisories
 
 IS_OLD = native.load().version_info < (1, 18, 2)
-_ADVISORY = advisories.for_libdqlite(native.load().version)
+_ADVISORY = (
+    advisories.for_engine(native.load().sqlite_version)
+    if native.load().pinned
+    else advisories.for_libdqlite(native.load().version)
+)
 # What every member logs about this library when it starts.
 WARNINGS = [str(warning) for warning in (None if native.load().pinned else UNPATCHED, _ADVISORY) if warning]
 

@@ -229,6 +229,12 @@ def test_libdqlite_that_corrupts_data_is_reported_with_its_remedy(version):
     assert "corrupt" not in text(**{"dqlite-version": "1.18.2"})
 
 
+def test_fallback_sqlite_is_reported_only_for_the_engine():
+    assert "lacks security fixes" in text(**{"dqlite-patched": True, "sqlite-version": "3.46.1"})
+    assert "fallback" not in text(**{"dqlite-patched": False, "sqlite-version": "3.46.1"})
+    assert "fallback" not in text(**{"dqlite-patched": True, "sqlite-version": "3.53.4"})
+
+
 def test_address_note_is_shown_and_status_stays_healthy():
     note = "controller 2 has no address in juju-mgmt-space mgmt: agents get all of its addresses"
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 from types import SimpleNamespace
 
 import pytest
+from engine import sources
 
 from dbaccessor.dqlite import native
 from dbaccessor.dqlite.raft import protocol
@@ -16,8 +17,8 @@ from samples import raft_messages
 OPENING = raft_messages.opening(8)
 
 
-def choose(monkeypatch, folder, *, pinned, is_changing=bool, version="1.18.7"):
-    library = SimpleNamespace(pinned=pinned, proven=True, version=version)
+def choose(monkeypatch, folder, *, pinned, is_changing=bool, version="1.18.7", sqlite_version="3.53.4"):
+    library = SimpleNamespace(pinned=pinned, proven=True, version=version, sqlite_version=sqlite_version)
     monkeypatch.setattr(native, "load", lambda: library)
     return guard_choice.choose(folder, is_changing)
 
@@ -32,6 +33,14 @@ def test_the_log_warns_of_a_libdqlite_that_corrupts_data(monkeypatch, tmp_path, 
 
     choose(monkeypatch, tmp_path, pinned=False, version="1.18.0")
     assert has_facts(caplog.text, "can corrupt stored data", "reinstall")
+
+
+def test_the_log_warns_of_an_engine_with_the_fallback_sqlite(monkeypatch, tmp_path, caplog):
+    choose(monkeypatch, tmp_path, pinned=True, sqlite_version=sources.SQLITE.version)
+    assert caplog.text == ""
+
+    choose(monkeypatch, tmp_path, pinned=True, sqlite_version=sources.FALLBACK_SQLITE.version)
+    assert has_facts(caplog.text, "fallback SQLite", "security fixes", sources.SQLITE.variable)
 
 
 def test_no_vote_request_leaves_an_unpatched_node_during_its_change_of_members(monkeypatch, tmp_path):
