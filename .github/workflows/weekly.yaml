@@ -48,7 +48,7 @@ jobs:
       ENVIRONMENT: ${{ matrix.environment }}
       CREATE: /usr/share/miniconda/bin/conda create --yes --quiet --override-channels --channel conda-forge
     steps:
-      - run: apt-get update && apt-get install -y --no-install-recommends ca-certificates git mmdebstrap python3-apt systemd
+      - run: apt-get update && apt-get install -y --no-install-recommends ca-certificates git mmdebstrap python3-apt systemd tcl
       - uses: actions/checkout@de0fac2e4500dabe0009e67214ff5f5447ce83dd # v6.0.2
         with:
           persist-credentials: false
