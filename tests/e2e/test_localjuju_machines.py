@@ -29,6 +29,22 @@ def test_a_unit_is_in_the_goal_state_before_it_has_a_machine(tmp_path):
 
 
 @pytest.mark.long
+def test_preferred_unit_leads_before_its_first_hook(tmp_path):
+    with pulse_run.pulse_run(tmp_path) as run:
+        run.deploy(2)
+        run.client.call("add-unit", app=APP, machine_seconds=3600)
+        (slow,) = run.client.call("add-unit", app=APP, download_seconds=3600)["units"]
+        pulse_run.until(lambda: run.client.units(APP)[slow]["juju-status"]["current"] == "idle", 20, "a running agent")
+
+        run.client.call("prefer-leader", unit=slow)
+        run.client.call("remove-unit", units=[f"{APP}/0"])
+
+        pulse_run.until(lambda: run.client.units(APP)[slow].get("leader"), 20, "the preferred leader")
+        assert run.client.units(APP)[slow]["workload-status"]["message"] == "agent initialising"
+        assert run.client.units(APP)[f"{APP}/2"]["juju-status"]["current"] == "allocating"
+
+
+@pytest.mark.long
 def test_remove_machine_with_a_unit_needs_force(tmp_path):
     with pulse_run.pulse_run(tmp_path) as run:
         terminal = Terminal(run.client, tmp_path)

@@ -107,10 +107,15 @@ class Agent:
                     job.done.set_result((1, "", f"ERROR {self.unit.name} went away\n"))
 
     async def _wait_for_machine(self) -> bool:
-        """Wait for the model's provisioning delay, which may change meanwhile. False if the unit is removed first."""
+        """Wait for the provisioning delay. Return False if the unit is removed first."""
+        own, settings = self.unit.machine_seconds, self._model.settings
+        return await self._delay(lambda: settings.provisioning_seconds if own is None else own)
+
+    async def _delay(self, seconds: Callable[[], float]) -> bool:
+        """Wait for a time that may change meanwhile. Return False if the unit is removed first."""
         loop = asyncio.get_running_loop()
         began = loop.time()
-        while not self.unit.dying and (due := began + self._model.settings.provisioning_seconds) > loop.time():
+        while not self.unit.dying and (due := began + seconds()) > loop.time():
             self._poked.clear()
             with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout_at(due):
@@ -143,6 +148,8 @@ class Agent:
     async def _work(self) -> None:
         server = await tool_wire.serve(homes.listen(self.host.agent_socket), self._answer)
         async with server:
+            if not self.unit.seen.installed:
+                await self._delay(lambda: self.unit.download_seconds)
             while not self.unit.seen.removed and not self._reboot_wanted:
                 self._poked.clear()
                 if not await self._step():

@@ -44,6 +44,11 @@ class FaultVerbs:
     async def do_reboot(self, unit: str) -> None:
         self._daemon.power_cut([self._daemon.agent(unit)])
 
+    async def do_prefer_leader(self, unit: str) -> None:
+        """Let this unit win its application's next election. By default, the lowest unit number wins."""
+        model = self._daemon.model
+        model.app(model.unit(unit).app).preferred_leader = unit
+
     async def do_stop_juju(self) -> None:
         """Take Juju's API away from all agents."""
         self._daemon.model.reachable = False

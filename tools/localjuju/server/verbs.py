@@ -107,8 +107,15 @@ class Verbs(FaultVerbs, SecretVerbs, TaskVerbs):
         units: int = 1,
         extra_address: list[str] | None = None,
         attach_storage: list[str] | None = None,
+        machine_seconds: float | None = None,
+        download_seconds: float = 0.0,
     ) -> dict[str, Any]:
-        return {"units": self._add_units(app, units, extra_address, attach_storage)}
+        """Add units. `machine_seconds` and `download_seconds` slow down their start (see `Unit`)."""
+        names = self._add_units(app, units, extra_address, attach_storage)
+        for unit in map(self._model.unit, names):
+            unit.machine_seconds = machine_seconds
+            unit.download_seconds = download_seconds
+        return {"units": names}
 
     def _add_units(self, app: str, count: int, extra: list[str] | None, attach: list[str] | None) -> list[str]:
         if attach and count != 1:

@@ -37,6 +37,8 @@ class Unit:
     status_updates: int = 0
     hook_error: str = ""
     error_since: float = 0.0
+    machine_seconds: float | None = None  # Overrides the model's provisioning delay.
+    download_seconds: float = 0.0  # How long the agent runs, and may lead, before its first hook.
 
     @property
     def number(self) -> int:
@@ -63,6 +65,7 @@ class Application:
     exposed: bool = False
     dying: bool = False
     next_unit: int = 0
+    preferred_leader: str = ""  # The unit that wins the next election, if it is eligible.
     units: dict[str, Unit] = field(default_factory=dict)
 
     def space(self, endpoint: str) -> str:

@@ -236,7 +236,7 @@ class Model:
     def tick_leases(self, now: float) -> None:
         """Renew, expire and grant the leadership of every application."""
         for app in self.apps.values():
-            units = sorted(app.units.values(), key=lambda u: u.number)
+            units = sorted(app.units.values(), key=lambda u: (u.name != app.preferred_leader, u.number))
             # After a unit's last hook, discarding its host can take longer than the lease lasts.
             ready = [u.name for u in units if u.alive or u.seen.removed]
             # A dying unit keeps the lease that it has, but gets no new one.
