@@ -16,7 +16,7 @@ logger = logging.getLogger(__name__)
 class HookStatus:
     """What one hook has found so far.
 
-    `map_problem` says why the leader cannot change the map of controller ids to addresses now, "" if it can.
+    `map_problem` says why the leader postpones the bootstrap and departures, "" if it does not.
     `space_note` is a note about the management space, for the application's status. `previous_note`
     says there that this cluster has replaced one whose data is gone.
     """

@@ -84,6 +84,8 @@ def _awaited_units(facts: Facts, address: str) -> frozenset[str]:
         return frozenset()
     if early_join.provisional_address(facts, facts.app, address):
         return frozenset()
+    if facts.app.bootstrapped and not facts.own.former_members:
+        return frozenset()
     # Juju shows a new unit its peers one by one. The leader has already seen those in its own list.
     seen = {facts.unit, *facts.app.units.values(), *(unit.name for unit in facts.relation.units)}
     return facts.goal.alive - seen

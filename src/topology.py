@@ -3,9 +3,10 @@
 Pure. Every hook of the leader computes the whole bag again from all facts, so it does not matter which unit led before.
 The rules are:
 
-- The map of controller ids to addresses changes only while the leader's view is whole: the leader sees every unit that
-  should exist. An id leaves the map only when goal-state no longer names its unit. The relation does not show this
-  moment: a leaving unit disappears from it at once in Juju 3, and never in Juju 4.
+- Bootstrap and departures wait until the leader sees every unit that should exist, because a pending unit may bring a
+  storage with data. Once the cluster exists, the address of a visible unit is published without waiting.
+- An id leaves the map only when goal-state no longer names its unit. The relation does not show this moment: a leaving
+  unit disappears from it at once in Juju 3, and never in Juju 4.
 - After all units were removed, the members that an old storage names do not depart until some unit's node has a
   leader. So raft decides whether the attached storages have the newest data, and not the order of attaching.
 - A new generation is one higher than the highest generation in any unit's controller.conf. So the generation never goes
@@ -29,7 +30,7 @@ import datetime
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 
-from db_cluster import ID_STEP, SCHEMA, AppBag, PreviousCluster, UnitBag, controller_id
+from db_cluster import ID_STEP, SCHEMA, AppBag, PreviousCluster, UnitBag, assigned_id, controller_id
 from dbaccessor import conf
 from dbaccessor.state.identity import DbState
 from dbaccessor.support import natural_order
@@ -85,7 +86,7 @@ class View:
 
 @dataclass(frozen=True)
 class Proposal:
-    """What to publish, and why. `map_problem` says why the map of addresses cannot change now, "" if it can."""
+    """What to publish, and why. `map_problem` says why bootstrap and departures must wait, "" if they need not."""
 
     app: AppBag
     reasons: tuple[str, ...]
@@ -113,6 +114,8 @@ def propose(view: View, new_uuid: Callable[[], str]) -> Proposal:
     whole = map_problem is None
     if whole:
         app = _with_members(view, app, reasons)
+    elif app.bootstrapped:
+        app = _with_visible_members(view, app, reasons)
     app = _with_space(view, app, whole, reasons)
     app = _with_cluster(view, app, whole, new_uuid, reasons)
     app = dataclasses.replace(app, db_state=newest_state(view, app.cluster_uuid))
@@ -190,6 +193,25 @@ def _with_members(view: View, old: AppBag, reasons: list[str]) -> AppBag:
     return dataclasses.replace(new, departed=departed, units=units)
 
 
+def _with_visible_members(view: View, old: AppBag, reasons: list[str]) -> AppBag:
+    """Add the visible units and their addresses while other units are pending. No controller departs.
+
+    A pending unit may have joined already (`removal.early_join`), and members trust a new generation to name every
+    controller that joined before it. So the ids of pending units are listed as unresolved.
+    """
+    if view.goal is None or not old.units or any(bag.schema > SCHEMA for bag in view.units.values()):
+        return old
+    # A unit with an old storage waits for the complete view, which also lists the members that its data names.
+    visible = {controller_id(unit, bag, old): unit for unit, bag in view.staying.items() if not bag.former_members}
+    units = {**old.units, **{i: unit for i, unit in visible.items() if i not in old.departed}}
+    addresses = _addresses(view, old, units, reasons)
+    if addresses == old.addresses:
+        return old
+    pending = {assigned_id(unit, old) for unit in view.goal.alive - set(units.values())}
+    unresolved = tuple(sorted({*units, *pending} - set(addresses)))
+    return dataclasses.replace(old, addresses=dict(sorted(addresses.items())), unresolved=unresolved, units=units)
+
+
 def _awaits_storage(view: View, app: AppBag) -> bool:
     """Return whether units have old data of the cluster, but none of their nodes has had a leader yet."""
     bags = view.staying.values()
@@ -214,6 +236,8 @@ def _addresses(view: View, old: AppBag, units: Mapping[str, str], reasons: list[
         bag = view.units.get(unit)
         if bag is not None and bag.controller_id and bag.address:
             claims[i] = bag.address
+        elif bag is None and unit in view.goal.alive and i in old.addresses:
+            claims[i] = old.addresses[i]  # A new leader has not seen this unit yet.
     owners: dict[str, str] = {}
     for i in sorted(claims, key=lambda i: (units[i] in dying, claims[i] != old.addresses.get(i), natural_order.key(i))):
         owner = owners.setdefault(claims[i], i)

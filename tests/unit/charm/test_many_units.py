@@ -172,9 +172,9 @@ class Units(RuleBasedStateMachine):
                 assert conf.successor_problem(old, new) is None
 
     @invariant()
-    def the_map_is_complete_or_unchanged(self) -> None:
+    def a_listed_unit_stays_listed_until_it_has_departed(self) -> None:
         for old, new in itertools.pairwise(self.model.published[-2:]):
-            lost = {*old.addresses, *old.unresolved} - {*new.addresses, *new.unresolved}
+            lost = {*old.addresses, *old.units} - {*new.addresses, *new.unresolved}
             assert lost <= set(new.departed)
             assert not set(old.addresses) & set(new.unresolved)
 

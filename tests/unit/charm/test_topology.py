@@ -84,11 +84,49 @@ def test_map_uses_the_published_id_not_the_unit_number():
     assert app.units == {"0": "c/0", "9": "c/1"}
 
 
-def test_a_unit_that_is_not_in_the_relation_yet_leaves_the_map_unchanged():
+def test_pending_unit_does_not_delay_the_address_of_a_visible_one():
     proposal = propose(FOUNDED, U0, U1, U2, alive=["c/0", "c/1", "c/2", "c/3"])
 
-    assert proposal.app == FOUNDED
+    assert proposal.app.addresses == {**FOUNDED.addresses, "2": U2.address}
+    assert proposal.app.units == {**FOUNDED.units, "2": "c/2"}
+    assert proposal.app.generation == FOUNDED.generation + 1
     assert proposal.map_problem == "c/3 not in the relation yet"
+
+
+def test_new_generation_names_a_pending_unit_because_it_may_have_joined_early():
+    app = propose(FOUNDED, U0, U1, U2, alive=["c/0", "c/1", "c/2", "c/3"]).app
+    assert AppBag.parse(app.dump()).unresolved == ("3",)
+
+    assert propose(app, U0, U1, U2, U3).app.unresolved == ()
+    assert propose(app, U0, U1, U2).app.unresolved == ()
+
+
+def test_pending_unit_does_not_delay_a_changed_address():
+    moved = dataclasses.replace(U1, address="10.9.0.5")
+
+    assert propose(FOUNDED, U0, moved, alive=["c/0", "c/1", "c/3"]).app.addresses["1"] == "10.9.0.5"
+
+
+def test_pending_unit_delays_departures():
+    app = propose(FOUNDED, U0, U2, alive=["c/0", "c/2", "c/3"]).app
+
+    assert (app.departed, app.addresses["1"], app.addresses["2"]) == ((), U1.address, U2.address)
+
+
+def test_pending_unit_delays_all_addresses_until_the_cluster_exists():
+    assert propose(FOUNDING, U0, U1, U2, alive=["c/0", "c/1", "c/2", "c/3"]).app == FOUNDING
+
+
+def test_pending_unit_delays_a_unit_with_an_old_storage():
+    returning = dataclasses.replace(U2, former_members=("2", "7"))
+
+    assert propose(FOUNDED, U0, U1, returning, alive=["c/0", "c/1", "c/2", "c/3"]).app == FOUNDED
+
+
+def test_visible_unit_does_not_take_the_address_of_an_unseen_one():
+    duplicate = dataclasses.replace(U2, address=U1.address)
+
+    assert propose(FOUNDED, U0, duplicate, alive=["c/0", "c/1", "c/2"]).app.addresses == FOUNDED.addresses
 
 
 def test_new_leader_without_visible_peers_does_not_shrink_the_map():
@@ -135,7 +173,7 @@ def test_dying_unit_is_not_added_to_the_map():
     assert propose(FOUNDED, U0, U1, U2, alive=["c/0", "c/1"], dying=["c/2"]).app == FOUNDED
 
 
-def test_unseen_living_unit_blocks_the_map_despite_dying_units():
+def test_pending_unit_alone_causes_no_new_generation():
     proposal = propose(FOUNDED, U0, U1, alive=["c/0", "c/3"], dying=["c/1"])
 
     assert proposal.app == FOUNDED

@@ -199,10 +199,10 @@ def test_unit_waits_until_the_leader_signs_its_certificate(machine: Machine):
 
 
 @pytest.mark.parametrize("leader", [False, True])
-def test_a_new_unit_names_the_unit_whose_machine_delays_its_certificate(machine: Machine, leader: bool):
+def test_a_new_unit_names_the_unit_whose_machine_delays_the_bootstrap(machine: Machine, leader: bool):
     machine.units(0, 1, 2)
     app = dataclasses.replace(
-        FOUNDED, addresses={"1": "10.0.0.5"}, units={"1": "control/1"}, pki=PublishedCertificates()
+        FOUNDED, bootstrapped=False, addresses={"1": "10.0.0.5"}, units={"1": "control/1"}, pki=PublishedCertificates()
     )
 
     out = machine.run(machine.context.on.start(), state(relation(app, OWN), "10.0.0.4/24", leader=leader))
