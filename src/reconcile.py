@@ -70,6 +70,7 @@ class Reconciler:
         restart_due = self._install_controllerd(facts)
         self._apply_options(facts)
 
+        databases.write_grants(self._charm, facts, self.status)
         address = self._choose_bind_address(facts)
         shared = publish.share_address(self._charm, facts, address, self.status)
         has_new_conf = rendering.render_controller_conf(self._charm, facts, address, shared, self.status)
@@ -209,6 +210,9 @@ class Reconciler:
         # controllerd. The events below start it anyway, so that the status shows why the node waits.
         expected = isinstance(event, ops.StartEvent | ops.UpdateStatusEvent | ops.ActionEvent)
         if isinstance(event, ops.InstallEvent) or not (expected or _is_named() or restart_due):
+            return False
+        # A new unit sees its relations one at a time, and must not join before it has the grants for all of them.
+        if isinstance(event, ops.RelationCreatedEvent) and not facts.disk.cluster_uuid:
             return False
         permitted = self._permit_start()
         may_restart = (

@@ -4,6 +4,9 @@ The leader unit creates both, and publishes an `Access` for each relation in the
 writes the grants that its controllerd enforces (`dbaccessor.network.tls.grants`). A unit leaves out the relations that
 it no longer sees, so ending an access needs neither a quorum nor the leader unit. No backup contains a grant, so a
 restore brings none back.
+
+Every unit also publishes its own endpoint, because the leader unit publishes nothing while it is leaving, or before it
+has installed the charm.
 """
 
 from __future__ import annotations
@@ -18,6 +21,7 @@ from dataclasses import dataclass
 import msgspec
 import ops
 
+import controller_conf
 import db_cluster
 import hook_facts
 import options
@@ -98,9 +102,33 @@ def sync(charm: ops.CharmBase, facts: Facts, status: HookStatus, *, serves: bool
             except ops.ModelError as error:
                 is_complete = False
                 _report(relation, error, status)
-    with status.going_on_after_a_failed_write():
-        _write_grants(list(accesses_in_force(charm).values()), facts.options.application_mib)
+        write_grants(charm, facts, status)
+    _publish_endpoint(charm, facts)
     return is_complete
+
+
+def write_grants(charm: ops.CharmBase, facts: Facts, status: HookStatus) -> None:
+    """Admit the related applications to this unit's controllerd. Call this before its node can join, and so vote."""
+    if facts.relation is not None and not facts.problem:
+        with status.going_on_after_a_failed_write():
+            _write_grants(list(accesses_in_force(charm).values()), facts.options.application_mib)
+
+
+def _publish_endpoint(charm: ops.CharmBase, facts: Facts) -> None:
+    """Tell each application that has a database where this unit's node listens."""
+    conf = controller_conf.read(paths.STATE_DIR)
+    address = conf.local_address if conf is not None else None
+    accesses = accesses_in_force(charm)
+    for relation in charm.model.relations[client_relation.ENDPOINT]:
+        endpoint = _endpoint(address, facts.ports.dqlite) if address and relation.id in accesses else ""
+        try:
+            db_cluster.write(relation.data[charm.unit], {"endpoint": endpoint})
+        except ops.ModelError as error:  # Juju may still list a relation that was removed by force.
+            logger.info("relation %s does not get this unit's endpoint: %s", relation.id, error)
+
+
+def _endpoint(ip: str, port: int) -> str:
+    return f"[{ip}]:{port}" if ":" in ip else f"{ip}:{port}"
 
 
 def read_accesses(charm: ops.CharmBase) -> dict[int, Access]:
@@ -325,10 +353,9 @@ def _describe(relation: ops.Relation, access: Access | None, peers: Mapping[str,
     if access is None:
         return dict.fromkeys(_FIELDS, "")
     cluster = db_cluster.AppBag.parse(peers)
-    hosts = sorted(f"[{ip}]" if ":" in ip else ip for ip in cluster.addresses.values())
     return {
         "database": access.database,
-        "endpoints": ",".join(f"{host}:{cluster.ports.dqlite}" for host in hosts),
+        "endpoints": ",".join(_endpoint(ip, cluster.ports.dqlite) for ip in sorted(cluster.addresses.values())),
         "tls": "True",
         # A client also checks its own certificate against these authorities.
         "tls-ca": "".join((*cluster.pki.trusted, access.authority)),

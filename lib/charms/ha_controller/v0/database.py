@@ -36,6 +36,7 @@ For a second database, declare a second endpoint, and give it its own `database_
 
 from __future__ import annotations
 
+import contextlib
 import dataclasses
 import os
 import pathlib
@@ -49,7 +50,7 @@ import ops
 # Charmhub assigns the id: replace it with the one from `charmcraft create-lib` before the first publication.
 LIBID = "00000000000000000000000000000000"
 LIBAPI = 0
-LIBPATCH = 2
+LIBPATCH = 3
 
 _FIELDS = ("database", "endpoints", "tls-ca", "secret-tls")
 
@@ -147,7 +148,7 @@ class DatabaseRequires(ops.Object):
             if _is_refusal(error):
                 return None
             raise
-        endpoints = tuple(told["endpoints"].split(","))
+        endpoints = tuple(dict.fromkeys([*told["endpoints"].split(","), *self._read_unit_endpoints()]))
         return Database(told["database"], endpoints, told["tls-ca"], secret["tls-cert"], secret["tls-key"])
 
     def _read_answer(self) -> dict[str, str] | None:
@@ -161,6 +162,17 @@ class DatabaseRequires(ops.Object):
                 return None
             raise
         return told if all(told.get(key) for key in _FIELDS) else None
+
+    def _read_unit_endpoints(self) -> list[str]:
+        """Return each unit's own endpoint. The application's list lags while the controllers' leader is replaced."""
+        relation = self.model.get_relation(self._relation_name)
+        if relation is None:
+            return []
+        endpoints = []
+        for unit in relation.units:
+            with contextlib.suppress(ops.ModelError, KeyError):  # The unit may be gone, or run an older charm.
+                endpoints.append(relation.data[unit]["endpoint"])
+        return sorted(endpoints)
 
     def _request(self, _: ops.EventBase) -> None:
         relation = self.model.get_relation(self._relation_name)

@@ -71,10 +71,13 @@ class Advertisement:
         if conf is None:
             self._dialer.book = dial.AddressBook(addresses=earlier)
         else:
-            self._dialer.book = dial.AddressBook(conf.dqlite_port, {**earlier, **conf.db_bind_addresses})
+            addresses = {**earlier, **conf.db_bind_addresses}
+            self._dialer.book = dial.AddressBook(conf.dqlite_port, addresses)
+            # Applications also need the members that joined before the configuration listed them.
             self._proxy.applications.addresses = {
                 member: host_port.with_port(address, conf.dqlite_port)
-                for member, address in conf.db_bind_addresses.items()
+                for member, address in addresses.items()
+                if member not in conf.departed
             }
         self._update_caller()
 

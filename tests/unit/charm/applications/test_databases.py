@@ -68,6 +68,29 @@ def test_an_application_gets_a_database_whose_name_the_charm_assigns(machine, se
     assert [(grant.database, grant.max_mib) for grant in granted()] == [("app-shop", 1024)]
 
 
+def test_follower_publishes_its_own_endpoint(machine, served):
+    without_endpoint = dataclasses.replace(served.get_relation(SHOP.id), local_unit_data={})
+
+    out = again(machine, served, leader=False, relations={relation_of(served), without_endpoint})
+
+    assert out.get_relation(SHOP.id).local_unit_data == {"endpoint": "10.0.0.4:17666"}
+
+
+def test_new_unit_has_its_grants_before_controllerd_starts(machine, served, monkeypatch):
+    (machine.tls / grants.FILE_NAME).unlink()
+    machine.systemd.running = False
+    follower = dataclasses.replace(served, leader=False)
+    grants_at_start = []
+    monkeypatch.setattr(machine.systemd, "service_start", lambda _: grants_at_start.append(len(granted())))
+
+    machine.run(machine.context.on.relation_created(relation_of(served)), follower)
+    assert grants_at_start == [], "Juju may not have shown this unit all of its relations yet"
+
+    (machine.tls / grants.FILE_NAME).unlink()
+    machine.run(machine.context.on.start(), follower)
+    assert grants_at_start == [1]
+
+
 def test_the_databag_has_every_key_of_a_released_one(served):
     sample = Path(__file__).parents[3] / "golden" / "released-data" / "format-5" / "databags-shop.yaml"
     released = yaml.safe_load(sample.read_text())["shop/0"]["relation-info"][0]["application-data"]

@@ -51,6 +51,15 @@ def test_the_leader_asks_also_on_a_relation_that_is_older_than_the_library(conte
         assert out.get_relation(RELATION.id).local_app_data.get("database") == ("shop" if is_leader else None)
 
 
+def test_endpoints_include_units_that_the_leader_has_not_published(context):
+    units = {0: {"endpoint": "10.0.0.4:1"}, 1: {}, 2: {"endpoint": "10.0.0.6:1"}}
+    relation = dataclasses.replace(RELATION, remote_units_data=units)
+
+    ((_, database),) = seen(context, context.on.relation_changed(relation, remote_unit=2))
+
+    assert database.endpoints == (*DATABASE.endpoints, "10.0.0.6:1")
+
+
 def relate_through_an_offer(context, stored=()):
     """Return the request of a leader unit with this stored state, and the state after its hook."""
     offer = testing.Relation("db", remote_model_uuid="another")
