@@ -34,7 +34,7 @@ def publish(
     app = dataclasses.replace(proposal.app, pki=pki, ports=facts.ports)
     status.map_problem = proposal.map_problem
     if proposal.map_problem:
-        logger.info("leader: the map of controllers cannot change now: %s", proposal.map_problem)
+        logger.info("leader: bootstrap and departures must wait: %s", proposal.map_problem)
     if proposal.app != facts.app:
         for reason in proposal.reasons:
             logger.info("leader: %s", reason)
@@ -56,7 +56,8 @@ def _certificates(
         if unit not in dying and i not in app.departed
     }
     clock = datetime.datetime.now(datetime.UTC)
-    pki = certificates.settle(view.app.pki, units)
+    # A leaving unit installs no new certificate, but may keep voting until its replacement has joined.
+    pki = certificates.settle(view.app.pki, units) if dying.isdisjoint(app.units.values()) else view.app.pki
     reasons = certificates.due(pki, units, app.departed, clock)
     if not reasons:
         return pki

@@ -61,8 +61,5 @@ def with_own_certificate(
 
 
 def _has_leaving_member(facts: Facts) -> bool:
-    return (
-        facts.goal is not None
-        and bool(facts.app.cluster_uuid)
-        and not facts.goal.dying.isdisjoint(facts.app.units.values())
-    )
+    # Any leaving unit may be a member, because one that joined early is not in the app bag.
+    return facts.goal is not None and bool(facts.app.cluster_uuid) and bool(facts.goal.dying)

@@ -1,5 +1,6 @@
-"""Takes a removed unit's node out of the cluster, and keeps the hook running until the unit may go (`last_copy`).
+"""Takes a removed unit's node out of the cluster, and keeps the hook running until the unit may go.
 
+The unit waits for its replacements (`replacements`), and while it may hold the last copy of the data (`last_copy`).
 A charm cannot refuse a removal. But Juju continues only when the hook has succeeded.
 """
 
@@ -20,7 +21,7 @@ import paths
 import unit_status
 from controller.unit import hold
 from jobs import runs
-from removal import last_copy
+from removal import last_copy, replacements
 
 logger = logging.getLogger(__name__)
 
@@ -40,6 +41,7 @@ def leave(charm: ops.CharmBase, relation: ops.Relation | None, revive: Callable[
     """
     app = _app_bag(charm, relation)
     deadline = time.monotonic() + DEADLINE_SECONDS
+    replacement_wait = replacements.Wait(time.monotonic(), time.time())
     refusal = None
     shown = None
     while True:
@@ -47,7 +49,8 @@ def leave(charm: ops.CharmBase, relation: ops.Relation | None, revive: Callable[
         view = _view(charm.unit.name, app, refusal)
         disk = hook_facts.identity()
         is_free = not disk.cluster_uuid or disk.has_left
-        may_leave = is_free or last_copy.may_go(view) or last_copy.has_successor(view)
+        voting = None if is_free else replacement_wait.status(view, time.monotonic())
+        may_leave = voting is None and (is_free or last_copy.may_go(view) or last_copy.has_successor(view))
         run = runs.drain() if may_leave else None
         if may_leave and run is None:
             has_left, refusal = control_socket.leave(paths.STATE_DIR)
@@ -55,12 +58,12 @@ def leave(charm: ops.CharmBase, relation: ops.Relation | None, revive: Callable[
             if has_left or is_free or last_copy.may_go(view := _view(charm.unit.name, app, refusal)):
                 return
         status = unit_status.one_line(
-            ops.MaintenanceStatus(f"leaves the cluster after {run}") if run else last_copy.holding(view)
+            ops.MaintenanceStatus(f"leaves the cluster after {run}") if run else voting or last_copy.holding(view)
         )
         if status != shown:
             logger.info("this unit %s", status.message)
             charm.unit.status = shown = status  # Juju shows this at once.
-        if run is None and time.monotonic() >= deadline:  # controllerd ends the wait for a run.
+        if run is None and voting is None and time.monotonic() >= deadline:  # controllerd ends the wait for a run.
             raise Unfinished(f"{charm.unit.name} {status.message}")
         time.sleep(POLL_SECONDS)
 

@@ -10,6 +10,12 @@ CHANGES = (
         "tests/unit/charm/removal/test_last_copy.py::test_stop_fails_at_its_deadline_and_leaves_controllerd_running",
     ),
     Change(
+        "a removed voter leaves before its replacement has started",
+        "removal.replacements:awaited_units",
+        "lambda view: frozenset()",
+        "tests/unit/charm/removal/test_replacements.py::test_stop_keeps_the_vote_until_the_replacement_has_joined",
+    ),
+    Change(
         "a new unit waits for a leader unit that waits for it",
         "removal.early_join:_has_leaving_member",
         "lambda now: False",

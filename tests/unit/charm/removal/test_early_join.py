@@ -57,13 +57,22 @@ def test_the_unit_signs_only_after_juju_has_its_bag(new: Machine):
     assert certificate(new)
 
 
-def test_the_unit_waits_for_the_leader_unit_while_no_member_is_leaving(new: Machine):
-    new.units(0, 1, 2, dying=(3,))
+def test_the_unit_waits_for_the_leader_unit_while_no_unit_is_leaving(new: Machine):
+    new.units(0, 1, 2)
 
     out = new.settle(new.context.on.config_changed(), follower())
 
     assert (on_disk(new).local_address, certificate(new)) == (None, "")
     assert out.unit_status.name == "waiting"
+
+
+def test_the_unit_joins_while_a_member_that_the_app_bag_lacks_is_leaving(new: Machine):
+    new.units(0, 1, 2, dying=(3,))
+
+    new.settle(new.context.on.config_changed(), follower())
+
+    assert on_disk(new).local_address == "10.0.0.6"
+    assert certificate(new)
 
 
 def test_provisional_address_stays_until_a_new_map_is_published(new: Machine):

@@ -188,6 +188,15 @@ def test_dying_unit_does_not_replace_the_authority_yet(machine: Machine):
     assert app_bag(out).pki.trusted == PUBLISHED.trusted  # It still is a member: nothing is replaced yet.
 
 
+def test_old_authority_stays_trusted_while_a_member_is_leaving(machine: Machine):
+    machine.units(0, dying=(1,))
+    given = state(relation(dataclasses.replace(FOUNDED, pki=certificates.expired(PUBLISHED)), OWN), "10.0.0.4/24")
+
+    out = machine.settle(machine.context.on.config_changed(), dataclasses.replace(given, secrets={SECRET}))
+
+    assert app_bag(out).pki.trusted == (secret_of(out).certificate, AUTHORITY.certificate)
+
+
 def test_unit_waits_until_the_leader_signs_its_certificate(machine: Machine):
     unsigned = dataclasses.replace(FOUNDED, pki=PublishedCertificates())
 

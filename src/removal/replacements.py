@@ -1,0 +1,67 @@
+"""Decides whether a voter that is being removed keeps its vote until new units can take it over. Reads no clock.
+
+Juju starts removing a unit immediately, but takes minutes to provision a new one. Without this wait, `add-unit`
+followed by `remove-unit` would shrink the cluster in the meantime. All removed voters wait for all replacements, so
+they need not agree on who leaves first.
+"""
+
+from __future__ import annotations
+
+import time
+from typing import Final
+
+import ops
+
+from dbaccessor.status import Member
+from dbaccessor.support import natural_order
+from removal.last_copy import View
+
+DEADLINE_SECONDS: Final = 600.0
+# A node that has had no leader for this long is not voting anyway. An election or a restart takes less time.
+LEADERLESS_SECONDS: Final = 15.0
+_VOTERS: Final = 3
+# A stand-by lags by a few log entries while the cluster is busy. The leader waits for those before it removes a voter.
+_MAX_LAG: Final = 1000
+
+
+class Wait:
+    """One removal hook's wait for the replacements. `now` is a monotonic time, and `wall_time` the same in UTC."""
+
+    def __init__(self, now: float, wall_time: float) -> None:
+        self._deadline = now + DEADLINE_SECONDS
+        self._deadline_text = time.strftime("%H:%M", time.gmtime(wall_time + DEADLINE_SECONDS))
+        self._leader_seen_at = now
+        self._awaited: frozenset[str] | None = None
+
+    def status(self, view: View, now: float) -> ops.StatusBase | None:
+        """Return the unit's status if it must keep voting, or None if it need not."""
+        if view.goal is not None and view.members:
+            self._awaited = awaited_units(view)
+            self._leader_seen_at = now
+        elif self._awaited is None:
+            self._awaited = frozenset(unit for i, unit in view.staying_units.items() if i not in view.app.addresses)
+        is_voting = view.held_on is None and now - self._leader_seen_at < LEADERLESS_SECONDS
+        if not self._awaited or not is_voting or now >= self._deadline:
+            return None
+        units = ", ".join(natural_order.sort(self._awaited))
+        return ops.WaitingStatus(
+            f"leaving: waiting for {units} to take over this unit's vote, until {self._deadline_text} UTC at the latest"
+        )
+
+
+def awaited_units(view: View) -> frozenset[str]:
+    """Return the new units for which this voter waits. There are none if three units that stay are ready to vote."""
+    if not any(member.here and member.role == "voter" for member in view.members):
+        return frozenset()
+    members = {member.controller_id: member for member in view.members}
+    ready = {i for i in view.staying if i in members and _can_vote(members[i])}
+    if len(ready) >= _VOTERS:
+        return frozenset()
+    # A member that has failed is not a replacement. `last_copy` decides whether the cluster can do without it.
+    failed = {i for i, member in members.items() if member.role != "spare" and not member.answers}
+    return frozenset(unit for i, unit in view.staying_units.items() if i not in ready | failed)
+
+
+def _can_vote(member: Member) -> bool:
+    is_current = member.role == "voter" or (not member.problem and member.lag is not None and member.lag <= _MAX_LAG)
+    return member.answers and is_current
