@@ -147,10 +147,10 @@ class JujuStage:
                 self.introduce()
                 return time.monotonic() - started
             time.sleep(0.2)
-        self._keep_evidence()
+        self.keep_evidence()
         raise AssertionError(f"not whole within {timeout_seconds} s: {seen}; see {self._folder}/controller-*")
 
-    def _keep_evidence(self) -> None:
+    def keep_evidence(self) -> None:
         """Copy each unit's status and journal, because the units' disks end with the run."""
         for unit in self.controllers():
             name = unit.replace("/", "-")

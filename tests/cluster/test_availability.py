@@ -1,0 +1,93 @@
+"""Routine Juju operations never interrupt a related application, an agent or a scheduled job."""
+
+from __future__ import annotations
+
+import itertools
+import os
+import time
+from collections.abc import Sequence
+from pathlib import Path
+
+import pytest
+
+from clusters import charm_run
+from demo import history
+from fault_run import routine
+from fault_run.clients import Clients
+from fault_run.on_localjuju import APP, JujuStage
+from fault_run.status_watch import StatusWatch
+from fault_run.workload import JOB_SECONDS, Workload
+from localjuju.client import Client
+
+SEEDS = [int(seed) for seed in os.environ.get("HA_CONTROLLER_SEEDS", "").split()] or range(1, 11)
+OPERATIONS = [name for name in os.environ.get("HA_CONTROLLER_OPERATIONS", "").split(",") if name]
+
+pytestmark = [pytest.mark.needs("namespaces"), pytest.mark.timeout(1800)]
+
+
+def operate(folder: Path, seed: int, juju_version: str, names: Sequence[str]) -> None:
+    """Carry out these operations, or else all, under the workload. Print the outages, and check the history."""
+    juju = Client(folder / "home")
+    charm_run.bootstrap(juju, keep_logs=folder / "logs", juju_version=juju_version, update_status_interval=300)
+    try:
+        stage = JujuStage(juju, Clients(folder, seed), folder)
+        operator = routine.Operator(juju, stage, folder, seed)
+        with Workload(juju, folder) as workload:
+            deploy(juju, workload, operator)
+            workload.start(stage.controllers()[0])
+            workload.wait_until_working(0)
+            periods = {}
+            with StatusWatch(juju, stage) as watch:
+                for name in names or operator.plan():
+                    begun = time.monotonic()
+                    stage.tell("operation", name=name, at=begun)
+                    operator.operations()[name]()
+                    workload.wait_until_working(time.monotonic())
+                    periods[name] = history.Outage(begun, time.monotonic())
+            workload.stop()
+            print(f"\nlongest write outage with seed {seed} on Juju {juju_version}")
+            for name, period in sorted(periods.items()):
+                print(f"{name:30}{history.gap_ms(workload.attempts('writer'), period):8.0f} ms")
+            problems = [*watch.problems, *write_problems(workload), *job_problems(workload, stage.controllers()[0])]
+            if problems:
+                stage.keep_evidence()
+            assert not problems, "\n".join([f"HA_CONTROLLER_SEEDS={seed}; history in {folder}", *problems])
+    finally:
+        juju.destroy()
+
+
+def deploy(juju: Client, workload: Workload, operator: routine.Operator) -> None:
+    juju.call("model-config", changes={"hook-timeout": "1h"})
+    for name, subnet in routine.SPACES.items():
+        juju.call("add-space", name=name, cidr=subnet)
+    juju.call("deploy", path=str(charm_run.ROOT), name=APP, units=3, **routine.NETWORK)
+    workload.deploy(**routine.NETWORK)
+    operator.settle()
+
+
+def write_problems(workload: Workload) -> list[str]:
+    attempts = [*workload.attempts("writer"), *workload.attempts("visitor")]
+    errors = [f"write {each.number} at {each.sent:.1f} failed: {each.reason}" for each in attempts if each.reason]
+    verdict = history.judge(attempts, workload.rows())
+    return errors[:10] + [f"rows {problem}: {numbers}" for problem, numbers in verdict.wrong.items()]
+
+
+def job_problems(workload: Workload, controller: str) -> list[str]:
+    """Every slot must have run exactly once, and the job must still be running."""
+    slots = workload.job_slots(controller)
+    steps = [(slot, following - slot) for slot, following in itertools.pairwise(slots)]
+    problems = [f"the run after slot {slot} came {step} s later" for slot, step in steps if step != JOB_SECONDS]
+    if not slots or time.time() - slots[-1] > 4 * JOB_SECONDS:
+        problems.append(f"the job has stopped running: {slots[-1:]}")
+    return [*problems, workload.job_runs(controller)] if problems else []
+
+
+@pytest.mark.slow
+def test_replacing_units_does_not_interrupt_the_application(tmp_path: Path):
+    operate(tmp_path, 0, charm_run.JUJU_VERSION, ["replace units"])
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("seed", SEEDS)
+def test_no_routine_operation_interrupts_the_application(tmp_path: Path, seed: int):
+    operate(tmp_path, seed, "3.6" if seed % 2 else "4.0", OPERATIONS)

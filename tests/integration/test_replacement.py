@@ -1,0 +1,145 @@
+"""Units are replaced without waiting between the commands, while a related application writes."""
+
+import contextlib
+import json
+import re
+import subprocess
+import time
+from collections.abc import Iterator
+from pathlib import Path
+
+import charm_files
+import pytest
+from deployment import APP, Deployment, until
+from machines import ON_LOCALJUJU
+
+from demo import history
+
+pytestmark = pytest.mark.long
+
+NOTEBOOK = "notebook/0"
+_CHARM = "/var/lib/juju/agents/unit-notebook-0/charm"
+
+
+@pytest.fixture(scope="module")
+def related(three_units: Deployment, tmp_path_factory: pytest.TempPathFactory) -> Deployment:
+    juju = three_units.juju
+    three_units.stop_writing()
+    juju.deploy(charm_files.notebook(three_units.charm, tmp_path_factory.mktemp("notebook")))
+    juju.integrate("notebook", f"{APP}:controller")
+    until("the application has its database", lambda: juju.status().apps["notebook"].is_active)
+    three_units.settle(3)
+    three_units.on(NOTEBOOK, "mkdir", "/srv/demo")
+    three_units.copy(Path(history.__file__), NOTEBOOK, "/srv/demo")
+    three_units.copy(charm_files.ROOT / "tests/support/fault_run/application.py", NOTEBOOK, "/srv")
+    return three_units
+
+
+def program(role: str) -> list[str]:
+    return ["env", f"PYTHONPATH={_CHARM}/lib", f"{_CHARM}/venv/bin/python", "/srv/application.py", role]
+
+
+@contextlib.contextmanager
+def writing(deployment: Deployment, folder: Path) -> Iterator[None]:
+    """Run the application during the block. It must get no error, and lose no row."""
+    deployment.on(NOTEBOOK, *program("create"))
+    files = {role: folder / f"{role}.jsonl" for role in ("writer", "visitor")}
+    with contextlib.ExitStack() as stack:
+        for role, file in files.items():
+            command = deployment.machines.command(NOTEBOOK, program(role))
+            stack.enter_context(
+                subprocess.Popen(command, stdin=subprocess.PIPE, stdout=stack.enter_context(file.open("wb")))
+            )
+        until("the first writes", lambda: all(file.stat().st_size for file in files.values()))
+        yield
+        finished_at = time.monotonic()
+        until("the last writes", lambda: all(read_attempts(file)[-1].sent > finished_at for file in files.values()))
+    attempts = [attempt for file in files.values() for attempt in read_attempts(file)]
+    outage_ms = history.gap_ms(read_attempts(files["writer"]), history.Outage(0, finished_at))
+    print(f"{len(attempts)} writes; the longest outage was {outage_ms} ms")
+    assert [attempt.reason for attempt in attempts if attempt.reason] == []
+    rows = dict(json.loads(deployment.on(NOTEBOOK, *program("rows")))["counts"])
+    assert history.judge(attempts, rows).wrong == {}
+
+
+def read_attempts(file: Path) -> list[history.Attempt]:
+    return history.attempts(history.parse(file.read_bytes()))
+
+
+def choose_survivor(deployment: Deployment) -> tuple[str, set[str]]:
+    """Return the unit that stays, and the two that leave. Juju's leader is one of those."""
+    units = set(deployment.units())
+    survivor = max(units - {deployment.leader_unit()})
+    return survivor, units - {survivor}
+
+
+def voter_counts(deployment: Deployment, unit: str) -> list[int]:
+    """Return the size of each set of voters that the unit has logged."""
+    journal = deployment.on(unit, "journalctl", "-u", "ha-controller")
+    return [len(voters.split(", ")) for voters in re.findall(r"new db-state: role \S+, voters (.+), index", journal)]
+
+
+@pytest.mark.parametrize("moment", ["immediately", "during the first hooks"])
+def test_two_of_three_units_are_replaced_without_losing_a_vote(related: Deployment, tmp_path: Path, moment: str):
+    survivor, leaving = choose_survivor(related)
+    earlier = len(voter_counts(related, survivor))
+
+    with writing(related, tmp_path):
+        related.juju.add_unit(APP, num_units=2)
+        if moment == "during the first hooks":
+            related.wait(
+                "a new unit's first hook",
+                lambda units: any(
+                    unit.juju_status.current == "executing" or unit.is_active
+                    for name, unit in units.items()
+                    if name not in {survivor, *leaving}
+                ),
+            )
+        related.juju.remove_unit(*leaving)
+        related.wait("the old units are gone", leaving.isdisjoint)
+        related.settle(3)
+
+    assert min(voter_counts(related, survivor)[earlier:]) >= 3
+
+
+def test_application_writes_while_a_replacement_is_stuck(related: Deployment, tmp_path: Path):
+    juju = related.juju
+    _, leaving = choose_survivor(related)
+    old_units = set(related.units())
+
+    with writing(related, tmp_path):
+        stuck = add_stuck_unit(related)
+        juju.remove_unit(*leaving)
+        (started,) = set(related.units()) - old_units - {stuck}
+        related.wait(
+            "the other replacement serves, and the old voters wait",
+            lambda units: (
+                units[started].is_active
+                and all(f"waiting for {stuck} " in units[unit].workload_status.message for unit in leaving)
+            ),
+        )
+        juju.remove_unit(stuck, force=True)
+        related.wait("the old units are gone", {stuck, *leaving}.isdisjoint)
+        related.settle(2)
+
+
+def add_stuck_unit(deployment: Deployment) -> str:
+    """Add two units, and return the one whose machine never starts its agent."""
+    juju, old_units = deployment.juju, set(deployment.units())
+    juju.add_unit(APP)
+    if ON_LOCALJUJU:
+        deployment.wait("a machine", lambda units: all(u.juju_status.current != "allocating" for u in units.values()))
+        juju.model_config({"provisioning-delay": "1h"})
+    juju.add_unit(APP)
+    stuck = max(set(deployment.units()) - old_units, key=lambda unit: int(unit.partition("/")[2]))
+    if not ON_LOCALJUJU:
+
+        def is_created() -> bool:
+            status = juju.status()
+            machine = status.machines.get(status.apps[APP].units[stuck].machine)
+            deployment.machines.learn(status)
+            return machine is not None and machine.instance_id not in ("", "pending")
+
+        until("a container", is_created)
+        deployment.machines.power_off(stuck)
+    return stuck
