@@ -80,15 +80,9 @@ def _own_bag(facts: Facts, address: str) -> db_cluster.UnitBag:
 
 def _awaited_units(facts: Facts, address: str) -> frozenset[str]:
     """Return the units that must enter the relation before the leader publishes this unit's address."""
-    if facts.goal is None or facts.relation is None or facts.controller_id in facts.app.addresses:
+    if facts.controller_id in facts.app.addresses or early_join.provisional_address(facts, facts.app, address):
         return frozenset()
-    if early_join.provisional_address(facts, facts.app, address):
-        return frozenset()
-    if facts.app.bootstrapped and not facts.own.former_members:
-        return frozenset()
-    # Juju shows a new unit its peers one by one. The leader has already seen those in its own list.
-    seen = {facts.unit, *facts.app.units.values(), *(unit.name for unit in facts.relation.units)}
-    return facts.goal.alive - seen
+    return facts.pending_units if facts.own.former_members or not facts.app.bootstrapped else frozenset()
 
 
 def _subnets(facts: Facts) -> tuple[str, ...] | None:

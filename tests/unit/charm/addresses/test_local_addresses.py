@@ -217,4 +217,4 @@ def test_unit_waits_if_another_unit_has_its_only_address(machine: Machine):
 
     assert app_bag(out).unresolved == ("0",)
     assert isinstance(out.unit_status, ops.WaitingStatus)
-    assert has_facts(out.unit_status.message, "10.0.0.4", "controller 1")
+    assert has_facts(out.unit_status.message, "10.0.0.4", "control/1")
