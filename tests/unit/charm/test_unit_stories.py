@@ -115,7 +115,7 @@ def test_new_leader_without_visible_peers_shrinks_nothing(model: Model):
     model.leader = newcomer
     model.hook(newcomer)
 
-    assert set(model.published[-1].addresses) == {"0", "1", "2"}
+    assert set(model.published[-1].addresses) == {"0", "1", "2", "3"}
 
 
 def test_founder_removed_before_founding_is_replaced_with_new_uuid(model: Model):
