@@ -26,7 +26,7 @@ pytestmark = [pytest.mark.needs("namespaces"), pytest.mark.timeout(1800)]
 
 
 def operate(folder: Path, seed: int, juju_version: str, names: Sequence[str]) -> None:
-    """Carry out these operations, or else all, under the workload. Print the outages, and check the history."""
+    """Carry out these operations, or else the seed's, under the workload. Print the outages, and check the history."""
     juju = Client(folder / "home")
     charm_run.bootstrap(juju, keep_logs=folder / "logs", juju_version=juju_version, update_status_interval=300)
     try:
@@ -38,7 +38,7 @@ def operate(folder: Path, seed: int, juju_version: str, names: Sequence[str]) ->
             workload.wait_until_working(0)
             periods = {}
             with StatusWatch(juju, stage) as watch:
-                for name in names or operator.plan():
+                for name in operator.operations() if names == ["all"] else names or operator.plan():
                     begun = time.monotonic()
                     stage.tell("operation", name=name, at=begun)
                     operator.operations()[name]()

@@ -17,6 +17,8 @@ from localjuju.client import Client
 
 SPACES = {"front": "10.77.0.0/24", "back": "10.99.0.0/24"}
 NETWORK = {"bind": {"": "front"}, "extra_address": [SPACES["back"]]}
+_REPLACEMENTS = ("replace units", "replace with a stuck machine")
+_SCALING = ("add-unit", "remove-unit")  # In this order, so that three units always stay.
 _MIN_UNITS = 3
 _MAX_UNITS = 5
 _NEVER = 86400.0
@@ -37,6 +39,7 @@ class Operator:
         self._juju = juju
         self._stage = stage
         self._folder = folder
+        self._seed = seed
         self._rng = random.Random(seed)
         self._space = "front"
 
@@ -57,11 +60,14 @@ class Operator:
         }
 
     def plan(self) -> list[str]:
-        """Return every operation once, in random order. Scaling down follows scaling up, so three units always stay."""
-        names = self._rng.sample(list(self.operations()), len(self.operations()))
-        first, second = sorted((names.index("add-unit"), names.index("remove-unit")))
-        names[first], names[second] = "add-unit", "remove-unit"
-        return names
+        """Return one replacement and two other operations, in random order.
+
+        Five consecutive even seeds include every other operation, and so do five odd ones.
+        """
+        others = [[name] for name in self.operations() if name not in (*_REPLACEMENTS, *_SCALING)] + [_SCALING]
+        first = self._seed - self._seed % 2
+        groups = [[self._rng.choice(_REPLACEMENTS)], *(others[i % len(others)] for i in (first, first + 1))]
+        return [name for group in self._rng.sample(groups, len(groups)) for name in group]
 
     def settle(self) -> None:
         """Wait until all units are active and idle, and no certificate rotation is in progress."""
