@@ -77,14 +77,15 @@ def job_problems(workload: Workload, controller: str) -> list[str]:
     slots = workload.job_slots(controller)
     steps = [(slot, following - slot) for slot, following in itertools.pairwise(slots)]
     problems = [f"the run after slot {slot} came {step} s later" for slot, step in steps if step != JOB_SECONDS]
-    if not slots or time.time() - slots[-1] > 4 * JOB_SECONDS:
+    if not slots or time.time() - slots[-1] > 3 * JOB_SECONDS:
         problems.append(f"the job has stopped running: {slots[-1:]}")
     return [*problems, workload.job_runs(controller)] if problems else []
 
 
 @pytest.mark.slow
 def test_replacing_units_does_not_interrupt_the_application(tmp_path: Path):
-    operate(tmp_path, 0, charm_run.JUJU_VERSION, ["replace units"])
+    """This seed removes the unit that leads both Juju and the database, before its replacement has a machine."""
+    operate(tmp_path, 149, charm_run.JUJU_VERSION, ["replace units"])
 
 
 @pytest.mark.long

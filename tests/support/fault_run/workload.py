@@ -19,7 +19,7 @@ from localjuju.client import Client
 from samples import job_files
 
 APPLICATION = "notebook"
-JOB_SECONDS = 5
+JOB_SECONDS = 10
 _UNIT = f"{APPLICATION}/0"
 _JOB = f"""
 @job(every={JOB_SECONDS}, schema="CREATE TABLE run (slot INTEGER)")
@@ -53,7 +53,9 @@ class Workload(contextlib.ExitStack):
         self._run_once("create")
         for role in ("writer", "visitor"):
             with (self._folder / f"{role}.jsonl").open("ab") as out:
-                process = subprocess.Popen(self._command(role), stdin=subprocess.PIPE, stdout=out)
+                process = subprocess.Popen(
+                    self._command(role), stdin=subprocess.PIPE, stdout=out, start_new_session=True
+                )
             self._processes.append(self.enter_context(process))
             self.callback(process.kill)
         wheel = job_files.wheel(charm_run.state_dir(self._juju, controller).parents[2] / "tmp", "ticker", "1", _JOB)
@@ -98,8 +100,10 @@ class Workload(contextlib.ExitStack):
         return self._juju.units(APPLICATION)[_UNIT]["workload-status"]["current"] == "active"
 
     def _command(self, role: str) -> list[str]:
+        # All units share this machine's CPUs, so the application gets controllerd's priority, and a session of its own.
+        priority = ["nice", "-n", "-10"] if os.geteuid() == 0 else []
         path = f"PYTHONPATH={os.pathsep.join(map(str, PATHS))}"
-        return self._juju.on_unit(_UNIT, ["env", path, sys.executable, "-m", "fault_run.application", role])
+        return self._juju.on_unit(_UNIT, [*priority, "env", path, sys.executable, "-m", "fault_run.application", role])
 
     def _run_once(self, role: str) -> bytes:
         return subprocess.run(self._command(role), stdout=subprocess.PIPE, timeout=90, check=True).stdout
