@@ -9,7 +9,9 @@ import uuid
 
 import ops
 
+import control_socket
 import db_cluster
+import paths
 import topology
 import workload
 from hook_facts import Facts
@@ -56,8 +58,9 @@ def _certificates(
         if unit not in dying and i not in app.departed
     }
     clock = datetime.datetime.now(datetime.UTC)
-    # A leaving unit installs no new certificate, but may keep voting until its replacement has joined.
-    pki = certificates.settle(view.app.pki, units) if dying.isdisjoint(app.units.values()) else view.app.pki
+    pki = certificates.settle(view.app.pki, units)
+    if dying and pki != view.app.pki and _has_other_members({*units, *app.departed}):
+        pki = view.app.pki  # A leaving unit installs no new certificate, but may vote until its replacement has joined.
     reasons = certificates.due(pki, units, app.departed, clock)
     if not reasons:
         return pki
@@ -76,3 +79,11 @@ def _certificates(
         logger.warning("leader: %s", problem)
         status.add(ops.WaitingStatus(problem))
     return pki
+
+
+def _has_other_members(controller_ids: set[str]) -> bool:
+    """Return whether a member other than these answers. Assume so if this unit's node cannot tell."""
+    node = control_socket.status(paths.STATE_DIR)
+    if node is None or node.cluster is None or not node.serves:
+        return True
+    return any(member.answers and member.controller_id not in controller_ids for member in node.cluster.members)

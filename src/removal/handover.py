@@ -19,7 +19,8 @@ import db_cluster
 import hook_facts
 import paths
 import unit_status
-from controller.unit import hold
+from controller.unit import control_client, hold
+from controller.unit.failure import Failure
 from jobs import runs
 from removal import last_copy, replacements
 
@@ -42,6 +43,7 @@ def leave(charm: ops.CharmBase, relation: ops.Relation | None, revive: Callable[
     app = _app_bag(charm, relation)
     deadline = time.monotonic() + DEADLINE_SECONDS
     replacement_wait = replacements.Wait(time.monotonic(), time.time())
+    has_tried_switchover = False
     refusal = None
     shown = None
     while True:
@@ -50,6 +52,9 @@ def leave(charm: ops.CharmBase, relation: ops.Relation | None, revive: Callable[
         disk = hook_facts.identity()
         is_free = not disk.cluster_uuid or disk.has_left
         voting = None if is_free else replacement_wait.status(view, time.monotonic())
+        if voting is not None and not has_tried_switchover and (successor := replacements.successor(view)):
+            has_tried_switchover = True
+            _switch_over(successor)
         may_leave = voting is None and (is_free or last_copy.may_go(view) or last_copy.has_successor(view))
         run = runs.drain() if may_leave else None
         if may_leave and run is None:
@@ -66,6 +71,14 @@ def leave(charm: ops.CharmBase, relation: ops.Relation | None, revive: Callable[
         if run is None and voting is None and time.monotonic() >= deadline:  # controllerd ends the wait for a run.
             raise Unfinished(f"{charm.unit.name} {status.message}")
         time.sleep(POLL_SECONDS)
+
+
+def _switch_over(successor: str) -> None:
+    """Hand the database over. A waiting unit gets no new grants or addresses, so it should not lead."""
+    try:
+        logger.info("%s", control_client.switch_over(paths.STATE_DIR, successor))
+    except Failure as error:
+        logger.info("this unit leads the database for now: %s", error)
 
 
 def _view(unit: str, app: db_cluster.AppBag, refusal: str | None) -> last_copy.View:

@@ -32,16 +32,20 @@ class Wait:
         self._deadline_text = time.strftime("%H:%M", time.gmtime(wall_time + DEADLINE_SECONDS))
         self._leader_seen_at = now
         self._awaited: frozenset[str] | None = None
+        self._failed: frozenset[str] | None = None
 
     def status(self, view: View, now: float) -> ops.StatusBase | None:
         """Return the unit's status if it must keep voting, or None if it need not."""
         if view.goal is not None and view.members:
-            self._awaited = awaited_units(view)
+            # Judge this only once, because a replacement also looks unhealthy while it receives a large snapshot.
+            self._failed = failed_members(view) if self._failed is None else self._failed
+            self._awaited = awaited_units(view, self._failed)
             self._leader_seen_at = now
         elif self._awaited is None:
             self._awaited = frozenset(unit for i, unit in view.staying_units.items() if i not in view.app.addresses)
         is_voting = view.held_on is None and now - self._leader_seen_at < LEADERLESS_SECONDS
-        if not self._awaited or not is_voting or now >= self._deadline:
+        is_forced = view.goal is not None and view.unit not in view.goal.named
+        if not self._awaited or not is_voting or is_forced or now >= self._deadline:
             return None
         units = ", ".join(natural_order.sort(self._awaited))
         return ops.WaitingStatus(
@@ -49,7 +53,21 @@ class Wait:
         )
 
 
-def awaited_units(view: View) -> frozenset[str]:
+def failed_members(view: View) -> frozenset[str]:
+    """Return the published members that are down or unhealthy. They are not replacements."""
+    unhealthy = {member.controller_id for member in view.members if member.problem or not member.answers}
+    return frozenset(unhealthy & view.app.addresses.keys())
+
+
+def successor(view: View) -> str | None:
+    """If this node leads the database, return a healthy voter that stays. Otherwise return None."""
+    if not any(member.here and member.leader for member in view.members):
+        return None
+    healthy = (member for member in view.members if member.role == "voter" and member.answers and not member.problem)
+    return next((member.controller_id for member in healthy if member.controller_id in view.staying), None)
+
+
+def awaited_units(view: View, failed: frozenset[str]) -> frozenset[str]:
     """Return the new units for which this voter waits. There are none if three units that stay are ready to vote."""
     if not any(member.here and member.role == "voter" for member in view.members):
         return frozenset()
@@ -57,8 +75,6 @@ def awaited_units(view: View) -> frozenset[str]:
     ready = {i for i in view.staying if i in members and _can_vote(members[i])}
     if len(ready) >= _VOTERS:
         return frozenset()
-    # A member that has failed is not a replacement. `last_copy` decides whether the cluster can do without it.
-    failed = {i for i, member in members.items() if member.role != "spare" and not member.answers}
     return frozenset(unit for i, unit in view.staying_units.items() if i not in ready | failed)
 
 

@@ -12,8 +12,8 @@ CHANGES = (
     Change(
         "a removed voter leaves before its replacement has started",
         "removal.replacements:awaited_units",
-        "lambda view: frozenset()",
-        "tests/unit/charm/removal/test_replacements.py::test_stop_keeps_the_vote_until_the_replacement_has_joined",
+        "lambda view, failed: frozenset()",
+        "tests/unit/charm/removal/test_replacements.py::test_status_names_the_replacements_and_the_deadline",
     ),
     Change(
         "a new unit waits for a leader unit that waits for it",

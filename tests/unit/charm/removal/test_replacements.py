@@ -14,18 +14,26 @@ from message_facts import has_facts
 from removal import handover, last_copy, replacements
 from topology import Goal
 
-PUBLISHED = dataclasses.replace(FOUNDED, addresses={i: f"10.0.0.{4 + int(i)}" for i in "012"})
+PUBLISHED = dataclasses.replace(FOUNDED, addresses={i: f"10.0.0.{4 + int(i)}" for i in "0129"})
 
 
 def names(numbers):
     return frozenset(f"{APP}/{n}" for n in numbers)
 
 
-def view(staying, voters="012", standbys="", spares="", silent="", lag=0, leader="1"):
+def view(staying, voters="012", standbys="", spares="", silent="", unhealthy="", lag=0, leader="1"):
     """Return what unit 0 sees. Each argument has one digit for each controller."""
     roles = dict.fromkeys(voters, "voter") | dict.fromkeys(standbys, "stand-by") | dict.fromkeys(spares, "spare")
     members = [
-        Member(controller_id=i, role=role, answers=i not in silent, here=i == "0", lag=None if i in spares else lag)
+        Member(
+            controller_id=i,
+            role=role,
+            answers=i not in silent,
+            problem="it stores no entries" if i in unhealthy else "",
+            here=i == "0",
+            leader=i == leader,
+            lag=None if i in spares else lag,
+        )
         for i, role in roles.items()
     ]
     node = Status(state="serving", cluster=Cluster(leader=leader, members=members))
@@ -44,18 +52,21 @@ def view(staying, voters="012", standbys="", spares="", silent="", lag=0, leader
         pytest.param(view("123", standbys="3", lag=5000), "3", id="the replacement is catching up"),
         pytest.param(view("123", standbys="3", lag=5), "", id="the replacement is ready"),
         pytest.param(view("1234", standbys="3"), "", id="a stand-by can take over"),
-        pytest.param(view("1234", standbys="3", silent="3"), "4", id="the stand-by has failed"),
+        pytest.param(view("1249", standbys="9", silent="9"), "4", id="the stand-by has failed"),
         pytest.param(view("12"), "", id="scaling down"),
-        pytest.param(view("123", standbys="3", silent="3"), "", id="scaling down with a failed stand-by"),
+        pytest.param(view("123", spares="3", silent="3"), "3", id="the replacement has only just joined"),
+        pytest.param(view("129", standbys="9", silent="9"), "", id="scaling down with a failed stand-by"),
+        pytest.param(view("129", standbys="9", unhealthy="9"), "", id="scaling down with an unhealthy stand-by"),
+        pytest.param(view("129", spares="9", silent="9"), "", id="scaling down with a failed spare"),
         pytest.param(view(""), "", id="the application is removed"),
         pytest.param(view("14", voters="123", standbys="0"), "", id="this unit is not a voter"),
     ],
 )
 def test_voter_waits_only_for_replacements_that_restore_fault_tolerance(seen, awaited):
-    assert replacements.awaited_units(seen) == names(awaited)
+    assert replacements.awaited_units(seen, replacements.failed_members(seen)) == names(awaited)
 
 
-def test_status_names_the_replacements_and_the_deadline_at_which_the_wait_ends():
+def test_status_names_the_replacements_and_the_deadline():
     wait = replacements.Wait(now=100, wall_time=3600)
 
     status = wait.status(view("234"), 699)
@@ -80,13 +91,26 @@ def test_hook_that_starts_during_an_election_waits_only_for_unpublished_units():
     assert replacements.Wait(0, 0).status(view("12", leader=None), 0) is None
 
 
+def test_replacement_that_lags_behind_later_is_still_awaited():
+    wait = replacements.Wait(0, 0)
+    assert wait.status(view("129"), 0) is not None
+
+    assert wait.status(view("129", standbys="9", unhealthy="9"), 60) is not None
+
+
+def test_unit_that_was_removed_by_force_does_not_wait():
+    forced = dataclasses.replace(view("123"), goal=Goal(names("123")))
+
+    assert replacements.Wait(0, 0).status(forced, 0) is None
+
+
 def test_stopped_service_has_no_vote_to_keep():
     held = dataclasses.replace(view("123"), node=None, held_on="0")
 
     assert replacements.Wait(0, 0).status(held, 0) is None
 
 
-def test_stop_keeps_the_vote_until_the_replacement_has_joined(machine, monkeypatch):
+def test_stop_keeps_the_vote_but_not_the_leadership_until_the_replacement_has_joined(machine, monkeypatch):
     before = state(relation(PUBLISHED, OWN), "10.0.0.4/24")
     machine.run(machine.context.on.start(), before)
     (machine.state_dir / "identity.json").write_text(json.dumps({"cluster-uuid": "u-1", "state": "member"}))
@@ -108,4 +132,5 @@ def test_stop_keeps_the_vote_until_the_replacement_has_joined(machine, monkeypat
         machine.run(machine.context.on.stop(), before)
 
     assert has_facts(machine.context.unit_status_history[-1].message, f"waiting for {APP}/3", "vote")
+    assert machine.controllerd.requests.count("POST /switchover") == 1
     assert machine.controllerd.requests.count("POST /leave") == 1

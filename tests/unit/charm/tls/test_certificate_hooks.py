@@ -188,13 +188,18 @@ def test_dying_unit_does_not_replace_the_authority_yet(machine: Machine):
     assert app_bag(out).pki.trusted == PUBLISHED.trusted  # It still is a member: nothing is replaced yet.
 
 
-def test_old_authority_stays_trusted_while_a_member_is_leaving(machine: Machine):
+@pytest.mark.parametrize("answers", [True, False])
+def test_old_authority_stays_trusted_only_while_a_leaving_member_answers(machine: Machine, answers: bool):
     machine.units(0, dying=(1,))
+    machine.controllerd.serve(members=2)
+    machine.controllerd.status["cluster"]["members"][1]["answers"] = answers
     given = state(relation(dataclasses.replace(FOUNDED, pki=certificates.expired(PUBLISHED)), OWN), "10.0.0.4/24")
 
-    out = machine.settle(machine.context.on.config_changed(), dataclasses.replace(given, secrets={SECRET}))
+    with machine.controllerd:
+        out = machine.settle(machine.context.on.config_changed(), dataclasses.replace(given, secrets={SECRET}))
 
-    assert app_bag(out).pki.trusted == (secret_of(out).certificate, AUTHORITY.certificate)
+    assert app_bag(out).pki.trusted[0] == secret_of(out).certificate != AUTHORITY.certificate
+    assert (AUTHORITY.certificate in app_bag(out).pki.trusted) == answers
 
 
 def test_unit_waits_until_the_leader_signs_its_certificate(machine: Machine):
