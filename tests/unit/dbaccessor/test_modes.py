@@ -78,11 +78,9 @@ def test_messages_that_a_user_of_connect_sees_do_not_say_controller():
 
     # These texts are for the charm, for DbAccessor, or for a metric's description.
     assert found == {
-        "after_reboot",
         "authority",
         "charm_hooks",
         "metrics",
         "signing",
-        "status_document",
         "status_view",
     }
