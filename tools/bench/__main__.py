@@ -179,7 +179,7 @@ class Bench:
                     # If one load is too much for three members on so few cores, the other loads can still be measured.
                     self.skipped[f"etcd, {clients} clients"] = str(error)
         for clients, _ in (etcd.LOADS[load] for load in etcd.LOADS if load not in loads):
-            self.skipped[f"etcd, {clients} clients"] = "a quick run has one load"
+            self.skipped[f"etcd, {clients} clients"] = "--quick runs only one etcd load"
 
     def document(self, latency: str) -> dict[str, Any]:
         compared = {}
@@ -229,31 +229,31 @@ def _sum(said: Mapping[int, Mapping[str, Any]], key: str) -> float:
 
 @app.command()
 def main(
-    json_file: Annotated[Path | None, result_file.option("--json", "Write all numbers to this file as well.")] = None,
-    quick: Annotated[bool, typer.Option("--quick", help="One short round of each measure, about two minutes.")] = False,
+    json_file: Annotated[Path | None, result_file.option("--json", "Also write all results to this file.")] = None,
+    quick: Annotated[bool, typer.Option("--quick", help="Run one short round of each (about two minutes).")] = False,
     only_growth: Annotated[
-        bool, typer.Option("--growth", help="Only join, backup and restore with 10 MB, 100 MB and 1 GB.")
+        bool, typer.Option("--growth", help="Measure only join, backup and restore (10 MB, 100 MB and 1 GB).")
     ] = False,
     only_drivers: Annotated[
-        bool, typer.Option("--drivers", help="Only an application's reads and commits under TLS, beside PostgreSQL.")
+        bool, typer.Option("--drivers", help="Only compare reads and commits over TLS with PostgreSQL.")
     ] = False,
     work_texts: Annotated[
-        list[str] | None, typer.Option("--work", help="With --drivers: only the rows whose names contain this text.")
+        list[str] | None, typer.Option("--work", help="With --drivers, run workloads whose names contain this text.")
     ] = None,
     round_trips_ms: Annotated[
         list[float] | None,
-        typer.Option("--round-trip", help="With --drivers: only this round trip, in ms.", min=0, max=50),
+        typer.Option("--round-trip", help="With --drivers, use only this round-trip time, in ms.", min=0, max=50),
     ] = None,
-    only_busy: Annotated[bool, typer.Option("--busy", help="Only commits while the leader's program is busy.")] = False,
-    only_scale: Annotated[bool, typer.Option("--scale", help="Only three controllers with many idle models.")] = False,
-    models: Annotated[int, typer.Option(help="How many models --scale adds.", min=1)] = 50,
-    agents: Annotated[int, typer.Option(help="How many agents --scale runs.", min=0)] = 100,
-    agents_per_model: Annotated[int, typer.Option(help="How many of these agents share a model.", min=1)] = 10,
-    check: Annotated[bool, typer.Option("--check", help="Exit 1 unless every promise was met.")] = False,
+    only_busy: Annotated[bool, typer.Option("--busy", help="Measure only commits under CPU contention.")] = False,
+    only_scale: Annotated[bool, typer.Option("--scale", help="Measure only many idle models and agents.")] = False,
+    models: Annotated[int, typer.Option(help="Number of models for --scale.", min=1)] = 50,
+    agents: Annotated[int, typer.Option(help="Number of agents for --scale.", min=0)] = 100,
+    agents_per_model: Annotated[int, typer.Option(help="Number of agents per model for --scale.", min=1)] = 10,
+    check: Annotated[bool, typer.Option("--check", help="Exit with status 1 unless every promise is met.")] = False,
 ) -> None:
-    """Measure three real nodes on loopback, and etcd beside them where the machine has it."""
+    """Benchmark a three-node cluster on loopback, and compare it with etcd if that is installed."""
     if (work_texts or round_trips_ms) and not only_drivers:
-        raise typer.BadParameter("--work and --round-trip choose among the rows of --drivers: add --drivers")
+        raise typer.BadParameter("--work and --round-trip require --drivers")
     try:
         works = workloads.choose(work_texts or ())
     except ValueError as error:
@@ -293,7 +293,7 @@ def main(
     else:
         console.print(table.table(document, verdicts))
     if quick:
-        console.print("one short round proves little: only a full run shows whether a promise is kept")
+        console.print("--quick results are only indicative; use a full run to check the promises")
     for line in table.ending(document, verdicts):
         console.print(line, markup=False)
     if problem:
@@ -315,7 +315,7 @@ def _measure(bench: Bench, *, quick: bool) -> None:
         bench.drivers()
         bench.theirs(folder, ["l"] if quick else ["l", "xl", "l"])
         if quick:
-            bench.skipped |= dict.fromkeys((promises.CUT_OFF, promises.GROWTH), "a quick run has no time for it")
+            bench.skipped |= dict.fromkeys((promises.CUT_OFF, promises.GROWTH), "not included in --quick")
         else:
             bench.cut_off()
     if not quick:

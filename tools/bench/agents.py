@@ -146,7 +146,9 @@ class _Fleet:
         began = time.monotonic()
         while (there := sum(counted(answer) for answer in self._ask(question)) - before) < self._count:
             if time.monotonic() - began > _READY_SECONDS:
-                raise BenchError(f"only {there} of {self._count} within {_READY_SECONDS:g} s: {what}")
+                raise BenchError(
+                    f"reached only {there} of {self._count} after waiting {_READY_SECONDS:g} s until {what}"
+                )
             time.sleep(_POLL_SECONDS)
         return round(time.monotonic() - began, 2)
 

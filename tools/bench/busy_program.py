@@ -64,11 +64,11 @@ def measure(note: Callable[[str, float], None], folder: Path, rounds: int, secon
             for _ in range(rounds):
                 inside = _commit_ms(db, leader, seconds)
                 if addresses[0] not in str(json.loads(status_socket.ask(Path(places[0][0])))["cluster"]["leader"]):
-                    raise BenchError("the member of the busy program does not lead any more")
+                    raise BenchError("the busy program's member is no longer the leader")
                 note(INSIDE, inside)
                 note(BESIDE, _commit_ms(db, unrelated, seconds))
         except (dbapi.Error, OSError) as error:
-            raise BenchError(f"the commits beside busy threads failed: {error}") from error
+            raise BenchError(f"a commit failed while the busy threads were running: {error}") from error
 
 
 def ratios(values: Mapping[str, Sequence[float]]) -> dict[str, dict[str, float]]:

@@ -189,7 +189,7 @@ class Cluster:
         process = self._processes[n]
         process.communicate(timeout=60)
         if process.returncode:
-            raise BenchError(f"member {n} did not stop in order: {(self._folder / f'{n}.log').read_text()[-2000:]}")
+            raise BenchError(f"member {n} did not stop cleanly: {(self._folder / f'{n}.log').read_text()[-2000:]}")
 
     def kill(self, n: int) -> None:
         self._processes[n].kill()
@@ -203,7 +203,7 @@ class Cluster:
         assert stdout is not None
         line = stdout.readline()
         if not line:
-            raise BenchError(f"member {n} ended: {(self._folder / f'{n}.log').read_text()[-2000:]}")
+            raise BenchError(f"member {n} exited: {(self._folder / f'{n}.log').read_text()[-2000:]}")
         said: dict[str, Any] = json.loads(line)
         if "error" in said:
             raise BenchError(f"member {n}: {said['error']}")

@@ -67,10 +67,10 @@ class Controllers(Cluster):
             except (OSError, BenchError):
                 pass
             time.sleep(_POLL_SECONDS)
-        raise BenchError(f"not within {_READY_SECONDS:g} s: {what}")
+        raise BenchError(f"timed out after {_READY_SECONDS:g} s waiting until {what}")
 
     def _until_ready(self, n: int) -> None:
-        self.until(f"controller {n} serves", lambda: self.request(n, "GET", "/status")["state"] == "serving")
+        self.until(f"controller {n} is serving", lambda: self.request(n, "GET", "/status")["state"] == "serving")
 
     def _prepare(self) -> None:
         """Do nothing: controllers create their databases themselves."""

@@ -24,11 +24,11 @@ def available() -> str | None:
     """Return why this measurement is impossible on this machine, or None if it is possible."""
     missing = [tool for tool in _TOOLS if shutil.which(tool) is None]
     if missing:
-        return f"{' and '.join(missing)} not found: scripts/setup --runtime installs them"
+        return f"{' and '.join(missing)} not found; run scripts/setup --runtime"
     tried = subprocess.run(
         ["unshare", "--net", "nft", "add table bridge tried"], capture_output=True, text=True, check=False
     )
-    return None if tried.returncode == 0 else f"no network of its own with DROP in it: {tried.stderr.strip()}"
+    return None if tried.returncode == 0 else f"cannot use nftables in a network namespace: {tried.stderr.strip()}"
 
 
 def measure() -> tuple[float, float]:
@@ -41,6 +41,6 @@ def measure() -> tuple[float, float]:
         env={**os.environ, "PYTHONPATH": ":".join(map(str, _PATHS))},
     )
     if done.returncode:
-        raise BenchError(f"a peer could not be cut off: {done.stderr[-2000:]}")
+        raise BenchError(f"cannot partition a peer: {done.stderr[-2000:]}")
     found: dict[str, Any] = json.loads(done.stdout)[NAME]
     return float(found["normal"]), float(found["slowed"])

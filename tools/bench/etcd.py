@@ -31,7 +31,7 @@ _START_SECONDS = 20
 def available() -> str | None:
     """Return why etcd cannot be measured on this machine, or None if it can be."""
     missing = [program for program in ("etcd", "etcdctl") if shutil.which(program) is None]
-    return f"{' and '.join(missing)} not found: scripts/setup --bench installs them" if missing else None
+    return f"{' and '.join(missing)} not found; run scripts/setup --bench" if missing else None
 
 
 class Etcd:
@@ -73,7 +73,7 @@ class Etcd:
         deadline = time.monotonic() + _START_SECONDS
         while self._ctl("endpoint", "health").returncode != 0:
             if time.monotonic() > deadline:
-                raise BenchError("etcd does not become healthy")
+                raise BenchError("etcd did not become healthy")
             time.sleep(0.2)
         return self
 
@@ -89,7 +89,7 @@ class Etcd:
         found = re.search(r"Throughput (?:is|too low:) (\d+) writes/s", said)
         if found is None:
             *_, last = said.strip().splitlines() or ["nothing"]
-            raise BenchError(f"etcdctl gives no throughput; it says: {last}")
+            raise BenchError(f"etcdctl did not report a throughput: {last}")
         return float(found[1])
 
     def leader(self, n: int) -> int | None:

@@ -34,12 +34,12 @@ Note = Callable[[str, float], None]
 def measure_members(note: Note, folder: Path) -> None:
     """Pass each result to `note`. Each member is used by one program. Raises BenchError."""
     with _members(folder) as (pids, db):
-        note("member at its start, MB", _megabytes(pids, "VmRSS"))
+        note("member memory at startup, MB", _megabytes(pids, "VmRSS"))
         db.execute("CREATE TABLE t (id INTEGER PRIMARY KEY, name TEXT UNIQUE, body TEXT)")
         written = _written_bytes(pids)
         for _ in range(_COMMITS):
             db.execute("INSERT INTO t (name, body) VALUES (?, ?)", (os.urandom(8).hex(), os.urandom(100).hex()))
-        note("member, KiB written for a commit", (_written_bytes(pids) - written) / _COMMITS / 1024)
+        note("member, KiB written per commit", (_written_bytes(pids) - written) / _COMMITS / 1024)
         note(f"member during {_COMMITS:,} commits, peak MB", _megabytes(pids, "VmHWM"))
         _measure_idle(note, "member", pids)
         note("script that reads a row, ms of CPU", _start_ms(sys.executable, "-c", _READ, f"{folder}/0"))
@@ -86,8 +86,8 @@ def _measure_idle(note: Note, kind: str, pids: Sequence[int]) -> None:
         wakeups = sum(_field(thread / "status", "voluntary_ctxt_switches") for thread in threads)
         return {
             "% of a core": nanoseconds / 1e7 / len(pids),
-            "wake-ups a second": wakeups / len(pids),
-            "GB written a day": _written_bytes(pids) * 86400 / 1e9,
+            "wake-ups per second": wakeups / len(pids),
+            "GB written per day": _written_bytes(pids) * 86400 / 1e9,
         }
 
     time.sleep(_SETTLE_SECONDS)

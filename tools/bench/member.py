@@ -106,7 +106,7 @@ class Member:
                 await self._database.run(write, deadline_seconds=10)
             except errors.DbAccessorError as error:
                 if time.monotonic() > last + _MAX_GAP_SECONDS:
-                    raise errors.NotReady(f"no row in {_MAX_GAP_SECONDS:g} s: {error}") from error
+                    raise errors.NotReady(f"no write succeeded in {_MAX_GAP_SECONDS:g} s: {error}") from error
                 continue
             now = time.monotonic()
             longest = max(longest, now - last)

@@ -1,4 +1,4 @@
-"""What a run has to show, as docs/contribute/benchmark.md says under "Promises". Pure."""
+"""The performance targets that docs/contribute/benchmark.md lists under "Results". Pure."""
 
 from __future__ import annotations
 

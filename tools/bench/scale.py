@@ -98,7 +98,7 @@ def _kill_leader(note: Note, cluster: Controllers, leases: int) -> None:
     note("leases lost by healthy controllers, for each kill of the leader", cluster.lost(*healthy) - before)
     cluster.start(leader)
     cluster.settle(leader)
-    cluster.until("the lease manager runs again", lambda: cluster.held(leader) >= 0)
+    cluster.until("the lease manager is running again", lambda: cluster.held(leader) >= 0)
     for n in healthy:
         left = cluster.request(n, "GET", "/leases").get("least-seconds-left")
         if left is not None:  # A controller that holds no lease renews none.
@@ -119,7 +119,7 @@ def _restart(note: Note, cluster: Controllers, other: int, models: int, leases: 
     note("start of a controller until it serves, s", round(time.monotonic() - began, 2))
     node = cluster.request(other, "GET", "/report")["manifolds"]["db-accessor"]["report"]
     note("of this, the work of the node and its databases, s", node["ready-seconds"])
-    cluster.until("the workers of all models run", lambda: _ready_models(cluster, other) == models + 1)
+    cluster.until("all model workers are running", lambda: _ready_models(cluster, other) == models + 1)
     note("start of a controller until the workers of all models run, s", round(time.monotonic() - began, 2))
 
 

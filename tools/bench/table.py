@@ -16,25 +16,25 @@ from bench.promises import LARGE_MB, SMALL_MB, Promise, Verdict
 
 HEADINGS: Final[Mapping[str, Mapping[str, str]]] = {
     "This machine": {
-        "a fixed piece of work beside the reads, ms": "a fixed piece of work, ms",
+        "a fixed piece of work beside the reads, ms": "reference loop, ms",
     },
-    "One writer": {
+    "Single writer": {
         "single writer on the leader, per s": "on the leader, per s",
         "single writer on the leader, p50 ms": "on the leader, p50 ms",
-        "single writer in clear, per s": "in clear, per s",
-        "single writer under TLS, per s": "under TLS, per s",
-        "single writer, under TLS / in clear": "under TLS / in clear",
+        "single writer in clear, per s": "without TLS, per s",
+        "single writer under TLS, per s": "with TLS, per s",
+        "single writer, under TLS / in clear": "with TLS / without TLS",
     },
     "Reads on the leader": {
         "linearizable read on the leader, p50 ms": "linearizable, p50 ms",
         "linearizable read on the leader, p99 ms": "linearizable, p99 ms",
-        "linearizable read on the leader, p99 / a fixed piece of work": "  p99 / a fixed piece of work",
+        "linearizable read on the leader, p99 / a fixed piece of work": "  p99 / reference loop",
         "leader read on the leader, p50 ms": "unconfirmed, p50 ms",
         "leader read on the leader, p99 ms": "unconfirmed, p99 ms",
         "read on the leader, p50, linearizable / unconfirmed": "linearizable / unconfirmed, p50",
         "read on the leader, p99, linearizable / unconfirmed": "linearizable / unconfirmed, p99",
-        "linearizable read in clear, p50 ms": "in clear, p50 ms",
-        "linearizable read under TLS, p50 ms": "under TLS, p50 ms",
+        "linearizable read in clear, p50 ms": "without TLS, p50 ms",
+        "linearizable read under TLS, p50 ms": "with TLS, p50 ms",
     },
     "Reads on another voter": {
         "linearizable read on another voter, p50 ms": "linearizable, p50 ms",
@@ -43,75 +43,75 @@ HEADINGS: Final[Mapping[str, Mapping[str, str]]] = {
         "leader read on another voter, p99 ms": "unconfirmed, p99 ms",
     },
     **{
-        f"One outside caller, {work}": {
+        f"Single external client, {work}": {
             **{comparison.name(work, driver): f"{driver}, per s" for driver in comparison.DRIVERS},
             **{f"{work}, {ours} / {theirs}": f"{ours} / {theirs}" for ours, theirs in comparison.PAIRS},
         }
         for work in comparison.WORK
     },
-    "Group commit, and etcd": {
+    "Group commit compared with etcd": {
         "group commit, 64 callers on three controllers, per s": "64 callers, per s",
         "group commit, 64 callers on three controllers, worst p99 ms": "64 callers, worst p99 ms",
         "group commit, 256 callers on three controllers, per s": "256 callers, per s",
         "group commit, 256 callers on three controllers, worst p99 ms": "256 callers, worst p99 ms",
         "etcd puts, 500 clients (at most 8000), per s": "etcd, 500 clients, per s",
         "etcd puts, 1000 clients (at most 15000), per s": "etcd, 1000 clients, per s",
-        "group commit at 64 / etcd's puts by 500 clients": "64 callers / etcd's 500",
-        "group commit at 256 / etcd's puts by 1000 clients": "256 callers / etcd's 1000",
+        "group commit at 64 / etcd's puts by 500 clients": "64 callers / 500 etcd clients",
+        "group commit at 256 / etcd's puts by 1000 clients": "256 callers / 1000 etcd clients",
     },
-    "Writes beside a silent peer": {
-        "single writer, p50 ms before one peer is frozen": "before it is frozen, p50 ms",
-        "single writer, p50 ms while one peer is frozen": "while it is frozen, p50 ms",
-        "one frozen peer, p50 while / before": "frozen, while / before",
-        "a writer outside, p50 ms before one peer is cut off": "before it is cut off, p50 ms",
-        "a writer outside, p50 ms while one peer is cut off": "while it is cut off, p50 ms",
-        "one cut off peer, p50 while / before": "cut off, while / before",
+    "Writes with an unresponsive peer": {
+        "single writer, p50 ms before one peer is frozen": "before freezing, p50 ms",
+        "single writer, p50 ms while one peer is frozen": "while frozen, p50 ms",
+        "one frozen peer, p50 while / before": "frozen / before",
+        "a writer outside, p50 ms before one peer is cut off": "before partitioning, p50 ms",
+        "a writer outside, p50 ms while one peer is cut off": "while partitioned, p50 ms",
+        "one cut off peer, p50 while / before": "partitioned / before",
     },
-    "Commits beside four busy threads": {
+    "Commits with four busy threads": {
         busy_program.INSIDE: "in the leader's program, p50 ms",
         busy_program.BESIDE: "in another process, p50 ms",
-        busy_program.RATIO: "leader's program / another",
+        busy_program.RATIO: "leader's program / other process",
     },
-    "Longest gap in a failover": {
-        "failover by kill -9, longest gap between two rows, ms": "kill -9 of the leader, ms",
-        "failover by a planned stop, longest gap between two rows, ms": "a planned stop, ms",
-        "a thawed voter catches up, s": "a thawed voter catches up, s",
+    "Write outage during failover": {
+        "failover by kill -9, longest gap between two rows, ms": "leader killed, ms",
+        "failover by a planned stop, longest gap between two rows, ms": "planned stop, ms",
+        "a thawed voter catches up, s": "catch-up of a resumed voter, s",
     },
-    "Time to take a lease over": {
-        "lease taken after it was given up, ms": "given up, ms",
-        "lease of 5 s taken after kill -9 of the holder, s": "kill -9 of the holder, s",
-        "lease of 5 s taken after kill -9 of the holder and leader, s": "kill -9 of holder and leader, s",
+    "Lease takeover time": {
+        "lease taken after it was given up, ms": "lease released, ms",
+        "lease of 5 s taken after kill -9 of the holder, s": "holder killed, s",
+        "lease of 5 s taken after kill -9 of the holder and leader, s": "holder and leader killed, s",
     },
     "Three controllers with many models": {
-        "processor time of idle controllers, % of a core": "idle, % of a core",
-        "most memory of a controller, MB": "memory of one, MB",
-        "time to add one of the first models, ms": "add a model, at first, ms",
-        "time to add one of the last models, ms": "add a model, at last, ms",
+        "processor time of idle controllers, % of a core": "idle CPU, % of a core",
+        "most memory of a controller, MB": "peak memory per controller, MB",
+        "time to add one of the first models, ms": "add a model (first 10), ms",
+        "time to add one of the last models, ms": "add a model (last 50), ms",
         "hactl status, ms": "hactl status, ms",
-        "leases lost by healthy controllers, for each kill of the leader": "leases lost, kill of the leader",
-        "shortest time that a renewal had left, s": "  time left at a renewal, s",
-        "stop of a controller, s": "stop, s",
-        "leases of a controller before its stop": "  leases that it held",
-        "start of a controller until it serves, s": "start until it serves, s",
-        "of this, the work of the node and its databases, s": "  node and databases, s",
+        "leases lost by healthy controllers, for each kill of the leader": "leases lost per leader kill",
+        "shortest time that a renewal had left, s": "  minimum time left at renewal, s",
+        "stop of a controller, s": "shutdown, s",
+        "leases of a controller before its stop": "  leases held before shutdown",
+        "start of a controller until it serves, s": "startup until serving, s",
+        "of this, the work of the node and its databases, s": "  loading node and databases, s",
         "start of a controller until the workers of all models run, s": "  until all workers run, s",
     },
     "Three controllers with many agents": {
         "time to add and enrol all machines, s": "add and enrol machines, s",
         "first login of all agents, s": "first login of all agents, s",
-        "processor time of controllers with idle agents, % of a core": "idle, % of a core",
-        "all agents connected again after kill -9 of a controller, s": "connected again after a kill, s",
+        "processor time of controllers with idle agents, % of a core": "idle CPU, % of a core",
+        "all agents connected again after kill -9 of a controller, s": "reconnect after a kill, s",
         "leases lost by healthy controllers while the agents connect again": "  leases lost meanwhile",
-        "all agents have a changed list of addresses, s": "changed addresses reach all, s",
-        "all agents have written the changed list, s": "  written to all files, s",
+        "all agents have a changed list of addresses, s": "address change received, s",
+        "all agents have written the changed list, s": "  written to agent files, s",
     },
     **{
-        f"{name.capitalize()} with more and more data": {
+        f"{name.capitalize()} by data size": {
             **{f"{name} at {size} MB, s": f"{size} MB, s" for size in (10, SMALL_MB, LARGE_MB)},
-            f"{name}, time for each MB, at {LARGE_MB} MB / at {SMALL_MB} MB": "  for each MB, most / less",
+            f"{name}, time for each MB, at {LARGE_MB} MB / at {SMALL_MB} MB": "  per MB, large / small",
             **{f"{name} at {size} MB, memory in MB": f"{size} MB, memory in MB" for size in (10, SMALL_MB, LARGE_MB)},
-            f"{name}, memory for each MB, at {LARGE_MB} MB / at {SMALL_MB} MB": "  for each MB, most / less",
-            f"{name}, longest pause of small writes, ms": "longest pause of small writes, ms",
+            f"{name}, memory for each MB, at {LARGE_MB} MB / at {SMALL_MB} MB": "  per MB, large / small",
+            f"{name}, longest pause of small writes, ms": "longest write outage, ms",
         }
         for name in ("join", "backup", "restore")
     },
@@ -129,7 +129,7 @@ def table(document: Mapping[str, Any], verdicts: Sequence[Verdict]) -> Table:
     shown.add_column("")
     for name in ("median", "min", "max"):
         shown.add_column(name, justify="right")
-    shown.add_column("promised")
+    shown.add_column("promise")
     shown.add_column("verdict")
     for heading, names in _below_headings(found):
         shown.add_row(f"[bold]{heading}[/]")
@@ -164,10 +164,10 @@ def _word(verdict: Verdict) -> str:
 def ending(document: Mapping[str, Any], verdicts: Sequence[Verdict]) -> Iterator[str]:
     """Yield the lines below the table. The promises that were not met come last."""
     if any(verdict.median_alone for verdict in verdicts):
-        yield "* by the median alone: the worst round does not keep it"
-    yield f"load of the machine at the start: {document['load-average-at-start']}"
+        yield "* met by the median, but not by the worst round"
+    yield f"load average at start: {document['load-average-at-start']}"
     for what, why in document["skipped"].items():
-        yield f"{what} was left out: {why}"
+        yield f"skipped {what}: {why}"
     if not verdicts:
         return
     yield ""
@@ -186,5 +186,5 @@ def _full(name: str) -> str:
 
 def _instead(verdict: Verdict) -> str:
     if verdict.value is not None:
-        return f"it was {verdict.value:g}"
-    return verdict.excuse or "nothing says why"
+        return f"measured: {verdict.value:g}"
+    return verdict.excuse or "no reason was recorded"

@@ -100,7 +100,7 @@ def _check_visits(target: Target, counted: Counter[str]) -> None:
         with target.connect(database) as db:
             stored = workloads.count_visits(db)
         if stored != counted[database]:
-            raise BenchError(f"{target.driver} has stored {stored} of {counted[database]} visits in {database}")
+            raise BenchError(f"{target.driver} stored {stored} of {counted[database]} visits in {database}")
 
 
 def ratios(values: Values, round_trips_ms: Sequence[float]) -> dict[str, dict[str, float]]:
@@ -124,10 +124,10 @@ def markdown(values: Values, round_trip_ms: float) -> Iterator[str]:
     """Yield the lines of one round trip's table, if it was measured."""
     if not (achieved := values.get(round_trip_name(round_trip_ms))):
         return
-    yield f"With {round_trip_ms:g} ms added, a round trip took {statistics.median(achieved):.2f} ms:"
+    yield f"Added latency {round_trip_ms:g} ms (measured round trip {statistics.median(achieved):.2f} ms):"
     yield ""
-    headings = "work", f"{OURS}, per s", f"{THEIRS}, per s", f"multiple of {THEIRS}", "lowest and highest round"
-    yield f"| {' | '.join(headings)} | a file is faster by |"
+    headings = "workload", f"{OURS}, ops/s", f"{THEIRS}, ops/s", f"relative to {THEIRS}", "range"
+    yield f"| {' | '.join(headings)} | SQLite file speedup |"
     yield "|---|---|---|---|---|---|"
     for work in WORKLOADS:
         ours, theirs = (_median_rate(values.get(name(work, round_trip_ms, driver))) for driver in DRIVERS)

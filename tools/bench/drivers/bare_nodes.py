@@ -45,7 +45,7 @@ def running(folder: Path) -> Iterator[SyncConnection]:
                 subprocess.Popen(words, stdin=subprocess.PIPE, stdout=subprocess.PIPE, cwd=ROOT)
             )
             if node.stdout is None or not node.stdout.readline():
-                raise BenchError(f"the bare node {number} did not start")
+                raise BenchError(f"bare libdqlite node {number} did not start")
         # The node with id 1 founds the cluster, and leads it at once.
         stream = socket.create_connection((hosts[1], _PORT), _START_SECONDS)
         stream.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
@@ -59,7 +59,7 @@ def running(folder: Path) -> Iterator[SyncConnection]:
             finish(link.ask(Request(RequestType.OPEN, ("bench", 0, "")), wire.Empty, _START_SECONDS))
             yield link
         except errors.DbAccessorError as error:
-            raise BenchError(f"the bare nodes: {error}") from error
+            raise BenchError(f"the bare libdqlite cluster failed: {error}") from error
 
 
 def _serve(number: int, address: bytes, directory: bytes) -> None:

@@ -51,7 +51,7 @@ def markdown(values: Mapping[str, Sequence[float]]) -> Iterator[str]:
     """Yield the lines of the table of the drivers, if it was measured."""
     if not (drivers := [driver for driver in DRIVERS if all(name(work, driver) in values for work in WORK)]):
         return
-    yield "| driver | reads a second | commits a second |"
+    yield "| driver | reads/s | commits/s |"
     yield "|---|---|---|"
     for driver in drivers:
         rates = " | ".join(f"{statistics.median(values[name(work, driver)]):,.0f}" for work in WORK)

@@ -79,7 +79,7 @@ def available() -> str | None:
         with _new_namespace(), _TUN.open("rb"):
             return None
     except OSError as error:
-        return f"it needs root, ip and {_TUN}: {error}"
+        return f"requires root, ip and {_TUN}: {error}"
 
 
 @contextlib.contextmanager

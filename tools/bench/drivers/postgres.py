@@ -33,7 +33,7 @@ def _programs() -> Path | None:
 def available() -> str | None:
     """Return why PostgreSQL cannot be measured on this machine, or None if it can be."""
     if (programs := _programs()) is None:
-        return "PostgreSQL was not found: scripts/setup --bench unpacks it"
+        return "PostgreSQL not found; run scripts/setup --bench"
     try:
         _run(programs / "initdb", "--version")
         _run(programs / "postgres", "--version")

@@ -40,7 +40,7 @@ class Servers(NamedTuple):
         """Raise BenchError if the follower has become the leader, whose callers would save a round trip."""
         status = json.loads(status_socket.ask(self.follower))
         if any(member["here"] and member["leader"] for member in status["cluster"]["members"]):
-            raise BenchError("the callers' member has become the leader: run the benchmark again on an idle machine")
+            raise BenchError("the clients' member became the leader; rerun the benchmark on an idle machine")
 
 
 @contextlib.contextmanager
@@ -98,7 +98,7 @@ def _wait_for_followers(directories: Mapping[Machine, Path]) -> list[Machine]:
         if len(followers) == 2:
             return followers
         time.sleep(0.2)
-    raise BenchError(f"there are no three voters with local reads after {_START_SECONDS} s")
+    raise BenchError(f"the cluster does not have three voters with local reads after {_START_SECONDS} s")
 
 
 def _wait_for_databases(directory: Path, databases: Sequence[str]) -> None:

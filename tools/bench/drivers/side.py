@@ -61,9 +61,9 @@ class Side:
         assert process.stdout is not None
         readable, _, _ = select.select([process.stdout], [], [], _ANSWER_SECONDS)
         if not readable:
-            raise BenchError(f"a worker of {self.target.driver} has not answered for {_ANSWER_SECONDS} s")
+            raise BenchError(f"a {self.target.driver} worker did not respond within {_ANSWER_SECONDS} s")
         if not (line := process.stdout.readline()):
-            raise BenchError(f"a worker of {self.target.driver} has failed; its error is printed above")
+            raise BenchError(f"a {self.target.driver} worker failed; see its error above")
         return int(line)
 
 

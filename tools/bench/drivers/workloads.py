@@ -105,7 +105,7 @@ def choose(texts: Sequence[str]) -> list[str]:
     """Return the workloads whose names contain one of `texts`, or all if there is no text. Raises ValueError."""
     for text in texts:
         if not any(text in name for name in WORKLOADS):
-            raise ValueError(f'no work has "{text}" in its name. Choose from: {"; ".join(WORKLOADS)}')
+            raise ValueError(f'no workload name contains "{text}". Choose from: {"; ".join(WORKLOADS)}')
     return [name for name in WORKLOADS if not texts or any(text in name for text in texts)]
 
 
