@@ -1,4 +1,4 @@
-"""Sphinx's settings for the site. `tox -e docs` builds it."""
+"""Sphinx configuration for the manual. Build the site with `tox -e docs`."""
 
 import sys
 from pathlib import Path
