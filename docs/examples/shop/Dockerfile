@@ -1,4 +1,4 @@
-# In this folder: cp "$(../../../scripts/wheel)" . && docker build --tag shop .
+# In this directory, run: cp "$(../../../scripts/wheel)" . && docker build --tag shop .
 FROM python:3.13-slim
 
 COPY dbaccessor-*.whl /tmp/
@@ -10,6 +10,6 @@ COPY alembic.ini shop.py ./
 COPY migrations migrations
 
 USER 10001:10001
-# For the command `dbaccessor`. The member makes this folder inside the volume, and keeps it private.
+# Used by the `dbaccessor` command. The member creates this private directory inside the volume.
 ENV DBACCESSOR_DIRECTORY=/var/lib/shop/member
 CMD ["uvicorn", "--host", "0.0.0.0", "shop:app"]

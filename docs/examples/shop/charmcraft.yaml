@@ -1,8 +1,8 @@
-# docs/how-to/use-from-a-charm.md says how to pack this charm.
+# See docs/how-to/use-from-a-charm.md for how to pack this charm.
 name: shop
 type: charm
 title: Shop
-summary: Takes orders, and keeps them in a database of HA Controller.
+summary: Takes orders and stores them in an HA Controller database.
 description: A FastAPI service with SQLAlchemy and Alembic.
 base: ubuntu@24.04
 platforms:

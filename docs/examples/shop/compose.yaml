@@ -1,4 +1,4 @@
-# Three copies of the shop. In each, `connect` starts the member.
+# Three instances of the shop, each of which starts its own member when it connects.
 #
 #   python -m dbaccessor.authority found secret
 #   export SHOP_AUTHORITY="$(cat secret/authority.json)"
@@ -9,7 +9,7 @@ name: shop
 x-shop: &shop
   build: .
   restart: unless-stopped
-  stop_grace_period: 90s  # A leader waits for an open transaction, and then transfers leadership.
+  stop_grace_period: 90s  # Gives a leader time to finish open transactions and transfer leadership.
   secrets:
     - {source: authority, uid: "10001", mode: 0400}
   healthcheck:
@@ -41,4 +41,4 @@ volumes: {shop-0: {}, shop-1: {}, shop-2: {}}
 
 secrets:
   authority:
-    environment: SHOP_AUTHORITY  # A secret from a file would keep its owner, and the shop could not read it.
+    environment: SHOP_AUTHORITY  # A file-based secret would keep its host owner, so the shop couldn't read it.

@@ -1,4 +1,4 @@
-# A nightly backup of the cluster in statefulset.yaml. It keeps the last seven on a volume of their own.
+# Backs up the cluster in statefulset.yaml every night, and keeps the last seven backups on a separate volume.
 #
 #   kubectl apply --filename cronjob.yaml
 #   kubectl create job first-backup --from cronjob/shop-backup
@@ -25,12 +25,12 @@ spec:
         spec:
           restartPolicy: Never
           automountServiceAccountToken: false
-          securityContext:  # Keep this the same as the StatefulSet's, because both mount one volume.
+          securityContext:  # This must match the StatefulSet, because both mount the same volume.
             runAsNonRoot: true
             fsGroup: 10001
             fsGroupChangePolicy: OnRootMismatch
           affinity:
-            podAffinity:  # Only pods on one node can share a ReadWriteOnce volume.
+            podAffinity:  # Only pods on the same node can share a ReadWriteOnce volume.
               requiredDuringSchedulingIgnoredDuringExecution:
                 - topologyKey: kubernetes.io/hostname
                   labelSelector: {matchLabels: {statefulset.kubernetes.io/pod-name: shop-0}}
@@ -40,7 +40,7 @@ spec:
               imagePullPolicy: IfNotPresent
               command: [dbaccessor, backup, /var/lib/shop/member, /srv/backups, --keep, "7"]
               volumeMounts:
-                # The backup reads the member's certificate here, and records its time for the metrics.
+                # The backup reads the member's certificate from here, and records its time here for the metrics.
                 - {name: data, mountPath: /var/lib/shop}
                 - {name: backups, mountPath: /srv/backups}
           volumes:

@@ -23,13 +23,13 @@ class Base(orm.DeclarativeBase):
 
 class Order(Base):
     __tablename__ = "shop_order"
-    # The caller chooses the reference, so it can safely repeat a request whose outcome it does not know.
+    # The caller chooses the reference, so it can safely retry a request whose outcome is unknown.
     reference: orm.Mapped[str] = orm.mapped_column(primary_key=True)
 
 
 @contextlib.asynccontextmanager
 async def lifespan(_: FastAPI) -> AsyncIterator[None]:
-    async with engine.connect():  # This starts the member, if the URL names one.
+    async with engine.connect():  # This starts the member, if the URL configures one.
         pass
     yield
     await engine.dispose()

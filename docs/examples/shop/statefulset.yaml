@@ -1,5 +1,5 @@
-# Three pods, each with `dbaccessor serve` as a sidecar of the shop. It needs Kubernetes 1.29, and three nodes.
-# Build the Dockerfile, push the image, and enter its name at each `image:`, here and in cronjob.yaml. Then run:
+# Three shop pods, each with a `dbaccessor serve` sidecar. This requires Kubernetes 1.29 and three nodes.
+# Build and push the image, and put its name in every `image:` field here and in cronjob.yaml. Then run:
 #
 #   python -m dbaccessor.authority found secret
 #   kubectl create secret generic shop-authority --from-file secret/authority.json
@@ -12,7 +12,7 @@ metadata:
   name: shop-members
 spec:
   clusterIP: None
-  publishNotReadyAddresses: true  # A member gets ready only after it has reached the others.
+  publishNotReadyAddresses: true  # A member only becomes ready after it has reached the others.
   selector: {app: shop}
   ports: [{name: dqlite, port: 17666}, {name: metrics, port: 17667}]
 ---
@@ -31,23 +31,23 @@ metadata:
 spec:
   serviceName: shop-members
   replicas: 3
-  podManagementPolicy: Parallel  # One pod alone has no quorum, and would never get ready.
-  # With Parallel, a rolling update would stop a pod while another is down, and so end the quorum.
-  # docs/how-to/run-as-a-service.md has the commands that replace the pods after a change.
+  podManagementPolicy: Parallel  # A single pod has no quorum, so it would never become ready.
+  # With Parallel, a rolling update would stop a pod while another is down, and lose the quorum.
+  # See docs/how-to/run-as-a-service.md for how to replace the pods after a change.
   updateStrategy: {type: OnDelete}
   selector: {matchLabels: {app: shop}}
   template:
     metadata:
       labels: {app: shop}
     spec:
-      terminationGracePeriodSeconds: 120  # The shop stops first. Then the member may need up to 90 s.
+      terminationGracePeriodSeconds: 120  # The shop stops first, and the member may then need up to 90 s.
       securityContext:
         runAsNonRoot: true
         fsGroup: 10001
-        fsGroupChangePolicy: OnRootMismatch  # Otherwise each mount would let the group read the member's key.
+        fsGroupChangePolicy: OnRootMismatch  # Otherwise every mount would make the member's key group-readable.
       topologySpreadConstraints:
         - maxSkew: 1
-          minDomains: 3  # Otherwise two members could share a node, whose loss would end the quorum.
+          minDomains: 3  # Otherwise two members could share a node, and one failure would lose the quorum.
           topologyKey: kubernetes.io/hostname
           whenUnsatisfiable: DoNotSchedule
           labelSelector: {matchLabels: {app: shop}}
@@ -55,7 +55,7 @@ spec:
         - name: member
           image: shop
           imagePullPolicy: IfNotPresent
-          restartPolicy: Always  # This makes it a sidecar, which starts before the shop, and stops after it.
+          restartPolicy: Always  # This makes it a sidecar, which starts before the shop and stops after it.
           command: [dbaccessor, serve]
           env:
             - {name: POD, valueFrom: {fieldRef: {fieldPath: metadata.name}}}
@@ -65,19 +65,19 @@ spec:
             - {name: DBACCESSOR_LISTEN, value: 0.0.0.0}
             - {name: DBACCESSOR_SECRET, value: /run/secrets/shop/authority.json}
             - {name: DBACCESSOR_METRICS_LISTEN, value: ":17667"}
-            - {name: DBACCESSOR_BACKUP_INTERVAL_HOURS, value: "24"}  # The schedule of cronjob.yaml.
+            - {name: DBACCESSOR_BACKUP_INTERVAL_HOURS, value: "24"}  # Matches the schedule in cronjob.yaml.
           ports: [{name: metrics, containerPort: 17667}]
-          # Three times the data plus 512 MiB, here for 512 MiB of data. There are no limits, because a
-          # throttled member causes failovers, and a limit on memory would end one leader after the other.
+          # 512 MiB plus three times the data, assuming 512 MiB of data. No limits are set, because CPU
+          # throttling causes failovers, and a memory limit would kill one leader after another.
           resources: {requests: {memory: 2Gi, cpu: 500m}}
-          # The shop starts after this probe. It never gives up, because a restart would only make a long start longer.
+          # The shop starts once this probe passes. It never times out, because a restart would only prolong a slow start.
           startupProbe:
             exec: {command: [dbaccessor, ready]}
             periodSeconds: 5
             timeoutSeconds: 10
             failureThreshold: 2147483647
           readinessProbe: {exec: {command: [dbaccessor, ready]}, timeoutSeconds: 10}
-          # This asks only whether the process answers, so a lost quorum restarts no member.
+          # This only checks that the process responds, so losing the quorum doesn't restart any members.
           livenessProbe: {httpGet: {path: /livez, port: 17667}, timeoutSeconds: 10, failureThreshold: 12}
           volumeMounts:
             - {name: data, mountPath: /var/lib/shop}
@@ -89,8 +89,8 @@ spec:
           env:
             - {name: DATABASE_URL, value: "dbaccessor:///main?directory=/var/lib/shop/member"}
           ports: [{name: http, containerPort: 8000}]
-          readinessProbe: {tcpSocket: {port: http}}  # Otherwise a shop that crashes at its start would count as ready.
-          resources: {requests: {memory: 256Mi, cpu: 100m}}  # Eviction looks at the requests of the whole pod.
+          readinessProbe: {tcpSocket: {port: http}}  # Otherwise a shop that crashes on startup would count as ready.
+          resources: {requests: {memory: 256Mi, cpu: 100m}}  # Eviction is based on the whole pod's requests.
           volumeMounts:
             - {name: data, mountPath: /var/lib/shop}
       volumes:

@@ -1,4 +1,4 @@
-"""Runs the migrations beside the service, on any member's machine."""
+"""Runs the migrations on any member's host, while the service is running."""
 
 import os
 

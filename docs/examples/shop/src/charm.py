@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""A charm that runs the shop on a database of ha-controller: `juju integrate shop controller`."""
+"""A charm that runs the shop on an ha-controller database: `juju integrate shop controller`."""
 
 import shutil
 import subprocess
@@ -13,7 +13,7 @@ from charms.ha_controller.v0.database import DatabaseRequires
 PORT = 8000
 CREDENTIAL = Path("/var/lib/shop/database")
 UNIT_FILE = Path("/etc/systemd/system/shop.service")
-# If the database does not answer yet, or another unit runs the same migration, systemd starts the service again.
+# systemd restarts the service if the database isn't available yet, or another unit is running the same migration.
 SERVICE = """\
 [Unit]
 StartLimitIntervalSec=0
@@ -44,7 +44,7 @@ class Shop(ops.CharmBase):
         if database is None:
             self._stop()
             return
-        url = database.write(CREDENTIAL)  # The running shop follows these files.
+        url = database.write(CREDENTIAL)  # The running shop picks up changes to these files.
         listen = f"--host 0.0.0.0 --port {PORT}"
         service = SERVICE.format(folder=self.charm_dir, url=url, python=sys.executable, listen=listen)
         is_other_database = UNIT_FILE.exists() and UNIT_FILE.read_text() != service

@@ -1,4 +1,4 @@
-"""Add the orders."""
+"""Create the orders table."""
 
 import sqlalchemy as sa
 from alembic import op
