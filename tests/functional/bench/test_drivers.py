@@ -28,12 +28,15 @@ def measure(folder, plan):
 @pytest.mark.long
 @pytest.mark.timeout(300)
 def test_each_workload_is_timed_on_both_sides(tmp_path):
-    plan = application.Plan(works=list(workloads.WORKLOADS), round_trips_ms=[0], rounds=1, seconds=0.1)
+    plan = application.Plan(works=workloads.NAMES, round_trips_ms=[0], rounds=1, seconds=0.1)
 
     results, drivers = measure(tmp_path, plan)
 
-    assert all(results[application.name(work, 0, driver)] > 0 for work in plan.works for driver in drivers)
+    assert all(results[application.name(work, 0, driver)] > 0 for work in workloads.WORKLOADS for driver in drivers)
     assert all(results[application.name(work, 0, "sqlite3")] > 0 for work in workloads.ON_FILE)
+    large = [result for name, result in results.items() if name.startswith(workloads.LARGE_TRANSACTION)]
+    assert len(large) == 2 * len(drivers)
+    assert min(large) > 0
 
 
 @pytest.mark.long

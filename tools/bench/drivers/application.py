@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import Final
 
 from bench.cluster import BenchError
-from bench.drivers import network, servers, workloads
+from bench.drivers import large_transaction, network, servers, workloads
 from bench.drivers.network import Network
 from bench.drivers.side import Side
 from bench.drivers.worker import FILE, OURS, THEIRS, Target
@@ -27,7 +27,7 @@ Values = Mapping[str, Sequence[float]]
 
 @dataclass(frozen=True)
 class Plan:
-    """What a run measures. `works` are keys of `WORKLOADS`, and each runs for `seconds` in each round on each side."""
+    """What a run measures. `works` are from `workloads.NAMES`, and each runs for `seconds` in each round."""
 
     works: Sequence[str]
     round_trips_ms: Sequence[float]
@@ -62,7 +62,12 @@ def measure(note: Note, folder: Path, plan: Plan) -> dict[str, str]:
 
 
 def _measure_on(machines: Network, round_trip_ms: float, *, note: Note, folder: Path, plan: Plan) -> dict[str, str]:
-    databases = sorted({WORKLOADS[work].database for work in plan.works})
+    labels = [label for label in plan.works if label in WORKLOADS]
+    has_large_transaction = workloads.LARGE_TRANSACTION in plan.works and not round_trip_ms
+    extra_databases = large_transaction.DATABASES if has_large_transaction else ()
+    databases = sorted({*(WORKLOADS[label].database for label in labels), *extra_databases})
+    if not databases:
+        return {}
     with servers.running(folder, machines, databases) as running, contextlib.ExitStack() as stack:
         local = Side(stack, Target(OURS, str(running.follower)), running.follower_machine)
         remote = Side(stack, Target(OURS, str(running.credentials), is_remote=True), machines.client)
@@ -72,7 +77,7 @@ def _measure_on(machines: Network, round_trip_ms: float, *, note: Note, folder: 
             _fill(side.target, databases)
         for number in range(plan.rounds):
             note(round_trip_name(round_trip_ms), round(machines.measure_round_trip_ms(), 3))
-            for label in plan.works:
+            for label in labels:
                 work = WORKLOADS[label]
                 sides = [remote if work.is_remote else local, *theirs]
                 if label in workloads.ON_FILE:
@@ -82,6 +87,9 @@ def _measure_on(machines: Network, round_trip_ms: float, *, note: Note, folder: 
                     rate = side.rate(work, plan.seconds)
                     running.check_follower()
                     note(name(label, round_trip_ms, side.target.driver), round(rate, 2))
+        if has_large_transaction:  # Last, so that its snapshots disturb no other workload.
+            large_transaction.measure(note, [side.target for side in (local, *theirs)], plan.rounds)
+            running.check_follower()
         _check_visits(local.target, local.visits + remote.visits)
         for side in file, *theirs:
             _check_visits(side.target, side.visits)
@@ -109,7 +117,7 @@ def ratios(values: Values, round_trips_ms: Sequence[float]) -> dict[str, dict[st
         for round_trip_ms in round_trips_ms
         for work in WORKLOADS
         if (multiple := _multiple(values, work, round_trip_ms))
-    }
+    } | large_transaction.ratios(values)
 
 
 def _multiple(
@@ -126,6 +134,13 @@ def markdown(values: Values, round_trip_ms: float) -> Iterator[str]:
         return
     yield f"Added latency {round_trip_ms:g} ms (measured round trip {statistics.median(achieved):.2f} ms):"
     yield ""
+    if any(name(work, round_trip_ms, OURS) in values for work in WORKLOADS):
+        yield from _workload_table(values, round_trip_ms)
+    if not round_trip_ms:
+        yield from large_transaction.markdown(values)
+
+
+def _workload_table(values: Values, round_trip_ms: float) -> Iterator[str]:
     headings = "workload", f"{OURS}, ops/s", f"{THEIRS}, ops/s", f"relative to {THEIRS}", "range"
     yield f"| {' | '.join(headings)} | SQLite file speedup |"
     yield "|---|---|---|---|---|---|"

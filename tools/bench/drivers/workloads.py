@@ -89,6 +89,9 @@ WORKLOADS: Final = {
     "remote 10,000 tuples": Workload("read_rows", is_remote=True),
     "remote 10,000 named rows": Workload("read_rows", named_rows=True, is_remote=True),
 }
+# `large_transaction` measures this one, and only without added latency.
+LARGE_TRANSACTION: Final = "one 32 MiB transaction"
+NAMES: Final = (*WORKLOADS, LARGE_TRANSACTION)
 # These also run on a plain file.
 ON_FILE: Final = (
     "autocommit, 1 table",
@@ -104,9 +107,9 @@ BACKGROUND_WRITER: Final = Workload("update_author", pause_seconds=0.01)
 def choose(texts: Sequence[str]) -> list[str]:
     """Return the workloads whose names contain one of `texts`, or all if there is no text. Raises ValueError."""
     for text in texts:
-        if not any(text in name for name in WORKLOADS):
-            raise ValueError(f'no workload name contains "{text}". Choose from: {"; ".join(WORKLOADS)}')
-    return [name for name in WORKLOADS if not texts or any(text in name for text in texts)]
+        if not any(text in name for name in NAMES):
+            raise ValueError(f'no workload name contains "{text}". Choose from: {"; ".join(NAMES)}')
+    return [name for name in NAMES if not texts or any(text in name for text in texts)]
 
 
 def fill(db: Any, database: str) -> None:
