@@ -1,7 +1,7 @@
 """The program of one machine in a fault run of local reads: it moves money, and reads at every level.
 
-It also runs the workloads of `fault_run.migrations` and `fault_run.orders` on the same database, and that of
-`fault_run.chain` on another.
+It also runs the workloads of `fault_run.archives`, `fault_run.migrations` and `fault_run.orders` on the same database,
+and that of `fault_run.chain` on another.
 
 Arguments: the member's directory, the file for the history, and a seed. `fault_run.on_local_reads` starts it.
 """
@@ -26,11 +26,12 @@ import dbaccessor
 from clusters import commit_paths
 from dbaccessor import dbapi
 from dbaccessor.client.local_reads.reader import LocalReader
-from fault_run import chain, migrations, orders
+from fault_run import archives, chain, migrations, orders
 
 ACCOUNTS = 2500  # A cursor takes them in three parts.
 STALE_SECONDS = 0.3
 METRICS_HOST = "127.0.0.1"  # Each machine has its own network namespace.
+_ARCHIVE_PAUSE_SECONDS = 20.0
 _ORDER_SECONDS = 3.0
 _BURST_SECONDS = 0.5
 _BURST_THREADS = 4
@@ -90,6 +91,7 @@ class Bank:
             (self._bounded, {"stale_seconds": STALE_SECONDS}),
             (self._slowly, {}),
             (self._write, {}),
+            (self._archive, {}),
             (self._migrate, {}),
             (self._shape_locally, {}),
             (self._shape_on_the_leader, {}),
@@ -151,6 +153,12 @@ class Bank:
         totals = len(rows), sum(row[1] for row in rows), sum(row[0] * row[1] for row in rows)
         facts = {"number": number, "token": token, "whole": totals == (ACCOUNTS, 0, weight), "local": is_local}
         self._record(kind="streamed", began=began, ended=ended, since=began, floor=0, **facts)
+
+    def _archive(self, db: dbapi.Connection, floor: list[int]) -> None:
+        self._pause(_ARCHIVE_PAUSE_SECONDS)
+        row_count, is_whole = db.execute(archives.CHECK).fetchone()
+        assert is_whole or not row_count, "the archive is torn"
+        self._transfer(db, floor, is_large=True)
 
     def _migrate(self, db: dbapi.Connection, floor: list[int]) -> None:
         migrations.migrate(db, self._random, self._record)
@@ -241,7 +249,7 @@ class Bank:
         if self._random.random() < 0.03:
             self._transfer(db, floor)
 
-    def _transfer(self, db: dbapi.Connection, floor: list[int]) -> None:
+    def _transfer(self, db: dbapi.Connection, floor: list[int], *, is_large: bool = False) -> None:
         choose, token, began = self._random, secrets.token_hex(8), time.monotonic()
         (source, target), amount = choose.sample(range(1, ACCOUNTS + 1), 2), choose.randint(1, 99)
         size = choose.choice((10, 10, 10, 5000, 5000, 400_000))  # The large ones fill segments, and cause snapshots.
@@ -254,6 +262,7 @@ class Bank:
                 db.execute("INSERT INTO transfer VALUES (?, ?)", (number, token))
                 db.execute("REPLACE INTO receipt VALUES (?, zeroblob(?))", (number, size))
                 db.execute("DELETE FROM receipt WHERE number < ?", (number - 20,))
+                mib = archives.rewrite(db, number, choose) if is_large else 0
                 if choose.random() < 0.02:
                     db.execute("DROP INDEX IF EXISTS extra")
                     db.execute("CREATE INDEX extra ON account (filler, balance)")
@@ -261,6 +270,8 @@ class Bank:
             self._record(kind="in doubt", token=token)
             raise
         self._record(kind="write", began=began, ended=time.monotonic(), number=number, token=token)
+        if mib:
+            self._record(kind=f"transaction of {mib} MiB")
         floor[0] = max(floor[0], number)
 
     def _pause(self, seconds: float) -> None:

@@ -26,7 +26,7 @@ from clusters import served_members
 from clusters.cut_cluster import CutCluster
 from dbaccessor import authority
 from dbaccessor.client.local_reads import shared_state
-from fault_run import bank_client, bank_verdict, chain, chain_verdict, migrations, orders
+from fault_run import archives, bank_client, bank_verdict, chain, chain_verdict, migrations, orders
 
 _WAIT_SECONDS = 180
 _SETTLE_SECONDS = 60
@@ -191,7 +191,7 @@ def run(root: Path, count: int, seconds: float, seed: int, release: str | None =
         for n in stage.numbers:
             stage.start(n)
         assert stage.settle(_WAIT_SECONDS), "the cluster does not form"
-        stage.ask(bank_client.SCHEMA + orders.SCHEMA + ";".join(migrations.script(0)))
+        stage.ask(bank_client.SCHEMA + archives.SCHEMA + orders.SCHEMA + ";".join(migrations.script(0)))
         stage.ask(chain.SCHEMA.strip("; \n"), chain.DATABASE)
         for n in stage.numbers:
             stage.start_client(n)
@@ -203,6 +203,8 @@ def run(root: Path, count: int, seconds: float, seed: int, release: str | None =
             client.wait()
         tokens = dict(stage.ask("SELECT number, token FROM transfer"))
         generation = stage.ask("SELECT * FROM shape")[0][0]
+        if (archive := stage.ask(archives.CHECK)[0])[1] != 1:
+            found.append(f"the archive is empty or torn: {archive}")
         purchases = stage.ask(orders.PURCHASES)
         items = stage.ask(orders.ITEMS)
         links = stage.ask(chain.LINKS, chain.DATABASE)
