@@ -234,13 +234,19 @@ static void *allocate(int bytes)
 	return reallocate(NULL, bytes);
 }
 
-static void release(void *memory)
+void budget_exempt(void *memory)
 {
 	struct header *header = (struct header *)memory - 1;
 	if (header->account != NULL) {
 		give_back(header->account, heap_bytes(header->bytes), false);
+		header->account = NULL;
 	}
-	free(header);
+}
+
+static void release(void *memory)
+{
+	budget_exempt(memory);
+	free((struct header *)memory - 1);
 }
 
 static int size_of(void *memory)

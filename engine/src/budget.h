@@ -43,6 +43,9 @@ void budget_close_account(struct account *account);
 /* Count memory that does not come from SQLite's allocator. Return false if the budget has no room for it. */
 bool budget_charge(struct account *account, int64_t bytes);
 
+/* Charge this allocation of SQLite to no client from now on. */
+void budget_exempt(void *memory);
+
 /* Charge SQLite's allocations on this thread to the account, until budget_leave. Refuse them all once
  * `*is_aborted` is true. Both pointers are NULL while the connection is being opened. */
 void budget_enter(struct account *account, sqlite3 *db, const _Atomic bool *is_aborted);

@@ -16,6 +16,8 @@ struct python {
 	int (*admit_reader)(uint64_t client, uint64_t database, unsigned frames);
 	/* Check the pages of a database that was loaded from a snapshot. Return SQLite's result code. */
 	int (*check_database)(const char *name, const char *vfs);
+	/* Log that a large transaction has delayed all other commits for this long. */
+	void (*report_slow_commit)(const char *database, size_t bytes, uint64_t milliseconds);
 };
 
 /* Statements of different lanes do not take each other's threads. */

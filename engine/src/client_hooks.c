@@ -18,6 +18,9 @@
 /* As in lib/dbaccessor/dqlite/protocol/wire.py. */
 #define REFRESHES 5
 
+/* A lease of the default duration only just survives this delay. See docs/how-to/sizing.md. */
+#define SLOW_COMMIT_MILLISECONDS 3000
+
 struct python python;
 
 static _Atomic int64_t database_limit_bytes;
@@ -162,6 +165,13 @@ static void on_count(struct gateway *gateway, uint64_t *last_insert_id, uint64_t
 	shared_commit_count(gateway->host, last_insert_id, rows_affected);
 }
 
+static void on_committed(const char *database, size_t bytes, uint64_t milliseconds)
+{
+	if (milliseconds >= SLOW_COMMIT_MILLISECONDS) {
+		python.report_slow_commit(database, bytes, milliseconds);
+	}
+}
+
 /* The messages are complete, because clients of earlier versions show them as they are. */
 static void explain_refusal(struct client *client, int *code, const char **message)
 {
@@ -245,6 +255,8 @@ EXPORT void dbaccessor_guard_node(dqlite_node *node, const struct python *callba
 		.tick = on_tick,
 		.explain = on_explain,
 		.count = on_count,
+		.keep = budget_exempt,
+		.committed = on_committed,
 	};
 	python = *callbacks;
 	budget_start();

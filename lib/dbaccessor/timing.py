@@ -10,8 +10,6 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import Final
 
-# The smallest setting with which three controllers can commit 30 MB in one transaction over 1 Gbit/s
-# (docs/reference/limits.md).
 LATENCY_DEFAULT_MS: Final = 60
 # A node may need several attempts, a second apart, to connect to its leader and answer it.
 _MUTE_SECONDS = 5.0

@@ -20,6 +20,7 @@ TESTS = {
     "shared_outcomes": "tests/functional/dbaccessor/client/test_shared_commit.py",
     "empty_writes": "tests/functional/dbaccessor/client/test_empty_writes.py",
     "held_responses": "tests/functional/dbaccessor/dqlite/test_held_responses.py",
+    "large_entries": "tests/functional/dbaccessor/dqlite/test_large_entries.py",
     "confinement": "tests/functional/dbaccessor/member/test_applications.py",
 }
 # Each Python gets the sanitizer from its script. Other programs must not inherit it, because dd fails under it.

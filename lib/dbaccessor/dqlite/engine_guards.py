@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import ctypes
 import functools
+import logging
 from collections.abc import Awaitable, Callable, Sequence
 from typing import Any, Final
 
@@ -11,11 +12,14 @@ from dbaccessor.dqlite.node_guards import Read, Watch
 from dbaccessor.dqlite.udf_bindings import FUNCTIONS
 from dbaccessor.dqlite.workarounds import reader_gate, size_limits, snapshot_check
 
+log = logging.getLogger(__name__)
+
 DECLARATIONS: Final = """
 struct python {
     int (*define_functions)(uintptr_t db);
     int (*admit_reader)(uint64_t client, uint64_t database, unsigned frames);
     int (*check_database)(const char *name, const char *vfs);
+    void (*report_slow_commit)(const char *database, size_t bytes, uint64_t milliseconds);
 };
 struct client_state { uint64_t id; uint64_t read; unsigned frames; bool is_running; };
 
@@ -54,6 +58,7 @@ class EngineGuards:
             ffi.callback("int(uintptr_t)", FUNCTIONS.attach, error=_INTERNAL_ERROR),
             ffi.callback("int(uint64_t, uint64_t, unsigned)", self._admissions.admit),
             ffi.callback("int(const char *, const char *)", check_database, error=_INTERNAL_ERROR),
+            ffi.callback("void(const char *, size_t, uint64_t)", self._report_slow_commit),
         )
         # Never free the callbacks, not even when the interpreter exits: a running node may still call them.
         ctypes.pythonapi.Py_IncRef(ctypes.py_object(self))
@@ -110,6 +115,15 @@ class EngineGuards:
             if count <= capacity:
                 # Copy each, because an item does not keep its array alive.
                 return [self._ffi.new("struct client_state *", states[n]) for n in range(count)]
+
+    def _report_slow_commit(self, database: Any, size_bytes: int, milliseconds: int) -> None:
+        log.warning(
+            "a transaction of %.0f MiB in database %r delayed all other commits for %.1f s, which can make leases"
+            " expire; use smaller transactions, or raise lease-seconds",
+            size_bytes / 2**20,
+            self._ffi.string(database).decode(errors="replace"),
+            milliseconds / 1000,
+        )
 
     def _reading_clients(self) -> dict[int, bool]:
         return {client.id: bool(client.read) for client in self.clients()}

@@ -152,6 +152,8 @@ class Listener:
         self.silent = False
         # Returns whether the node has read all that this object was given.
         self.is_taken: Callable[[], bool] = lambda: False
+        # Returns whether the proxy has stopped reading this connection, because the node is not accepting data.
+        self.is_backed_up: Callable[[], bool] = lambda: False
         self._sender = sender
         self._terms = terms
         self._traffic = Traffic(self._record_message, self._record_stored, terms._record_candidate, self._record_any)

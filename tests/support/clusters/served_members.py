@@ -71,11 +71,13 @@ def ready_member(directory, address, **options):
 class Served:
     """A context manager that starts the members, waits until they are healthy, and ends them.
 
-    `variables` are added to the members' environment. `commit_paths` needs `has_metrics`.
+    `variables` are added to the members' environment. `commit_paths` needs `has_metrics`. If `log` is given, the
+    members append their warnings to that file.
     """
 
-    def __init__(self, root, databases=("main",), packages=(), *, variables=(), has_metrics=False):
+    def __init__(self, root, databases=("main",), packages=(), *, variables=(), has_metrics=False, log=None):
         self.root = root
+        self._log = log
         self.addresses = [f"127.81.{os.getpid() % 250}.{10 + n}" for n in range(3)]
         self._databases = ",".join(databases)
         self._variables = {**dict(variables), "PYTHONPATH": os.pathsep.join([*map(str, packages), LIBRARY])}
@@ -110,7 +112,9 @@ class Served:
         if self._has_metrics:
             given["metrics_listen"] = self.addresses[n]
         variables = {f"DBACCESSOR_{name.upper()}": value for name, value in given.items()}
-        self._processes[n] = serve("--log-level", "error", variables=variables | self._variables | more_variables)
+        variables |= self._variables | more_variables
+        level = "warning" if self._log else "error"
+        self._processes[n] = serve("--log-level", level, variables=variables, log=self._log)
 
     def pid(self, n):
         return self._processes[n].pid

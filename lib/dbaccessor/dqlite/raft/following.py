@@ -43,7 +43,9 @@ class Following:
         if message.kind != APPEND_ENTRIES_RESULT:
             return
         _, rejected, last_stored, *_ = message.words
-        if not rejected:
+        if not rejected and not last_stored:
+            pass  # The node is still receiving a large message, which it may yet refuse.
+        elif not rejected:
             self._is_installing &= last_stored < self.offered
             self.accepted, self.refused, self.refusing_seconds = self.accepted + 1, 0, 0.0
         elif self._is_installing and rejected > self.offered:

@@ -119,7 +119,8 @@ class HealthWatch:
             if stored is not None and stored.at >= record.due_since and stored.last_index >= record.due_index:
                 record.current_at = record.due_since
                 record.due_since = math.inf
-            if record.due_since == math.inf:
+            # A large entry takes time to reach any follower. That only counts as lag once it is committed.
+            if record.due_since == math.inf or survey.progress.is_keeping_up(dqlite_id, record.due_since):
                 record.due_index = last_index
                 record.due_since = now
 

@@ -13,7 +13,8 @@ from typing import Final
 
 from dbaccessor import timing
 
-# The election timeout is 15 latencies. In that time, a link of 1 Gbit/s carries a little less than this.
+# An unpatched libdqlite must receive an entry within an election timeout of 15 latencies. In that time, a link of
+# 1 Gbit/s carries a little less than this.
 COMMIT_BYTES_PER_LATENCY_MS: Final = 2 << 20
 MAX_COMMIT_BYTES: Final = 480 << 20
 # libdqlite stores an entry with one system call, and Linux writes less than 2 GiB in one.

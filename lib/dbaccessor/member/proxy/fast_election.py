@@ -140,7 +140,8 @@ class FastElection:
             await asyncio.sleep(steps * step_seconds)
             terms = current()
             leading = None if terms is None else terms.leading
-            if terms is None or leading is None or leading.ended:
+            # While the local node is too busy to read, the lack of data says nothing about the leader.
+            if terms is None or leading is None or leading.ended or leading.is_backed_up():
                 quiet = 0
                 last = None
                 continue

@@ -284,6 +284,7 @@ class Proxy:
         guest.pump.is_draining = self.drain.is_active
         if hearing is not None:
             hearing.is_taken = guest.pump.is_taken
+            hearing.is_backed_up = guest.pump.is_backed_up
         try:
             await guest.pump.run()
         finally:

@@ -114,6 +114,10 @@ class Pump:
         since = self._ways[1].blocked_since
         return 0.0 if since is None else self._loop.time() - since
 
+    def is_backed_up(self) -> bool:
+        """Return whether the other controller's data is waiting because the local side is not accepting it."""
+        return self._ways[0].blocked_since is not None
+
     def is_taken(self) -> bool:
         """Return whether the local side has read all that has arrived. False if that is unknown."""
         way = self._ways[0]

@@ -131,6 +131,17 @@ def test_node_that_refuses_everything_restarts_unless_it_accepts_first():
     assert (node.after(2), node.watch.restart_due) == ("", False)
 
 
+def test_responses_during_a_slow_transfer_do_not_hide_that_a_node_refuses_everything():
+    node = Follower("voter")
+    node.answer = 20, 25
+
+    for _ in range(25):
+        node.say(0, 0)
+        fault = node.after(1)
+
+    assert fault == REFUSING
+
+
 def test_fault_ends_when_the_restarted_node_is_a_spare():
     node = Follower("stand-by")
     node.has_stopped = True

@@ -22,6 +22,7 @@ class Follower:
         self.report = Report(self.members)
         self.progress, self.watch = Progress(), HealthWatch()
         self.stores = self.hears = self.leader_writes = True
+        self.is_receiving = False
         self._now, self._index, self._stored = 0.0, 0, 0
 
     def after(self, seconds):
@@ -31,7 +32,9 @@ class Follower:
             self._stored = self._index if self.stores else self._stored
             if self.progress is not None:
                 self.progress.sent = (1, self._index)
-                if self.hears:
+                if self.is_receiving:
+                    self.progress.busy_at[2] = self._now
+                elif self.hears:
                     self.progress.stored[2] = Acknowledgement(self._stored, self._now)
             reports = {1: Report(), **({2: self.report} if self.report else {})}
             survey = Survey(1, self.members, reports, self.progress, timing.for_latency())
@@ -107,6 +110,29 @@ def test_member_that_answers_but_acknowledges_nothing_is_lagging(fault, leader_w
     setattr(follower, fault, True)
     assert follower.after(1).health is Health.HEALTHY
     assert follower.watch.lagging == set()
+
+
+def test_voter_that_is_receiving_a_large_entry_only_lags_once_the_entry_is_committed():
+    follower = Follower()
+    follower.after(1)
+    follower.progress.committed = follower.progress.stored[2].last_index
+    follower.is_receiving = True
+
+    assert follower.after(90).replicates
+    assert (follower.watch.lagging, follower.watch.left_behind) == (set(), set())
+
+    follower.progress.committed += 1
+    assert follower.after(11).health is Health.FAILED
+
+
+def test_response_for_index_0_does_not_take_back_an_acknowledgement():
+    progress = Progress()
+    progress.record_stored(2, 40)
+
+    progress.record_stored(2, 0)
+
+    assert progress.stored[2].last_index == 40
+    assert progress.is_keeping_up(2, since=progress.stored[2].at)
 
 
 def test_a_stand_by_that_stores_nothing_has_failed_after_the_stall_time():

@@ -196,7 +196,7 @@ def test_silent_leader_starts_a_succession_before_the_election_timeout():
     asyncio.run(run())
 
 
-def silence_until_succession(monkeypatch, heartbeats, paused_seconds=0.0):
+def silence_until_succession(monkeypatch, heartbeats, paused_seconds=0.0, backed_up_seconds=0.0):
     """Return the time from the leader's last heartbeat to the succession, without a pause of this process."""
 
     async def run():
@@ -219,6 +219,7 @@ def silence_until_succession(monkeypatch, heartbeats, paused_seconds=0.0):
             listener(memoryview(append_entries(TERM, 8)))
         loop.now += paused_seconds
         last = loop.time()
+        listener.is_backed_up = lambda: loop.time() < last + backed_up_seconds
         seconds = await begun - last
         watching.cancel()
         return seconds
@@ -234,6 +235,10 @@ def test_a_silent_leader_is_noticed_neither_early_nor_late(monkeypatch, heartbea
 @pytest.mark.parametrize("heartbeats", range(20, 28))
 def test_pause_of_this_process_grants_the_leader_several_heartbeats(monkeypatch, heartbeats):
     assert silence_until_succession(monkeypatch, heartbeats, paused_seconds=60) > 0.36
+
+
+def test_leader_is_not_silent_while_the_local_node_is_too_busy_to_read(monkeypatch):
+    assert 5.36 < silence_until_succession(monkeypatch, 20, backed_up_seconds=5) < 6
 
 
 @pytest.mark.parametrize("node", [Node(leader=OTHER), Node(leader=""), Node(role=1), Node(role=2)])

@@ -1,0 +1,177 @@
+"""Scenarios in which a Raft message takes several election timeouts to arrive. Run them in a network namespace.
+
+All members share the loopback interface, just as the followers share the uplink of a real leader.
+"""
+
+import asyncio
+import contextlib
+import subprocess
+import sys
+import time
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+
+import dbaccessor
+from clusters import served_members
+from clusters.loopback import Cluster
+from clusters.offline import database
+from dbaccessor import timing
+from dbaccessor.dqlite.raft import disk_log
+from dbaccessor.dqlite.raft.file_format import Listing
+from injection import freezing
+
+MIB = 1 << 20
+INSERT_MIB = """WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n WHERE i < 16 * ?)
+INSERT INTO t (content) SELECT randomblob(65000) FROM n"""
+
+
+def limit_rate(mbit):
+    limit = ["rate", f"{mbit}mbit", "burst", f"{max(128, mbit)}kb", "latency", "50ms"]
+    subprocess.run(["tc", "qdisc", "replace", "dev", "lo", "root", "tbf", *limit], check=True)
+
+
+def transferred_bytes():
+    (line,) = [line for line in Path("/proc/net/dev").read_text().splitlines() if line.strip().startswith("lo:")]
+    return int(line.partition(":")[2].split()[0])
+
+
+def wait_until(condition, what):
+    deadline = time.monotonic() + 30
+    while not condition():
+        assert time.monotonic() < deadline, f"timed out waiting for {what}"
+        time.sleep(0.01)
+
+
+def wait_for_transfer(mib):
+    start = transferred_bytes()
+    wait_until(lambda: transferred_bytes() > start + mib * MIB, "the transfer to begin")
+
+
+def data_directory(root):
+    return next(root.rglob("metadata1")).parent
+
+
+def term(root):
+    return max(disk_log.stored_term(file.parent) or 0 for file in root.rglob("metadata1"))
+
+
+@contextlib.contextmanager
+def three_members(root):
+    """Yield the members, the leader's number and a connection with default settings."""
+    with served_members.Served(root, log=root / "log") as members, contextlib.ExitStack() as stack:
+        stack.callback(lambda: print((root / "log").read_text()))
+        stack.callback(dbaccessor.close_all)
+        db = dbaccessor.connect(**members.outside, autocommit=True)
+        db.execute("CREATE TABLE t (id INTEGER PRIMARY KEY, content BLOB)")
+        yield members, members.leader(), db
+
+
+def large_entry(root, mib, mbit):
+    with three_members(root) as (_, leader, db), ThreadPoolExecutor(1) as pool:
+        limit_rate(mbit)
+        first_term = term(root)
+        insert = pool.submit(db.execute, INSERT_MIB, [mib])
+        reported_states = set()
+        while not insert.done():
+            cluster = served_members.status(root / str(leader)).get("cluster") or {}
+            reported_states.add(cluster.get("health"))
+            time.sleep(0.2)
+        insert.result()
+
+        db.execute("INSERT INTO t (content) VALUES ('next')")
+        assert db.execute("SELECT count(*) FROM t").scalar() == 16 * mib + 1
+        assert term(root) == first_term
+        print("health:", *sorted(map(str, reported_states)))
+
+
+def catching_up(root, needs_snapshot):
+    """The leader's only remaining follower needs several seconds to receive what it has missed."""
+    with three_members(root) as (members, leader, db):
+        lagging, other = {0, 1, 2} - {leader}
+        members.stop(lagging)
+        last_index = disk_log.last_entry_on_disk(data_directory(root / str(lagging))).index
+        for _ in range(12):
+            db.execute(INSERT_MIB, [1])
+
+        def is_trimmed():
+            db.execute("UPDATE t SET content = randomblob(65000)")
+            return Listing.of(data_directory(root / str(leader))).closed[0][0] > last_index + 1
+
+        if needs_snapshot:
+            wait_until(is_trimmed, "the leader to trim its log")
+        limit_rate(25)
+        first_term = term(root)
+        members.start(lagging)
+        wait_for_transfer(1)
+        members.kill(other)
+        killed_at = time.monotonic()
+
+        db.execute("INSERT INTO t (content) VALUES ('next')")
+
+        assert time.monotonic() - killed_at > timing.for_latency().election_seconds, "the transfer was too short"
+        assert db.execute("SELECT count(*) FROM t").scalar() == 16 * 12 + 1
+        assert term(root) == first_term
+
+
+def lost_leader(root, is_frozen):
+    """The leader fails in the middle of a message, which the followers have reported to be arriving."""
+    with three_members(root) as (members, leader, db), ThreadPoolExecutor(1) as pool:
+        followers = [root / str(n) for n in {0, 1, 2} - {leader}]
+        limit_rate(25)
+        first_term = term(root)
+        insert = pool.submit(db.execute, INSERT_MIB, [24])
+        wait_for_transfer(6)
+        assert term(root) == first_term
+        assert not insert.done()
+
+        if is_frozen:
+            freezing.freeze(members._processes[leader])
+        else:
+            members.kill(leader)
+        failed_at = time.monotonic()
+        wait_until(lambda: all(term(follower) > first_term for follower in followers), "an election")
+        seconds = time.monotonic() - failed_at
+
+        print(f"election after {seconds:.2f} s")
+        # The rest of the message would have taken 14 seconds.
+        assert seconds < 3 * timing.for_latency().election_seconds
+        limit_rate(10_000)
+        with contextlib.suppress(dbaccessor.dbapi.OperationalError):
+            insert.result()
+        # The client may have repeated the statement. The first attempt must have left nothing behind.
+        expected_rows = 0 if insert.exception() else 16 * 24
+        assert db.execute("SELECT count(*) FROM t").scalar() == expected_rows
+
+
+def leases_of_controllers(root, mib, mbit):
+    async def insert(cluster):
+        with contextlib.closing(database(cluster, range(3))) as db:
+            await db.run(lambda tx: tx.execute("CREATE TABLE t (id INTEGER PRIMARY KEY, content BLOB)"))
+            await db.run(lambda tx: tx.execute(INSERT_MIB, [mib]))
+            await db.run(lambda tx: tx.execute("INSERT INTO t (content) VALUES ('next')"))
+
+    def count(metric):
+        lines = [line for n in range(3) for line in cluster.metrics(n).splitlines() if not line.startswith("#")]
+        return sum(float(line.split()[-1]) for line in lines if metric in line)
+
+    renewed, lost = 'lease_renewals_total{result="done"}', "lease_losses_total"
+    with Cluster(root, tls=True) as cluster:
+        cluster.metrics_port = 17667
+        cluster.form(3)
+        cluster.configure(range(3))
+        cluster.settled(3)
+        wait_until(lambda: count(renewed), "a lease")
+        limit_rate(mbit)
+        first_term, losses = term(root), count(lost)
+
+        asyncio.run(insert(cluster))
+
+        renewals = count(renewed)
+        wait_until(lambda: count(renewed) > renewals + 3, "further renewals")
+        assert (term(root), count(lost)) == (first_term, losses)
+
+
+def main():
+    name, root, *numbers = sys.argv[1:]
+    subprocess.run(["ip", "link", "set", "lo", "mtu", "1500"], check=True)
+    globals()[name](Path(root), *map(int, numbers))
