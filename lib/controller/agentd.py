@@ -40,11 +40,20 @@ _ALREADY_RUNS = 75
 
 
 def main(arguments: list[str] | None = None) -> int:
-    parser = argparse.ArgumentParser(prog="agentd", description="Be the agent of one machine.")
-    parser.add_argument("--state-dir", type=Path, metavar="DIR", help=f"default: {local_machine.STATE_DIR}")
-    parser.add_argument("--agent-conf", type=Path, metavar="PATH", help=f"default: {FILE_NAME} in the state directory")
+    parser = argparse.ArgumentParser(prog="agentd", description="Run the agent for a machine.")
+    parser.add_argument(
+        "--state-dir", type=Path, metavar="DIR", help=f"the state directory (default: {local_machine.STATE_DIR})"
+    )
+    parser.add_argument(
+        "--agent-conf",
+        type=Path,
+        metavar="PATH",
+        help=f"the configuration file (default: {FILE_NAME} in the state directory)",
+    )
     parser.add_argument("--log-level", default="info", choices=["debug", "info", "warning", "error"])
-    parser.add_argument("--status", action="store_true", help="print what the running agentd is connected to, as JSON")
+    parser.add_argument(
+        "--status", action="store_true", help="print the connection status of the running agentd as JSON"
+    )
     options = parser.parse_args(arguments)
     beside = None if options.agent_conf is None else options.agent_conf.parent
     state_dir: Path = options.state_dir or beside or local_machine.STATE_DIR
@@ -62,7 +71,7 @@ def main(arguments: list[str] | None = None) -> int:
         return 1
     except BaseExceptionGroup as group:
         for member in group.exceptions:
-            log.error("agentd ends: %s", member, exc_info=member)
+            log.error("agentd is exiting: %s", member, exc_info=member)
         return 1
     return 0
 
@@ -85,19 +94,19 @@ async def _run(agent: Agent, state_dir: Path, machine: local_machine.Machine | N
     async with asyncio.TaskGroup() as group:
         running = group.create_task(agent.run())
         await stop.wait()
-        log.info("told to stop")
+        log.info("received a stop signal")
         running.cancel()
 
 
 def _status(state_dir: Path) -> int:
     if not directory_lock.is_owned(state_dir, _LOCK):
-        print(f"no agentd runs in {state_dir}", file=sys.stderr)
+        print(f"agentd is not running in {state_dir}", file=sys.stderr)
         return _UNREACHABLE
     try:
         text = (state_dir / STATE_FILE).read_bytes()
         connected = decoding.from_json(text, dict[str, Any])["caller"]["connected"]
     except (OSError, msgspec.DecodeError, KeyError, TypeError):
-        print(f"agentd has written no {STATE_FILE} in {state_dir} yet; ask again", file=sys.stderr)
+        print(f"agentd has not written {STATE_FILE} in {state_dir} yet; try again", file=sys.stderr)
         return _UNREACHABLE
     sys.stdout.write(text.decode())
     return 0 if connected else _UNREACHABLE

@@ -178,7 +178,7 @@ class Daemon:
         return self._node.restarts
 
     def _stop(self) -> None:
-        log.info("told to stop")
+        log.info("received a stop signal")
         self._node.restarts = False
         if self._told_to_stop.is_set():
             self._end()
@@ -209,7 +209,7 @@ class Daemon:
         deadline = self._loop.time() + _WITHDRAW_SECONDS
         while self._engine.report()["manifolds"][manifolds.LEASES]["state"] in ("started", "stopping"):
             if self._loop.time() >= deadline:
-                log.warning("leaving the cluster, although some leases are still held after %g s", _WITHDRAW_SECONDS)
+                log.warning("leaving the cluster even though some leases are still held after %g s", _WITHDRAW_SECONDS)
                 break
             await asyncio.sleep(_POLL_SECONDS)
         outcome = await self._node.worker.commands.leave()
@@ -244,7 +244,7 @@ class Daemon:
         return Workers(
             ready=self._health.ready,
             problem=self._health.problem or rollout.problem,
-            note=f"a stop is {reason}" if (reason := self._drain.reason) else note,
+            note=f"shutdown is {reason}" if (reason := self._drain.reason) else note,
             job_problem=jobs.problem if jobs else None,
             provider_problem=providers.problem if providers else None,
         )
@@ -269,25 +269,26 @@ class Daemon:
 
 def main(arguments: list[str] | None = None) -> int:
     parser = argparse.ArgumentParser(prog="controllerd", description="Run one controller of an HA Controller cluster.")
-    parser.add_argument("--state-dir", type=Path, default=STATE_DIR, help=f"default: {STATE_DIR}")
+    parser.add_argument("--state-dir", type=Path, default=STATE_DIR, help=f"the state directory (default: {STATE_DIR})")
     parser.add_argument(
         "--start-permit",
         type=Path,
         metavar="FILE",
-        help="for a service that starts at boot: a file below /run. Until it exists, the node starts only if all "
-        "members answer. Default: the node starts at once",
+        help="a marker file under /run, for a service that starts at boot; until it exists, the node starts only "
+        "if all members respond (default: start the node immediately)",
     )
     parser.add_argument(
         "--jobs-dir",
         type=Path,
         metavar="DIR",
-        help="where to unpack jobs, which must be able to read it without privileges. Default: STATE_DIR-jobs",
+        help="the directory to unpack jobs into, which must be readable without privileges (default: STATE_DIR-jobs)",
     )
     parser.add_argument(
         "--jobs-socket",
         type=Path,
         metavar="FILE",
-        help="a socket of systemd that starts a job's process for each connection. Default: controllerd starts them",
+        help="a systemd socket that starts a job process for each connection (default: controllerd starts job "
+        "processes itself)",
     )
     parser.add_argument("--log-level", default="info", choices=["debug", "info", "warning", "error"])
     options = parser.parse_args(arguments)
@@ -322,7 +323,7 @@ def main(arguments: list[str] | None = None) -> int:
         log.error("%s", error)
         return _without_threads(1)
     except Fatal as error:
-        log.error("controllerd ends: %s", error, exc_info=error.__cause__)
+        log.error("controllerd is exiting: %s", error, exc_info=error.__cause__)
         return _without_threads(1)
     return _without_threads(0)
 
@@ -330,7 +331,7 @@ def main(arguments: list[str] | None = None) -> int:
 def _without_threads(status: int) -> int:
     """Return the status. Exit at once if a plugin's thread still works: another controller has its lease by now."""
     if isolation.has_busy_threads():
-        log.warning("exiting before the threads of plugins end")
+        log.warning("exiting while plugin threads are still running")
         logging.shutdown()
         os._exit(status)
     return status
@@ -359,7 +360,7 @@ async def _run(
     try:
         if await Daemon(state_dir, start_permit, library, folder, launcher).run():
             # The node has stopped. Do not wait for the old package's tasks and threads, which may never end.
-            log.info("starting again")
+            log.info("restarting controllerd")
             if confinement.is_managed():
                 os._exit(0)
             os.execv(command[0], command)
@@ -372,7 +373,10 @@ async def _run(
             task.cancel()
         pending = (await asyncio.wait(left, timeout=_LEFT_SECONDS))[1] if left else ()
         if pending:
-            log.error("exiting before these tasks end: %s", ", ".join(sorted(task.get_name() for task in pending)))
+            log.error(
+                "exiting while these tasks are still running: %s",
+                ", ".join(sorted(task.get_name() for task in pending)),
+            )
             logging.shutdown()
             os._exit(1)
 

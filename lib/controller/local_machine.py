@@ -38,9 +38,9 @@ def read_machine(state_dir: Path) -> Machine:
     try:
         machine = decoding.from_json(path.read_bytes(), Machine)
     except (OSError, msgspec.DecodeError) as error:
-        raise Unknown(f"{path} does not say which machine this is: {error}") from None
+        raise Unknown(f"{path} does not identify this machine: {error}") from None
     if machine.schema > SCHEMA:
-        raise Unknown(f"{path} has schema {machine.schema}, which only a newer agentd can read: refresh agentd")
+        raise Unknown(f"{path} has schema {machine.schema}, which requires a newer agentd: upgrade agentd")
     return machine
 
 

@@ -70,7 +70,7 @@ class Node:
         await self.worker.commands.stop(self._absence())
         if self.worker.stuck:
             # A thread is blocked in libdqlite for ever, so the process cannot exit normally.
-            log.error("the node does not stop; controllerd exits without waiting for it")
+            log.error("the node did not stop; controllerd is exiting without waiting for it")
             logging.shutdown()
             os._exit(1)
 
@@ -89,7 +89,7 @@ class Node:
             for name in inputs:
                 get(name, object)
             if self._started:
-                raise Fatal("the node has ended, and a process can start it only once")
+                raise Fatal("the node has stopped and cannot be started again in the same process")
             self._started = True
             return self
 
@@ -129,7 +129,7 @@ class Databases:
         """This node's identity in its cluster. The epoch may rise while the process runs. Raises NotReady."""
         identity = self._worker.identity
         if identity is None:
-            raise errors.NotReady("this controller is in no cluster")
+            raise errors.NotReady("this controller is not in a cluster")
         return identity
 
     @property

@@ -46,7 +46,7 @@ class ExternalCertificate:
             own = signing.certificates(chain)[0]
             load_chain(context, chain)
         except (OSError, ValueError, IndexError) as error:  # ssl.SSLError is an OSError.
-            log.warning("%s is not used: %s", self._path, error)
+            log.warning("ignoring %s: %s", self._path, error)
             return None
         self._begins, self._ends = own.not_valid_before_utc, own.not_valid_after_utc
         return context

@@ -66,7 +66,7 @@ async def connect(
     Raises OSError or EOFError, or PeerError if the other side is not a controller of the cluster.
     """
     if not _is_host(address.host):  # For an invalid name, Python's resolver raises errors other than OSError.
-        raise PeerError(Kind.NETWORK, "it is not a valid host name")
+        raise PeerError(Kind.NETWORK, "invalid host name")
     path = f"/model/{model_uuid}/api" if model_uuid else "/api"
     try:
         websocket = await _Dialled(
@@ -82,7 +82,7 @@ async def connect(
             close_timeout=_CLOSE_SECONDS,
         )
     except websockets.InvalidStatus as error:
-        raise PeerError(Kind.ANSWER, f"it answers as a web server does ({error.response.status_code})") from error
+        raise PeerError(Kind.ANSWER, f"it responded like a web server ({error.response.status_code})") from error
     except websockets.WebSocketException as error:
         raise PeerError(Kind.ANSWER, f"it does not speak this protocol ({error})") from error
     transports.end_if_silent(websocket.transport.get_extra_info("socket"), _SILENCE_SECONDS)
@@ -142,7 +142,7 @@ class Connection:
                 )
                 return messages.decode_result(await waiting, kind)
         except TimeoutError:
-            raise TooLate(f"{type}.{request}: no answer within {deadline_seconds:g} s") from None
+            raise TooLate(f"{type}.{request}: no response within {deadline_seconds:g} s") from None
         except websockets.ConnectionClosed as error:
             raise ConnectionEnded(_farewell(error)) from error
         finally:
@@ -214,8 +214,8 @@ def _controller(websocket: ClientConnection) -> str | None:
 
 def _farewell(error: websockets.ConnectionClosed) -> str:
     if error.rcvd is None:
-        return "the connection broke" if error.sent is None else f"it did not answer any more ({error.sent.reason})"
-    return f"it ended the connection: {error.rcvd.reason or error.rcvd.code}"
+        return "the connection was lost" if error.sent is None else f"it stopped responding ({error.sent.reason})"
+    return f"it closed the connection: {error.rcvd.reason or error.rcvd.code}"
 
 
 Over = ConnectionEnded  # Its name up to 0.2.0.

@@ -173,7 +173,9 @@ async def dial(
         await close_all_but(None)  # A cancelled caller does not get the winner either.
         raise
     if winner is None:
-        silent = {address: Failure(address, Kind.SILENCE, f"no answer within {pace.total:g} s") for address in running}
+        silent = {
+            address: Failure(address, Kind.SILENCE, f"no response within {pace.total:g} s") for address in running
+        }
         raise _error({**silent, **failures}.values())
     return winner
 
@@ -183,7 +185,7 @@ def failure_of(address: HostPort, error: Exception, attempt_seconds: float) -> F
         case PeerError():
             return Failure(address, error.kind, str(error))
         case TimeoutError():
-            return Failure(address, Kind.SILENCE, f"no answer within {attempt_seconds:g} s")
+            return Failure(address, Kind.SILENCE, f"no response within {attempt_seconds:g} s")
         case ssl.SSLCertVerificationError():
             return Failure(address, Kind.CERTIFICATE, tls_contexts.explain(error))
         case ssl.SSLError() | EOFError():
@@ -204,8 +206,8 @@ def _error(failures: Collection[Failure]) -> DialError:
         case Kind.CERTIFICATE:
             return Untrusted("no controller can be trusted", failures)
         case Kind.ANSWER:
-            return DialError("no address answered as a controller", failures)
+            return DialError("no controller responded at any address", failures)
         case None:
-            return DialError("there is no address to dial", ())
+            return DialError("no addresses to dial", ())
         case _:
             return DialError("no controller can be reached", failures)

@@ -33,8 +33,10 @@ def why_refused(known: Epoch | None, offered: Epoch | None) -> str | None:
     if known == offered or is_newer(known, offered) or not _number(known):
         return None
     if _number(known) == _number(offered):
-        return f"it belongs to a rival cluster with epoch {_number(known)}: compare `hactl status -v` on all"
-    return f"it was left behind: it has epoch {_number(offered)}, and epoch {_number(known)} was seen before"
+        return (
+            f"it belongs to a rival cluster with epoch {_number(known)}: compare `hactl status -v` on all controllers"
+        )
+    return f"it is outdated: it has epoch {_number(offered)}, but epoch {_number(known)} has already been seen"
 
 
 def _number(epoch: Epoch | None) -> int:

@@ -69,20 +69,20 @@ def chain(certificate: str, authorities: Iterable[str]) -> Chain:
     while not signing.is_issued_by(path[-1], path[-1]):
         above = next((c for c in known if c not in path and signing.is_issued_by(path[-1], c)), None)
         if above is None:
-            raise NoRoot("came without the root certificate of its authority")
+            raise NoRoot("does not include its root CA certificate")
         path.append(above)
     if len(path) == 1:
-        raise Unusable("is signed by no authority")
+        raise Unusable("is not signed by a CA")
     return Chain(own, tuple(path[1:-1]), path[-1])
 
 
 def check(found: Chain, key: str, now: datetime.datetime) -> None:
     """Raise Unusable if the certificate is for another key, or if it or an authority is not valid now."""
     if serialization.load_pem_private_key(key.encode(), None).public_key() != found.certificate.public_key():
-        raise Unusable("is for another key")
-    clock = f"and the clock here shows {now:%Y-%m-%d %H:%M} UTC"
+        raise Unusable("does not match the private key")
+    clock = f"and the local clock shows {now:%Y-%m-%d %H:%M} UTC"
     for one in (found.certificate, *found.between, found.root):
-        subject = "" if one is found.certificate else "has an authority that "
+        subject = "" if one is found.certificate else "has a CA certificate that "
         if now < one.not_valid_before_utc:
             raise Unusable(f"{subject}is not valid before {one.not_valid_before_utc:%Y-%m-%d %H:%M} UTC, {clock}")
         if now >= one.not_valid_after_utc:

@@ -89,8 +89,8 @@ class Interface:
     def everywhere(self) -> str | None:
         """Why other machines have this interface's addresses too, None if nothing shows that."""
         if self.is_container_bridge:
-            return "on a bridge inside this machine" if self.bridges else "in a network of containers"
-        return "a virtual router's" if self.is_virtual_router else None
+            return "on a bridge inside this machine" if self.bridges else "in a container network"
+        return "a virtual router address" if self.is_virtual_router else None
 
 
 class _Link(NamedTuple):

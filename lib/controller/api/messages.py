@@ -209,7 +209,7 @@ def decode_request(data: str | bytes) -> Request:
     try:
         found = decoding.from_json(data, Request)
     except msgspec.DecodeError as error:
-        raise BadMessage(f"not a request: {error}", _number(data)) from None
+        raise BadMessage(f"invalid request: {error}", _number(data)) from None
     if found.request_id < 1:
         raise BadMessage(f"request-id is {found.request_id}; it must be 1 or more")
     if not found.type or not found.request:
@@ -221,7 +221,7 @@ def decode_response(data: str | bytes) -> Response:
     try:
         return decoding.from_json(data, Response)
     except msgspec.DecodeError as error:
-        raise BadMessage(f"not a response: {error}") from None
+        raise BadMessage(f"invalid response: {error}") from None
 
 
 def decode_params(asked: Request, kind: type[_T]) -> _T:
@@ -261,7 +261,7 @@ def decode_result(found: Response, kind: type[_T]) -> _T:
     try:
         return decoding.from_json(bytes(found.response) or b"{}", kind)
     except msgspec.DecodeError as error:
-        raise BadMessage(f"the answer is not a {kind.__name__}: {error}", found.request_id) from None
+        raise BadMessage(f"the response is not a {kind.__name__}: {error}", found.request_id) from None
 
 
 def _number(data: str | bytes) -> int:

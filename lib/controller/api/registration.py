@@ -69,10 +69,10 @@ def parse(text: str) -> Registration:
     if not packed.startswith(_FORM):
         form = packed.partition("_")[0]
         if form.startswith("hac") and form[3:].isdigit():
-            raise BadRegistration("the registration string is for a newer version of hactl: refresh hactl")
-        raise BadRegistration(f"this is not a registration string: it must begin with {_FORM}")
+            raise BadRegistration("the registration string requires a newer version of hactl: upgrade hactl")
+        raise BadRegistration(f"invalid registration string: it must begin with {_FORM}")
     if len(packed) > _MAX_CHARACTERS:
-        raise BadRegistration("this is not a registration string: it is too long")
+        raise BadRegistration("invalid registration string: it is too long")
     body = packed.removeprefix(_FORM)
     try:
         unpacker = zlib.decompressobj()

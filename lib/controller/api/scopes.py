@@ -126,7 +126,7 @@ def host_port(text: str) -> HostPort:
     if host.startswith("[") and host.endswith("]"):
         host = host[1:-1]
         if ":" not in host:
-            raise ValueError(f"{text!r}: only an IPv6 address stands in brackets")
+            raise ValueError(f"{text!r}: brackets are only allowed around an IPv6 address")
     elif ":" in host:
         raise ValueError(f"{text!r}: an IPv6 address needs brackets: [address]:port")
     if not colon or not host or not port.isascii() or not port.isdigit() or not 1 <= int(port) <= 65535:

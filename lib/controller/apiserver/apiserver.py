@@ -88,7 +88,7 @@ class DetailsForCharm:
                 if self._hooks.clients is not None:  # None means that no application is related.
                     self._hooks.present_clients = (await self.present()).digest
             except errors.DbAccessorError as error:
-                log.debug("the API's addresses for the charm are not known: %s", error)
+                log.debug("cannot determine the API addresses for the charm: %s", error)
 
 
 class ApiServer:
@@ -134,7 +134,7 @@ class ApiServer:
         else:
             with listen(*self._served_endpoint) as listener:
                 self._listening = str(HostPort(*listener.getsockname()[:2]))
-                log.info("the API is served at %s", self._listening)
+                log.info("serving the API at %s", self._listening)
                 async with asyncio.TaskGroup() as group:
                     workers = (
                         self._server.run(listener),
@@ -146,7 +146,7 @@ class ApiServer:
                     await self._until_moved()
                     for task in tasks:
                         task.cancel()
-        raise Bounce("controller.conf has another address or port")
+        raise Bounce("the address or port in controller.conf changed")
 
     @property
     def address_notes(self) -> tuple[str, ...]:
@@ -155,7 +155,7 @@ class ApiServer:
     def report(self) -> dict[str, Any]:
         """Return the server's report, or the reason why there is no API."""
         if self._server is None:
-            return {"served": False, "reason": "TLS is off, and there is no API without TLS"}
+            return {"served": False, "reason": "TLS is off, and the API requires TLS"}
         newer = self._controller.newer_epoch
         return {
             "served": True,
@@ -196,7 +196,9 @@ class ApiServer:
 
     def _require_server(self) -> None:
         if self._server is None:
-            raise errors.Refused("no user can log in: controller.conf says `tls: off`, so there is no API")
+            raise errors.Refused(
+                "users cannot log in: the API is disabled because controller.conf specifies `tls: off`"
+            )
 
     async def _until_moved(self) -> None:
         while _endpoint(self._conf()) == self._served_endpoint:

@@ -52,7 +52,8 @@ class ThisController:
         """Record that a client or agent sent an epoch at its login that is newer than this controller's."""
         if self.newer_epoch is None or epoch.number > self.newer_epoch.number:
             log.warning(
-                "a client or agent has seen epoch %d, this controller has %d: compare `hactl status -v` on the others",
+                "a client or agent has seen epoch %d, but this controller has %d: compare `hactl status -v` on "
+                "the other controllers",
                 epoch.number,
                 self.epoch().number,
             )

@@ -12,7 +12,7 @@ from typing import Any
 from controller.api import messages
 from controller.api.messages import FacadeVersions, RPCError
 
-ONLY_SUPERUSERS = "only a superuser may do this, such as admin, or root on a controller"
+ONLY_SUPERUSERS = "this requires a superuser, such as admin, or root on a controller"
 SUPERUSER = "superuser"
 
 
@@ -89,14 +89,18 @@ class Facades:
         """Return the method that a request names. Raises RPCError if there is none, or if `identity` may not use it."""
         facade = self.by_name.get(asked.type)
         if identity is None and (facade is None or not facade.before_login):
-            raise RPCError("not logged in: Admin(3).Login comes first", messages.UNAUTHORIZED)
+            raise RPCError("not logged in: call Admin(3).Login first", messages.UNAUTHORIZED)
         if facade is None or (identity is not None and facade.before_login):
             raise RPCError(f'unknown facade type "{asked.type[:80]}"', messages.NOT_IMPLEMENTED)
         if asked.version != facade.version:
             raise RPCError(f'unknown version ({asked.version}) of interface "{asked.type}"', messages.NOT_IMPLEMENTED)
         if not facade.serves(identity):
             is_user = identity is not None and not identity.is_agent
-            reason = ONLY_SUPERUSERS if is_user and facade.users else f"only {'agents' if is_user else 'users'} may"
+            reason = (
+                ONLY_SUPERUSERS
+                if is_user and facade.users
+                else f"only {'agents' if is_user else 'users'} may call this"
+            )
             raise RPCError(f"permission denied: {reason}", messages.UNAUTHORIZED)
         if asked.request not in facade.methods:
             where = f"{asked.type}({asked.version}).{asked.request[:80]}"

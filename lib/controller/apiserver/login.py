@@ -58,8 +58,8 @@ class Logins:
         if asked.epoch is not None and asked.epoch.number > own.number:
             controller.note_newer_epoch(asked.epoch)
             raise RPCError(
-                f"this controller has epoch {own.number}, the caller has seen epoch {asked.epoch.number}: "
-                "go to another controller",
+                f"this controller has epoch {own.number}, but the caller has seen epoch {asked.epoch.number}: "
+                "use another controller",
                 messages.SUPERSEDED,
             )
         if model_uuid and not identity.is_agent:  # For an agent, finding its secret has proved that the model exists.
@@ -102,7 +102,7 @@ class Logins:
             identity = Identity(tag, secret_hash=kept or "") if passwords.secret_matches(secret, kept) else None
         if identity is None:
             self.attempts.failed(name, source, _now())
-            log.info("a login as %s from %s was denied", plain(tag, 80) or "(no name)", address)
+            log.info("denied a login as %s from %s", plain(tag, 80) or "(no name)", address)
             raise RPCError("invalid entity name or password", messages.UNAUTHORIZED)
         if name:
             self.attempts.succeeded(name, source)
@@ -114,12 +114,12 @@ class Logins:
         kept = await self.hashed(asked.password, address)
         if not await self._domain.users.register(asked.user, passwords.hashed_secret(asked.secret), kept):
             self.attempts.failed("", source_of(address), _now())
-            log.info("a registration as %s from %s was denied", plain(asked.user, 80), address)
+            log.info("denied a registration as %s from %s", plain(asked.user, 80), address)
             raise RPCError(
-                "this registration is not valid: it was used, has expired, or was replaced by a newer one",
+                "this registration is not valid: it has already been used, has expired, or was replaced by a newer one",
                 messages.UNAUTHORIZED,
             )
-        log.info("user %s has registered, from %s", asked.user, address)
+        log.info("user %s registered from %s", asked.user, address)
 
     async def hashed(self, password: str, address: str) -> str:
         try:
@@ -168,7 +168,7 @@ class Logins:
         """
         waiting = self._waiting[source]
         if waiting >= _WAITING_FROM_ONE_SOURCE:
-            raise RPCError("too many logins at once from this address; try again", messages.TRY_AGAIN)
+            raise RPCError("too many concurrent logins from this address; try again", messages.TRY_AGAIN)
         self._waiting[source] += 1
         try:
             async with self._hashing.turn(waiting + self.attempts.rank(source)):
@@ -201,7 +201,7 @@ def refusal(error: errors.DbAccessorError) -> RPCError:
         case quorum.NoQuorum():
             return RPCError(str(error), messages.TRY_AGAIN, {messages.NO_QUORUM: error.remedy})
         case errors.NotReady() | errors.NotLeader() | errors.Overloaded():
-            return RPCError(f"the controllers cannot answer now: {error}", messages.TRY_AGAIN)
+            return RPCError(f"the controllers are temporarily unavailable: {error}", messages.TRY_AGAIN)
         case errors.Indefinite():
             return RPCError(f"outcome unknown, check before you retry: {error}")
         case _:

@@ -172,7 +172,7 @@ class Server:
             context = self._contexts()
         except BadCredentials as error:
             if str(error) != self._unusable:
-                log.warning("the API cannot be served: %s; %s", error, error.remedy)
+                log.warning("cannot serve the API: %s; %s", error, error.remedy)
             self._unusable = str(error)
             return None
         self._unusable = ""
@@ -195,11 +195,11 @@ class Server:
             async with asyncio.timeout_at(deadline):
                 model_uuid = await self._open(stream)
         except TimeoutError:
-            stream.cut("it sent no HTTP request in time")
+            stream.cut("timed out waiting for an HTTP request")
             self._counts["no-request"] += 1
             return
         except BaseException:
-            stream.cut("it ended before its HTTP request was complete")
+            stream.cut("it disconnected before completing its HTTP request")
             raise
         if model_uuid is None:
             await stream.close()
@@ -221,12 +221,12 @@ class Server:
                 await until_ready(accepted.fileno())
         except TimeoutError:
             self._counts["no-tls"] += 1
-            raise Closed("no TLS: it sent nothing in time") from None
+            raise Closed("no TLS: timed out waiting for the handshake") from None
         left = deadline - asyncio.get_running_loop().time()
         async with self._handshaking:
             if _has_left(accepted):
                 self._counts["left"] += 1
-                raise Closed("it left before the handshake")
+                raise Closed("it disconnected before the handshake")
             await asyncio.sleep(0)
         return max(left, 0.001)
 

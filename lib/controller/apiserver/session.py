@@ -25,7 +25,7 @@ from dbaccessor import errors
 
 log = logging.getLogger(__name__)
 
-_REVOKED = "this login is not valid any more: log in again"
+_REVOKED = "this login is no longer valid: log in again"
 
 
 class Session:
@@ -51,7 +51,7 @@ class Session:
         self._on_login = on_login
         self._valid = asyncio.timeout(None)
         # The close code and reason for the client, if the login or `_valid` times out.
-        self._farewell = CloseCode.POLICY_VIOLATION, "there was no login in time"
+        self._farewell = CloseCode.POLICY_VIOLATION, "timed out waiting for a login"
         self._identity: Identity | None = None
         self._new_hash: str | None = None
         # The loop time at which the latest check of the login began. The login itself is the first check.
@@ -97,14 +97,14 @@ class Session:
         `new`. It returns False if the database no longer has `old`.
         """
         if len(asked.changes) > 1:  # Otherwise one request could make the server compute many costly hashes.
-            raise RPCError("one password at a time", messages.BAD_REQUEST)
+            raise RPCError("only one password can be changed per request", messages.BAD_REQUEST)
         try:
             for wanted in asked.changes:
                 if wanted.tag != self.identity.tag:
                     raise RPCError("permission denied: you can change only your own password", messages.UNAUTHORIZED)
                 self._new_hash = new_hash = await hashed(wanted.password)
                 if not await write(new_hash, self.identity.secret_hash):
-                    sentence = f"the password that {wanted.tag} logged in with is not valid any more: log in again"
+                    sentence = f"the password that {wanted.tag} logged in with is no longer valid: log in again"
                     raise RPCError(sentence, messages.UNAUTHORIZED)
                 self._identity = replace(self.identity, secret_hash=new_hash)
         except RPCError as error:
@@ -114,7 +114,7 @@ class Session:
     def revoke(self) -> None:
         """Tell the client to log in again, and end the connection. Do nothing if the connection has ended already."""
         if self in self._sessions:
-            log.info("%s from %s is logged out: its login was revoked", self.identity.tag, self.address)
+            log.info("logged out %s from %s: its login was revoked", self.identity.tag, self.address)
             self._end(CloseCode.POLICY_VIOLATION, _REVOKED)
 
     def hand_over(self, address: str) -> None:
@@ -130,7 +130,7 @@ class Session:
     def add_watcher(self, watcher: Watcher) -> str:
         if len(self._watchers) >= self._limits.watchers:
             watcher.stop()
-            raise RPCError(f"one connection can have {len(self._watchers)} watchers at most", messages.QUOTA_EXCEEDED)
+            raise RPCError(f"a connection can have at most {len(self._watchers)} watchers", messages.QUOTA_EXCEEDED)
         self._made += 1
         self._watchers[str(self._made)] = watcher
         return str(self._made)
@@ -169,7 +169,7 @@ class Session:
             return str(closed)
         except asyncio.CancelledError:
             code = CloseCode.GOING_AWAY
-            reason = "this controller stops"
+            reason = "this controller is stopping"
             raise
         finally:
             self._sessions.discard(self)
@@ -201,7 +201,7 @@ class Session:
             if asked is None:
                 continue
             if len(self._requests) >= self._limits.requests:
-                error = RPCError(f"the limit is {self._limits.requests} requests at a time", messages.QUOTA_EXCEEDED)
+                error = RPCError(f"the limit is {self._limits.requests} concurrent requests", messages.QUOTA_EXCEEDED)
                 await self._stream.send(messages.encode_error(asked.request_id, error))
                 continue
             task = asyncio.create_task(self._answer(asked))
@@ -228,7 +228,7 @@ class Session:
         except errors.DbAccessorError as error:
             return messages.encode_error(asked.request_id, login.refusal(error))
         except TimeoutError:
-            late = RPCError(f"not done within {self._limits.request_seconds:g} s", messages.TRY_AGAIN)
+            late = RPCError(f"timed out after {self._limits.request_seconds:g} s", messages.TRY_AGAIN)
             return messages.encode_error(asked.request_id, late)
         except Exception:
             log.exception("error in %s(%d).%s from %s", asked.type, asked.version, asked.request, self.address)

@@ -120,7 +120,7 @@ class Stream:
         """Send one text message. If the client does not accept it in time, cut the connection. Raises Closed."""
         async with self._sending:
             if self._over is not None or self._protocol.state is not State.OPEN:
-                raise Closed(self._over or "the other side has closed the connection")
+                raise Closed(self._over or "the peer closed the connection")
             self._protocol.send_text(message)
             await self._flush()
 
@@ -165,9 +165,9 @@ class Stream:
         if self._budget is not None:
             self._budget -= len(data)
             if self._budget < 0:
-                self._protocol.fail(CloseCode.MESSAGE_TOO_BIG, "too much was sent before the login")
+                self._protocol.fail(CloseCode.MESSAGE_TOO_BIG, "too much data before login")
                 await self._flush()
-                raise Closed("it sent too much before the login")
+                raise Closed("it sent too much data before logging in")
         if data:
             self._pinged = False
             self.heard_at = time.monotonic()
@@ -185,13 +185,13 @@ class Stream:
                     return await self._reader.read(_READ_BYTES)
             except TimeoutError:
                 if self._pinged or self._protocol.state is not State.OPEN:
-                    silent = f"it has been silent for {self._silence_seconds:g} s, and did not answer a ping"
+                    silent = f"it was silent for {self._silence_seconds:g} s and did not respond to a ping"
                     raise self.cut(silent) from None
                 self._pinged = True
                 self._protocol.send_ping(b"")
                 await self._flush()
             except OSError as error:
-                raise self.cut(f"the connection broke: {error}") from error
+                raise self.cut(f"the connection was lost: {error}") from error
 
     async def _flush(self) -> None:
         for data in self._protocol.data_to_send():
@@ -206,7 +206,7 @@ class Stream:
         except TimeoutError:
             raise self.cut(f"it did not read its messages for {self._write_seconds:g} s") from None
         except OSError as error:
-            raise self.cut(f"the connection broke: {error}") from error
+            raise self.cut(f"the connection was lost: {error}") from error
 
     def _why(self) -> str:
         if self._over is not None:

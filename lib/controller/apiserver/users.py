@@ -69,7 +69,8 @@ class UserStore:
         """Add a user. If the user exists but has no password yet, replace the registration secret. Raises Refused."""
         if NAME.fullmatch(user) is None:
             raise errors.Refused(
-                f"{user!r} is no user name: up to 251 letters, digits and .+-, with a letter or digit first"
+                f"{user!r} is not a valid user name: use up to 251 letters, digits and .+-, starting with a "
+                "letter or digit"
             )
         expires = int(time.time()) + valid_seconds
 
@@ -77,7 +78,7 @@ class UserStore:
             await tx.execute(_ADD, (user, user, access, None))
             found = await _require(tx, user)
             if found.access != access or found.disabled or found.password_hash is not None:
-                raise errors.Refused(f"there is a user {user} already")
+                raise errors.Refused(f"user {user} already exists")
             await _open_registration(tx, user, secret_hash, expires)
 
         await run_idempotent(self._database, change)
@@ -85,9 +86,7 @@ class UserStore:
     async def add_application(self, user: str, password: str) -> dict[str, str]:
         """Add a related application's user, who can log in at once. An existing user stays as it is. Raises Refused."""
         if APPLICATION.fullmatch(user) is None:
-            raise errors.Refused(
-                f"{user!r} is not a valid name for the user of an application, such as wordpress@relation"
-            )
+            raise errors.Refused(f"{user!r} is not a valid application user name, such as wordpress@relation")
         try:
             kept = await asyncio.to_thread(passwords.hashed, password)
         except passwords.Unsuitable as error:
@@ -152,7 +151,7 @@ class UserStore:
 
         async def change(tx: Transaction) -> None:
             if (await _require(tx, name)).disabled:
-                raise errors.Refused(f"user {name} is disabled: `hactl enable-user {name}`")
+                raise errors.Refused(f"user {name} is disabled: run `hactl enable-user {name}`")
             await _open_registration(tx, name, secret_hash, expires)
 
         await run_idempotent(self._database, change)
@@ -191,7 +190,7 @@ async def _find(tx: Transaction, name: str) -> User | None:
 async def _require(tx: Transaction, name: str) -> User:
     """Return the user with this name. If there is none, raise Refused with a list of the existing users."""
     if (found := await _find(tx, name)) is None:
-        raise errors.Refused(f"there is no user {name}; there are: {', '.join(u.name for u in await _all(tx))}")
+        raise errors.Refused(f"there is no user {name}; existing users: {', '.join(u.name for u in await _all(tx))}")
     return found
 
 
@@ -199,8 +198,8 @@ def _refuse_application(name: str) -> None:
     """Raise Refused for a related application's user. Its password is in a Juju secret, so it must not change here."""
     if APPLICATION.fullmatch(name) is not None:
         raise errors.Refused(
-            f"the password of {name} is in a Juju secret of its application: to replace it, run `juju remove-relation`,"
-            " then `juju integrate`"
+            f"the password for {name} is stored in its application's Juju secret: to replace it, run "
+            "`juju remove-relation`, then `juju integrate`"
         )
 
 

@@ -98,7 +98,7 @@ class Drain:
         while self._runs() and not hold.is_held(self._state_dir) and (reason := await self.request(limit_seconds)):
             await stop_timeout.extend(reason, _POLL_SECONDS)
         if runs := self._runs():
-            log.warning("the stop interrupts %s", ", ".join(runs))
+            log.warning("stopping interrupts %s", ", ".join(runs))
 
     async def run(self) -> None:
         """End each drain when it is no longer wanted. Runs until cancelled."""
@@ -106,7 +106,7 @@ class Drain:
             await self._attend(await self._begun.get())
             self._wait = None
             if (jobs := self._jobs()) is not None:
-                log.info("the planned stop has not come, so scheduled runs start here again")
+                log.info("the planned stop did not happen; resuming scheduled runs on this controller")
                 jobs.allow_runs()
 
     def handlers(self) -> routes.Handlers:
@@ -133,7 +133,7 @@ class Drain:
             self._hold_runs_back()  # The job-manager may have restarted.
             reason = self.reason
             if reason not in (None, previous):
-                log.info("a stop is %s", reason)
+                log.info("shutdown is %s", reason)
             # During a refresh, no hook waits for the run. The charm needs another one when the wait is over.
             if (self._state_dir / hold.RESTART_DUE).exists():
                 if self._runs():

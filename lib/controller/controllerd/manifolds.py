@@ -204,7 +204,7 @@ def _address_reporter(get: Getter, own: Node) -> AddressReporter:
 def _address_setter(get: Getter, own: Node) -> AddressSetter:
     conf = own.worker.conf
     if conf is None:
-        raise Missing("there is no controller.conf yet")
+        raise Missing("controller.conf does not exist yet")
     return AddressSetter(_fenced(get), conf.api_port)
 
 

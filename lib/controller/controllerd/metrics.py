@@ -22,21 +22,21 @@ Report = Mapping[str, Any]
 def of_jobs(jobs: Sequence[JobStatus]) -> Iterator[Metric]:
     """Yield the same values on every controller. The label is `name`, because Prometheus sets `job` itself."""
     failing = {(job.name, job.model): float(job.is_failing) for job in jobs}
-    yield gauge("job_failing", "1 while a job fails, or misses its slots.", failing, "name", "model")
+    yield gauge("job_failing", "1 if a job is failing or missing its slots.", failing, "name", "model")
     overdue = {(job.name, job.model): job.overdue_seconds for job in jobs}
-    yield gauge("job_overdue_seconds", "For how long a run has been due, and not started.", overdue, "name", "model")
+    yield gauge("job_overdue_seconds", "How long a due run has been waiting to start.", overdue, "name", "model")
     good = {
         (j.name, j.model): datetime.datetime.fromisoformat(j.last_success).timestamp() for j in jobs if j.last_success
     }
-    yield gauge("job_last_success_timestamp_seconds", "When a job last succeeded.", good, "name", "model")
+    yield gauge("job_last_success_timestamp_seconds", "Time of a job's last successful run.", good, "name", "model")
 
 
 def collect(report: Report, starts: Values) -> Iterator[Metric]:
     """Yield all metrics. `starts` counts the starts by dependency engine and worker, with all models as one."""
     workers = report["manifolds"]
-    yield counter("engine_worker_starts", "Times that a worker was started.", starts, "engine", "worker")
+    yield counter("engine_worker_starts", "Number of times a worker was started.", starts, "engine", "worker")
     running = {name: float(worker["state"] == "started") for name, worker in workers.items()}
-    yield gauge("engine_worker_running", "1 for each worker of the controller that runs.", running, "worker")
+    yield gauge("engine_worker_running", "1 for each running controller worker.", running, "worker")
     for name, metrics_of in _WORKERS.items():
         own = workers.get(name, {}).get("report")
         if own is not None:
@@ -44,8 +44,8 @@ def collect(report: Report, starts: Values) -> Iterator[Metric]:
 
 
 def _health(health: Report) -> Iterator[Metric]:
-    yield gauge("workers_failing", "Workers that keep failing, and plugins that are not used.", health["failing"])
-    what = "Models that no controller is responsible for."
+    yield gauge("workers_failing", "Workers that keep failing, plus plugins that are not in use.", health["failing"])
+    what = "Models without a responsible controller."
     yield gauge("models_without_holder", what, health["models-without-holder"])
 
 
@@ -59,40 +59,40 @@ def _api(server: Report) -> Iterator[Metric]:
     if not server["served"]:
         return
     connections = {"yes": server["connections"], "no": server["not-logged-in"]}
-    yield gauge("api_connections", "Connections to the API that are open.", connections, "logged_in")
-    yield gauge("api_agents", "Agents that are connected to this controller.", server["agents"])
-    what = "Connections that ended before their first request."
+    yield gauge("api_connections", "Open API connections.", connections, "logged_in")
+    yield gauge("api_agents", "Agents connected to this controller.", server["agents"])
+    what = "Connections that closed before their first request."
     yield counter("api_connections_refused", what, server["refused"], "why")
     failed = {"denied": server["failed-logins"], "held-back": server["failed-logins-held-back"]}
-    yield counter("api_logins_failed", "Logins that failed.", failed, "how")
+    yield counter("api_logins_failed", "Failed logins.", failed, "how")
 
 
 def _agents(census: Report) -> Iterator[Metric]:
     counts = {(model, state): count for model, states in census["agents"].items() for state, count in states.items()}
-    yield gauge("agents", "The agents of machines, by their presence.", counts, "model", "state")
+    yield gauge("agents", "Machine agents, by presence.", counts, "model", "state")
 
 
 def _leases(manager: Report) -> Iterator[Metric]:
     counted: Counter[str] = Counter(manager["counters"])
-    yield gauge("lease_held", "Leases that are held here.", manager["held"])
-    yield gauge("lease_waiting", "Workers that wait here for a lease.", manager["waiting"])
+    yield gauge("lease_held", "Leases held by this controller.", manager["held"])
+    yield gauge("lease_waiting", "Workers on this controller that are waiting for a lease.", manager["waiting"])
     claims = {"granted": counted["claims"], "denied": counted["denied"]}
-    yield counter("lease_claims", "Claims of leases that were not held here.", claims, "result")
-    yield counter("lease_extensions", "Claims of leases that were held here already.", counted["extensions"])
+    yield counter("lease_claims", "Claims for leases that this controller did not hold.", claims, "result")
+    yield counter("lease_extensions", "Claims for leases that this controller already held.", counted["extensions"])
     renewals = {"done": counted["renewals"], "failed": counted["failed-renewals"]}
-    yield counter("lease_renewals", "Attempts to renew leases that are held here.", renewals, "result")
-    late = "Renewals that came later than planned, but before the lease ended."
+    yield counter("lease_renewals", "Attempts to renew this controller's leases.", renewals, "result")
+    late = "Renewals that were late but completed before the lease expired."
     yield counter("lease_late_renewals", late, counted["late-renewals"])
-    yield counter("lease_revocations", "Leases that were given up in order.", counted["given-up"])
-    yield counter("lease_losses", "Leases that were lost, by the reason.", manager["losses"], "reason")
-    yield counter("lease_lookups", "Queries for leases that have changed.", manager["lookups"], "result")
+    yield counter("lease_revocations", "Leases released voluntarily.", counted["given-up"])
+    yield counter("lease_losses", "Leases lost, by reason.", manager["losses"], "reason")
+    yield counter("lease_lookups", "Queries for changed leases.", manager["lookups"], "result")
     if "least-seconds-left" in manager:
-        left = "The shortest time that was left of a lease when it was renewed."
+        left = "Shortest time remaining on a lease at renewal."
         yield gauge("lease_least_seconds_left", left, manager["least-seconds-left"])
     takeovers = manager["take-overs"]
     yield HistogramMetricFamily(
         "ha_controller_lease_takeover_seconds",
-        "From the last change seen of another controller's lease until this controller held it.",
+        "Time from the last observed change to another controller's lease until this controller acquired it.",
         buckets=[*takeovers["within"].items(), ("+Inf", takeovers["count"])],
         sum_value=takeovers["total-seconds"],
     )
@@ -110,15 +110,17 @@ def _machines(models: Report) -> Iterator[Metric]:
         return {(model, result): r["counters"][word] for model, r in reports.items() for result, word in words.items()}
 
     states = {(model, state): count for model, r in reports.items() for state, count in r["machines"].items()}
-    yield gauge("machines", "Machines, by their state.", states, "model", "state")
+    yield gauge("machines", "Machines, by state.", states, "model", "state")
     starts = counted({"started": "started", "adopted": "adopted", "failed": "failed-starts"})
     yield counter("machine_starts", "Requests to start a machine's instance, by result.", starts, "model", "result")
     stops = counted({"stopped": "stopped", "failed": "failed-stops"})
     yield counter("machine_stops", "Requests to stop a machine's instance, by result.", stops, "model", "result")
     leaks = {model: r["counters"]["unknown-stopped"] for model, r in reports.items()}
-    yield counter("machine_leaks_stopped", "Instances of removed machines that were stopped late.", leaks, "model")
+    yield counter(
+        "machine_leaks_stopped", "Instances that were stopped after their machine had been removed.", leaks, "model"
+    )
     lost = {model: r["counters"]["lost"] for model, r in reports.items()}
-    yield counter("machine_lost", "Machines that lost their instance: no provider lists it any more.", lost, "model")
+    yield counter("machine_lost", "Machines whose instance is no longer listed by any provider.", lost, "model")
 
 
 _WORKERS = {

@@ -34,7 +34,7 @@ class MetricsServer:
         else:
             async with metrics_http.serving(self._served_endpoint.addresses, self._served_endpoint.port, self._page):
                 await self._until_moved()
-        raise Bounce("controller.conf has another endpoint for metrics")
+        raise Bounce("the metrics endpoint in controller.conf changed")
 
     def report(self) -> dict[str, Any]:
         endpoint = self._served_endpoint

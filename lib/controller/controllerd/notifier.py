@@ -37,13 +37,19 @@ class Notifier:
                 *self._command, stdin=asyncio.subprocess.DEVNULL, stdout=asyncio.subprocess.DEVNULL
             )
         except OSError as error:
-            log.warning("cannot run %s: %s; the next update-status hook has the news", self._command[0], error)
+            log.warning(
+                "cannot run %s: %s; the next update-status hook will pick up the change", self._command[0], error
+            )
             return
         try:
             async with asyncio.timeout(_NOTIFY_LIMIT_SECONDS):
                 status = await process.wait()
             if status:
-                log.warning("%s ended with %d; the next update-status hook has the news", self._command[0], status)
+                log.warning(
+                    "%s exited with status %d; the next update-status hook will pick up the change",
+                    self._command[0],
+                    status,
+                )
         except TimeoutError:
             log.warning("%s took more than %g s", self._command[0], _NOTIFY_LIMIT_SECONDS)
         finally:

@@ -42,7 +42,7 @@ async def add(databases: Databases, name: str, owner: str) -> str:
         if found is None:
             await write(tx, Record(name=name, owner=owner))
         elif found != owner:
-            raise errors.NotReady(f"another caller has created {name} meanwhile")
+            raise errors.NotReady(f"another caller created {name} concurrently")
 
     controller = databases.database(CONTROLLER)
     found = await controller.run(lambda tx: _find_owner(tx, name), read_only=True, deadline_seconds=_DEADLINE_SECONDS)
@@ -79,7 +79,7 @@ async def update(databases: Databases, changes: Sequence[Change]) -> None:
     """Give whole databases other owners or details, all or none. Idempotent."""
     for change in changes:
         if not change.before.is_whole or (change.after.name, change.after.state) != (change.before.name, "ready"):
-            raise errors.Refused(f"the database {change.before.name} is not ready for an owner")
+            raise errors.Refused(f"database {change.before.name} is not ready to be assigned an owner")
 
     async def apply(tx: Transaction) -> None:
         for change in changes:
@@ -95,7 +95,7 @@ async def replace(tx: Transaction, change: Change) -> None:
     if current is None and change.after.state == "dropping":
         current = (await _read_missing(tx)).get(name)
     if current not in (change.before, change.after):
-        raise errors.Refused(f"the owner or the state of {name} has changed meanwhile: see list-databases")
+        raise errors.Refused(f"the owner or state of {name} changed concurrently: see list-databases")
     await write(tx, change.after)
 
 

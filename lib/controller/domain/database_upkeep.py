@@ -45,7 +45,7 @@ async def restore(databases: Databases, file: str, database: str, name: str, con
     """
     namespaces.check_name(name)
     if not (database.startswith(PREFIX) and name.startswith(PREFIX)):
-        raise errors.Refused(f"{database} is no database of an application, whose names begin with {PREFIX}")
+        raise errors.Refused(f"{database} is not an application database: the name must begin with {PREFIX}")
     controller = databases.database(CONTROLLER)
     async with loading.open_source(Path(file), database) as source:
         saved = await asyncio.to_thread(application_databases.read_from_backup, Path(file))
@@ -83,12 +83,12 @@ def choose_source(saved: Mapping[str, Record], database: str, confirm: str) -> R
         )
     if record.successor and confirm != database:
         successor = last_successor(saved, database)
-        remedy = "look for today's database in list-databases"
+        remedy = "look up the current database with list-databases"
         if successor is not None:
-            remedy = f"give database={successor.name} and a backup that has it"
+            remedy = f"specify database={successor.name} and a backup that contains it"
         raise errors.Refused(
-            f"{database} was abandoned for {record.successor} before this backup: {remedy}, or add confirm={database}"
-            " to restore the abandoned data"
+            f"{database} was replaced by {record.successor} before this backup was made: {remedy}, or add "
+            f"confirm={database} to restore the abandoned data"
         )
     return record
 
@@ -103,7 +103,7 @@ async def drop(databases: Databases, record: Record) -> None:
     """Delete the database if its record still is the one that the caller has checked, and free its memory."""
     name = record.name
     if record.state == "unrecorded" or not name.startswith(PREFIX):
-        raise errors.Refused(f"{name} was never an application's, and a worker may use it")
+        raise errors.Refused(f"{name} never belonged to an application, and a worker may be using it")
     note = record.note if record.successor else ""  # An earlier database may find its last successor through this one.
     dropping = Record(name=name, state="dropping", note=note)
     dropped = Record(name=name, state="dropped", note=note)

@@ -66,7 +66,7 @@ class Patched(Offer):
     async def run(self) -> None:
         while self._waiting:
             for patch in self._waiting:
-                log.info("schema patch %s waits until all controllers run version %d", patch.name, patch.needs)
+                log.info("schema patch %s is deferred until all controllers run version %d", patch.name, patch.needs)
             await asyncio.sleep(_AGAIN_SECONDS)
             self._waiting = await until_done(self._again)
         await super().run()

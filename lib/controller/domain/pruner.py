@@ -36,7 +36,7 @@ _DELETE_HEARTBEATS: Final = "DELETE FROM heartbeat WHERE incarnation NOT IN (SEL
 
 
 class Pruner(Poller):
-    without = "rows of deleted models stay"
+    without = "cannot prune the rows of deleted models"
 
     def __init__(self, responsibility: Responsibility, models: Models, leases: Manager) -> None:
         self.poll_seconds = _EVERY_SECONDS
@@ -63,7 +63,7 @@ class Pruner(Poller):
         fences = await self._controller.run(lambda tx: _delete_fences(tx, own.name))
         self._pruned = {"leases": self._pruned["leases"] + leases, "fences": self._pruned["fences"] + fences}
         if leases or fences:
-            log.info("pruned %d leases and %d fences of models that are gone", leases, fences)
+            log.info("pruned %d leases and %d fences of deleted models", leases, fences)
         return leases + fences > 0
 
     async def _free(self, key: Key) -> None:

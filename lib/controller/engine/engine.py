@@ -201,7 +201,7 @@ class Engine:
                 # The dependency engine did not cancel this task: other code has cancelled something that the worker
                 # waited for. Treat this as a failure, so that the restart is delayed. Otherwise it could repeat in a
                 # tight loop.
-                error = self._filtered(node, EngineError("cancelled by other code than the dependency engine"))
+                error = self._filtered(node, EngineError("cancelled from outside the dependency engine"))
         told_to_stop = node.stopping or not self._running
         was_running = node.worker is not None
         node.worker = None
@@ -248,8 +248,8 @@ class Engine:
             # Start the worker again, even after Missing or Uninstall: these errors are about the old inputs. The
             # inputs have changed already, so no later `_bounce` would start the worker.
             if not meant:
-                log.error("%s failed while it stopped: %s", name, sentence(error), exc_info=error)
-            self._set_state(node, "stopped", "told to stop")
+                log.error("%s failed while stopping: %s", name, sentence(error), exc_info=error)
+            self._set_state(node, "stopped", "asked to stop")
             self._begin(name, self._delays.bounce)
         elif error is None:
             self._set_state(node, "stopped", "finished")
@@ -261,13 +261,13 @@ class Engine:
             self._set_state(node, "stopped", f"bounced: {error}" if str(error) else "bounced")
             self._begin(name, self._delays.bounce)
         elif isinstance(error, Uninstall):
-            self._set_state(node, "uninstalled", str(error) or "not needed any more")
+            self._set_state(node, "uninstalled", str(error) or "no longer needed")
             node.uninstalled = True
         else:
             node.recent_errors = 1 if lived >= self._delays.reset_after else node.recent_errors + 1
             delay = self._delays.after(node.recent_errors) * self._dice.uniform(0.9, 1.1)
             reason = sentence(error)
-            log.error("%s failed, starting it again in %.1f s: %s", name, delay, reason, exc_info=error)
+            log.error("%s failed, restarting it in %.1f s: %s", name, delay, reason, exc_info=error)
             self._set_state(node, "stopped", f"failed: {reason}")
             recovery_seconds = min(max(2 * lived, _MIN_RECOVERY_SECONDS), _MAX_RECOVERY_SECONDS)
             self._failures[name] = Failure(count + 1, reason, recovery_seconds)
@@ -307,7 +307,7 @@ class Engine:
             needed = {i for name in tasks for i in self._nodes[name].manifold.inputs}
             leaves = {name: task for name, task in tasks.items() if name not in needed}
             for name in leaves:
-                self._request_stop(self._nodes[name], "the dependency engine ends")
+                self._request_stop(self._nodes[name], "the dependency engine is stopping")
             try:
                 await self._wait_for(leaves)
             except asyncio.CancelledError as error:
@@ -334,7 +334,7 @@ class Engine:
                     log.error("%s has not stopped after %g s: stopping its inputs anyway", name, loop.time() - began)
                     self.abandoned += (name,)
                 elif wait_seconds == _TIMEOUT_SECONDS:
-                    log.warning("told to stop and still running after %g s: %s", loop.time() - began, name)
+                    log.warning("still running %g s after being asked to stop: %s", loop.time() - began, name)
 
     def output(self, name: str) -> object:
         """Return the output of this worker. Raises Missing if it does not run, or has no output yet."""
@@ -349,7 +349,7 @@ class Engine:
     def _inputs_of(self, worker: str, manifold: Manifold) -> Getter:
         def get(name: str, kind: type[_T]) -> _T:
             if name not in manifold.inputs:
-                raise EngineError(f"{worker} asks for {name}, which it did not declare as an input")
+                raise EngineError(f"{worker} requested {name}, which it did not declare as an input")
             found = self.output(name)
             if not isinstance(found, kind):
                 raise Missing(f"{name} offers {type(found).__name__}, not {kind.__name__}")

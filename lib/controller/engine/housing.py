@@ -30,7 +30,7 @@ def if_all(*flags: str) -> Decorator:
         def start(get: Getter) -> Worker:
             for name in flags:
                 if not get(name, Flag).check():  # type: ignore[type-abstract]
-                    raise Missing(f"{name} says no")
+                    raise Missing(f"{name} is false")
             return manifold.start(get)
 
         added = tuple(name for name in flags if name not in manifold.inputs)

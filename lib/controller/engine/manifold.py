@@ -79,9 +79,9 @@ def check(manifolds: Manifolds) -> None:
     for name, manifold in manifolds.items():
         unknown = sorted(set(manifold.inputs) - set(manifolds))
         if unknown:
-            raise EngineError(f"{name} needs {', '.join(unknown)}, which is not in the table")
+            raise EngineError(f"{name} depends on {', '.join(unknown)}, which is not a known manifold")
     try:
         graphlib.TopologicalSorter({name: manifold.inputs for name, manifold in manifolds.items()}).prepare()
     except graphlib.CycleError as error:
         cycle = reversed(error.args[1])  # graphlib lists each input before the manifold that needs it.
-        raise EngineError(f"these need one another in a circle: {' -> '.join(cycle)}") from None
+        raise EngineError(f"dependency cycle: {' -> '.join(cycle)}") from None

@@ -68,7 +68,7 @@ def gate(make: Callable[[Getter], Prepare], inputs: tuple[str, ...] = ()) -> Man
 
     def output(worker: Any) -> object:
         if isinstance(worker, _Preparing):
-            raise Missing("it is not prepared yet")
+            raise Missing("it is not ready yet")
         return worker.value
 
     return Manifold(start, inputs, output)

@@ -59,8 +59,8 @@ class _ByPurpose(TyperGroup):
 
 app = typer.Typer(
     cls=_ByPurpose,
-    help="Manage the controllers, as root on a controller's machine. On any other machine, register first: then "
-    "`hactl status` works there, too.",
+    help="Manage an HA Controller cluster. Run hactl as root on a controller machine. On other machines, run "
+    "`hactl register` first, and then `hactl status` works there too.",
     no_args_is_help=True,
     pretty_exceptions_enable=False,
     rich_markup_mode=None,  # Rich would draw boxes around help texts, which break commands copied from them.
@@ -84,7 +84,10 @@ def _print_version(wanted: bool) -> None:
 def options(
     context: typer.Context,
     state_dir: Annotated[
-        Path, typer.Option(help="Where controllerd keeps its sockets.", file_okay=False, readable=False)
+        Path,
+        typer.Option(
+            help="The state directory, which contains controllerd's sockets.", file_okay=False, readable=False
+        ),
     ] = STATE_DIR,
     version: Annotated[
         bool, typer.Option("--version", help="Print the version and exit.", callback=_print_version, is_eager=True)
@@ -95,9 +98,9 @@ def options(
 
 # The subcommands (verbs), grouped and ordered as in `hactl --help`. Each is named after its function.
 VERBS: dict[str, tuple[Callable[..., None], ...]] = {
-    "The cluster": (status.status, history.history, status.switchover, engine.engine, leases.leases),
-    "Your workers": (workers.workers, workers.install_workers, workers.remove_workers),
-    "Your jobs": (
+    "Cluster": (status.status, history.history, status.switchover, engine.engine, leases.leases),
+    "Workers": (workers.workers, workers.install_workers, workers.remove_workers),
+    "Jobs": (
         jobs.jobs,
         job_runs.job_runs,
         jobs.pause_job,
@@ -106,7 +109,7 @@ VERBS: dict[str, tuple[Callable[..., None], ...]] = {
         jobs.move_job,
         jobs.job_config,
     ),
-    "Its data": (sql.sql, backup.backup, backup.restore, recover.recover),
+    "Data": (sql.sql, backup.backup, backup.restore, recover.recover),
     "Models and machines": (
         *(models.models, models.add_model, models.destroy_model),
         *(machines.machines, machines.add_machine, machines.enrol_machine, machines.remove_machine),

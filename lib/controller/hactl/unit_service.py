@@ -53,7 +53,7 @@ def _release(state_dir: Path) -> None:
     try:
         hold.release(state_dir)
         if not _systemctl("start"):
-            output.warn(f"{SERVICE} does not start: see `journalctl -u {SERVICE}`")
+            output.warn(f"{SERVICE} failed to start: see `journalctl -u {SERVICE}`")
     finally:
         signal.pthread_sigmask(signal.SIG_SETMASK, before)
 
@@ -63,10 +63,10 @@ def next_step() -> str:
     own = os.environ.get(STATE_DIR)
     unit = os.environ.get(UNIT, "")
     if own is None:
-        return "start controllerd here, then on the others"
+        return "start controllerd on this machine, then on the others"
     if hold.is_held(Path(own)):
         return f"controllerd is stopped on purpose; to start it: juju run {unit} start-service"
-    return "controllerd is started"
+    return "controllerd has been started"
 
 
 @contextmanager

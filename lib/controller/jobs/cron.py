@@ -151,7 +151,7 @@ def interval_seconds(text: str) -> int | None:
         seconds += float(number) * _SECONDS_BY_FIRST_LETTER[unit[0]]
     seconds = round(seconds, 6)  # In floating point, 1.1 hours are not exactly 3960 seconds.
     if not re.fullmatch(f"(?:{_AMOUNT})+", duration) or not seconds.is_integer():
-        raise ValueError(f"{text!r} needs whole seconds in the units s, m, h or d, as in '@every 1h30m'")
+        raise ValueError(f"{text!r} must be a whole number of seconds, in the units s, m, h or d, as in '@every 1h30m'")
     return int(seconds)
 
 
@@ -165,9 +165,9 @@ def zone_name(text: str) -> str:
     zones["z"] = "UTC"
     if wanted in zones:
         return zones[wanted]
-    advice = f"{text!r} is not a time zone: name a place, such as"
+    advice = f"{text!r} is not a valid time zone: use a location, such as"
     if wanted.isidentifier():  # It may be a city without its continent.
         for lowercase_name, name in zones.items():
             if lowercase_name.endswith(f"/{wanted}"):
                 raise ValueError(f"{advice} {name!r}")
-    raise ValueError(f"{advice} 'Europe/Berlin'; an offset or an abbreviation does not say when the clocks change")
+    raise ValueError(f"{advice} 'Europe/Berlin'; an offset or abbreviation does not specify when the clocks change")

@@ -12,7 +12,7 @@ FORM: Final = "write minute, hour, day of month, month and day of week, as in '3
 _AMBIGUOUS_ZONES: Final = {
     "EST": "it has no daylight saving time; write 'America/New_York', or 'Etc/GMT+5' for UTC-5 all year",
     "MST": "it has no daylight saving time; write 'America/Denver', or 'America/Phoenix' for UTC-7 all year",
-    "localtime": "each controller may have another; name a place, such as 'Europe/Berlin'",
+    "localtime": "it may differ between controllers; use a location, such as 'Europe/Berlin'",
 }
 # This tells a sixth or seventh field from the command that follows the five fields in a line of a crontab.
 _LOOKS_LIKE_A_FIELD: Final = re.compile(r"[\d*?][\d*?,/#L-]*|[A-Za-z]{3}([,#-].*)?")
@@ -27,14 +27,14 @@ def problem(text: str, zone: str) -> str | None:
     if zone in _AMBIGUOUS_ZONES:
         return f"the time zone {zone!r} is ambiguous: {_AMBIGUOUS_ZONES[zone]}"
     if text == "@reboot":
-        return "'@reboot' has no meaning in a cluster: leave `cron` out for a job that runs all the time"
+        return "'@reboot' has no meaning in a cluster: omit `cron` for a job that runs continuously"
     if text.startswith("@") and text.strip() not in cron.NICKNAMES:
         return f"{text!r} is not a cron expression: write one of {', '.join(cron.NICKNAMES)}, or '@every 5m'"
     words = cron.NICKNAMES.get(text.strip(), text).split()
     if len(words) in (6, 7) and all(_LOOKS_LIKE_A_FIELD.fullmatch(word) for word in words[5:]):
         return _explain_extra_fields(words)
     if len(words) != len(cron.FIELDS):
-        return f"{text!r} is not a cron expression of five fields: {FORM}"
+        return f"{text!r} is not a five-field cron expression: {FORM}"
     for field, word in zip(cron.FIELDS, words, strict=True):
         if (field_problem := _field_problem(field, word)) is not None:
             return f"{word!r} in {text!r} {field_problem}"
@@ -51,8 +51,8 @@ def _field_problem(field: cron.Field, word: str) -> str | None:
         return None
     interval = f"days={step * 30}" if field.unit == "months" else f"{field.unit}={step}"
     return (
-        f"does not mean every {step} {field.unit}, because cron starts again after at most"
-        f" {len(field.values)} {field.unit}: write every=timedelta({interval}) in place of `cron`"
+        f"does not mean every {step} {field.unit}, because cron wraps around after at most {len(field.values)} "
+        f"{field.unit}: use every=timedelta({interval}) instead of `cron`"
     )
 
 
@@ -60,10 +60,10 @@ def _explain_extra_fields(words: list[str]) -> str:
     """Return the message for six or seven fields. It offers the five fields for each way in which they can be read."""
     readings = {}
     if words[0].isdecimal():
-        readings["the first is the second, as in Spring and Quartz"] = words[1:6]
+        readings["the first field is seconds, as in Spring and Quartz"] = words[1:6]
     if len(words) == 6 and re.match(r"\*|\d{4}", words[5]):
-        readings["the last is the year, as in Nomad and AWS"] = words[:5]
-    sentences = [f"{' '.join(words)!r} has {len(words)} fields, which schedulers read differently: write five"]
+        readings["the last field is the year, as in Nomad and AWS"] = words[:5]
+    sentences = [f"{' '.join(words)!r} has {len(words)} fields, which schedulers interpret differently: use five"]
     for condition, fields in readings.items():
         expression = cron.translate(" ".join(fields))
         if cron.is_accepted(expression):

@@ -25,11 +25,11 @@ class Job:
 
     def __init__(self, function: Callable[..., Any], definition: Definition) -> None:
         if inspect.isgeneratorfunction(function) or inspect.isasyncgenfunction(function):
-            raise TypeError("a job must not yield: calling it would not run it")
+            raise TypeError("a job cannot be a generator: calling it would not run its code")
         signature = inspect.signature(function)
         self._takes_run = bool(signature.parameters)
         if self._takes_run and not _accepts_one_argument(signature):
-            raise TypeError(f"a job takes one argument, the run, or none; this one takes {signature}")
+            raise TypeError(f"a job must take one argument (the run) or none, but this one takes {signature}")
         functools.update_wrapper(self, function)
         self.function = function
         self.definition = definition
@@ -86,7 +86,7 @@ def job(
     Without `every` and `cron`, the job runs all the time. Raises ValueError and TypeError.
     """
     if function is not None and not callable(function):
-        raise TypeError("name the arguments of `job`, as in @job(every=60)")
+        raise TypeError("`job` takes only keyword arguments, as in @job(every=60)")
     every_seconds = _to_seconds("every", every)
     timeout_seconds = _to_seconds("timeout", timeout)
     if every_seconds is not None and not every_seconds.is_integer():
@@ -94,7 +94,7 @@ def job(
     if timeout is None and (every is not None or cron is not None):
         timeout_seconds = _DEFAULT_TIMEOUT_SECONDS
     if settings is not None and not isinstance(settings, Mapping):
-        raise TypeError('`settings` maps each name to its default, as in {"url": None, "limit": 10}')
+        raise TypeError('`settings` must map each name to its default, as in {"url": None, "limit": 10}')
     definition = Definition(
         every_seconds=None if every_seconds is None else int(every_seconds),
         cron=cron,
@@ -127,7 +127,7 @@ def _to_seconds(argument_name: str, duration: object) -> float | None:
     if isinstance(duration, datetime.timedelta):
         return duration.total_seconds()
     if not isinstance(duration, int | float):
-        raise TypeError(f"`{argument_name}` must be a number of seconds, or a timedelta")
+        raise TypeError(f"`{argument_name}` must be a number of seconds or a timedelta")
     return float(duration)
 
 
@@ -138,9 +138,13 @@ def _read_patches(schema: str | Sequence[str] | Path) -> tuple[tuple[str, str], 
 
         files = sorted(file for file in schema.glob("*") if _PATCH_FILE.fullmatch(file.name))
         if not files:
-            raise ValueError(f"{schema} has no file NNNN-what.sql: is the folder in the wheel?")
+            raise ValueError(
+                f"{schema} contains no NNNN-description.sql files: check that the directory is included in the wheel"
+            )
         return tuple((file.name, reader.read(file)) for file in files)
     texts = [schema] if isinstance(schema, str) else list(schema)
     if not all(isinstance(text, str) for text in texts):
-        raise TypeError("`schema` is a list of SQL texts, or the Path of a folder with files NNNN-what.sql")
+        raise TypeError(
+            "`schema` must be a list of SQL strings, or the Path of a directory of NNNN-description.sql files"
+        )
     return tuple((f"{number:04}-patch.sql", text) for number, text in enumerate(texts, start=1))

@@ -51,17 +51,17 @@ class Definition:
 
     def __post_init__(self) -> None:
         if self.every_seconds is not None and self.cron is not None:
-            raise ValueError("a job has `every` or `cron`, not both")
+            raise ValueError("a job can have `every` or `cron`, but not both")
         if self.every_seconds is not None and not 1 <= self.every_seconds <= _MAX_SECONDS:
-            raise ValueError("`every` must be between a second and ten years")
+            raise ValueError("`every` must be between one second and ten years")
         if self.timezone != "UTC" and self.cron is None:
             raise ValueError("`timezone` applies only to `cron`")
         if self.timeout_seconds is not None and not self.is_scheduled:
             raise ValueError("`timeout` needs `every` or `cron`: any other job runs until it is stopped")
         if self.timeout_seconds is not None and not 0 < self.timeout_seconds <= _MAX_SECONDS:
-            raise ValueError("`timeout` must be above 0, and at most ten years")
+            raise ValueError("`timeout` must be greater than 0 and at most ten years")
         if type(self.memory_mib) is not int or self.memory_mib < _MIN_MEMORY_MIB:
-            raise ValueError(f"`memory_mib` must be a whole number, and at least {_MIN_MEMORY_MIB}")
+            raise ValueError(f"`memory_mib` must be a whole number of at least {_MIN_MEMORY_MIB}")
         self._check_retries()
         self._check_settings()
 
@@ -71,21 +71,21 @@ class Definition:
         if self.retries and not self.is_scheduled:
             raise ValueError("`retries` needs `every` or `cron`: any other job is always restarted")
         if not 1 <= self.retry_delay_seconds <= _DAY_SECONDS:
-            raise ValueError("`retry_delay` must be between a second and a day")
+            raise ValueError("`retry_delay` must be between one second and one day")
 
     def _check_settings(self) -> None:
         spellings = [hyphenated(key) for key in self.keys]
         for key in self.keys:
             if not _KEY.fullmatch(key):
-                raise ValueError(
-                    f"{key!r} is not a valid name for a setting: use a-z and 0-9, with - or _ between words"
-                )
+                raise ValueError(f"{key!r} is not a valid setting name: use a-z and 0-9, with - or _ between words")
             if spellings.count(hyphenated(key)) > 1:
                 raise ValueError(f"the setting {key} is declared twice")
         for key, default in self.settings.items():
             is_beyond_json = isinstance(default, float) and not math.isfinite(default)
             if is_beyond_json or type(default) not in (str, int, float, bool, type(None)):
-                raise ValueError(f"the default of {key} must be a text, a number, a bool, or None if it is required")
+                raise ValueError(
+                    f"the default for {key} must be a string, a number or a bool, or None for a required setting"
+                )
 
     @property
     def is_scheduled(self) -> bool:

@@ -96,6 +96,8 @@ class Run:
             warnings.showwarning = record_and_show
             yield has_committed_all
         if unawaited_methods:
-            raise RuntimeError(f"the job has called async_db.{unawaited_methods[0]} without `await`, so it did not run")
+            raise RuntimeError(
+                f"the job called async_db.{unawaited_methods[0]} without `await`, so the call did not run"
+            )
         if self._uncommitted:
-            raise RuntimeError("the job has returned without commit(), so its last writes are rolled back")
+            raise RuntimeError("the job returned without calling commit(), so its last writes were rolled back")

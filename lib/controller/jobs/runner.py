@@ -188,7 +188,9 @@ def _import_job(entry_point: str) -> Job:
     target, _, _extras = entry_point.partition("[")
     job = pkgutil.resolve_name(target.replace(" ", ""))
     if not isinstance(job, Job):
-        raise TypeError(f"the entry point {entry_point} is no job: write MODULE:FUNCTION, and put @job above all else")
+        raise TypeError(
+            f"the entry point {entry_point} is not a job: use MODULE:FUNCTION, and make @job the outermost decorator"
+        )
     return job
 
 

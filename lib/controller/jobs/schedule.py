@@ -25,16 +25,16 @@ def normalized(definition: Definition) -> Definition:
     if definition.cron is None:
         return definition
     if not isinstance(definition.cron, str):
-        raise ValueError(f"`cron` must be one text: {cron_advice.FORM}")
+        raise ValueError(f"`cron` must be a single string: {cron_advice.FORM}")
     inline_zone, expression = cron.split_zone(definition.cron)
     zone = cron.zone_name(inline_zone or definition.timezone)
     if cron.zone_name(definition.timezone) not in ("UTC", zone):
-        raise ValueError(f"`cron` names the time zone {zone}, but `timezone` is {definition.timezone}: remove one")
+        raise ValueError(f"`cron` specifies the time zone {zone}, but `timezone` is {definition.timezone}: remove one")
     interval_seconds = cron.interval_seconds(expression)
     if interval_seconds is not None:
         if zone != "UTC":
             raise ValueError(
-                f"{expression!r} is an interval, which ignores the time zone: remove the zone, or name the hours"
+                f"{expression!r} is an interval, which ignores the time zone: remove the zone, or specify the hours"
             )
         return replace(definition, every_seconds=interval_seconds, cron=None, timezone=zone)
     expression = cron.translate(expression)

@@ -30,13 +30,13 @@ class SocketChannel:
     def ask(self, step: Step, sql: str = "", values: tuple[Value, ...] = ()) -> Result:
         request = messages.encode_line([step, sql, messages.encode_values(values)])
         if len(request) > messages.MAX_LINE_BYTES:
-            raise errors.Refused(f"the statement and its values need more than {messages.MAX_LINE_BYTES >> 20} MiB")
+            raise errors.Refused(f"the statement and its parameters exceed {messages.MAX_LINE_BYTES >> 20} MiB")
         try:
             answer, rows = self._exchange(request)
         except (OSError, ValueError) as error:
             self.close()
             interruptions.pass_on(error)
-            message = f"the connection to controllerd has ended: {error}"
+            message = f"the connection to controllerd was closed: {error}"
             if step in ("alone", "commit"):  # These steps commit, and controllerd may have done so.
                 raise errors.Indefinite(message) from error
             raise errors.NotReady(message) from error

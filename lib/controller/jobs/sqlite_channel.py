@@ -52,7 +52,7 @@ class SqliteChannel:
 
 def _run_step(connection: sqlite3.Connection, step: Step, sql: str, values: tuple[Value, ...]) -> Result:
     if step in ("continue", "commit") and not connection.in_transaction:
-        raise errors.NotReady("the transaction was rolled back, so call rollback() and repeat it")
+        raise errors.NotReady("the transaction was rolled back: call rollback() and retry it")
     if step == "commit":
         connection.commit()
         return _EMPTY_RESULT
@@ -103,5 +103,5 @@ def _run_patch(connection: JobConnection, text: str) -> None:
     for sql in tokens.split_script(text):
         statement = statements.read(sql)
         if statement.kind not in (statements.Kind.WRITE, statements.Kind.SAVEPOINT):
-            raise errors.Refused(f"{statement.verb} is not possible in a patch")
+            raise errors.Refused(f"{statement.verb} is not allowed in a patch")
         connection._session.run(statement, statement.bind(()))

@@ -49,7 +49,7 @@ _ORDER_SECONDS: Final = 30.0
 _EARLY_SECONDS: Final = 0.05
 _PATH: Final = "/usr/local/bin:/usr/bin:/bin"
 _LEASE_ENDED: Final = Ending(error="the lease has ended", was_stopped=True)
-_CONTROLLERD_ENDED: Final = Ending(error="controllerd ended", was_stopped=True)
+_CONTROLLERD_ENDED: Final = Ending(error="controllerd stopped", was_stopped=True)
 _TOLD_TO_STOP: Final = Ending(error="it was told to stop", was_stopped=True)
 
 
@@ -98,7 +98,7 @@ class Supervisor:
             else:
                 error = self._log_cause("failed", ending.error, journal.ERROR)
             return Ending(error=error, was_stopped=ending.was_stopped, output=self._log.tail)
-        cut_off = ending.cut_off and self._log_cause("cut off after its return", ending.cut_off, journal.ERROR)
+        cut_off = ending.cut_off and self._log_cause("cut off after returning", ending.cut_off, journal.ERROR)
         return Ending(result=ending.result, cut_off=cut_off, output=self._log.tail)
 
     def _run_process(self, home: str, order_file: int, dial: int) -> int:
@@ -171,7 +171,7 @@ class Supervisor:
                 processes.reap_orphans(except_pid=pid)
                 if processes.use_more_memory_than(self._order.memory_mib << 20):
                     limit = self._order.memory_mib
-                    self._stop_reason = Ending(error=f"it has used more than its memory_mib of {limit}")
+                    self._stop_reason = Ending(error=f"it exceeded its memory_mib of {limit}")
                     return
                 self._announce_return()
                 next_tick_at = processes.boottime() + _TICK_SECONDS
@@ -185,7 +185,7 @@ class Supervisor:
         """Begin to stop a job that has exceeded its timeout, and send SIGTERM when that is due."""
         if now >= self._timeout_at and self._stop_reason is None:
             os.kill(pid, stacks.SIGNAL)
-            timed_out = Ending(error=f"it has not ended within its timeout of {self._order.timeout_seconds:g} s")
+            timed_out = Ending(error=f"it did not finish within its timeout of {self._order.timeout_seconds:g} s")
             self._begin_stop(timed_out, delay_seconds=_STACKS_SECONDS)
         if processes.boottime() >= self._sigterm_at:
             self._got_sigterm = True
@@ -264,8 +264,8 @@ class Supervisor:
 
 def _describe_exit(status: int) -> str:
     if status < 0:
-        return f"its process was ended by signal {-status} ({signal.strsignal(-status)})"
-    return f"its process has exited with status {status}"
+        return f"its process was killed by signal {-status} ({signal.strsignal(-status)})"
+    return f"its process exited with status {status}"
 
 
 def main() -> None:
@@ -281,7 +281,7 @@ def main() -> None:
         processes.confine()
         for folder in (order.folder, os.environ["PYTHONPATH"]):
             if not os.access(folder, os.R_OK | os.X_OK):
-                raise OSError(f"user {os.getuid()} cannot read {folder}: give controllerd another --jobs-dir")
+                raise OSError(f"user {os.getuid()} cannot read {folder}: start controllerd with a different --jobs-dir")
         ending = Supervisor(control, order).run(order_file, dial)
     except OSError as error:
         ending = Ending(error=f"its process cannot be started: {error}")

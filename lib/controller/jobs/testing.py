@@ -23,8 +23,8 @@ from controller.jobs.sqlite_channel import SqliteChannel
 log = logging.getLogger(__name__)
 
 _THREADS_LEFT = (
-    "the job has returned while its threads still run (%s). A unit waits for them, but in this test they lose their"
-    " database: wait for them in the job, for example in a `with` block of their pool"
+    "the job returned while its threads were still running (%s). A unit waits for them, but in this test they "
+    "lose their database: wait for them in the job, for example by using their pool in a `with` block"
 )
 
 
@@ -39,14 +39,14 @@ class Harness:
         self, job: Job, settings: Mapping[str, object] | None = None, database: str | os.PathLike[str] | None = None
     ) -> None:
         if not isinstance(job, Job):
-            raise TypeError(f"{job!r} is no job: put @job above it")
+            raise TypeError(f"{job!r} is not a job: decorate it with @job")
         definition = job.definition
         try:
             schedule.check(definition, time.time())
         except schedule.Ambiguous as error:
             # An earlier release may have installed this job, so its tests must still pass. That is also why this is
             # logged: a Python warning would fail them under `-W error`.
-            log.warning("a first install will refuse this schedule: %s", error)
+            log.warning("this schedule will be rejected when the job is first installed: %s", error)
         self._job = job
         texts = {definition.key_for(key): str(value) for key, value in (settings or {}).items()}
         self._settings = definition.resolve(texts)

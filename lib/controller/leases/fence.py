@@ -141,10 +141,10 @@ class FencedDatabase:
         mine = self._responsibility
         if found is None:
             self._check_open()  # If `close` was called meanwhile, the deletion is intended: raise Missing instead.
-            raise Fenced(f"the fence of {mine.key} is gone: the database {self._database.name} was emptied")
+            raise Fenced(f"the fence for {mine.key} no longer exists: database {self._database.name} was emptied")
         incarnation, token, holder = found
         if (incarnation, token) != (mine.incarnation, mine.token):
-            raise Fenced(f"the fence of {mine.key} has token {token} of controller {holder}, not {mine.token}")
+            raise Fenced(f"the fence for {mine.key} has token {token} from controller {holder}, not {mine.token}")
 
     def _check_open(self) -> None:
         if self._closed:

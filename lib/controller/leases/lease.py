@@ -72,7 +72,7 @@ def check_names(key: Key, holder: str) -> None:
     parts = {"namespace": key.namespace, "model": key.model, "name": key.name, "holder": holder}
     for what, part in parts.items():
         if not _PART.fullmatch(part):
-            rule = "use 1 to 128 letters, digits and ._:+@-, and begin with a letter or digit"
-            raise InvalidLease(f"{part!r} is not valid as a lease's {what}: {rule}")
+            rule = "use 1 to 128 letters, digits and ._:+@-, starting with a letter or digit"
+            raise InvalidLease(f"{part!r} is not a valid {what} for a lease: {rule}")
     if key.namespace == SINGULAR_CONTROLLER and key.model != key.name:
-        raise InvalidLease(f"{key}: in {SINGULAR_CONTROLLER} a lease has the name of its model")
+        raise InvalidLease(f"{key}: in {SINGULAR_CONTROLLER}, a lease must be named after its model")

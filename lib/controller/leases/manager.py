@@ -37,7 +37,7 @@ from dbaccessor.epoch import Epoch
 
 log = logging.getLogger(__name__)
 
-_ENDS = "the lease manager ends"
+_ENDS = "the lease manager is stopping"
 _RETRY_SECONDS = 0.05
 _TOGETHER_SECONDS = 0.05
 # At most this many leases are freed at the same time. The queue in `dbaccessor.client.aio.batch_writer` holds only 4096
@@ -123,7 +123,9 @@ class Manager:
         shortest = self.timing.shortest_seconds
         longest = self.timing.longest_seconds
         if not shortest <= duration_seconds <= longest:
-            raise InvalidLease(f"{key} for {duration_seconds:g} s: a lease lasts {shortest:g} to {longest:g} s")
+            raise InvalidLease(
+                f"{key} for {duration_seconds:g} s: the lease duration must be {shortest:g} to {longest:g} s"
+            )
         self._check_running()
         deadline = asyncio.get_running_loop().time() + self.timing.claim_seconds
         duration_ms = math.ceil(duration_seconds * 1000)
@@ -133,7 +135,7 @@ class Manager:
                 if held is not None and not self._renewer.end_if_over(held):
                     self._renewer.counters["extensions"] += 1
                     return held.responsibility
-                async with retry.in_time(deadline, f"a worker that ran under {key} has not ended yet"):
+                async with retry.in_time(deadline, f"a worker that ran under {key} has not stopped yet"):
                     await self._renewer.until_unused(key)
                 self._claiming.add(key)
                 try:
@@ -152,13 +154,13 @@ class Manager:
         async with self._turn(key, deadline):
             held = self._renewer.held.get(key)
             if held is not None:
-                await self._renewer.leave(held, "it was given up", self.timing.claim_seconds)
+                await self._renewer.leave(held, "it was released", self.timing.claim_seconds)
 
     def give_up(self, responsibility: Responsibility) -> None:
         """End this responsibility now. The lease is freed in the background, once its workers have ended."""
         held = self._renewer.held.get(responsibility.key)
         if held is not None and held.responsibility is responsibility:
-            self._renewer.end(held, "it was given up")
+            self._renewer.end(held, "it was released")
             self._renewer.counters["given-up"] += 1
             self._given_up.set()
 
@@ -307,7 +309,7 @@ class Manager:
 
     def _check_running(self) -> None:
         if self._ended:
-            raise errors.NotReady("the lease manager has ended")
+            raise errors.NotReady("the lease manager has stopped")
 
     async def _granted(self, attempt: Attempt, unchanged_since: float | None) -> Responsibility | None:
         """Start renewing the lease that `attempt` has claimed, and return its responsibility.
@@ -331,7 +333,7 @@ class Manager:
     async def _turn(self, key: Key, deadline: float) -> AsyncIterator[None]:
         """Let no other caller claim or revoke this key during the block. Raises NotReady at the deadline."""
         lock = self._turns.setdefault(key, asyncio.Lock())
-        async with retry.in_time(deadline, f"another claim of {key} did not end in time"):
+        async with retry.in_time(deadline, f"another claim for {key} did not finish in time"):
             await lock.acquire()
         try:
             yield
@@ -343,7 +345,7 @@ class Manager:
         check_names(key, self.holder)
         if key.namespace not in self.namespaces:
             known = ", ".join(sorted(self.namespaces))
-            raise InvalidLease(f"leases have no namespace {key.namespace!r}; the namespaces are: {known}")
+            raise InvalidLease(f"unknown lease namespace {key.namespace!r}; valid namespaces: {known}")
 
     async def _free_abandoned(self) -> None:
         """Until cancelled, free leases whose rows name this process although this process does not hold them.
@@ -378,7 +380,7 @@ class Manager:
         try:
             await self._renewer.leave_all(_ENDS, self.timing.stop_seconds)
         except errors.DbAccessorError as error:
-            log.info("cannot free the last leases of this controller, so they end when their time runs out: %s", error)
+            log.info("cannot free this controller's remaining leases, so they will be left to expire: %s", error)
 
     def _report_of(self, row: Row) -> dict[str, Any]:
         held = self._renewer.held.get(row.key)

@@ -38,7 +38,7 @@ ALL_SECONDS: Final = 600.0
 # After each query, at most this many waiters are told that their lease is free: thousands of claims would block the
 # event loop for most of a second. The choice is random, so that the controllers begin with different leases.
 TOLD_AT_ONCE: Final = 512
-_ENDED = "the lease manager has ended"
+_ENDED = "the lease manager has stopped"
 
 
 class Observer:
@@ -94,7 +94,7 @@ class Observer:
         """
         self._check()
         if self.waiting >= MAX_WAITING:
-            raise errors.Overloaded(f"{self.waiting} callers wait for leases already")
+            raise errors.Overloaded(f"{self.waiting} callers are already waiting for leases")
         waiter = asyncio.get_running_loop().create_future()
         self._waiting[waiter] = key
         self._next_expiry = -math.inf
@@ -156,7 +156,7 @@ class Observer:
             return
         if self._epoch() != epoch:
             self.lookups["failed"] += 1
-            self.problem = "the cluster's epoch changed while the leases were read"
+            self.problem = "the cluster's epoch changed while the leases were being read"
             return
         self.observed.take(changes, self._clock.monotonic())
         self._renewer.compare(claimed, changes)

@@ -131,7 +131,7 @@ class Renewer:
         if self.end(held, why):
             self.counters["lost"] += 1
             self.losses[kind] += 1
-            log.warning("lease %s, token %s, is lost: %s", held.row.key, held.row.token, held.responsibility.why_over)
+            log.warning("lease %s, token %s, was lost: %s", held.row.key, held.row.token, held.responsibility.why_over)
 
     def end_if_over(self, held: Held) -> bool:
         """Return whether the lease's time is over. If so, end the lease in this process."""
@@ -180,7 +180,7 @@ class Renewer:
             async with asyncio.timeout(min(seconds, runs_out)):
                 await self.until_unused(row.key)
         if not self.may_free(row):
-            log.warning("lease %s cannot be freed yet: a worker under it has not ended", row.key)
+            log.warning("lease %s cannot be freed yet: a worker under it has not stopped", row.key)
             return
         try:
             await self.free(row, why, deadline)
@@ -214,7 +214,7 @@ class Renewer:
                     if retry.left(deadline) <= _RETRY_SECONDS:
                         raise
                     await asyncio.sleep(_RETRY_SECONDS)
-        log.info("lease %s, token %s, is given up: %s", row.key, row.token, why)
+        log.info("lease %s, token %s, was released: %s", row.key, row.token, why)
 
     async def leave_all(self, why: str, seconds: float) -> None:
         """Give up all leases of this process in one step. A lease with running workers becomes free when they end.
@@ -231,10 +231,10 @@ class Renewer:
             freed = await self._store.free_all(self._incarnation, since, in_use, deadline_seconds=left)
             self.counters["given-up"] += freed
             if freed:
-                log.info("%s given up: %s", "1 lease is" if freed == 1 else f"{freed} leases are", why)
+                log.info("%s released: %s", "1 lease" if freed == 1 else f"{freed} leases", why)
             if not in_use:
                 return
-            async with retry.in_time(deadline, f"a worker under {next(iter(in_use))} has not ended"):
+            async with retry.in_time(deadline, f"a worker under {next(iter(in_use))} has not stopped"):
                 await asyncio.gather(*(former.until_unused() for former in in_use.values()))
 
     async def _beat_for_ever(self) -> None:
@@ -258,7 +258,7 @@ class Renewer:
             beats = await self._store.beat(self._heart.beats, new, deadline_seconds=seconds)
         except errors.DbAccessorError as error:
             self.counters["failed-renewals"] += 1
-            log.info("the %d leases of this controller cannot be renewed yet: %s", len(self.held), error)
+            log.info("cannot renew this controller's %d leases yet: %s", len(self.held), error)
             return False
         sent = self._heart.acknowledge(beats)
         if sent is None or not self._is_current():

@@ -42,7 +42,7 @@ class Responsibility:
         if not self.why_over and self._now() >= self.deadline:
             self.end(LATE)
         if self.why_over:
-            raise Lost(f"responsibility {self.token} for {self.key} is over: {self.why_over}")
+            raise Lost(f"responsibility {self.token} for {self.key} has ended: {self.why_over}")
 
     @property
     def deadline(self) -> float:

@@ -52,7 +52,7 @@ class Singular:
         except asyncio.CancelledError:
             self._manager.give_up(self.responsibility)
             raise
-        raise Bounce(f"not responsible any more: {self.responsibility.why_over}")
+        raise Bounce(f"no longer responsible: {self.responsibility.why_over}")
 
     async def _claim(self) -> None:
         while True:
@@ -90,7 +90,7 @@ def responsibility(get: Getter, flag: str = "is-responsible") -> Responsibility:
     """Return the Responsibility of the worker `flag`, in a manifold's `start`. Raises Missing without the lease."""
     found = get(flag, Singular).responsibility
     if found is None:
-        raise Missing(f"{flag} says no")
+        raise Missing(f"{flag} is false")
     return found
 
 

@@ -51,7 +51,7 @@ class Timing:
                 f"come only after {needed:g} s, and the holder stops {margin:g} s before the lease ends"
             )
         if not self.poll_seconds <= 0.25:
-            raise ValueError("poll_seconds is too long: a free lease must be seen within a quarter of a second")
+            raise ValueError("poll_seconds is too long: a free lease must be noticed within 0.25 s")
         if not self.shortest_seconds <= duration <= _MAX_SECONDS:
             raise ValueError(f"a duration of {duration:g} s is out of range")
 

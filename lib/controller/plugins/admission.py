@@ -41,7 +41,7 @@ class Admission(Poller):
     `bounce` is `Health.bounce`. Call `prepare` before plugins are imported.
     """
 
-    without = "no manifold of an installed package can start"
+    without = "manifolds from installed packages cannot start"
 
     def __init__(self, folder: Folder, bounce: Callable[[str, bool], None]) -> None:
         self._folder = folder
@@ -66,8 +66,8 @@ class Admission(Poller):
         if name not in self._packages:
             problem = None
             if are_too_many(self._crashes.times.get(name, ())):
-                remedy = f"to switch it on, delete {self._crashes.file}, and restart controllerd"
-                problem = f"it has crashed controllerd {MAX_CRASHES} times, and is switched off: {remedy}"
+                remedy = f"to re-enable it, delete {self._crashes.file} and restart controllerd"
+                problem = f"it was disabled after crashing controllerd {MAX_CRASHES} times: {remedy}"
             patcher = Patcher(self._is_settled, self._note) if name in self._dependencies else None
             self._packages[name] = _Package(name, problem, patcher)
         return self._packages[name]
@@ -112,7 +112,7 @@ class Admission(Poller):
             package.is_crashing = name in crashing - outdated
             refusal = "this version is not the installed one" if name in outdated else package.switched_off
             if refusal not in (None, package.refusal):
-                log.warning("the manifolds of %s do not run: %s", name, refusal)
+                log.warning("not running the manifolds of %s: %s", name, refusal)
             if has_due_patches := bool(package.patcher.waiting) and self._is_settled():
                 package.patcher.waiting.clear()  # The restarted worker calls `create` again.
             if refusal != package.refusal or package.has_met_old_reading or has_due_patches:
@@ -151,7 +151,7 @@ class _Package(Isolation):
 
     @property
     def switched_off(self) -> str | None:
-        remedy = f"to switch it on, install {self.package} again"
+        remedy = f"to re-enable it, install {self.package} again"
         return f"it has crashed controllerd {MAX_CRASHES} times; {remedy}" if self.is_crashing else None
 
     def admit(self) -> None:

@@ -37,7 +37,7 @@ def entry_points(content: bytes) -> dict[str, dict[str, str]]:
     try:
         parser.read_string("\n".join(map(str.strip, metadata_file(content, "entry_points.txt").splitlines())))
     except configparser.Error as error:
-        raise errors.Refused("a wheel's entry_points.txt is damaged: build the wheel again") from error
+        raise errors.Refused("a wheel's entry_points.txt is corrupt: rebuild the wheel") from error
     return {group: dict(parser[group]) for group in parser.sections() if parser[group]}
 
 
@@ -81,7 +81,10 @@ def _platform_problem(content: bytes) -> str | None:
     if not named or any(not tags.parse_tag(tag).isdisjoint(supported) for tag in named):
         return None
     here = f"Python {platform.python_version()} on {platform.system()} {platform.machine()}"
-    return f"is built for {named[0]}, but this controller has {here}: build it there, or get it for {supported[0]}"
+    return (
+        f"is built for {named[0]}, but this controller has {here}: build it on a matching system, or get a wheel "
+        f"for {supported[0]}"
+    )
 
 
 def _python_problem(fields: Message) -> str | None:
@@ -89,7 +92,9 @@ def _python_problem(fields: Message) -> str | None:
     here = platform.python_version().rstrip("+")
     if needed.contains(here, prereleases=True):
         return None
-    return f"needs Python {needed}, but this controller has {here}: build the wheels with that Python"
+    return (
+        f"needs Python {needed}, but this controller has {here}: build the wheels with the controller's Python version"
+    )
 
 
 def _group_problem(content: bytes) -> str | None:
@@ -123,12 +128,12 @@ def _dependency_problems(fields: Mapping[Wheel, Message], provided: Mapping[str,
 def _version_problem(needed: Requirement, version: str | None, *, is_provided: bool) -> str | None:
     needs = f"needs {needed.name}{needed.specifier}"
     if version is None:
-        return f"{needs}, which is missing: add its wheel to the file, as `pip wheel` does"
+        return f"{needs}, which is missing: add its wheel to the archive, as `pip wheel` does"
     if not needed.specifier or needed.specifier.contains(version, prereleases=True):
         return None
     if is_provided:
         return f"{needs}, but the controller's own {needed.name} {version} is used: allow that version"
-    return f"{needs}, but would get {version}: add a wheel of a version that fits to the file"
+    return f"{needs}, but would get {version}: add a wheel of a compatible version to the archive"
 
 
 def _fields(content: bytes, name: str) -> Message:
@@ -136,4 +141,4 @@ def _fields(content: bytes, name: str) -> Message:
 
 
 def _invalid(error: Exception) -> str:
-    return f"has invalid metadata ({str(error).partition(chr(10))[0]}): build the wheel again"
+    return f"has invalid metadata ({str(error).partition(chr(10))[0]}): rebuild the wheel"

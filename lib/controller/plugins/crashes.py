@@ -69,7 +69,7 @@ class Crashes:
             return
         if dump:
             package = culprit(dump, places)
-            log.error("controllerd had crashed%s:", "" if package is None else f" in plugin {package}")
+            log.error("controllerd previously crashed%s:", "" if package is None else f" in plugin {package}")
             print(dump, file=sys.stderr, flush=True)
             if package is not None:
                 self.times[package] = (*self.times.get(package, ()), time)[-MAX_CRASHES:]
@@ -81,7 +81,7 @@ class Crashes:
             self._dump.parent.mkdir(mode=0o700, exist_ok=True)
             file = os.open(self._dump, os.O_WRONLY | os.O_CREAT | os.O_APPEND, 0o600)
         except OSError as error:
-            log.warning("a plugin that crashes controllerd cannot be switched off: %s", error)
+            log.warning("cannot disable plugins that crash controllerd: %s", error)
             return
         pid = os.getpid()
         original = os._exit
@@ -104,4 +104,4 @@ class Crashes:
         try:
             files.replace(self.file, msgspec.json.encode(_Noted(self._digest, self.times)))
         except OSError as error:
-            log.warning("the crashes of plugins are not saved: %s", error)
+            log.warning("cannot record plugin crashes: %s", error)

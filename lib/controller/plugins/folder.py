@@ -70,7 +70,7 @@ class Folder:
                 self._save(replace(self._state, is_started=True))
                 faulthandler.dump_traceback_later(TRIAL_LIMIT_SECONDS, exit=True)
         except OSError as error:
-            log.error("no new workers are tried: %s", error)
+            log.error("cannot try the new workers: %s", error)
             self._state = replace(self._state, trial=None)
         digest = self._state.current if self.trial is None else self.trial.digest
         if digest and (self.path / digest).is_dir():
@@ -131,7 +131,7 @@ class Folder:
                 shutil.rmtree(old, ignore_errors=True)
 
     def fail(self, release_id: str, reason: str) -> None:
-        log.error("the new workers are not used: %s", reason)
+        log.error("not using the new workers: %s", reason)
         self._end_trial(_State(self._state.current, failed=(release_id, reason), wheels=self._current_wheels))
 
     @property

@@ -41,7 +41,7 @@ async def _problems(folder: Path) -> list[str] | None:
         async with asyncio.timeout(_LIMIT_SECONDS):
             said, _ = await process.communicate()
     except TimeoutError:
-        return [f"the import has not ended within {_LIMIT_SECONDS:g} s"]
+        return [f"the import did not finish within {_LIMIT_SECONDS:g} s"]
     finally:
         if process.returncode is None:
             process.kill()
@@ -49,7 +49,7 @@ async def _problems(folder: Path) -> list[str] | None:
     if process.returncode == _NO_PLUGINS and not said:
         return None
     if process.returncode and not said:
-        return [f"the import ends its process with status {process.returncode}"]
+        return [f"the import caused its process to exit with status {process.returncode}"]
     return said.decode(errors="replace").replace(f"{folder}/", "").split("\0") if said else []
 
 

@@ -67,7 +67,7 @@ class Installer(Poller):
     announces that, and returns why it must wait for a scheduled run.
     """
 
-    without = "the installed workers are not up to date"
+    without = "cannot update the installed workers"
 
     def __init__(
         self,
@@ -102,15 +102,15 @@ class Installer(Poller):
         local_progress = self._rollout.controllers.get(self._id, Progress())
         rejection = self._rollout.rejection
         if local_progress.note is not None:
-            text = f"the installed workers do not run here: {local_progress.note}"
+            text = f"the installed workers are not running on this controller: {local_progress.note}"
             return (
                 Workers(problem=text)
                 if local_progress.has_failed
-                else Workers(note=f"new workers wait: {local_progress.note}")
+                else Workers(note=f"new workers are waiting: {local_progress.note}")
             )
         is_recent = rejection is not None and time.time() - rejection.time < _REJECTION_SHOWN_SECONDS
         if rejection is not None and is_recent and rejection.controller_id == self._id:
-            return Workers(note=f"went back from {rejection.release}: {rejection.reason}")
+            return Workers(note=f"rolled back from {rejection.release}: {rejection.reason}")
         return Workers()
 
     async def run(self) -> None:
@@ -153,7 +153,7 @@ class Installer(Poller):
         defers = lacks and any(member.answers and member.controller_id in current for member in self._cluster().members)
         leases.defer_seconds = _DEFER_SECONDS if defers else 0.0
         if defers and leases.holds_any and now >= self._hand_over_at:
-            log.info("giving up all leases, because other controllers run %s already", rollout.installed)
+            log.info("releasing all leases because other controllers already run %s", rollout.installed)
             self._hand_over_at = now + _RETRY_SECONDS
             leases.step_aside(_DEFER_SECONDS)
 
@@ -164,11 +164,11 @@ class Installer(Poller):
         leases = self._health.leases
         other = rollout.turn
         if rollout.attempt not in (None, self._stepped_aside_for) and leases is not None:
-            log.info("giving up all leases, so that controller %s can try %s", other, rollout.candidate)
+            log.info("releasing all leases so that controller %s can try %s", other, rollout.candidate)
             self._stepped_aside_for = rollout.attempt
             leases.step_aside(_STEP_ASIDE_SECONDS)
         if other is not None and (other not in rollout.controllers or now - self._turn_since >= _TURN_SECONDS):
-            await self._reject(rollout.target, other, "it has not returned from its restart")
+            await self._reject(rollout.target, other, "it did not come back after restarting")
             await self._store.change(lambda r: replace(r, turn=None, attempt=None) if r.turn == other else r)
 
     def _restart_problem(self) -> str | None:
@@ -214,7 +214,7 @@ class Installer(Poller):
         problem = self._health.import_problem(changed)
         is_first = rollout.candidate == trial and rollout.turn == self._id
         if not is_first and trial != rollout.installed:
-            problem = "the change was given up meanwhile"
+            problem = "the change was abandoned in the meantime"
         if problem is None and not self._health.ready:
             return
         # A removal, which 0.3.0 makes a candidate too, needs no probation.
@@ -242,7 +242,7 @@ class Installer(Poller):
                 has_held = True
             await asyncio.sleep(_BUSY_POLL_SECONDS)
         if problem is None and not has_held:
-            return "no lease was given up, so the workers could not be tried; all controllers must run 0.3.0 or later"
+            return "no lease was released, so the workers could not be tried; all controllers must run 0.3.0 or later"
         return problem
 
     async def _restart_now(self) -> None:

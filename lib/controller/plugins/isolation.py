@@ -107,7 +107,9 @@ class Isolation:
             while calls and clock.time() < deadline:  # noqa: ASYNC110 - The calls end in other threads.
                 await asyncio.sleep(0.05)
             if calls:
-                log.warning("plugin %s has stopped, but %d of its calls still run in threads", self.package, len(calls))
+                log.warning(
+                    "plugin %s has stopped, but %d of its calls are still running in threads", self.package, len(calls)
+                )
             raise
 
     def submit(self, function: Callable[[], _T], calls: set[Future[Any]]) -> Future[_T]:
@@ -145,7 +147,7 @@ def run(main: Coroutine[Any, Any, _T]) -> _T:
                 loop.run_until_complete(task)
             except (SystemExit, KeyboardInterrupt) as error:  # asyncio lets these two leave the loop.
                 if not task.done():
-                    log.exception("a task or callback has tried to end controllerd: %s", sentence(error))
+                    log.exception("a task or callback tried to exit controllerd: %s", sentence(error))
         return task.result()
 
 

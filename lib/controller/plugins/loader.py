@@ -87,7 +87,7 @@ class Plugins:
 
     def switched_off(self) -> list[str]:
         reasons = ((plugin.name, plugin.isolation.switched_off) for plugin in self._plugins)
-        return [f"plugin {name} is switched off: {reason}" for name, reason in reasons if reason is not None]
+        return [f"plugin {name} is disabled: {reason}" for name, reason in reasons if reason is not None]
 
     def manifolds(self, packages: Collection[str]) -> set[str]:
         return {name for each in self._plugins if each.isolation.package in packages for name in each.of_all_tables}
@@ -130,7 +130,7 @@ class Plugins:
         taken = sorted(set(offered) & set(merged))
         try:
             if taken:
-                raise EngineError(f"{', '.join(taken)}: there is a manifold of that name already")
+                raise EngineError(f"{', '.join(taken)}: a manifold with that name already exists")
             check({**merged, **offered})
         except Exception as error:  # noqa: BLE001 - A plugin's Manifold may have wrong values, such as None for inputs.
             plugin.why = str(error) if isinstance(error, EngineError) else engine.sentence(error)
@@ -163,7 +163,7 @@ def _load(entry_point: metadata.EntryPoint, isolation: Isolation) -> _Plugin:
     try:
         plugin.make = isolation.call(entry_point.load)
         if not callable(plugin.make):
-            raise TypeError(f"{entry_point.value} is no function")
+            raise TypeError(f"{entry_point.value} is not a function")
     except Exception as error:  # noqa: BLE001 - As above.
         plugin.make = None
         plugin.why = _sentence(error)

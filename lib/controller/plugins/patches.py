@@ -53,10 +53,10 @@ class Patcher:
         for position, patch in enumerate(patches[done:], done):
             subject = f"patch {patch.name} of database {name}"
             if done and (reason := await self._reason_to_wait(databases, name, patch)) is not None:
-                await self._note(subject, f"has not run, because {reason}: it waits until after the trial")
+                await self._note(subject, f"has not run because {reason}: it is deferred until after the trial")
                 await databases.create(name, plain[:position], **options)
                 if name not in self.waiting:
-                    log.info("%s waits until all controllers run this release, because %s", subject, reason)
+                    log.info("%s is deferred until all controllers run this release, because %s", subject, reason)
                 self.waiting.add(name)
                 return tuple(patches[position:])
             await self._note(subject, HAS_RUN)  # Beforehand, because this process may crash.

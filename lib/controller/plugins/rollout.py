@@ -57,7 +57,7 @@ class Rejection(msgspec.Struct, frozen=True, rename="kebab"):
     time: float
 
     def __str__(self) -> str:
-        return f"controller {self.controller_id} went back from {self.release}: {self.reason}"
+        return f"controller {self.controller_id} rolled back from {self.release}: {self.reason}"
 
 
 class Progress(msgspec.Struct, frozen=True):
@@ -106,7 +106,10 @@ class Rollout(msgspec.Struct, frozen=True, rename="kebab"):
             return self
         reason += "".join(f"; {subject} {text}" for subject, text in self.patches.items())
         if HAS_RUN in self.patches.values():
-            reason += "; keep what has run in the next version, and restore a backup if it breaks the installed one"
+            reason += (
+                "; keep the patches that have run in the next version, and restore a backup if they break the "
+                "installed one"
+            )
         rejection = Rejection(self.candidate, controller_id, reason, time)
         return replace(self, candidate=None, attempt=None, rejection=rejection, patches={})
 

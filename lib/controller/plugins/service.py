@@ -61,7 +61,9 @@ class Packages:
             if _has(present, release.id):
                 return present
             if present.installed != before.installed or (present.candidate and present.turn is not None):
-                raise errors.Refused("another change of the workers is under way: see `hactl workers`, and try again")
+                raise errors.Refused(
+                    "another change to the workers is in progress: see `hactl workers` and try again later"
+                )
             healthy = {i: Progress(progress.digest) for i, progress in present.controllers.items()}
             crashes = {w.sha256: present.crashes[w.sha256] for w in untouched if w.sha256 in present.crashes}
             present = replace(present, controllers=healthy, crashes=crashes, patches={})
@@ -98,8 +100,8 @@ class Packages:
         replaced = {wheel.name: content for wheel, content in installed.items() if wheel not in contents}
         for wheel, content in contents.items():
             if wheel.name in replaced and _has_plugins(replaced[wheel.name]) and not _has_plugins(content):
-                remedy = f"{compatibility.GROUP_REMEDY}; to end its manifolds, remove {wheel.name} first"
-                raise errors.Refused(f"{wheel} has lost the entry point of its manifolds: {remedy}")
+                remedy = f"{compatibility.GROUP_REMEDY}; to stop its manifolds, remove {wheel.name} first"
+                raise errors.Refused(f"{wheel} no longer has an entry point for its manifolds: {remedy}")
 
 
 def _has_plugins(content: bytes) -> bool:

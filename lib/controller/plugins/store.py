@@ -19,7 +19,7 @@ from dbaccessor.backup import archive
 from dbaccessor.client.aio.database import Transaction
 from dbaccessor.support import decoding
 
-_WHEELS: Final = WheelTable("controller_wheel", remedy="remove and install it")
+_WHEELS: Final = WheelTable("controller_wheel", remedy="remove and reinstall it")
 _STATE: Final = "SELECT coalesce((SELECT state FROM controller_rollout), '{}')"
 _READ: Final = f"{_STATE}, json_group_array(controller_id) FROM controller_node"
 

@@ -43,5 +43,5 @@ class WheelTable:
         )
         content = b"".join(part for (part,) in found.rows)
         if hashlib.sha256(content).hexdigest() != wheel.sha256:
-            raise errors.Refused(f"the database does not have the whole wheel of {wheel}: {self.remedy}")
+            raise errors.Refused(f"the stored wheel for {wheel} is incomplete: {self.remedy}")
         return content

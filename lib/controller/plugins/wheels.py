@@ -27,14 +27,14 @@ _METADATA: Final = re.compile(r"[^/]+\.dist-info/METADATA")
 _DATA: Final = re.compile(r"[^/]+\.data/(?:(purelib|platlib)/)?")
 # zipfile raises RuntimeError for encryption and for unknown methods of compression.
 _DAMAGED: Final = (zipfile.BadZipFile, tarfile.TarError, zlib.error, lzma.LZMAError, EOFError, OSError, RuntimeError)
-_REMEDY: Final = "make wheels with `pip wheel`, and give one of them, or a tar or zip file with several"
+_REMEDY: Final = "build wheels with `pip wheel`, and pass either one wheel or a tar or zip archive of several"
 
 
 def read(path: Path) -> dict[Wheel, bytes]:
     """Return the wheels in a file, with their content. The file's name does not matter. Raises Refused."""
     try:
         if path.is_dir():
-            raise errors.Refused(f"{path} is a folder: {_REMEDY}")
+            raise errors.Refused(f"{path} is a directory: {_REMEDY}")
         if not path.is_file():
             raise errors.Refused(f"there is no file {path} on this controller: copy it here first")
         with path.open("rb") as file:
@@ -42,18 +42,20 @@ def read(path: Path) -> dict[Wheel, bytes]:
         check_size(len(content), str(path))
         found = {_describe(wheel, name): wheel for name, wheel in _wheels(content, str(path))}
     except (*_DAMAGED, ValueError) as error:
-        raise errors.Refused(f"{path} is no wheel and no archive, or it is damaged: {_REMEDY}") from error
+        raise errors.Refused(f"{path} is not a wheel or an archive, or it is damaged: {_REMEDY}") from error
     names = [wheel.name for wheel in found]
     if not names:
-        raise errors.Refused(f"{path} has no wheel: {_REMEDY}")
+        raise errors.Refused(f"{path} contains no wheels: {_REMEDY}")
     if twice := next((name for name in names if names.count(name) > 1), None):
-        raise errors.Refused(f"{path} has several wheels of {twice}: keep one")
+        raise errors.Refused(f"{path} contains several wheels for {twice}: keep only one")
     return found
 
 
 def check_size(size: int, what: str) -> None:
     if size > MAX_BYTES:
-        raise errors.Refused(f"{what}: more than {MAX_BYTES >> 20} MiB; leave out what controllerd has already")
+        raise errors.Refused(
+            f"{what}: more than {MAX_BYTES >> 20} MiB; omit packages that controllerd already provides"
+        )
 
 
 def metadata_file(content: bytes, name: str) -> str:

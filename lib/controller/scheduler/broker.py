@@ -36,7 +36,7 @@ _ROWS_PER_LINE: Final = 200
 _MAX_ATTEMPTS: Final = 2
 _PARSER_THREAD: Final = ThreadPoolExecutor(max_workers=1, thread_name_prefix="job-statements")
 _EMPTY_RESULT: Final = Result(last_insert_id=None, rows_affected=0)
-_ROLLED_BACK: Final = "the transaction was rolled back, so call rollback() and repeat it"
+_ROLLED_BACK: Final = "the transaction was rolled back: call rollback() and retry it"
 # These errors mean that the job has gone, or has sent something that is not a valid request.
 _CONNECTION_ERRORS: Final = (OSError, ValueError, TypeError, LookupError, RecursionError)
 
@@ -171,7 +171,7 @@ class _JobConnection:
             except errors.DbAccessorError as error:
                 await self._stream.send_error(error)
             except LeaseError as error:
-                await self._stream.send_error(errors.NotReady(f"this controller no longer has the job: {error}"))
+                await self._stream.send_error(errors.NotReady(f"this controller no longer holds the job: {error}"))
 
     async def _handle(self, request: _JobRequest) -> Result | None:
         """Handle a request that arrives while no transaction is open. Return the answer that is still to be sent."""
@@ -203,12 +203,14 @@ class _JobConnection:
             async with self._limits.statement():
                 return await self._database.run(attempt, read_only=read_only, deadline_seconds=TRANSACTION_SECONDS)
         except _RollBack:
-            raise errors.NotReady(f"nothing was done: the leader was lost {_MAX_ATTEMPTS} times meanwhile") from None
+            raise errors.NotReady(
+                f"nothing was done: the leader was lost {_MAX_ATTEMPTS} times during the request"
+            ) from None
 
     @contextlib.asynccontextmanager
     async def _holding_write_lock(self) -> AsyncIterator[None]:
         deadline = asyncio.get_running_loop().time() + _LOCK_SECONDS
-        async with retry.in_time(deadline, "another connection of this job keeps a transaction open"):
+        async with retry.in_time(deadline, "another of this job's connections has an open transaction"):
             await self._write_lock.acquire()
         try:
             yield
@@ -237,7 +239,7 @@ class _JobTransaction:
         except (_RollBack, errors.NotReady, errors.NotLeader) as error:
             if self._unanswered is not None and self._unanswered.step != "rollback":
                 reason = str(error) or "the leader has changed"
-                raise errors.NotReady(f"nothing was committed, so repeat the transaction: {reason}") from error
+                raise errors.NotReady(f"nothing was committed, so retry the transaction: {reason}") from error
         except LeaseError:
             if self._unanswered is not None:
                 raise

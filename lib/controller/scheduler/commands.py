@@ -75,11 +75,13 @@ async def request_run(
 def _with_request(job: JobId, definition: Definition, record: Record, request: RunRequest) -> Record:
     if not definition.is_scheduled:
         if record.is_paused:
-            raise errors.Refused(f"job {job.name} is paused, and has no schedule, so a run would not end: resume it")
+            raise errors.Refused(
+                f"job {job.name} is paused and has no schedule, so a run would never finish: resume it instead"
+            )
         if record.running is not None:
             return record
     if record.request is not None and record.request.slot != request.slot:
-        raise errors.Refused(f"another run of job {job.name} is already requested: try again when it has started")
+        raise errors.Refused(f"another run of job {job.name} has already been requested: try again once it has started")
     # A holder with version 0.4.0 knows only the flag `is_requested`. The flag stays off if such a holder would get the
     # run wrong: it knows nothing of a requested slot, or of a run during a pause.
     suits_old_holder = request.slot is None and not record.is_paused
@@ -89,10 +91,10 @@ def _with_request(job: JobId, definition: Definition, record: Record, request: R
 def _check_slot(job: JobId, definition: Definition, slot: float, *, now: float, is_recorded: bool) -> None:
     """Refuse a time at which the job was never due. A slot in the table of runs may be one of an earlier schedule."""
     if not definition.is_scheduled:
-        raise errors.Refused(f"job {job.name} has no schedule: name no slot")
+        raise errors.Refused(f"job {job.name} has no schedule: do not specify a slot")
     if slot > now:
         raise errors.Refused(
-            f"{format_time(slot)} is in the future: name a slot of job {job.name} that was due already"
+            f"{format_time(slot)} is in the future: specify a slot of job {job.name} that is in the past"
         )
     if is_recorded:
         return
@@ -104,14 +106,14 @@ def _check_slot(job: JobId, definition: Definition, slot: float, *, now: float, 
 
 def _check_repeat(job: JobId, record: Record, slot: float, *, has_succeeded: bool, force: bool) -> None:
     """Refuse a slot that is running, or that has succeeded. `has_succeeded` is what the table of runs says."""
-    subject = f"the slot {format_time(slot)} of job {job.name}"
+    subject = f"slot {format_time(slot)} of job {job.name}"
     if record.running is not None and record.running.slot == slot:
         raise errors.Refused(f"{subject} is running now: wait for its outcome")
     # A controller with version 0.4.0 writes no rows into the table, but it does update the record.
     last = record.last
     was_last_success = last is not None and last.run.slot == slot and last.outcome == "succeeded"
     if (has_succeeded or was_last_success) and not force:
-        alternative = ", or name the model in which it has failed" if job.model else ""
+        alternative = ", or specify the model in which it failed" if job.model else ""
         raise errors.Refused(f"{subject} has already succeeded: add --force to run it again{alternative}")
 
 
@@ -121,6 +123,6 @@ def _check_unrecorded(job: JobId, record: Record, slot: float) -> None:
     is_last_run = record.last is not None and record.last.run.slot == slot
     if may_have_started and record.last_success is not None and not is_last_run:
         raise errors.Refused(
-            f"the slot {format_time(slot)} of job {job.name} may have succeeded already, because its outcome is not"
-            " recorded: add --force to run it anyway"
+            f"slot {format_time(slot)} of job {job.name} may already have succeeded, because its outcome is not "
+            "recorded: add --force to run it anyway"
         )

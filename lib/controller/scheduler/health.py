@@ -72,7 +72,7 @@ def _clock_problem(definition: Definition, record: Record, now: float) -> str | 
         return None
     remedy = "correct the clocks, then pause and resume it" if record.is_far_ahead(now) else "check the clocks"
     cursor = format_time(record.cursor)
-    return f"starts no slot up to {cursor}, because a controller's clock has shown that time: {remedy}"
+    return f"skips all slots up to {cursor}, because a controller's clock has already shown that time: {remedy}"
 
 
 def _pace_problem(record: Record) -> str | None:

@@ -105,8 +105,8 @@ class Installation:
         replaced = installed & {wheel.name for wheel in new_wheels}
         if replaced:
             name = min(replaced)
-            remedy = f"{compatibility.GROUP_REMEDY}; to end its jobs, remove {name}"
-            raise errors.Refused(f"nothing was changed: {name} has no entry point in {GROUP} now: {remedy}")
+            remedy = f"{compatibility.GROUP_REMEDY}; to stop its jobs, remove {name}"
+            raise errors.Refused(f"nothing was changed: {name} no longer has an entry point in {GROUP}: {remedy}")
 
     async def _remove_manifolds(self, change_id: str, names: Sequence[str], catalogue: Catalogue) -> Rollout:
         """Remove the packages with manifolds. A refusal also mentions the jobs, which the operator may have meant."""
@@ -156,7 +156,9 @@ def _refuse_mix_with_manifolds(
 ) -> None:
     for groups in entry_points.values():
         if loader.CONTROLLER_GROUP in groups or loader.MODEL_GROUP in groups:
-            raise errors.Refused("the file has jobs and manifolds: put them into two packages, and install each")
+            raise errors.Refused(
+                "the file contains both jobs and manifolds: split them into two packages and install each separately"
+            )
     with_manifolds = {wheel.name for wheel in (*rollout.installed.wheels, *rollout.target.wheels)}
     with_both = with_manifolds & {wheel.name for wheel in with_jobs}
     if with_both:

@@ -28,7 +28,7 @@ _TICK_SECONDS: Final = 0.1
 _KILL_SECONDS: Final = 0.2
 # A deadline is computed anew at each tick. A smaller difference than this is only the jitter of that computation.
 _MIN_DEADLINE_CHANGE_SECONDS: Final = 0.01
-_NO_ANSWER: Final = "its supervisor has ended without an answer, perhaps for lack of memory: see the journal"
+_NO_ANSWER: Final = "its supervisor exited without a result, possibly because it ran out of memory: see the journal"
 
 
 class Launcher:
@@ -88,7 +88,7 @@ async def _start_through_systemd(activation: Path) -> AsyncIterator[socket.socke
         try:
             control.connect(str(activation))  # A Unix socket connects at once, or not at all.
         except OSError as error:
-            raise OSError(f"{activation}: {error.strerror}; see systemctl status for it") from error
+            raise OSError(f"{activation}: {error.strerror}; check the socket with systemctl status") from error
         yield control
 
 

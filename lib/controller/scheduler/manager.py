@@ -119,7 +119,7 @@ class JobManager:
                 try:
                     await self.refresh()
                 except errors.DbAccessorError as error:
-                    log.debug("the jobs cannot be read: %s", error)
+                    log.debug("cannot read the jobs: %s", error)
                     # This controller cannot see now whether runs start, so it must not report any job as overdue.
                     self._overdue = health.OverdueJobs()
                 self._start_and_stop_engines(group)
@@ -266,7 +266,7 @@ class JobManager:
             setup = self._setups.get(job.name)
             is_new = move.id not in self._move_began_at
             if is_new and move.to == self._leases.holder and isinstance(setup, Obstacle):
-                log.warning("job %s is moved here, but cannot start yet: %s", job.name, setup.reason)
+                log.warning("job %s was moved here but cannot start yet: %s", job.name, setup.reason)
             # The target cannot take the job while a scheduled run is finishing, so that time does not count.
             is_scheduled = job in self._jobs and self._definition_of(job).is_scheduled
             if is_new or (is_scheduled and self._is_running_anywhere(job)):
@@ -337,7 +337,7 @@ class JobManager:
 
     def _problem_of(self, job: JobId, now: float) -> str | None:
         if job in self._overdue.jobs:
-            return f"is due, but controller {self.holder(job)} does not start it: compare the controllers' clocks"
+            return f"is due, but controller {self.holder(job)} has not started it: compare the controllers' clocks"
         return health.problem(self._definition_of(job), self.mirror.record(job), now)
 
     def _find_problems(self, now: float) -> Iterator[str]:
@@ -352,10 +352,10 @@ class JobManager:
                 yield f"{title(job.name, model_name)} {problem}"
             setup = self._setups[job.name]
             if isinstance(setup, Obstacle) and not setup.is_temporary:
-                yield f"{title(job.name, model_name)} waits: {setup.reason}"
+                yield f"{title(job.name, model_name)} is waiting: {setup.reason}"
         for job_engine in self._engines.values():
             for failure in job_engine.engine.failures().values():
-                yield f"the worker of {job_engine.assignment.title} has failed: {failure.reason}"
+                yield f"the worker for {job_engine.assignment.title} failed: {failure.reason}"
 
 
 def _list_jobs(definitions: dict[str, Definition], model_names: dict[str, str]) -> dict[JobId, str | None]:

@@ -88,19 +88,22 @@ def _state_and_reason(facts: JobFacts) -> tuple[State, str]:
         return "waiting", facts.setup.reason
     if record.move is not None and facts.holder != record.move.to:
         if facts.holder and record.running is not None and definition.is_scheduled:
-            return "moving", f"to controller {record.move.to}, when the run in progress has ended"
+            return "moving", f"to controller {record.move.to}, once the current run finishes"
         return "moving", record.problem or f"to controller {record.move.to}"
     if not facts.holder:
         return "waiting", "no controller has taken its lease yet"
     if record.running is not None:
         if definition.is_scheduled and _has_outdated_setup(facts, record.running):
-            return "running", "its new version or settings apply from the next run on"
+            return "running", "its new version or settings take effect on the next run"
         if record.running.has_returned:
-            return "running", facts.problem or "its function has returned, but its threads or exit handlers still run"
+            return (
+                "running",
+                facts.problem or "its function has returned, but its threads or exit handlers are still running",
+            )
         return "running", ""
     retry = record.next_retry(definition)
     if retry is not None and record.problem is not None:
-        return "scheduled", f"{record.problem}; attempt {retry.attempt} of {definition.retries + 1} follows"
+        return "scheduled", f"{record.problem}; attempt {retry.attempt} of {definition.retries + 1} is next"
     if definition.is_scheduled:
         return "scheduled", ""
     return "waiting", ""

@@ -62,7 +62,7 @@ async def _refuse_outdated_package(tx: Transaction, version: int) -> None:
     breaking_patch = (await tx.query(sql, (version,))).scalar()
     if breaking_patch:
         raise errors.Refused(
-            f"{breaking_patch} has run, and is marked as breaking this version: keep it, or restore a backup"
+            f"{breaking_patch} has run and is marked as breaking this version: keep it, or restore a backup"
         )
 
 

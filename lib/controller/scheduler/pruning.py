@@ -32,7 +32,7 @@ class JobPruner(Poller):
     No database is missed, because a job's record is created before its database, and deleted after it.
     """
 
-    without = "the jobs' databases of deleted models stay"
+    without = "cannot delete the job databases of deleted models"
 
     def __init__(self, responsibility: Responsibility, databases: Databases) -> None:
         self.poll_seconds = _EVERY_SECONDS

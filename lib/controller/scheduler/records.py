@@ -98,7 +98,7 @@ class Ended(msgspec.Struct, frozen=True):
 
 def describe_cut_off(cause: str) -> str:
     """Return the error of a run that was cut off."""
-    return f"its function had returned, but its remaining work was cut off: {cause}"
+    return f"its function returned, but its remaining work was cut off: {cause}"
 
 
 class Move(msgspec.Struct, frozen=True):
@@ -385,7 +385,7 @@ def with_event(before: Record, after: Record, now: float) -> tuple[Record, str |
         event_count = 0
     if after.is_paused or event_count >= _MAX_EVENTS_PER_HOUR or not _is_noteworthy(before, after):
         return after, None
-    return replace(after, events_in_hour=(current_hour, event_count + 1)), after.problem or "works again"
+    return replace(after, events_in_hour=(current_hour, event_count + 1)), after.problem or "is working again"
 
 
 def _is_noteworthy(before: Record, after: Record) -> bool:

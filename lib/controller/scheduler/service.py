@@ -100,7 +100,9 @@ class Jobs:
         """Move the job to the controller `to`. If that is empty, move it to the next controller that answers."""
         if to and to not in self._manager.controllers():
             answering = ", ".join(self._manager.controllers())
-            raise errors.Refused(f"there is no controller {to} that answers; these do: {answering}")
+            raise errors.Refused(
+                f"controller {to} does not exist or is not responding; available controllers: {answering}"
+            )
 
         async def add_move(tx: Transaction, job: JobId, _: Definition) -> None:
             await store.change_record(tx, job, lambda record: self._with_move(job, record, move_id=id, to=to))
@@ -133,7 +135,7 @@ class Jobs:
         holder = self._manager.holder(job)
         target = to or self._manager.successor(holder)
         if not target:
-            raise errors.Refused(f"no other controller answers, so job {job.name} stays")
+            raise errors.Refused(f"no other controller is responding, so job {job.name} was not moved")
         if target == holder and record.move is None:
             return record
         return replace(record, move=Move(id=move_id, to=target), request_id=move_id)
@@ -167,7 +169,7 @@ class Jobs:
         try:
             return await self.all(name, model)
         except errors.LATER as error:  # These errors would tell the caller that nothing was done.
-            raise errors.Indefinite(f"the command is stored, but its effect cannot be read: {error}") from error
+            raise errors.Indefinite(f"the command was stored, but its result cannot be read: {error}") from error
 
     async def _find_jobs(self, name: str, model: str) -> list[JobId]:
         await self._manager.refresh(confirmed=True)
@@ -175,7 +177,7 @@ class Jobs:
         if name:
             definition = self._manager.mirror.catalogue.definition_of(name)  # This refuses an unknown name.
             if model and not definition.per_model:
-                raise errors.Refused(f"job {name} runs once for the cluster, not for each model: name no model")
+                raise errors.Refused(f"job {name} runs once per cluster, not per model: do not specify a model")
         matching = [
             job
             for job, model_name in self._manager.jobs().items()

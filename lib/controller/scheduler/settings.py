@@ -73,9 +73,9 @@ def check_change(name: str, catalogue: Catalogue, charm: CharmSettings, *, key: 
     key = definition.key_for(key)
     current = given(name, definition, catalogue, charm).get(key)
     if current is not None and current.source != "hactl":
-        raise ValueError(f"{key} comes from the charm's option {current.source}: change it there")
+        raise ValueError(f"{key} is set by the charm's option {current.source}: change it there")
     if len(text.encode()) > MAX_VALUE_BYTES:
-        raise ValueError(f"{key} has more than {MAX_VALUE_BYTES >> 10} KiB")
+        raise ValueError(f"{key} is larger than {MAX_VALUE_BYTES >> 10} KiB")
     if text:
         definition.convert(key, text)
 
@@ -87,15 +87,15 @@ def unused(catalogue: Catalogue, charm: CharmSettings) -> Iterator[str]:
     }
     for name, options in charm.settings.items():
         if hyphenated(name) not in declared_keys:
-            yield f"job-settings names {name}, which is no installed job"
+            yield f"job-settings refers to {name}, which is not an installed job"
             continue
         for key in options:
             if hyphenated(key) not in declared_keys[hyphenated(name)]:
-                yield f"job-settings has {key}, which job {name} does not declare"
+                yield f"job-settings contains {key}, which job {name} does not declare"
     secret_keys = {f"{name}-{key}" for name, keys in declared_keys.items() for key in keys}
     for key in charm.secrets:
         if key not in secret_keys:
-            yield f"job-secrets has {key}, which is no JOB-KEY of a job"
+            yield f"job-secrets contains {key}, which does not match any job's JOB-KEY"
 
 
 def _charm_options_of(name: str, charm: CharmSettings) -> dict[str, str]:

@@ -24,7 +24,7 @@ from dbaccessor.backup import archive
 from dbaccessor.client.aio.database import Transaction
 from dbaccessor.support import decoding
 
-WHEELS: Final = WheelTable("controller_job_wheel", remedy="remove and install its package")
+WHEELS: Final = WheelTable("controller_job_wheel", remedy="remove and reinstall its package")
 # This limits the wheels of all jobs together, because every Raft snapshot and every backup contains them.
 MAX_BYTES = 128 << 20
 
@@ -130,7 +130,7 @@ async def put_packages(
     _refuse_duplicate_jobs(installed)
     wheels = {wheel.sha256: wheel for package in installed for wheel in package.wheels}.values()
     if contents and sum(wheel.size for wheel in wheels) > MAX_BYTES:
-        raise errors.Refused(f"the wheels of all jobs would have more than {MAX_BYTES >> 20} MiB: remove a package")
+        raise errors.Refused(f"the wheels of all jobs would exceed {MAX_BYTES >> 20} MiB: remove a package")
     await WHEELS.update(tx, contents, keep=wheels)
     await changes.bump(tx, _SUBJECT)
 
@@ -140,7 +140,9 @@ def _refuse_duplicate_jobs(packages: Collection[Package]) -> None:
     for package in packages:
         for job in package.definitions:
             if job in owners:
-                raise errors.Refused(f"{owners[job]} and {package.wheel} both have a job {job}: rename one entry point")
+                raise errors.Refused(
+                    f"{owners[job]} and {package.wheel} both define a job named {job}: rename one entry point"
+                )
             owners[job] = package.wheel
 
 

@@ -42,7 +42,9 @@ _DEADLINE_MARGIN_SECONDS: Final = 10.0
 _IMPORT_MEMORY_MIB: Final = 2048
 _PATCHES_SECONDS = 30.0
 _JOB_NAME: Final = re.compile(r"(?=.{1,40}$)[a-z][a-z0-9]*(-[a-z0-9]+)*")
-_MISSING_MODULE_REMEDY: Final = "in pyproject.toml, name your modules in `py-modules`, and others' in `dependencies`"
+_MISSING_MODULE_REMEDY: Final = (
+    "in pyproject.toml, list your modules in `py-modules` and third-party packages in `dependencies`"
+)
 _RESERVED_MODULE: Final = re.compile(r"(?P<module>controller|dbaccessor)(/|\.py$)")
 
 
@@ -93,8 +95,8 @@ class Trial:
         if ending.error is None:
             return ending.result
         if ending.error.startswith("ModuleNotFoundError"):
-            raise errors.Refused(f"the trial has failed: {ending.error}; {_MISSING_MODULE_REMEDY}")
-        raise errors.Refused(f"the trial has failed: {ending.error}")
+            raise errors.Refused(f"the trial failed: {ending.error}; {_MISSING_MODULE_REMEDY}")
+        raise errors.Refused(f"the trial failed: {ending.error}")
 
     async def _check_definitions(self, reported: object) -> dict[str, Definition]:
         """Return the reported definitions, with their schedules in the stored spelling. Raises Refused."""
@@ -127,7 +129,7 @@ class Trial:
                 remedy = f"if job {name} keeps a transaction open, pause it first"
                 raise errors.Refused(f"the patches could not be tried on {database}: {error}; {remedy}") from error
             except errors.Refused as error:
-                raise errors.Refused(f"the patches fail on {database}: {error}") from error
+                raise errors.Refused(f"the patches failed on {database}: {error}") from error
 
 
 def _check_wheels(contents: Mapping[Wheel, bytes]) -> None:
@@ -137,7 +139,10 @@ def _check_wheels(contents: Mapping[Wheel, bytes]) -> None:
             paths = archive.namelist()
         for path in paths:
             if match := _RESERVED_MODULE.match(path):
-                raise errors.Refused(f"{wheel} has a module {match['module']}, which would get ours instead: rename it")
+                raise errors.Refused(
+                    f"{wheel} has a module {match['module']}, which is shadowed by one of HA Controller's own: "
+                    "rename it"
+                )
 
 
 def _job_name(entry_point: str) -> str:
@@ -145,7 +150,7 @@ def _job_name(entry_point: str) -> str:
     name = hyphenated(entry_point)
     if not _JOB_NAME.fullmatch(name):
         raise errors.Refused(
-            f"{entry_point!r} is not a valid name for a job: use up to 40 of a-z and 0-9, and - between words"
+            f"{entry_point!r} is not a valid job name: use up to 40 characters from a-z and 0-9, with - between words"
         )
     if not statements.is_database_name(JobId(name).database):
         raise errors.Refused(f"SQLite reserves the name {name} for its files: rename the entry point")

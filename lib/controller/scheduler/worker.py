@@ -48,7 +48,7 @@ _MAX_SLEEP_SECONDS: Final = 5.0
 _POLL_SECONDS: Final = 0.1
 # This is the deadline for one attempt at a write. The worker repeats the attempt for as long as it holds the lease.
 _ATTEMPT_SECONDS: Final = 2.0
-_UNEXPECTED_RETURN: Final = "it has returned, but a job without `every` or `cron` must run until it is stopped"
+_UNEXPECTED_RETURN: Final = "it returned, but a job without `every` or `cron` must run until it is stopped"
 
 
 @dataclass

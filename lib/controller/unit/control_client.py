@@ -51,7 +51,7 @@ class AfterDoubt(InDoubt):
     """controllerd refused a retry after an attempt with an unknown outcome. That attempt may have succeeded."""
 
     def __init__(self, doubt: str, reason: str) -> None:
-        super().__init__(f"{doubt}; asked again: {reason}")
+        super().__init__(f"{doubt}; on retry: {reason}")
         self.reason = reason
 
 
@@ -125,7 +125,7 @@ def post(
             deadline = time.monotonic() + _BACK_SECONDS
             continue
         if time.monotonic() >= deadline:
-            raise InDoubt(f"{doubt}; asked again: {latest}")
+            raise InDoubt(f"{doubt}; on retry: {latest}")
         time.sleep(_BACK_POLL_SECONDS)
 
 
@@ -135,7 +135,7 @@ def command(state_dir: Path, target: str, document: object, timeout_seconds: flo
     try:
         outcome = decoding.from_json(answer, _Outcome)
     except msgspec.DecodeError as error:
-        raise InDoubt(f"controllerd's answer cannot be read: {error}") from error
+        raise InDoubt(f"cannot parse controllerd's response: {error}") from error
     if not (outcome.done or outcome.left):
         raise Failure(without_node_ids(outcome.reason))
     return without_node_ids(outcome.reason)
@@ -145,7 +145,7 @@ def switch_over(state_dir: Path, target: str | None) -> str:
     """Let another controller lead, and return the sentence that says which. Raises Failure."""
     # Both released versions call themselves 0.1.0. They would ignore the target, and choose any voter.
     if target is not None and get(state_dir, "/status", Status).version == "0.1.0":
-        raise Failure("this controllerd takes no target before it has restarted with the new code")
+        raise Failure("this controllerd does not accept a target until it has restarted with the new code")
     return command(state_dir, "/switchover", {"to": target}, _SWITCHOVER_SECONDS)
 
 
@@ -153,21 +153,23 @@ def _encode(document: object) -> bytes:
     try:
         return msgspec.json.encode(document)
     except UnicodeEncodeError:
-        raise Failure("an argument is not text in UTF-8: save its file with the encoding UTF-8", USAGE) from None
+        raise Failure("an argument is not valid UTF-8: save its file as UTF-8", USAGE) from None
 
 
 def decoded(answer: bytes, kind: type[_T]) -> _T:
     try:
         return decoding.from_json(answer, kind)
     except msgspec.DecodeError as error:
-        raise Failure(f"controllerd sent an unexpected answer; perhaps it has another version: {error}") from error
+        raise Failure(
+            f"controllerd sent an unexpected response, possibly because it is a different version: {error}"
+        ) from error
 
 
 def parse_status(body: bytes) -> Status:
     """Return the status in `body`. Unknown keys are ignored. Raises Failure."""
     status = decoded(body, Status)
     if status.schema > SCHEMA:
-        raise Failure(f"controllerd's status has schema {status.schema}, but this hactl reads only up to {SCHEMA}")
+        raise Failure(f"controllerd's status has schema {status.schema}, but this hactl only supports up to {SCHEMA}")
     return status
 
 
@@ -177,7 +179,7 @@ def refusal(status: int, answer: bytes) -> Failure:
         case "NoQuorum":
             return Failure(f"not done: {reason}", NO_QUORUM)
         case "NotReady" | "NotLeader":
-            return Failure(f"not done: {reason}; `hactl status` says what to do", NO_QUORUM)
+            return Failure(f"not done: {reason}; run `hactl status` for advice", NO_QUORUM)
         case "Overloaded":
             return Failure(f"not done, because the database is overloaded: {reason}; try again later")
         case "Indefinite":
@@ -185,7 +187,7 @@ def refusal(status: int, answer: bytes) -> Failure:
         case "Refused" | "ConstraintFailed" | "NoDatabase":
             return Failure(reason)
         case other:
-            return Failure(f"controllerd answered {other or status}: {reason}")
+            return Failure(f"controllerd returned {other or status}: {reason}")
 
 
 def refused(answer: bytes) -> Refused:
@@ -200,16 +202,16 @@ def unreachable(path: Path, error: NoSocket | SocketTimeout, instead: str = "") 
     """Return the Failure for a socket on which no controllerd answers. `instead` is the same as for `ask`."""
     instead = f". {instead}" if instead else ""
     if isinstance(error.__cause__, PermissionError):
-        return Failure(f"only root may ask controllerd ({path}): run this command with sudo{instead}", REFUSED)
+        return Failure(f"only root can connect to controllerd ({path}): run this command with sudo{instead}", REFUSED)
     if isinstance(error, SocketTimeout | ConnectionLost):
-        return Failure(f"{error}; journalctl -u {SERVICE} may say why", UNREACHABLE)
+        return Failure(f"{error}; check journalctl -u {SERVICE}", UNREACHABLE)
     if (unit := _unit_of(path.parent)) and not _has_files(path.parent):
         sentence = f"the charm has not started controllerd on {unit} yet"
-        return Failure(f"{sentence}: `juju status {unit}` says what the unit needs", UNREACHABLE)
+        return Failure(f"{sentence}: `juju status {unit}` shows what the unit needs", UNREACHABLE)
     if is_controller(path.parent):
-        sentence = f"controllerd does not run on this machine (no {path}); is the service running? systemctl status"
+        sentence = f"controllerd is not running on this machine (no {path}); check the service with systemctl status"
         return Failure(f"{sentence} {SERVICE}", UNREACHABLE)
-    sentence = f"there is no controller on this machine (no {path}): run this command as root on a controller's machine"
+    sentence = f"there is no controller on this machine (no {path}): run this command as root on a controller machine"
     return Failure(f"{sentence}{instead}", UNREACHABLE)
 
 

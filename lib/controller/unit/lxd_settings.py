@@ -47,15 +47,17 @@ class LxdSettings(msgspec.Struct, frozen=True, rename="kebab"):
         """Raise Invalid unless all settings are well-formed. This does not contact the server."""
         self.endpoint()
         if not _PROJECT.fullmatch(self.project):
-            raise Invalid("lxd-project is no project's name: take one from `lxc project list`")
+            raise Invalid("lxd-project is not a valid project name: choose one from `lxc project list`")
         if not _IMAGE.fullmatch(self.image):
-            raise Invalid("lxd-image names no image on the server: take an alias or fingerprint from `lxc image list`")
+            raise Invalid(
+                "lxd-image must name an image on the server: use an alias or fingerprint from `lxc image list`"
+            )
         self.pinned_certificate()
         self.tls_context()
 
     def endpoint(self) -> tuple[str, int]:
         """Return the server's host and port. Raises Invalid."""
-        invalid = Invalid("lxd-url is no address of LXD: write it as https://HOST:PORT")
+        invalid = Invalid("lxd-url is not a valid LXD address: use https://HOST:PORT")
         if not _URL.fullmatch(self.url):
             raise invalid
         try:
@@ -71,7 +73,7 @@ class LxdSettings(msgspec.Struct, frozen=True, rename="kebab"):
             openssl.check_syntax(first + footer)
             return ssl.PEM_cert_to_DER_cert(first + footer)
         except (ssl.SSLError, ValueError):
-            raise Invalid("server-cert of lxd-credential is no certificate in PEM: give LXD's server.crt") from None
+            raise Invalid("server-cert in lxd-credential is not a PEM certificate: use LXD's server.crt") from None
 
     def tls_context(self) -> ssl.SSLContext:
         """Return a context that shows the client's certificate. Raises Invalid.
@@ -86,8 +88,8 @@ class LxdSettings(msgspec.Struct, frozen=True, rename="kebab"):
         try:
             openssl.load_chain(context, f"{pem.clean(self.client_cert)}\n{pem.clean(self.client_key)}".encode())
         except ssl.SSLError:
-            remedy = "give a certificate and its unencrypted key, in PEM"
-            raise Invalid(f"client-cert and client-key of lxd-credential are no pair: {remedy}") from None
+            remedy = "provide a certificate and its unencrypted key in PEM format"
+            raise Invalid(f"client-cert and client-key in lxd-credential are not a valid pair: {remedy}") from None
         return context
 
 

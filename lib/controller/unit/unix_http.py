@@ -84,9 +84,9 @@ def request(
         try:
             connection.connect()
         except TimeoutError as error:
-            raise SocketTimeout(f"no answer from {path} within {timeout_seconds:g} s", sent=False) from error
+            raise SocketTimeout(f"no response from {path} within {timeout_seconds:g} s", sent=False) from error
         except OSError as error:
-            raise NoSocket(f"controllerd does not listen on {path}: {error}") from error
+            raise NoSocket(f"controllerd is not listening on {path}: {error}") from error
         try:
             # Ignore a failed send: a server that rejects the headers does not read the body, but still responds.
             with contextlib.suppress(BrokenPipeError, ConnectionResetError):
@@ -100,10 +100,10 @@ def request(
             return response.status, b""
         except (TimeoutError, ConnectionError, http.client.HTTPException) as error:
             if began:
-                raise EndedEarly(f"the answer from {path} is incomplete: {type(error).__name__}") from error
+                raise EndedEarly(f"the response from {path} is incomplete: {type(error).__name__}") from error
             if isinstance(error, TimeoutError):
-                raise SocketTimeout(f"no answer from {path} within {timeout_seconds:g} s") from error
-            raise ConnectionLost(f"the connection to {path} ended before the answer came") from error
+                raise SocketTimeout(f"no response from {path} within {timeout_seconds:g} s") from error
+            raise ConnectionLost(f"the connection to {path} closed before the response arrived") from error
 
 
 def actor() -> str:
@@ -150,7 +150,7 @@ def require_short(state_dir: Path) -> None:
     """Raise OSError if the sockets in this directory would have longer paths than the kernel accepts."""
     limit = _MAX_PATH - len(f"/{CONFIG_CHANGE}")
     if len(os.fsencode(state_dir)) > limit:
-        raise OSError(f"{state_dir} is too long, because it will hold sockets: use a path of up to {limit} bytes")
+        raise OSError(f"{state_dir} is too long to hold Unix sockets: use a path of at most {limit} bytes")
 
 
 @contextlib.contextmanager
@@ -187,7 +187,7 @@ class _UnixConnection(http.client.HTTPConnection):
         try:
             self.sock.connect(str(self._path))
         except BlockingIOError as error:
-            raise TimeoutError(f"controllerd is busy: no free place on {self._path}") from error
+            raise TimeoutError(f"controllerd is busy: the connection backlog is full on {self._path}") from error
         self.sock.settimeout(self.timeout)
 
 

@@ -94,10 +94,10 @@ def test_workers_wait_for_the_database_while_sockets_answer(cluster: Cluster):
 
     told = report(cluster, 0)["manifolds"]
     assert told["domain-schema"]["report"] == {"prepared": False}
-    assert told["models"]["why"] == "missing: domain-schema: it is not prepared yet"
+    assert told["models"]["why"] == "missing: domain-schema: it is not ready yet"
     status, answer = cluster.request(0, "GET", "/models")
     assert (status, answer["error"]) == (503, "NotReady")
-    assert "models does not run here now" in answer["reason"]
+    assert "models is not running on this controller" in answer["reason"]
     done = hactl.run(cluster.state_dir(0), "models")
     assert (done.returncode, done.stdout) == (4, "")
 
@@ -175,7 +175,7 @@ def test_stuck_worker_delays_node_stop_for_a_limited_time(cluster: Cluster, inst
     log = (cluster.root / f"{leader}.log").read_text()
     assert "stubborn has not stopped after 2" in log
     assert log.index("stubborn has not stopped") < log.index("handing leadership to")
-    assert "exiting before these tasks end: stubborn" in log
+    assert "exiting while these tasks are still running: stubborn" in log
 
 
 def test_controller_records_its_version_in_the_database(cluster: Cluster):

@@ -45,7 +45,7 @@ def test_hactl_leases_without_a_database_reports_no_lease_manager(cluster: Clust
 
     done = hactl.run(cluster.state_dir(0), "leases")
     assert (done.returncode, done.stdout) == (4, "")
-    assert "lease-manager does not run here now" in done.stderr
+    assert "lease-manager is not running on this controller" in done.stderr
 
 
 @pytest.mark.long
@@ -82,7 +82,7 @@ def test_only_leases_and_fences_of_destroyed_models_are_pruned(cluster: Cluster)
     cluster.wait(lambda: held(cluster, "controller", "kept"), "all that is in use is there")
     fences = {str(name) for (name,) in rows(cluster, "SELECT name FROM fence")}
     assert not {f"singular-controller/{uuid}/{uuid}" for uuid in gone} & fences
-    pruned = re.findall(r"and (\d+) fences of models that are gone", (cluster.root / "0.log").read_text())
+    pruned = re.findall(r"and (\d+) fences of deleted models", (cluster.root / "0.log").read_text())
     assert sum(map(int, pruned)) >= len(gone), "there were fences to prune"
     assert {kept, "loopback"} <= left()
     hearts = lambda: len(rows(cluster, "SELECT incarnation FROM heartbeat", "leases"))  # noqa: E731

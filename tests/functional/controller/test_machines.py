@@ -91,12 +91,12 @@ def test_hactl_adds_and_removes_machines(cluster: Cluster, cloud: Provided):
     text = hactl.run(here, "machines").stdout.splitlines()
     assert "no provider: set one with hactl controller-config local-provider=URL" in text[1]
     assert text[0].split() == ["MACHINE", "STATE", "INSTANCE", "ADDRESS", "AGENT", "CONTROLLER", "REASON"]
-    assert text[3].endswith("manual: waits for its agent")
+    assert text[3].endswith("manual: waiting for its agent")
 
     # The setting: unknown keys and wrong values name what would do.
     refused = hactl.run(here, "controller-config", "local-provider=nonsense")
     assert (refused.returncode, "http://HOST:PORT" in refused.stderr) == (1, True)
-    assert "there are local-provider" in hactl.run(here, "controller-config", "nonsense=1").stderr
+    assert "valid settings: local-provider" in hactl.run(here, "controller-config", "nonsense=1").stderr
     assert hactl.run(here, "controller-config", "nonsense").returncode == 1
     assert hactl.run(here, "controller-config", f"local-provider={cloud.url}").returncode == 0
     assert hactl.run(here, "controller-config", "local-provider").stdout == f"{cloud.url}\n"
@@ -150,11 +150,11 @@ def test_failed_machine_is_retried_by_an_operator_and_counted(cluster: Cluster, 
     unknown = hactl.run(here, "retry-provisioning", "0", "5")
     assert (unknown.returncode, unknown.stderr) == (1, "hactl: there is no machine 5\n")
     done = hactl.run(here, "retry-provisioning", "0")
-    assert (done.returncode, done.stdout) == (0, "machine 0 tried again: pending\n")
+    assert (done.returncode, done.stdout) == (0, "machine 0 retried: pending\n")
     cluster.wait(lambda: states(cluster, 0) == ["started"], "the operator's try")
     refused = hactl.run(here, "retry-provisioning", "0")
     assert refused.returncode == 1
-    assert has_facts(refused.stderr, "in error", "machine 0", "started")
+    assert has_facts(refused.stderr, "in the error state", "machine 0", "started")
 
     cluster.wait(lambda: counted(cluster, 0).get(("ha_controller_machines", "controller", "started")) == 1, "the count")
     found = counted(cluster, 0)

@@ -82,7 +82,7 @@ def test_controller_model_exists_from_bootstrap_and_stays(cluster: Cluster):
     assert f"model-{uuid}" in databases(cluster, 0)
     done = hactl.run(cluster.state_dir(0), "destroy-model", "--yes", "controller")
     assert (done.returncode, done.stdout) == (1, "")
-    assert has_facts(done.stderr, "model controller", "cannot be destroyed")
+    assert has_facts(done.stderr, "controller model", "cannot be destroyed")
 
     assert cluster.terminate(0) == 0
     cluster.start(0)
@@ -131,7 +131,7 @@ def test_two_controllers_that_race_make_one_model_and_destroy_it_once(three: Clu
 
         assert sorted(d.returncode for d in done) == [0, 1], done
         loser = next(d for d in done if d.returncode)
-        assert f"there is a model race-{number} already" in loser.stderr
+        assert f"model race-{number} already exists" in loser.stderr
     there = models(three, 2)
     races = [f"race-{number}" for number in range(2)]
     assert set(races) < set(there)
@@ -192,7 +192,7 @@ def test_a_clean_stop_of_the_holder_hands_over_at_once(three: Cluster, capsys):
     assert took < 2.0 * pace.slowness()
     three.wait(lambda: not three.alive(holder), "it ends", 20)
     log = (three.root / f"{holder}.log").read_text()
-    assert log.index("given up: the lease manager ends") < log.index("stopping the node")
+    assert log.index("released: the lease manager is stopping") < log.index("stopping the node")
     three.start(holder)
 
 
@@ -213,7 +213,7 @@ def test_leaving_controller_releases_its_leases_first(cluster: Cluster, capsys):
     with capsys.disabled():
         print(f"\nleave of the holder took {left:.2f} s; another is responsible {took:.2f} s after it began")
     log = (three.root / f"{holder}.log").read_text()
-    assert log.index("given up: the lease manager ends") < log.index("leaving: ")
+    assert log.index("released: the lease manager is stopping") < log.index("leaving: ")
     assert engines(three, holder) == {}
     assert three.terminate(holder) == 0
 

@@ -55,7 +55,7 @@ def test_install_of_broken_worker_stops_at_the_first_controller(cluster: Cluster
 
     assert (refused.returncode, "cannot be imported" in refused.stderr) == (1, True)
     assert failed.returncode == 1
-    assert has_facts(failed.stderr, "went back", "census 1", "worker census", "model controller", "OSError: no cloud")
+    assert has_facts(failed.stderr, "rolled back", "census 1", "worker census", "model controller", "OSError: no cloud")
     assert sorted(starts(cluster, n) for n in range(3)) == [1, 1, 3]
     first = max(range(3), key=lambda n: starts(cluster, n))
     cluster.wait(lambda: "no cloud" in (cluster.status(first)["workers"]["note"] or ""), "its status says why")
@@ -194,9 +194,7 @@ def test_crashing_plugin_is_switched_off_and_vetoes_no_other_install(cluster: Cl
     for _ in range(3):
         cluster.wait(lambda: not cluster.alive(0), "a crash")
         cluster.start(0)
-    said = (
-        "plugin crashing is switched off: it has crashed controllerd 3 times; to switch it on, install crashing again"
-    )
+    said = "plugin crashing is disabled: it has crashed controllerd 3 times; to re-enable it, install crashing again"
     cluster.wait(lambda: cluster.status(0).get("workers", {}).get("problem") == said, said)
     assert "Fatal Python error: Aborted" in (cluster.root / "0.log").read_text()
     assert (done := install(cluster, wheel_files.census(tmp_path))).returncode == 0, done.stderr

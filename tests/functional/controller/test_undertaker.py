@@ -111,7 +111,7 @@ def test_next_undertaker_resumes_an_interrupted_destruction(cluster: Cluster):
                 await controller.run(lambda tx, model=model: store.mark_dead(tx, model.uuid))
             if steps > 1:
                 await models.databases.delete(model.database)
-                with pytest.raises(errors.Refused, match="is gone"):
+                with pytest.raises(errors.Refused, match="no longer exists"):
                     await models.make_database(model)
             (seen,) = [m for m in await models.all() if m.uuid == model.uuid]
             assert seen.life == (DEAD if steps else DYING)
@@ -156,9 +156,9 @@ def test_add_model_is_idempotent_and_refuses_another_uuid(cluster: Cluster):
     async def play(models: Models) -> None:
         model = await models.add("staging")
         assert await models.add("staging", model.uuid) == model
-        with pytest.raises(errors.Refused, match="there is a model staging already"):
+        with pytest.raises(errors.Refused, match="model staging already exists"):
             await models.add("staging")
-        with pytest.raises(errors.Refused, match="there is a model staging already"):
+        with pytest.raises(errors.Refused, match="model staging already exists"):
             await models.add("other", model.uuid)
         dying = await models.destroy("staging")
         assert await models.destroy(model.uuid) == dying

@@ -29,7 +29,7 @@ GROUPS = "api-address-groups"
 EPOCH = "controller-epoch"
 
 # What an operator does if an agent cannot use its file. `new_file_for` replaces NUMBER by the machine's number.
-ENROL = "run `hactl enrol-machine NUMBER` on a controller, and write its output to this machine's agent.conf"
+ENROL = "run `hactl enrol-machine NUMBER` on a controller and save its output as this machine's agent.conf"
 
 _TEXTS = ("tag", "controller", "model", "nonce", "cacert", "apipassword", "oldpassword")
 _FIRST_LINE = re.compile(r"# format (\d+)\.(\d+)[ \t]*\r?(?:\n|\Z)")
@@ -82,10 +82,10 @@ def _read(text: str, entries: Mapping[str, _Entry]) -> AgentConf:
     values = {_text(name, "values"): _text(value, "values") for name, value in found}
     conf = AgentConf(text, _addresses(entries), values, entries, **texts)
     if not conf.tag:
-        raise BadAgentConf("there is no tag: the file names no agent")
+        raise BadAgentConf("missing tag: the file does not identify an agent")
     for key, tag in (("tag", conf.tag), ("controller", conf.controller), ("model", conf.model)):
         if tag and not _TAG.fullmatch(tag):
-            raise BadAgentConf(f"{key}: {tag!r} is not a tag")
+            raise BadAgentConf(f"{key}: {tag!r} is not a valid tag")
     return conf
 
 
@@ -124,7 +124,7 @@ def with_servers(conf: AgentConf, controllers: Iterable[Sequence[HostPort]]) -> 
     """
     groups = _without_repeats(controllers)
     if not groups:
-        raise BadAgentConf(f"the new list of controllers for {conf.tag} has no address; the old list stays")
+        raise BadAgentConf(f"the new controller list for {conf.tag} has no addresses; keeping the old list")
     if has_servers(conf, groups):
         return conf
     sizes = ",".join(str(len(group)) for group in groups)
@@ -161,7 +161,7 @@ def with_epoch(conf: AgentConf, newest: Epoch) -> AgentConf:
 def with_authorities(conf: AgentConf, cacert: str) -> AgentConf:
     """Return the file with these authorities: the agent trusts no others. Raises BadAgentConf if `cacert` is empty."""
     if not cacert.strip():
-        raise BadAgentConf(f"the new list of authorities for {conf.tag} is empty; the old authorities stay")
+        raise BadAgentConf(f"the new CA certificate list for {conf.tag} is empty; keeping the old certificates")
     if conf.cacert.strip() == cacert.strip():
         return conf
     return _changed(conf, {"cacert": cacert})
@@ -189,19 +189,19 @@ def _entries(text: str, loader: Any = yaml.SafeLoader) -> dict[str, _Entry]:
         raise BadAgentConf("the first line is not `# format 2.0`")
     version = (int(first[1]), int(first[2]))
     if version > FORMAT:
-        raise BadAgentConf(f"format {first[1]}.{first[2]} is newer than 2.0, which agentd reads: refresh agentd")
+        raise BadAgentConf(f"format {first[1]}.{first[2]} is newer than the supported format 2.0: upgrade agentd")
     if version < FORMAT:
-        raise BadAgentConf(f"format {first[1]}.{first[2]} is older than 2.0, which agentd reads")
+        raise BadAgentConf(f"format {first[1]}.{first[2]} is older than the supported format 2.0")
     root = _compose(text, loader)
     if not isinstance(root, yaml.MappingNode) or root.flow_style:
-        raise BadAgentConf("not a mapping with one key on each line")
+        raise BadAgentConf("expected a mapping with one key per line")
     starts = [key.start_mark.index for key, _ in root.value]
     entries: dict[str, _Entry] = {}
     for (key, value), start, end in zip(root.value, starts, [*starts[1:], len(text)], strict=True):
         if not isinstance(key, yaml.ScalarNode):
-            raise BadAgentConf(f"a key in line {key.start_mark.line + 1} is not text")
+            raise BadAgentConf(f"a key on line {key.start_mark.line + 1} is not a string")
         if key.value in entries:
-            raise BadAgentConf(f"{key.value} is there twice")
+            raise BadAgentConf(f"{key.value} appears twice")
         entries[key.value] = _Entry(start, start + len(_without_trailing_comments(text[start:end])), value)
     return entries
 
@@ -225,7 +225,7 @@ def _without_trailing_comments(lines: str) -> str:
 def _text(node: yaml.Node, key: str) -> str:
     """Return a scalar's text as it is in the file, because YAML would turn a password of digits into a number."""
     if not isinstance(node, yaml.ScalarNode):
-        raise BadAgentConf(f"{key} is not text")
+        raise BadAgentConf(f"{key} is not a string")
     return "" if node.tag == "tag:yaml.org,2002:null" else str(node.value)
 
 
@@ -264,7 +264,9 @@ def _changed(conf: AgentConf, changes: Mapping[str, Any]) -> AgentConf:
     with contextlib.suppress(BadAgentConf):  # The new text may be invalid: an alias may have lost its anchor.
         after = _entries(text, _QUICK_LOADER)
     if not _holds(after, before, "".join(lines.values())):
-        raise BadAgentConf(f"cannot change {', '.join(changes)} alone: remove the YAML aliases from the file")
+        raise BadAgentConf(
+            f"cannot change {', '.join(changes)} without affecting other keys: remove the YAML aliases from the file"
+        )
     return _read(text, after)
 
 

@@ -210,7 +210,9 @@ class Caller:
     async def _log_in(self, connection: Connection, conf: AgentConf, instead_of: AgentConf | None) -> LoginResult:
         passwords = [p for p in dict.fromkeys((conf.apipassword, conf.oldpassword)) if p]
         if not passwords:
-            raise agent_conf.BadAgentConf(f"{self._file.path}: there is no password: {agent_conf.new_file_for(conf)}")
+            raise agent_conf.BadAgentConf(
+                f"{self._file.path}: the password is missing: {agent_conf.new_file_for(conf)}"
+            )
         for password in passwords:
             try:
                 asked = LoginParams(auth_tag=conf.tag, credentials=password, nonce=conf.nonce or None, epoch=conf.epoch)
@@ -221,7 +223,7 @@ class Caller:
                 raise _refusal(connection.address, conf, error) from error
             if instead_of is not None:
                 await self._update(lambda current: conf if current.text == instead_of.text else current)
-                log.warning("%s was an old version; agentd has restored the last one that worked", self._file.path)
+                log.warning("%s was outdated; restored the last working version", self._file.path)
             await self._check_epoch(connection, login, conf)
             if password != conf.apipassword:
                 await self._replace_password(connection, conf, password)
@@ -252,7 +254,9 @@ class Caller:
         answer = await connection.call("Agent", 3, "SetPasswords", change, messages.ErrorResults)
         refused = [result.error.message for result in answer.results if result.error is not None]
         if refused or not answer.results:
-            raise Refusal(f"{connection.address} refuses the agent's new password: {', '.join(refused) or 'no answer'}")
+            raise Refusal(
+                f"{connection.address} rejected the agent's new password: {', '.join(refused) or 'no answer'}"
+            )
         log.info("%s has a new password", conf.tag)
 
     async def _update(self, change: Callable[[AgentConf], AgentConf]) -> None:
@@ -293,10 +297,10 @@ class Caller:
             try:
                 listed = self._file.read().apiaddresses
             except BadAgentConf as error:
-                log.warning("%s; the agent keeps its connection", error)
+                log.warning("%s; keeping the current connection", error)
                 continue
             if address not in listed:
-                return "agent.conf does not list this address any more"
+                return "agent.conf no longer lists this address"
 
     async def _pause(self, tries: int, refusals: int, stamp: tuple[int, ...]) -> None:
         """Pause before the next attempt. The pause ends early if agent.conf changes.
@@ -334,11 +338,11 @@ def _refusal(address: HostPort, conf: AgentConf, error: RPCError) -> Refusal:
     match error.code:
         case messages.UNAUTHORIZED:
             remedy = agent_conf.new_file_for(conf)
-            return Refusal(f"{address} rejects the password of {conf.tag}: {remedy}", lasting=True)
+            return Refusal(f"{address} rejected the password for {conf.tag}: {remedy}", lasting=True)
         case messages.REDIRECT:
-            return Refusal(f"{address} redirects {conf.tag}; agents ignore redirects; trying another controller")
+            return Refusal(f"{address} redirected {conf.tag}, but agents ignore redirects; trying another controller")
         case _:
-            return Refusal(f"{address} refuses the login of {conf.tag}: {error}")
+            return Refusal(f"{address} rejected the login of {conf.tag}: {error}")
 
 
 def _is_older(conf: AgentConf, last_good: AgentConf) -> bool:

@@ -43,7 +43,7 @@ class AgentConfFile:
         except reader.Unreadable as error:
             raise BadAgentConf(str(error)) from None
         except FileNotFoundError:
-            raise BadAgentConf(f"{self.path} is not there: {ENROL}") from None
+            raise BadAgentConf(f"{self.path} does not exist: {ENROL}") from None
         except OSError as error:
             raise BadAgentConf(f"{self.path} cannot be read: {error.strerror}") from error
         last = self._last
@@ -71,7 +71,7 @@ class AgentConfFile:
                 if not self._copy.is_file() or self._copy.read_bytes() != content:
                     self._replace(self._copy, content)
         except (BadAgentConf, OSError) as error:
-            log.warning("%s is not copied to %s: %s", self.path, self._copy.name, error)
+            log.warning("cannot copy %s to %s: %s", self.path, self._copy.name, error)
 
     @property
     def _copy(self) -> Path:
@@ -106,7 +106,7 @@ class AgentConfFile:
             if (after := change(before)).text != before.text:
                 self._replace(self._copy, after.text.encode())
         except (BadAgentConf, OSError) as error:
-            log.warning("%s cannot be changed: %s", self._copy, error)
+            log.warning("cannot update %s: %s", self._copy, error)
 
     @contextlib.contextmanager
     def _lock(self, limit_seconds: float) -> Iterator[None]:
@@ -116,7 +116,7 @@ class AgentConfFile:
         try:
             lock.acquire(timeout=limit_seconds)
         except filelock.Timeout:
-            raise BadAgentConf(f"another process has held {path} for {limit_seconds:g} s") from None
+            raise BadAgentConf(f"another process has locked {path} for {limit_seconds:g} s") from None
         except OSError as error:
             raise BadAgentConf(f"{path} cannot be opened: {error.strerror}") from error
         try:

@@ -82,5 +82,5 @@ class Agent:
                     temporary.rename(self._state_path)
                     shown = current
             except OSError as error:
-                log.warning("%s cannot be written: %s", self._state_path, error.strerror)
+                log.warning("cannot write %s: %s", self._state_path, error.strerror)
             await asyncio.sleep(_POLL_SECONDS)

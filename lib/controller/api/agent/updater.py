@@ -118,11 +118,11 @@ class Updater:
         try:
             await self._prove(((connection.address,),), wanted)
         except DialError as error:
-            raise BadAgentConf(f"new authorities are not trusted yet: {error}") from error
+            raise BadAgentConf(f"cannot trust the new CA certificates yet: {error}") from error
         await asyncio.to_thread(
             self._file.update, lambda c: agent_conf.with_authorities(c, published), with_backup=True
         )
-        log.info("%s trusts new authorities", conf.tag)
+        log.info("%s now trusts new CA certificates", conf.tag)
 
     async def _take_addresses(self, connection: Connection) -> str | None:
         """Write the controller's published addresses to agent.conf. Return None, or why the old addresses stay."""

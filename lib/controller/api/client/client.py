@@ -48,7 +48,7 @@ _WITHOUT_QUORUM = Pace(interval=0.1, attempt=1.0, total=1.0)
 _WITHOUT_QUORUM_LOGIN_SECONDS = 2.0
 
 _IF_REPLACED = (
-    "if all its controllers were replaced, run `hactl registration` as root on one of the new ones, and "
+    "if all of its controllers were replaced, run `hactl registration` as root on a new one, then "
     "`hactl register --replace --name {}` here"
 )
 
@@ -171,7 +171,7 @@ class Client:
         if not user:
             raise ClientError(f"not logged in to {known.name}: run `hactl login {known.name}`")
         if not password:
-            raise ClientError(f"the password of {user} at {known.name} is not stored: run `hactl login {known.name}`")
+            raise ClientError(f"no stored password for {user} at {known.name}: run `hactl login {known.name}`")
         previous = getattr(self, "connection", None)  # There is none before the first login.
         made, result = await self._connect_and_log_in(known, user, password)
         if previous is not None and self.connection is not previous and self.connection.over is None:
@@ -193,7 +193,7 @@ class Client:
                 public_hostname=result.public_dns_name,
             )
         except StoreError as error:
-            log.warning("logged in, but the store is not updated: %s", error)
+            log.warning("logged in, but cannot update the client store: %s", error)
 
     async def close(self) -> None:
         await self.connection.close()
@@ -254,7 +254,7 @@ async def _set_password(invitation: Registration, password: str, pace: Pace) -> 
         try:
             made = await _dial(left, invitation.ca_cert, pace, "")
         except DialError as error:
-            remedy = "make a new registration string with `hactl registration`, if these addresses are outdated"
+            remedy = "if these addresses are outdated, create a new registration string with `hactl registration`"
             raise _cannot_log_in(invitation.controller_name, skipped, error, remedy, not_now=bool(skipped)) from error
         async with made:
             try:
@@ -267,7 +267,7 @@ async def _set_password(invitation: Registration, password: str, pace: Pace) -> 
                 pace = _WITHOUT_QUORUM if _has_no_quorum(error) else pace
             except (ConnectionEnded, TooLate, BadMessage) as error:
                 # The controller may have set the password. The caller logs in next, and the login shows whether it did.
-                log.info("the answer to the registration was lost: %s", error)
+                log.info("the response to the registration request was lost: %s", error)
                 return
         left = [address for address in left if address != made.address]
 
@@ -288,7 +288,7 @@ def _addresses(endpoints: Sequence[str]) -> list[HostPort]:
         try:
             found.append(scopes.host_port(text))
         except ValueError as error:  # A typing error in one endpoint must not make the others unusable.
-            log.warning("an endpoint is ignored: %s", error)
+            log.warning("ignoring an endpoint: %s", error)
     return found
 
 
@@ -329,7 +329,7 @@ def _cannot_log_in(
     If `not_now` is true, some controllers answer, but accept no login now. So the addresses are right, and the message
     leaves out the `remedy`, which is for wrong addresses.
     """
-    reasons = "; ".join([*skipped, *map(str, error.failures)]) or "no address is known"
+    reasons = "; ".join([*skipped, *map(str, error.failures)]) or "no known addresses"
     sentence = f'cannot log in to any controller of "{name}": {reasons}'
     if not_now:
         return NotNow(sentence)

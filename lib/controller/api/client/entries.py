@@ -67,18 +67,18 @@ def parse(text: str, kind: type[_T]) -> Content[_T]:
         raise BadStore(f"it is {error}") from None
     rest = {} if found is None else found
     if not isinstance(rest, dict) or not all(isinstance(key, str) for key in rest):
-        raise BadStore("it is not a mapping of names to values")
+        raise BadStore("the top level is not a mapping")
     controllers = rest.pop("controllers", None)
     current = rest.pop("current-controller", "")
     if not isinstance(controllers, dict | None):
-        raise BadStore("controllers is not a mapping of names to values")
+        raise BadStore("controllers is not a mapping")
     entries = {name: _parsed(name, value, kind) for name, value in (controllers or {}).items()}
     return Content(entries, current if isinstance(current, str) else "", rest)
 
 
 def _parsed(name: object, value: object, kind: type[_T]) -> _T:
     if not isinstance(name, str) or not isinstance(value, dict):
-        raise BadStore(f"the controller {name!r} is not a mapping of names to values")
+        raise BadStore(f"the entry for controller {name!r} is not a mapping")
     known = {field.encode_name for field in msgspec.structs.fields(kind)} - {"extra"}
     # Juju writes null for a value that it does not know. Drop such keys, so that the defaults apply.
     details = {k: v for k, v in value.items() if k in known and v is not None}
@@ -86,7 +86,7 @@ def _parsed(name: object, value: object, kind: type[_T]) -> _T:
     try:
         return decoding.convert({**details, "extra": extra}, kind)
     except msgspec.ValidationError as error:
-        raise BadStore(f"the controller {name}: {error}") from error
+        raise BadStore(f"controller {name}: {error}") from error
 
 
 def render(content: Content[Any]) -> str:

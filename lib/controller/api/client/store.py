@@ -35,7 +35,7 @@ LOCK = "store.lock"
 # not start without one.
 COOKIES = "cookies"
 
-REGISTER = "run `hactl registration` as root on a controller's machine, then `hactl register` here"
+REGISTER = "run `hactl registration` as root on a controller machine, then `hactl register` here"
 
 _NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9._@-]{0,99}")
 
@@ -88,10 +88,12 @@ class Store:
         chosen = name or controllers.current
         if chosen in controllers.entries:
             return Known(chosen, controllers.entries[chosen], self.accounts().entries.get(chosen))
-        problem = f"there is no controller {chosen} in {self.directory}" if chosen else "no controller is chosen"
+        problem = f"controller {chosen} not found in {self.directory}" if chosen else "no controller is selected"
         if not controllers.entries:
             raise Unknown(f"{problem}, because you have not registered: {REGISTER}")
-        raise Unknown(f"{problem}; there are: {', '.join(sorted(controllers.entries))}; run `hactl switch NAME`")
+        raise Unknown(
+            f"{problem}; known controllers: {', '.join(sorted(controllers.entries))}; run `hactl switch NAME`"
+        )
 
     def add(self, name: str, entry: Entry, account: Account, *, forget_other: bool = False) -> None:
         """Add or update a cluster, and make it the current one. Raises StoreError as `require_free` does."""
@@ -115,12 +117,14 @@ class Store:
         With `forget_other`, a name that belongs to another cluster counts as free.
         """
         if not _NAME.fullmatch(name):
-            raise StoreError(f"{name!r} is no name: up to 100 letters, digits and ._@-, with a letter or digit first")
+            raise StoreError(
+                f"{name!r} is not a valid name: use up to 100 letters, digits and ._@-, starting with a letter or digit"
+            )
         for there, entry in self.controllers().entries.items():
             if there == name and entry.uuid != uuid and not forget_other:
                 raise StoreError(
-                    f"{name} is already the name of another cluster ({entry.uuid}): choose another name with --name, "
-                    "or forget that cluster with --replace"
+                    f"{name} is already the name of another cluster ({entry.uuid}): choose a different name with "
+                    "--name, or overwrite that entry with --replace"
                 )
             if there != name and entry.uuid == uuid:
                 raise StoreError(f"this cluster is already stored as {there}: use that name")
@@ -184,7 +188,7 @@ class Store:
         except OSError as error:
             raise StoreError(f"{path} cannot be read: {error}") from error
         except entries.BadStore as error:
-            raise StoreError(f"{path} is not valid: {error}; correct the file, or move it away") from error
+            raise StoreError(f"{path} is not valid: {error}; fix or remove the file") from error
 
     @contextlib.contextmanager
     def _locked(self) -> Iterator[None]:
@@ -195,11 +199,11 @@ class Store:
                 yield
         except filelock.Timeout as error:
             raise StoreError(
-                f"another command has held {self.directory / LOCK} for more than {self._lock_seconds:g} s; "
+                f"another command has locked {self.directory / LOCK} for more than {self._lock_seconds:g} s; "
                 "nothing was changed"
             ) from error
         except OSError as error:
-            raise StoreError(f"{self.directory} cannot be changed: {error}") from error
+            raise StoreError(f"{self.directory} cannot be updated: {error}") from error
 
     def _make_cookies(self, name: str) -> None:
         path = self.directory / COOKIES / f"{name}.json"

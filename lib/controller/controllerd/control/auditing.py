@@ -21,7 +21,7 @@ _Body = dict[str, Any]
 
 def _changes_of_owners(body: _Body) -> str | None:
     changed = [c["after"] for c in body["changes"] if c["after"].get("owner") != c["before"].get("owner")]
-    return "; ".join(f"give database {r['name']} to {r.get('owner') or 'no application'}" for r in changed) or None
+    return "; ".join(f"assign database {r['name']} to {r.get('owner') or 'no application'}" for r in changed) or None
 
 
 # For each request: the kind of its event, and the text for its body, or None if it changes nothing.
@@ -30,16 +30,16 @@ _AUDITED: Final[dict[str, tuple[Kind, Callable[[_Body], str | None]]]] = {
         Kind.SQL,
         lambda b: f"in {b.get('namespace', 'controller')}: {without_values(b['sql'])}" if b.get("apply") else None,
     ),
-    "/users/add": (Kind.USER, lambda b: f"add user {b['user']}, with access {b.get('access', 'login')}"),
+    "/users/add": (Kind.USER, lambda b: f"add user {b['user']} with access {b.get('access', 'login')}"),
     "/users/add-application": (Kind.USER, lambda b: f"add user {b['user']}"),
     "/users/disable": (Kind.USER, lambda b: f"disable user {b['user']}"),
     "/users/enable": (Kind.USER, lambda b: f"enable user {b['user']}"),
     "/users/remove": (Kind.USER, lambda b: f"remove user {b['user']}"),
-    "/registration": (Kind.USER, lambda b: f"make a registration string for {b.get('user', 'admin')}"),
+    "/registration": (Kind.USER, lambda b: f"create a registration string for {b.get('user', 'admin')}"),
     "/databases/records": (Kind.DATABASE, _changes_of_owners),
     "/databases/restore": (
         Kind.DATABASE,
-        lambda b: f"restore {b['database']} of {Path(b['file']).name} as {b['name']}",
+        lambda b: f"restore {b['database']} from {Path(b['file']).name} as {b['name']}",
     ),
     "/databases/drop": (Kind.DATABASE, lambda b: f"drop database {b['record']['name']}"),
     "/switchover": (Kind.LEADER, lambda _: "switchover"),

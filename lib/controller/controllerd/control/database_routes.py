@@ -165,7 +165,7 @@ class DatabaseRoutes:
 def _refuse_unlisted(names: Sequence[str], known: Sequence[str]) -> None:
     for name in names:
         if name not in known:
-            raise errors.Refused(f"there is no database {name}; there are {', '.join(known)}")
+            raise errors.Refused(f"there is no database {name}; existing databases: {', '.join(known)}")
 
 
 async def _counters(transaction: Transaction) -> tuple[int, int]:
@@ -198,7 +198,7 @@ def bounded(sql: str, rows: int, params: tuple[Any, ...]) -> tuple[str, tuple[An
     """
     statement = statements.check(sql, params)
     if statement.kind is not statements.Kind.READ:
-        raise errors.Refused(f"{statement.verb} changes something: to allow that, add --write")
+        raise errors.Refused(f"{statement.verb} modifies the database: add --write to allow it")
     if statement.verb not in ("SELECT", "VALUES"):
         return sql, params
     # The line break before ")" keeps a trailing SQL comment from swallowing the LIMIT. If such a comment follows a

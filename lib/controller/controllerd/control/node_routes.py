@@ -130,7 +130,7 @@ class NodeRoutes:
         try:
             outcome = self._call(self._leave_in_order(), _LEAVE_LIMIT_SECONDS)
         except FutureTimeout:
-            return as_json({"left": False, "reason": f"not done within {_LEAVE_LIMIT_SECONDS:g} s"})
+            return as_json({"left": False, "reason": f"timed out after {_LEAVE_LIMIT_SECONDS:g} s"})
         return as_json({"left": outcome.done, "reason": outcome.reason})
 
     def _switch_over(self, body: bytes) -> Response:
@@ -143,7 +143,10 @@ class NodeRoutes:
             outcome = self._call(self._worker.commands.rebuild(wanted.force), _REBUILD_LIMIT_SECONDS)
         except FutureTimeout:
             # The work is not cancelled: a half-done change of epoch must be completed.
-            reason = f"not done within {_REBUILD_LIMIT_SECONDS:g} s, but it continues: hactl status shows the outcome"
+            reason = (
+                f"not finished after {_REBUILD_LIMIT_SECONDS:g} s, but still in progress: check the outcome with "
+                "hactl status"
+            )
             return as_json({"done": False, "reason": reason})
         return _answer(outcome)
 

@@ -88,7 +88,9 @@ def _handler(
             offered = output(route.manifold)
         except Missing as error:
             await quorum.require(status)
-            raise errors.NotReady(f"{error} does not run here now; `hactl engine` says why") from error
+            raise errors.NotReady(
+                f"{error} is not running on this controller; run `hactl engine` to see why"
+            ) from error
         handled = route.handle(offered, **msgspec.structs.asdict(body))
         result = await quorum.answer(handled, status, changes=route.changes)
         return {route.key: result} if route.key else result
@@ -125,11 +127,11 @@ def wait(
                 if future.done():
                     return future.result()  # The work ended just now, or raised TimeoutError itself.
                 if left <= 0:
-                    raise undecided(f"no outcome within {limit_seconds:g} s") from None
+                    raise undecided(f"no result within {limit_seconds:g} s") from None
                 if unix_http.client_gone():
                     raise undecided("the client has disconnected") from None
     except (TimeoutError, CancelledError) as error:
-        raise undecided("the request was cancelled: it took too long, or controllerd ends") from error
+        raise undecided("the request was cancelled: it timed out, or controllerd is stopping") from error
     finally:
         future.cancel()
 
@@ -141,7 +143,7 @@ def with_errors(handler: Handler) -> Handler:
         except errors.DbAccessorError as error:
             return _refusal(_status(error), type(error).__name__, str(error))
         except msgspec.DecodeError as error:
-            return _refusal(400, "Refused", f"the request is not understood: {error}")
+            return _refusal(400, "Refused", f"invalid request: {error}")
 
     return answer
 

@@ -99,7 +99,7 @@ class ModelWorkerManager:
             self._listed, self._problem = await self._models.watched(), ""
         except errors.DbAccessorError as error:
             self._problem = str(error)
-            log.debug("the models cannot be read: %s", error)
+            log.debug("cannot read the models: %s", error)
 
     def _start_and_stop(self, group: asyncio.TaskGroup, before: Watched) -> None:
         for uuid, entry in self._listed.items():
@@ -121,13 +121,13 @@ class ModelWorkerManager:
                 self._make(running.watch), on_start=self._on_start, abandon_seconds=lambda _: _ABANDON_SECONDS
             )
             await running.engine.run()
-            log.info("model %s (%s) is gone: its workers have ended", model.name, model.uuid)
+            log.info("model %s (%s) was removed: its workers have stopped", model.name, model.uuid)
             try:
                 await self._gone(model)
             except Exception as error:  # noqa: BLE001 - The pruner deletes what is left.
                 log.warning("model %s (%s): %s", model.name, model.uuid, error)
         except Exception:
-            log.exception("model %s (%s): its dependency engine ended; starting it again", model.name, model.uuid)
+            log.exception("model %s (%s): its dependency engine stopped; restarting it", model.name, model.uuid)
         finally:
             self._running.pop(model.uuid, None)
 

@@ -53,7 +53,7 @@ class Undertaker:
         self._responsibility.fenced(self._models.database(model)).close()
         await until_done(lambda: self._models.databases.delete(model.database))
         await until_done(lambda: controller.run(lambda tx: store.delete(tx, model.uuid)))
-        log.info("model %s (%s) is gone", model.name, model.uuid)
+        log.info("model %s (%s) was destroyed", model.name, model.uuid)
 
     async def _empty(self, model: Model) -> None:
         # The model may have been destroyed before its database was created. The steps below need the database.

@@ -37,7 +37,7 @@ KEYS: Final[Mapping[str, Callable[[str], object]]] = {
 def _check(key: str, value: str) -> None:
     """Raise Refused if there is no such key, or if the value is not valid. The value "" unsets the key."""
     if key not in KEYS:
-        raise errors.Refused(f"there is no setting {key}; there are {', '.join(KEYS)}")
+        raise errors.Refused(f"there is no setting {key}; valid settings: {', '.join(KEYS)}")
     try:
         if value:
             KEYS[key](value)

@@ -81,7 +81,7 @@ class PublishedAddresses:
             try:
                 await self._poll()
             except errors.DbAccessorError as error:
-                log.debug("cannot find out whether the list of addresses has changed: %s", error)
+                log.debug("cannot check whether the address list has changed: %s", error)
             await ticks.next_tick(_POLL_SECONDS)
 
     async def _poll(self) -> None:

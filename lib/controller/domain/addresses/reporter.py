@@ -41,7 +41,7 @@ def local_endpoints(conf: ControllerConf | None) -> Endpoints:
 class AddressReporter(Poller):
     """The worker. `own` returns the addresses and the port at which this controller can be dialled now."""
 
-    without = "the addresses of this controller are not reported"
+    without = "cannot report this controller's addresses"
     # Poll often: an address change must reach the agents within five seconds, and later steps add their own delays.
     poll_seconds = 0.25
 
@@ -63,7 +63,7 @@ class AddressReporter(Poller):
 
         changed = await self._database.run(write, deadline_seconds=DEADLINE_SECONDS)
         if changed:
-            log.info("this controller can be dialled at %s", ", ".join(addresses))
+            log.info("this controller is reachable at %s", ", ".join(addresses))
         self._written, self._confirm_at = own, now + _CONFIRM_SECONDS
         return changed
 

@@ -102,10 +102,10 @@ def select(controllers: Iterable[Controller], spaces: Spaces, management_space: 
         agents[controller.controller_id] = _servers(controller, inside or usable, near)
         clients[controller.controller_id] = _servers(controller, usable, far)
     if agents:
-        notes += [f"controller {i} has no address that another machine can dial, so no list names it" for i in skipped]
+        notes += [f"controller {i} has no address that another machine can dial, so it is not listed" for i in skipped]
     else:
         none = f"none of the controllers {', '.join(skipped)}" if skipped else "no controller"
-        notes = [f"{none} has an address that another machine can dial; the last list stays published"]
+        notes = [f"{none} has an address that another machine can dial; keeping the last published list"]
     return Selection(agents, clients, tuple(fallbacks), tuple(skipped), tuple(dict.fromkeys(notes)))
 
 
@@ -128,7 +128,7 @@ def _servers(controller: Controller, addresses: Iterable[str], purpose: Purpose)
 
 def _why(controller: Controller, spaces: Spaces, space: str) -> str:
     if not spaces.knows(space):
-        return f"juju-mgmt-space is {space}, and no space has that name: agents get all addresses"
+        return f"juju-mgmt-space is {space}, but no such space exists: agents get all addresses"
     return (
         f"controller {controller.controller_id} has no address in juju-mgmt-space {space}:"
         " agents get all of its addresses; give it an address there, or choose another space"

@@ -28,7 +28,7 @@ log = logging.getLogger(__name__)
 class AddressSetter(Poller):
     """The worker. `default_port` is assumed for a controller that has not reported its API port yet."""
 
-    without = "the lists of addresses stay as they are"
+    without = "cannot update the address lists"
     # Poll often: an address change must reach the agents within five seconds, and other steps add their own delays.
     poll_seconds = 0.5
 

@@ -59,7 +59,8 @@ async def refuse_setting(tx: Transaction) -> None:
     found = await charm_space(tx)
     if found.space:
         raise errors.Refused(
-            f"{MANAGEMENT_SPACE} is {found.space}, and the charm's option {MANAGEMENT_SPACE} owns it: {found.set_space}"
+            f"{MANAGEMENT_SPACE} is {found.space}, and is managed by the charm's {MANAGEMENT_SPACE} option: "
+            f"{found.set_space}"
         )
 
 
@@ -69,11 +70,11 @@ async def refuse_space(tx: Transaction, name: str, subnets: Iterable[str] = ()) 
     if not charm.space:
         return
     if name == charm.space:
-        raise errors.Refused(f"the charm's option {MANAGEMENT_SPACE} owns space {name}: {charm.set_subnets}")
+        raise errors.Refused(f"the charm's {MANAGEMENT_SPACE} option manages space {name}: {charm.set_subnets}")
     inside = (await tables.spaces(tx)).within(charm.space, tables.networks(subnets))
     if inside:
         raise errors.Refused(
-            f"{inside[0]} is in space {charm.space}, which the charm's option {MANAGEMENT_SPACE} owns: "
+            f"{inside[0]} is in space {charm.space}, which the charm's {MANAGEMENT_SPACE} option manages: "
             f"{charm.set_subnets}"
         )
 
@@ -81,7 +82,7 @@ async def refuse_space(tx: Transaction, name: str, subnets: Iterable[str] = ()) 
 class SpaceUpdater(Poller):
     """The worker. `conf` returns the current content of controller.conf."""
 
-    without = "the charm's management space is not copied to the database"
+    without = "cannot copy the charm's management space to the database"
 
     def __init__(self, database: Transactor, conf: Callable[[], ControllerConf | None]) -> None:
         self._database = database

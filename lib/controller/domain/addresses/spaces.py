@@ -36,7 +36,9 @@ class SpaceService:
 
         async def change(tx: Transaction) -> Answer:
             if name == DEFAULT_SPACE:
-                raise errors.Refused(f"space {name} cannot be removed: it has all subnets that are in no other space")
+                raise errors.Refused(
+                    f"space {name} cannot be removed: it contains all subnets that are not in another space"
+                )
             await space_updater.refuse_space(tx, name)
             if await tables.setting(tx, MANAGEMENT_SPACE) == name:
                 raise errors.Refused(f"agents use space {name}: run `hactl controller-config juju-mgmt-space=` first")

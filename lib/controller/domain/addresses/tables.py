@@ -186,5 +186,5 @@ def networks(subnets: Iterable[str]) -> Sequence[Network]:
         try:
             found.append(ipaddress.ip_network(text))
         except ValueError as error:
-            raise BadSpace(f"{text!r} is no subnet such as 10.1.0.0/16 or fd00:1::/64: {error}") from error
+            raise BadSpace(f"{text!r} is not a valid subnet, such as 10.1.0.0/16 or fd00:1::/64: {error}") from error
     return found

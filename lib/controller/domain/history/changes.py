@@ -69,7 +69,7 @@ def of_cluster(before: ClusterState | None, after: ClusterState) -> Iterator[Eve
         if was is None:
             yield events.new(Kind.MEMBER, f"controller {controller_of(name)} joined as a {role}")
         elif was != role:
-            yield events.new(Kind.ROLE, f"controller {controller_of(name)} is a {role}, and was a {was}")
+            yield events.new(Kind.ROLE, f"controller {controller_of(name)} is now a {role} (was a {was})")
 
 
 def of_controller(controller_id: str, before: ControllerState | None, after: ControllerState) -> Iterator[Event]:
@@ -77,15 +77,15 @@ def of_controller(controller_id: str, before: ControllerState | None, after: Con
     if before is None or before.version != after.version:
         yield events.new(Kind.REFRESH, f"{name} runs {after.version}" + (f", after {before.version}" if before else ""))
     elif before.code != after.code:
-        yield events.new(Kind.REFRESH, f"{name} runs other code or options of {after.version}", "Juju")
+        yield events.new(Kind.REFRESH, f"{name} runs changed code or options, still version {after.version}", "Juju")
     known = before.certificates if before is not None else {}
     for file in sorted({*known, *after.certificates}):
         if known.get(file) != (description := after.certificates.get(file)):
-            news = f"a new {file}: {description}" if description else f"no {file} any more"
+            news = f"a new {file}: {description}" if description else f"no {file} anymore"
             yield events.new(Kind.CERTIFICATE, f"{name} has {news}")
     for folder in after.aside:
         if before is None or folder not in before.aside:
-            yield events.new(Kind.ASIDE, f"{name} put data aside, in aside/{folder}", time=_time_in(folder))
+            yield events.new(Kind.ASIDE, f"{name} put its data aside in aside/{folder}", time=_time_in(folder))
 
 
 def _time_in(folder: str) -> datetime.datetime | None:

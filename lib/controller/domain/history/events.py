@@ -72,7 +72,7 @@ def spool(state_dir: Path, event: Event) -> None:
         (folder / event.id).write_bytes(msgspec.json.encode(event))
         (folder / event.id).rename(folder / f"{event.id}.json")
     except OSError as error:
-        log.warning("an event of the kind %s is not recorded: %s", event.kind, error)
+        log.warning("cannot record a %s event: %s", event.kind, error)
 
 
 def spooled(state_dir: Path) -> dict[Path, Event]:

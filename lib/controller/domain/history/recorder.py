@@ -41,7 +41,7 @@ _State = TypeVar("_State", ClusterState, ControllerState)
 class Recorder(Poller):
     """Runs on every controller. Only the leader's records the cluster. `status` returns the status document."""
 
-    without = "the history is not up to date"
+    without = "cannot update the history"
     poll_seconds = 0.5
 
     def __init__(

@@ -14,7 +14,7 @@ def without_values(sql: str) -> str:
     try:
         found = tokens.split(sql)
     except errors.Refused:
-        return "a statement that cannot be read"
+        return "an unparsable statement"
     parts: list[str] = []
     end = 0
     for position, token in enumerate(found):

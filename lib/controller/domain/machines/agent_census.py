@@ -47,7 +47,7 @@ class _Expected(NamedTuple):
 class AgentCensus(Poller):
     """The worker. It also deletes the presence of removed machines and models from `database`."""
 
-    without = "agents are not counted"
+    without = "cannot count agents"
     poll_seconds = 5.0
 
     def __init__(self, database: Transactor, models: Models) -> None:

@@ -30,11 +30,11 @@ from dbaccessor.client.aio.transaction import Transaction
 log = logging.getLogger(__name__)
 
 NO_PROVIDER = (
-    "no provider: set one with hactl controller-config local-provider=URL, or with the option lxd-url;"
-    " if lxd-url is set, juju status says why it is not used"
+    "no provider: set one with hactl controller-config local-provider=URL or the lxd-url option; if lxd-url is "
+    "already set, juju status shows why it is not used"
 )
-ANOTHER_PROVIDER = "{0} may have an instance of this machine: run hactl controller-config local-provider={0}"
-ANOTHER_LXD = "LXD may have an instance of this machine: set lxd-url={} lxd-project={}, and unset local-provider"
+ANOTHER_PROVIDER = "{0} may have an instance for this machine: run hactl controller-config local-provider={0}"
+ANOTHER_LXD = "LXD may have an instance for this machine: set lxd-url={} lxd-project={}, and unset local-provider"
 LOST = "the provider no longer lists instance {}: if it is gone for good, remove the machine and add another"
 UNREACHABLE = "unreachable: the provider cannot tell the state of instance {}: check the host that it runs on"
 
@@ -230,13 +230,13 @@ class ComputeProvisioner:
                 # operator has corrected the provider's address.
                 after = replace(after, provider=machine.provider)
             self._counters["failed-starts"] += 1
-            log.warning("machine %d did not start: %s", machine.number, error)
+            log.warning("machine %d failed to start: %s", machine.number, error)
         else:
             after = lifecycle.started(intended, instance.id, instance.address)
             adopted = machine.uuid in self._listed
             self._listed.add(machine.uuid)
             self._counters["adopted" if adopted else "started"] += 1
-            how = "had been started already" if adopted else "has started"
+            how = "was already started" if adopted else "has started"
             log.info("machine %d %s: instance %s at %s", machine.number, how, instance.id, instance.address)
         await self._write(intended, after)
 
@@ -256,7 +256,7 @@ class ComputeProvisioner:
     async def _stop_late(self, provider: Provider, machine: Machine) -> None:
         """Stop an instance that a paused controller has created after the removal of its machine."""
         self._check()
-        log.warning("machine %d was removed, but has an instance: deleting it", machine.number)
+        log.warning("machine %d was removed but still has an instance: deleting it", machine.number)
         await provider.stop(machine.uuid)
         self._counters["unknown-stopped"] += 1
 
@@ -296,7 +296,7 @@ class ComputeProvisioner:
     def _note_unknown(self, instances: Iterable[Instance]) -> None:
         unknown = {instance.uuid: instance.id for instance in instances}
         for uuid in unknown.keys() - self._unknown.keys():
-            log.warning("instance %s (%s) belongs to no machine: keeping it", unknown[uuid], uuid)
+            log.warning("instance %s (%s) does not belong to any machine: keeping it", unknown[uuid], uuid)
         self._unknown = unknown
 
     async def _compare(self, provider: Provider, rows: Mapping[str, Machine], listed: Mapping[str, Instance]) -> None:
@@ -321,7 +321,7 @@ class ComputeProvisioner:
         after = lifecycle.reported(machine, address, reason)
         if after != machine and await self._write(machine, after):
             level = logging.WARNING if reason else logging.INFO
-            log.log(level, "machine %d: %s", machine.number, reason or f"{machine.instance} runs at {address}")
+            log.log(level, "machine %d: %s", machine.number, reason or f"{machine.instance} is running at {address}")
             self._wake.set()  # Look again soon, because an instance that boots gets one address after the other.
 
     async def _to_do(self) -> tuple[Machine, ...]:

@@ -55,7 +55,7 @@ async def replace_secret(tx: Transaction, number: int, secret_hash: str) -> Mach
     """Let this machine's agent log in only with the new secret from now on. Return the machine. Raises Refused."""
     found = (await tables.of_numbers(tx, [number])).get(number)
     if found is None:
-        raise errors.Refused(f"there is no machine {number} in this model: `hactl machines` lists them")
+        raise errors.Refused(f"there is no machine {number} in this model: see `hactl machines`")
     if reason := lifecycle.why_no_new_file(found):
         raise errors.Refused(reason)
     await agent_secrets.set_secret(tx, tag_of(found), secret_hash)
@@ -106,7 +106,7 @@ class Enrolment:
         """Return this model's template for agent.conf, or None if TLS and thus the API are off. Raises NotReady."""
         conf = self._conf()
         if conf is None:
-            raise errors.NotReady("there is no controller.conf yet")
+            raise errors.NotReady("controller.conf does not exist yet")
         if conf.tls == "off":
             return None
         if self._certificate is None:

@@ -19,7 +19,7 @@ from msgspec.structs import replace
 
 # Seconds before a retry, after the first, second, … failure. The last value repeats.
 BACK_OFF = (1, 2, 4, 8, 15, 30)
-MANUAL = "manual: waits for its agent"
+MANUAL = "manual: waiting for its agent"
 
 
 class State(enum.StrEnum):
@@ -100,13 +100,13 @@ def about_to_start(machine: Machine, provider: str = "") -> Machine:
 
 
 def started(machine: Machine, instance: str, address: str) -> Machine:
-    _require(machine, machine.state is State.STARTING, "have started")
+    _require(machine, machine.state is State.STARTING, "be marked as started")
     return replace(machine, state=State.STARTED, reason="", instance=instance, address=address, attempts=0)
 
 
 def agent_logged_in(machine: Machine, address: str) -> Machine:
     """Return a manual machine in the state `started`. It may have that state already, if it was enrolled again."""
-    _require(machine, machine.manual and machine.state in (State.PENDING, State.STARTED), "start at a login")
+    _require(machine, machine.manual and machine.state in (State.PENDING, State.STARTED), "be started by a login")
     return replace(machine, state=State.STARTED, reason="", instance=f"manual:{address}", address=address)
 
 
@@ -117,7 +117,7 @@ def why_no_new_file(machine: Machine) -> str | None:
     keeps the files of the first request, and they contain this secret.
     """
     if machine.state in (State.STOPPING, State.STOPPED):
-        return f"machine {machine.number} was removed: `hactl add-machine` adds another"
+        return f"machine {machine.number} was removed: add another with `hactl add-machine`"
     if machine.manual or machine.state in (State.STARTED, State.LOST):
         return None
     return f"machine {machine.number} gets its agent.conf when it starts: wait until `hactl machines` shows `started`"
@@ -143,13 +143,13 @@ def retried(machine: Machine) -> Machine:
     """
     if machine.wants is Want.START and machine.state is not State.ERROR:
         return machine
-    _require(machine, machine.state is State.ERROR, "be tried again")
+    _require(machine, machine.state is State.ERROR, "be retried")
     return replace(machine, state=State.PENDING, reason="", retry_seconds=None)
 
 
 def lost(machine: Machine, reason: str) -> Machine:
     """Return the machine marked `lost`: its instance is gone. Providers never restart one, so an operator must act."""
-    _require(machine, machine.state is State.STARTED and not machine.manual, "be lost")
+    _require(machine, machine.state is State.STARTED and not machine.manual, "be marked as lost")
     return replace(machine, state=State.LOST, reason=reason)
 
 
@@ -158,7 +158,11 @@ def reported(machine: Machine, address: str, reason: str) -> Machine:
 
     An unreachable machine has only a `reason`, and no state of its own, because earlier releases read the row too.
     """
-    _require(machine, machine.state in (State.STARTED, State.LOST) and not machine.manual, "be reported")
+    _require(
+        machine,
+        machine.state in (State.STARTED, State.LOST) and not machine.manual,
+        "be updated from a provider report",
+    )
     return replace(machine, state=State.STARTED, reason=reason, address=address)
 
 
@@ -178,7 +182,7 @@ def removed(machine: Machine) -> Machine:
 
 def stopped(machine: Machine) -> Machine:
     """Return the machine marked `stopped`. Call this once its provider has confirmed that no instance is left."""
-    _require(machine, machine.state is State.STOPPING, "have stopped")
+    _require(machine, machine.state is State.STOPPING, "be marked as stopped")
     return replace(machine, state=State.STOPPED, reason="", retry_seconds=None)
 
 

@@ -112,7 +112,7 @@ class ProviderTracker:
             except ProviderError as error:
                 self._lxd_problem = _logged(error, self._lxd_problem)
             except errors.DbAccessorError as error:
-                log.debug("LXD is not checked: %s", error)
+                log.debug("cannot check LXD: %s", error)
             with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout(_CHECK_SECONDS if self._project else None):
                     await self._changed.wait()

@@ -107,7 +107,7 @@ class Schedule:
                 if provider is not None and await provider.list():
                     return
             except (errors.DbAccessorError, ProviderError) as error:
-                log.debug("cannot find out whether the provider has instances: %s", error)
+                log.debug("cannot check whether the provider has instances: %s", error)
             seconds = interval
 
 

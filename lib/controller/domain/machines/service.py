@@ -61,10 +61,10 @@ class Machines:
     async def add(self, model: str, uuids: Sequence[str], *, manual: bool = False) -> tuple[Machine, ...]:
         """Return the machines with these uuids, and add those that do not exist. Raises Refused."""
         if len(set(uuids)) < len(uuids):
-            raise errors.Refused("a uuid is given twice: each new machine needs a uuid of its own")
+            raise errors.Refused("duplicate UUID: each new machine needs its own")
         if not 0 < len(uuids) <= MAX_MACHINES_AT_ONCE:
             raise errors.Refused(
-                f"between one and {MAX_MACHINES_AT_ONCE} machines can be added at once, not {len(uuids)}"
+                f"the number of machines to add must be between 1 and {MAX_MACHINES_AT_ONCE}, not {len(uuids)}"
             )
         for uuid in uuids:
             check_uuid(uuid)
@@ -100,7 +100,7 @@ class Machines:
         found = await self._find(model, asyncio.get_running_loop().time() + _DEADLINE_SECONDS)
         draft = await self._enrolment.draft(found.uuid)
         if draft is None:
-            raise errors.Refused("there is no API that an agent could log in to: TLS is off")
+            raise errors.Refused("agents cannot log in: the API is disabled because TLS is off")
         secret = passwords.new_secret()
 
         async def enrol(tx: Transaction) -> Machine:

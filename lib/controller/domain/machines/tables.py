@@ -106,7 +106,7 @@ async def retry(tx: Transaction, numbers: Sequence[int]) -> tuple[Machine, ...]:
     except NotNow:
         others = [m for m in found if m.state is not State.ERROR and m.wants is not Want.START]
         states = ", ".join(f"machine {m.number} is {'manual' if m.manual else m.state}" for m in others)
-        raise errors.Refused(f"only a machine in error is tried again: {states}") from None
+        raise errors.Refused(f"only machines in the error state can be retried: {states}") from None
 
 
 async def _numbered(tx: Transaction, numbers: Sequence[int]) -> list[Machine]:

@@ -41,7 +41,9 @@ async def find(
             own = await provider.list()
             by_model = await provider.list_by_model() if found.name == OWN_MODEL else {}
     except (ProviderError, TimeoutError) as error:
-        raise errors.NotReady(str(error) or f"{provider.name} did not answer within {_PROVIDER_SECONDS:g} s") from error
+        raise errors.NotReady(
+            str(error) or f"{provider.name} did not respond within {_PROVIDER_SECONDS:g} s"
+        ) from error
     models = {known.uuid for known in store.models(await controller.read(store.ALL))} if by_model else set()
     machines = {machine.uuid for machine in await databases.database(found.database).run(tables.listed, read_only=True)}
     of_unknown_models = [instance for uuid, listed in by_model.items() if uuid not in models for instance in listed]

@@ -39,17 +39,18 @@ def check_name(name: str) -> str:
     """Return the name if a model may have it. Raises Refused."""
     if not _NAME.fullmatch(name):
         raise errors.Refused(
-            f"{name!r} is not a valid name for a model: up to 63 of a-z, 0-9 and '-', a letter or digit first"
+            f"{name!r} is not a valid model name: use up to 63 characters from a-z, 0-9 and '-', starting with a "
+            "letter or digit"
         )
     if _is_uuid(name):
-        raise errors.Refused(f"{name!r} is not a valid name for a model: it looks like a uuid")
+        raise errors.Refused(f"{name!r} is not a valid model name: it looks like a UUID")
     return name
 
 
 def check_uuid(uuid: str) -> str:
     """Return the uuid if its form is valid. Raises Refused."""
     if not _is_uuid(uuid):
-        raise errors.Refused(f"{uuid!r} is no uuid: 32 lower-case hexadecimal digits and four hyphens")
+        raise errors.Refused(f"{uuid!r} is not a valid UUID: expected 32 lowercase hexadecimal digits and four hyphens")
     return uuid
 
 

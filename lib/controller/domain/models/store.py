@@ -39,7 +39,7 @@ async def add(tx: Transaction, uuid: str, name: str, owner: str) -> Model:
         if found is None:
             continue
         if (found.uuid, found.name) != (uuid, name):
-            raise errors.Refused(f"there is a model {found.name} already ({found.uuid}, {found.life})")
+            raise errors.Refused(f"model {found.name} already exists ({found.uuid}, {found.life})")
         return found
     created = datetime.datetime.now(datetime.UTC).isoformat(timespec="seconds")
     model = Model(uuid, name, owner, ALIVE, created)
@@ -72,7 +72,7 @@ async def begin_to_destroy(tx: Transaction, name_or_uuid: str) -> Model:
     if model is None:
         raise errors.Refused(no_such(name_or_uuid))
     if model.name == CONTROLLER:
-        raise errors.Refused("the model controller belongs to the controllers themselves, and cannot be destroyed")
+        raise errors.Refused("the controller model belongs to the controllers themselves and cannot be destroyed")
     if model.life == ALIVE:
         await tx.execute("UPDATE model SET life = ? WHERE uuid = ? AND life = ?", (DYING, model.uuid, ALIVE))
         await changes.bump(tx, SUBJECT)
@@ -94,7 +94,7 @@ async def require_database(tx: Transaction, uuid: str) -> None:
     """Raise Refused if the model is missing or dead, because then its database must not be created."""
     model = await find(tx, uuid)
     if model is None or model.life == DEAD:
-        raise errors.Refused(f"the model {uuid} is gone")
+        raise errors.Refused(f"model {uuid} no longer exists")
 
 
 # The model's life is also in the table `model_life` of the model's own database, because no transaction can use two

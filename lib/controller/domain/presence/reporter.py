@@ -36,7 +36,7 @@ class PresenceReporter(Poller):
     `connected` returns this controller's agents. `hand_over` asks a number of them to move to an address.
     """
 
-    without = "the agents of this controller are not reported"
+    without = "cannot report this controller's agents"
 
     def __init__(
         self,

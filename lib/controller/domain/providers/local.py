@@ -54,7 +54,7 @@ class Endpoint:
 def parse_url(url: str) -> Endpoint:
     """Parse the address of a provider. Raises ValueError, which gives the valid forms."""
     if not url.isprintable() or len(url) > _MAX_URL_CHARACTERS:
-        raise ValueError(f"an address has up to {_MAX_URL_CHARACTERS} characters, and all of them are printable")
+        raise ValueError(f"an address must consist of at most {_MAX_URL_CHARACTERS} printable characters")
     try:
         parts = urllib.parse.urlsplit(url)
         port = parts.port
@@ -65,17 +65,19 @@ def parse_url(url: str) -> Endpoint:
     tcp = parts.scheme in ("http", "https") and parts.path in ("", "/") and "@" not in parts.netloc
     if tcp and parts.hostname and port:
         return Endpoint(host=parts.hostname, port=port, tls=parts.scheme == "https")
-    raise ValueError(f"{url!r} is no provider's address: use https://HOST:PORT, http://HOST:PORT or unix:///PATH")
+    raise ValueError(
+        f"{url!r} is not a valid provider address: use https://HOST:PORT, http://HOST:PORT or unix:///PATH"
+    )
 
 
 def parse_ca(text: str) -> ssl.SSLContext:
     """Return a TLS context that trusts the CA certificates in `text`, or the system's if empty. Raises ValueError."""
     if "PRIVATE KEY" in text:
-        raise ValueError("this text has a private key, which every user could read: give only the certificates")
+        raise ValueError("the value contains a private key, which every user could read: provide only the certificates")
     try:
         return ssl.create_default_context(cadata=pem.clean(text) or None)
     except (ssl.SSLError, ValueError) as error:
-        raise ValueError("this is not the certificate of an authority in PEM format") from error
+        raise ValueError("the value is not a CA certificate in PEM format") from error
 
 
 @functools.lru_cache(maxsize=2)
@@ -89,7 +91,7 @@ def warning_for(url: str) -> str | None:
     end = parse_url(url)
     if end.tls or end.path or scopes.scope_of(end.host) is scopes.Scope.LOCAL_MACHINE:
         return None
-    return f"{url}: the first secrets of new machines travel unencrypted; if the provider has TLS, use https://"
+    return f"{url}: the initial secrets of new machines are sent unencrypted; use https:// if the provider supports TLS"
 
 
 class _Tagged(Instance, frozen=True):
@@ -152,7 +154,7 @@ class LocalProvider:
                 failure = TryAgain  # From here on, the service may receive the request.
                 status, body = await self._converse(reader, writer, method, target, document)
         except TimeoutError:
-            raise failure(f"{self._url} did not answer within {limit_seconds:g} s") from None
+            raise failure(f"{self._url} did not respond within {limit_seconds:g} s") from None
         except (OSError, EOFError, ValueError, asyncio.LimitOverrunError) as error:
             raise failure(f"{self._url}: {str(error) or type(error).__name__}") from None
         if status == 200:
@@ -162,7 +164,9 @@ class LocalProvider:
         except msgspec.DecodeError:
             # Another service may have this address. Keep retrying, because an operator can correct the address.
             kind = NotDone if status == 404 else TryAgain
-            raise kind(f"{self._url} answered {status}, but not as a provider does: check the address") from None
+            raise kind(
+                f"{self._url} returned {status}, which is not a provider's response: check the address"
+            ) from None
         raise _REFUSALS.get(status, TryAgain)(plain(refusal.reason, MAX_REASON_CHARACTERS))
 
     async def _connected(self) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
@@ -188,7 +192,7 @@ class LocalProvider:
             headers = {k.strip(): v.strip() for k, _, v in (line.partition(":") for line in lines)}
             length = int(headers["content-length"]) if "content-length" in headers else -1
             if not 0 <= length <= _ANSWER_BYTES:
-                raise ValueError(f"the answer has no valid length: {length} bytes")
+                raise ValueError(f"invalid response length: {length} bytes")
             return int(first.split(" ")[1]), await reader.readexactly(length)
         except (IndexError, KeyError) as error:
             raise ValueError(f"not HTTP: {error}") from None
@@ -206,4 +210,4 @@ def _decoded(body: bytes, kind: type[_T]) -> _T:
     try:
         return decoding.from_json(body, kind)
     except msgspec.DecodeError as error:
-        raise TryAgain(f"the provider's answer is invalid: {error}") from None
+        raise TryAgain(f"invalid response from the provider: {error}") from None

@@ -33,21 +33,21 @@ _LIST_SECONDS = 3.0
 
 # `hactl restore` and `hactl recover` print this warning, because the data may be older than some running instances.
 UNKNOWN_INSTANCES = (
-    "if machines were added after this data was saved, their instances keep running, but their agents cannot log in;"
-    " hactl machines names them"
+    "if machines were added after this data was saved, their instances keep running, but their agents cannot "
+    "log in; hactl machines lists them"
 )
 
 # `hactl restore` warns about instances only if the database "controller" has this table. A program that embeds only
 # `dbaccessor` has neither this table nor machines.
 _MODELS = "model"
 _MISSING_EFFECTS = {
-    "model-": "the models of these databases continue with empty ones, and forget their machines",
-    "job-": "the jobs of these databases are paused, and resume-job starts them on empty ones",
-    "app-": "the applications of these databases wait for hand-over-database",
+    "model-": "the models that used these databases continue with empty ones and lose their machine records",
+    "job-": "the jobs that used these databases are paused; resume-job starts them with empty ones",
+    "app-": "the applications that used these databases wait for hand-over-database",
 }
 
 ForceOption = Annotated[
-    bool, typer.Option(help="Do it even if another controller has a leader, and put that controller's data aside.")
+    bool, typer.Option(help="Continue even if another controller has a leader. That controller's data is put aside.")
 ]
 
 
@@ -56,26 +56,30 @@ def backup(
     file: Annotated[
         Path,
         typer.Argument(
-            help="The archive to write, or with --check to read; - is stdout or stdin.",
+            help="The archive to write, or to read with --check. Use - for stdout or stdin.",
             dir_okay=False,
             readable=False,
             allow_dash=True,
         ),
     ],
-    check: Annotated[bool, typer.Option("--check", help="Only check an archive; needs no controllerd.")] = False,
+    check: Annotated[
+        bool, typer.Option("--check", help="Verify an existing archive instead. Does not need controllerd.")
+    ] = False,
     namespace: Annotated[
         list[str] | None,
         typer.Option(
-            "--namespace", "--database", help="Only this database; may be given several times.", show_default=False
+            "--namespace", "--database", help="Back up only this database. Can be repeated.", show_default=False
         ),
     ] = None,
-    unlisted: Annotated[bool, typer.Option(help="Allow a database that hactl sql .namespaces does not list.")] = False,
+    unlisted: Annotated[
+        bool, typer.Option(help="Allow a database that `hactl sql .namespaces` does not list.")
+    ] = False,
     format: FormatOption = Format.TEXT,
 ) -> None:
-    """Save all databases in one checked file.
+    """Back up all databases to one verified file.
 
-    FILE gets a consistent snapshot of the running cluster, and mode 0600. An existing FILE is replaced only when the
-    new one is complete and checked.
+    The backup is a consistent snapshot of the running cluster, with mode 0600. An existing file is replaced only once
+    the new backup is complete and verified.
 
     \b
     Examples:
@@ -90,7 +94,7 @@ def backup(
 
 
 def lines(file: Path | str, manifest: Manifest, checked: bool) -> list[str]:
-    verb = "is whole" if checked else "written and checked"
+    verb = "is intact" if checked else "written and verified"
     head = (
         f"{file} {verb}: cluster {manifest.cluster_uuid}, epoch {manifest.epoch}, index {manifest.index}, "
         f"made {manifest.made} by controller {manifest.controller_id} ({manifest.version})"
@@ -115,7 +119,7 @@ def _write(state_dir: Path, file: Path, namespaces: list[str] | None, unlisted: 
 
             _download(state_dir, {"databases": namespaces, "unlisted": unlisted}, write)
             out.flush()
-            shown.set("checking the backup")
+            shown.set("verifying the backup")
             manifest = _check(Path(out.name), path.parent)
             if path == file:  # The reader of a stream may take any time.
                 interrupts.defer()
@@ -131,7 +135,9 @@ def _download(state_dir: Path, wanted: dict[str, Any], write: Callable[[bytes], 
         status, answer = unix_http.request(path, "POST", "/backup", msgspec.json.encode(wanted), _PART_SECONDS, write)
     except unix_http.EndedEarly as error:
         # controllerd had already begun to send the archive, so only its log has the reason.
-        raise Failure(f"no backup was made: it ended early; journalctl -u {control_client.SERVICE} says why") from error
+        raise Failure(
+            f"no backup was made: the transfer was cut short; see journalctl -u {control_client.SERVICE} for the cause"
+        ) from error
     except (unix_http.NoSocket, unix_http.SocketTimeout) as error:
         raise control_client.unreachable(path, error) from error
     if status != 200:
@@ -146,7 +152,7 @@ def _check(file: Path, scratch: Path | None = None) -> Manifest:
     except BadArchive as error:
         raise Failure(str(error)) from error
     except OSError as error:
-        raise Failure(f"{pipes.input_name(file)} cannot be checked: {error.strerror or error}") from error
+        raise Failure(f"{pipes.input_name(file)} cannot be verified: {error.strerror or error}") from error
 
 
 def restore(
@@ -154,7 +160,7 @@ def restore(
     file: Annotated[
         Path,
         typer.Argument(
-            help="The archive, which may be compressed; - is stdin.",
+            help="The archive, optionally compressed. Use - for stdin.",
             exists=True,
             dir_okay=False,
             readable=False,
@@ -162,22 +168,28 @@ def restore(
         ),
     ],
     into: Annotated[
-        Path | None, typer.Option(help="The state directory. Default: this machine's own.", show_default=False)
+        Path | None,
+        typer.Option(help="The state directory to restore into. Default: this machine's.", show_default=False),
     ] = None,
     put_aside: Annotated[bool, typer.Option(help="Move the existing data to aside/.")] = False,
     new_cluster: Annotated[
-        bool, typer.Option(help="Bootstrap the cluster that controller.conf names, with the content of the archive.")
+        bool, typer.Option(help="Bootstrap the cluster specified in controller.conf from the archive.")
     ] = False,
     force: ForceOption = False,
-    dry_run: Annotated[bool, typer.Option("--dry-run", help="Only say what would be done, and what is lost.")] = False,
+    dry_run: Annotated[
+        bool,
+        typer.Option("--dry-run", help="Show what would be done and what would be lost, without changing anything."),
+    ] = False,
     format: FormatOption = Format.TEXT,
 ) -> None:
     """Replace this controller's data with a backup.
 
-    This controller begins a new epoch as a cluster of one, and the other controllers then join it. On a unit, this
-    command stops controllerd and starts it afterwards. Elsewhere, stop controllerd first. While the backup's
-    controllers still serve, it needs --new-cluster or --force. The new data replaces the old data only after a check.
-    The instances of machines that were made after the backup keep running, and `hactl machines` names them.
+    This controller starts a new epoch as a single-member cluster, and the other controllers then join it. The existing
+    data is replaced only after the restored data has been verified.
+
+    On a unit, the command stops and restarts controllerd. Elsewhere, stop controllerd first. If the controllers that
+    made the backup are still serving, --new-cluster or --force is required. The instances of machines added after the
+    backup keep running, and `hactl machines` lists them.
 
     \b
     Examples:
@@ -200,7 +212,7 @@ def restore(
             file, place, put_aside=put_aside, new_cluster=new_cluster, force=force, skims=skims, inquiry=inquiry
         )
         if workers := _workers_in(file):
-            output.warn(f"the backup has workers, which every controller will run: {', '.join(workers)}")
+            output.warn(f"the backup contains workers, which every controller will run: {', '.join(workers)}")
         present = _databases_of_cluster(place)
         effects = _effects_of_missing_databases(file, manifest)
         if dry_run:
@@ -244,7 +256,7 @@ def restore(
         f"restored into {place}: controller {document['controller-id']} alone, cluster {document['cluster-uuid']}, "
         f"epoch {done.identity.epoch}"
     )
-    rows = (f"  {name}: {count} rows, as in the archive" for name, count in document["rows"].items())
+    rows = (f"  {name}: {count} rows, matching the archive" for name, count in document["rows"].items())
     output.print_result(format, document, [head, *rows, *_removal_lines(removal), unit_service.next_step()])
 
 
@@ -320,12 +332,12 @@ def require_access(directories: Iterable[Path]) -> None:
 def _lost_by_restore(manifest: Manifest, where: Target) -> str:
     """Return which writes a restore discards. The backup's time is the limit only within the backup's own epoch."""
     current = where.store.identity()
-    later_writes = f"everything that was written after {manifest.made}"
+    later_writes = f"everything written after {manifest.made}"
     if where.cluster_uuid == manifest.cluster_uuid:
         if current is None or current.epoch == manifest.epoch:
             return later_writes
         if current.epoch.number > manifest.epoch.number:
-            return f"{later_writes}, and everything that was written in epochs after {manifest.epoch.number}"
+            return f"{later_writes}, and everything written in epochs after {manifest.epoch.number}"
     return f"all current data of cluster {where.cluster_uuid}, because the backup is from another cluster or epoch"
 
 
@@ -348,7 +360,7 @@ def _print_plan(
         f"  {len(manifest.databases)} databases, saved {manifest.made} by controller {manifest.controller_id}",
         f"  lost: {lost}",
         *_removal_lines(removal),
-        "  each other controller puts its data aside and rejoins",
-        "nothing was changed; do it without --dry-run",
+        "  the other controllers put their data aside and rejoin",
+        "nothing was changed; to restore, run again without --dry-run",
     ]
     output.print_result(format, document, lines)

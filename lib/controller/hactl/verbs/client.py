@@ -32,18 +32,22 @@ EXIT_CODES: dict[type[Exception], int] = {
     Unavailable: UNREACHABLE,
 }
 
-_Name = Annotated[str, typer.Argument(help="The controller's name on this machine. Default: the current one.")]
+_Name = Annotated[str, typer.Argument(help="The controller's local name. Default: the current controller.")]
 
 
 def register(
-    text: Annotated[str, typer.Argument(help="The registration string. It is safer to omit it: hactl then asks.")] = "",
-    name: Annotated[str, typer.Option(help="Your name for these controllers.")] = "",
-    replace: Annotated[bool, typer.Option("--replace", help="Forget another cluster that has this name here.")] = False,
+    text: Annotated[
+        str, typer.Argument(help="The registration string. It is safer to omit it and enter it at the prompt.")
+    ] = "",
+    name: Annotated[str, typer.Option(help="The local name to give the controller.")] = "",
+    replace: Annotated[
+        bool, typer.Option("--replace", help="Replace another cluster that is stored under this name.")
+    ] = False,
 ) -> None:
-    """Log in for the first time, and set your password.
+    """Log in for the first time and set your password.
 
-    From then on, this machine knows the controllers. hactl asks for the string that `hactl registration` printed, and
-    for a new password. Without a terminal, hactl reads both from stdin: first the string, then the password.
+    Prompts for the string printed by `hactl registration` and for a new password, then stores the controllers' details
+    on this machine. Without a terminal, reads the string and then the password from stdin.
 
     \b
     Examples:
@@ -51,14 +55,17 @@ def register(
       cat registration password | hactl register --name prod
     """
     if text:
-        output.warn("others on this machine can read arguments: next time, leave the string out, and hactl asks for it")
+        output.warn(
+            "other users on this machine can see command-line arguments: next time, omit the string and enter "
+            "it at the prompt"
+        )
     lines = _input("registration string")
     if not (text := text or registrations.find(lines)):
-        raise Failure("there is no registration string on stdin", USAGE)
+        raise Failure("no registration string on stdin", USAGE)
     user = registrations.parse(text).user  # Report an invalid string before the user has to think of a password.
-    password = _password(f"new password of {user}", lines, twice=True)
+    password = _password(f"new password for {user}", lines, twice=True)
     if len(password) < passwords.SHORT:
-        output.warn(f"this password is easy to guess: a good one has {passwords.SHORT} characters or more")
+        output.warn(f"this password is easy to guess: use at least {passwords.SHORT} characters")
 
     async def log_in() -> str:
         registering = Client.register(Store(), text, password, name=name, forget_other=replace, pace=PACE)
@@ -66,19 +73,19 @@ def register(
             return client.name
 
     interrupts.defer()
-    output.print_lines(f"{user} is logged in to {asyncio.run(log_in())}, which is the current controller now")
+    output.print_lines(f"{user} is logged in to {asyncio.run(log_in())}, which is now the current controller")
 
 
 def login(
-    name: _Name = "", user: Annotated[str, typer.Option(help="Your user name; by default the last one.")] = ""
+    name: _Name = "", user: Annotated[str, typer.Option(help="The user to log in as. Default: the last one used.")] = ""
 ) -> None:
-    """Log in to a controller that is known here.
+    """Log in to a registered controller.
 
-    hactl remembers the password. Without a terminal, the password is read from stdin.
+    The password is stored for later commands. Without a terminal, it is read from stdin.
     """
     known = Store().find(name)
     user = user or (known.account.user if known.account is not None else "admin")
-    password = _password(f"password of {user} at {known.name}", _input("password"))
+    password = _password(f"password for {user} at {known.name}", _input("password"))
 
     async def log_in() -> str:
         async with await Client.connect(Store(), known.name, user=user, password=password, pace=PACE) as client:
@@ -92,9 +99,9 @@ def login(
 
 
 def logout(name: _Name = "") -> None:
-    """Forget your user name and password for a controller.
+    """Log out of a controller.
 
-    This machine keeps the controller's addresses.
+    Removes your stored user name and password, but keeps the controller's addresses.
     """
     known = Store().find(name)
     interrupts.defer()
@@ -103,9 +110,9 @@ def logout(name: _Name = "") -> None:
 
 
 def controllers(format: FormatOption = Format.TEXT) -> None:
-    """Which controllers are known here?
+    """List the controllers registered on this machine.
 
-    The current one has a star.
+    An asterisk marks the current controller.
     """
     found = Store().controllers()
     accounts = Store().accounts().entries
@@ -122,11 +129,11 @@ def controllers(format: FormatOption = Format.TEXT) -> None:
     document = {"current": found.current, "controllers": [_document(each) for each in known]}
     output.print_result(format, document, columns(("CONTROLLER", "USER", "LAST GOOD ADDRESS", "ADDRESSES"), rows))
     if not rows and format is Format.TEXT:
-        output.warn(f"none yet: {REGISTER}")
+        output.warn(f"no controllers are registered: {REGISTER}")
 
 
-def switch(name: Annotated[str, typer.Argument(help="The controller to use from now on.")]) -> None:
-    """Make a controller the current one."""
+def switch(name: Annotated[str, typer.Argument(help="The controller to switch to.")]) -> None:
+    """Change the current controller."""
     interrupts.defer()
     before = Store().switch(name)
     output.print_lines(f"{before} -> {name}" if before and before != name else name)
@@ -134,10 +141,10 @@ def switch(name: Annotated[str, typer.Argument(help="The controller to use from 
 
 def show_controller(
     name: _Name = "",
-    ask: Annotated[bool, typer.Option(help="Log in, and show what the controllers answer.")] = True,
+    ask: Annotated[bool, typer.Option(help="Log in and include the details that the controller reports.")] = True,
     format: FormatOption = Format.TEXT,
 ) -> None:
-    """What is known of a controller, and can you log in?
+    """Show a controller's details and test your login.
 
     The password is not shown.
     """
@@ -179,7 +186,7 @@ def ask_status(name: str) -> dict[str, Any]:
             try:
                 return await client.call("HighAvailability", 2, "Status", None, dict[str, Any])
             except RequestFailed as error:
-                raise ClientError(f"{client.name} does not return its status: {error}") from error
+                raise ClientError(f"{client.name} did not return its status: {error}") from error
 
     return asyncio.run(asked())
 
@@ -206,7 +213,7 @@ def _input(prompt: str) -> Iterator[str]:
         yield from reader.lines(sys.stdin.buffer, "stdin")
         return
     yield typer.prompt(prompt)
-    while line := typer.prompt("its next line", default="", show_default=False):
+    while line := typer.prompt("next line", default="", show_default=False):
         yield line
 
 
@@ -215,11 +222,13 @@ def _password(prompt: str, lines: Iterator[str], *, twice: bool = False) -> str:
     if sys.stdin.isatty():
         password = str(typer.prompt(prompt, hide_input=True, confirmation_prompt=twice))
         if not reader.is_text(password):
-            raise Failure("the password is not text in UTF-8: set the terminal's encoding to UTF-8", USAGE)
+            raise Failure("the password is not valid UTF-8: set the terminal's encoding to UTF-8", USAGE)
         return password
     candidates = (line.removesuffix("\n") for line in lines if line.strip())
     if (password := next(candidates, "")).startswith("#") and next(candidates, None) is not None:
-        raise Failure("a line that begins with # may be a comment or the password: remove the comments", USAGE)
+        raise Failure(
+            "cannot tell whether a line that begins with # is a comment or the password: remove the comments", USAGE
+        )
     if not password:
-        raise Failure(f"there is no {prompt} on stdin", USAGE)
+        raise Failure(f"no {prompt} on stdin", USAGE)
     return password

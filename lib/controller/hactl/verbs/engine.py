@@ -21,9 +21,10 @@ _HEAD = ("WORKER", "STATE", "SINCE", "STARTS", "NOTE")
 
 
 def engine(context: typer.Context, format: FormatOption = Format.TEXT) -> None:
-    """Which workers run here, and why not the others?
+    """Show the state of this controller's workers.
 
-    Exits 3 if a worker failed or a plugin is unused, and 5 if controllerd does not answer.
+    Includes the reason why a worker is not running. Exits with status 3 if a worker has failed or a plugin is not in
+    use, and 5 if controllerd does not respond.
     """
     body = control_client.ask(context.obj, "GET", "/report")
     report = control_client.decoded(body, Report)
@@ -112,11 +113,11 @@ def _note(report: Any) -> str:
     """Return a note from a worker's report: whether its lease is held, which unknown instances it keeps, or ""."""
     match report:
         case {"holds": True, "token": str(token)}:
-            return f"yes, by {token}"
+            return f"yes, token {token}"
         case {"holds": False}:
             return "no"
         case {"spared": dict(spared)}:
             named = ", ".join(map(str, spared.values()))
-            return f"keeps instances that belong to no machine: {named}"
+            return f"keeping instances that belong to no machine: {named}"
         case _:
             return ""

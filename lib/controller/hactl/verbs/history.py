@@ -21,16 +21,22 @@ _SECONDS = {"s": 1, "m": 60, "min": 60, "h": 3600, "d": 86400}
 
 def history(
     context: typer.Context,
-    since: Annotated[str, typer.Option(help="A duration such as 12h, or a time in UTC: 2026-11-22T03:00.")] = "",
+    since: Annotated[
+        str,
+        typer.Option(
+            help="Show events since this time: a duration such as 12h, or a UTC time such as 2026-11-22T03:00."
+        ),
+    ] = "",
     kind: Annotated[
-        Kind | None, typer.Option(help=f"One of: {', '.join(Kind)}.", metavar="KIND", show_default=False)
+        Kind | None,
+        typer.Option(help=f"Show only events of this kind: {', '.join(Kind)}.", metavar="KIND", show_default=False),
     ] = None,
-    limit: Annotated[int, typer.Option(help="The most events to show.", min=1, max=10_000)] = 100,
+    limit: Annotated[int, typer.Option(help="The maximum number of events to show.", min=1, max=10_000)] = 100,
     format: FormatOption = Format.TEXT,
 ) -> None:
-    """What has happened, when, and who did it?
+    """Show the cluster's event history.
 
-    Shows the newest events, the oldest first. Every controller gives the same answer, because it asks the leader.
+    Lists the most recent events in chronological order, with the time and actor of each.
 
     \b
     Examples:
@@ -45,7 +51,7 @@ def history(
     table = columns(("TIME (UTC)", "ON", "ACTOR", "KIND", "EVENT"), rows)
     output.print_result(format, {"events": shown, "truncated": len(found) > limit}, table)
     if len(found) > limit and format is Format.TEXT:
-        output.warn(f"only the last {limit} events are shown; give --limit for more")
+        output.warn(f"only the last {limit} events are shown; use --limit to see more")
 
 
 def _time(text: str) -> datetime.datetime:
@@ -55,4 +61,6 @@ def _time(text: str) -> datetime.datetime:
         time = datetime.datetime.fromisoformat(text.strip())
         return (time if time.tzinfo else time.replace(tzinfo=datetime.UTC)).astimezone(datetime.UTC)
     except (ValueError, OverflowError):
-        raise Failure(f"--since {text}: give a duration such as 12h, or a time: 2026-11-22T03:00", USAGE) from None
+        raise Failure(
+            f"--since {text}: expected a duration such as 12h or a time such as 2026-11-22T03:00", USAGE
+        ) from None

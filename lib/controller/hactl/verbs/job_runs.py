@@ -37,14 +37,14 @@ def job_runs(
     context: typer.Context,
     name: JobArgument,
     model: ModelOption = "",
-    outcome: Annotated[Outcome | None, typer.Option(help="Only rows with this outcome.")] = None,
-    limit: Annotated[int, typer.Option(help="At most this many rows.", min=1, max=MAX_LISTED_RUNS)] = 20,
+    outcome: Annotated[Outcome | None, typer.Option(help="Show only runs with this outcome.")] = None,
+    limit: Annotated[int, typer.Option(help="The maximum number of rows to show.", min=1, max=MAX_LISTED_RUNS)] = 20,
     with_output: Annotated[bool, typer.Option("--output", help="Also show the end of each run's output.")] = False,
     format: FormatOption = Format.TEXT,
 ) -> None:
     """Show a job's runs and skipped slots.
 
-    The newest come first. Times are in UTC.
+    The newest are listed first. Times are in UTC.
 
     \b
     Examples:
@@ -52,7 +52,11 @@ def job_runs(
       hactl job-runs census --outcome failed --limit 1 --output
     """
     found = _runs(context.obj, name=name, model=model, outcome=outcome or "", limit=limit)
-    lines = _lines(found, with_output) if found else [f"no {'such ' if outcome else ''}run of job {name} is recorded"]
+    lines = (
+        _lines(found, with_output)
+        if found
+        else [f"no {'matching ' if outcome else ''}runs are recorded for job {name}"]
+    )
     output.print_result(format, {"runs": found}, lines)
 
 
@@ -61,17 +65,19 @@ def run_job(
     name: JobArgument,
     model: ModelOption = "",
     slot: Annotated[
-        str | None, typer.Option(help="Run for this past slot, as `hactl job-runs` shows it.", metavar="TIME")
+        str | None, typer.Option(help="Run the job for this past slot, as shown by `hactl job-runs`.", metavar="TIME")
     ] = None,
-    force: Annotated[bool, typer.Option("--force", help="Run the slot even if it may have succeeded.")] = False,
-    wait: Annotated[bool, typer.Option("--wait", help="Wait for the run, and exit with 1 unless it succeeds.")] = False,
-    timeout: Annotated[float, typer.Option(help="With --wait: wait so many seconds at most.", min=1.0)] = 7200.0,
+    force: Annotated[bool, typer.Option("--force", help="Run the slot even if it may already have succeeded.")] = False,
+    wait: Annotated[
+        bool, typer.Option("--wait", help="Wait for the run to finish, and exit with status 1 unless it succeeds.")
+    ] = False,
+    timeout: Annotated[float, typer.Option(help="The timeout for --wait, in seconds.", min=1.0)] = 7200.0,
     format: FormatOption = Format.TEXT,
 ) -> None:
     """Run a job now, or repeat one of its slots.
 
-    If a run is in progress, the new one follows it. A paused job runs once, and stays paused. Without --slot, the job's
-    `run.slot` is None.
+    If a run is in progress, the new run starts after it. A paused job runs once and stays paused. Without --slot, the
+    job's `run.slot` is None.
 
     \b
     Examples:
@@ -83,14 +89,14 @@ def run_job(
     if wait or slot is not None:
         _runs(state_dir, name=name, model=model, limit=1)  # A controllerd of 0.4.0 fails here. It would ignore `slot`.
     if wait and any(job.schedule == "always" for job in jobs.ask(state_dir, "/jobs", name=name, model=model)):
-        raise Failure(f"job {name} has no schedule, so its run does not end: do not wait for it")
+        raise Failure(f"job {name} has no schedule, so its run never finishes: do not wait for it")
     found = jobs.ask(state_dir, "/jobs/run", id=secrets.token_hex(8), name=name, model=model, slot=seconds, force=force)
     if slot is None and (failed_slot := max((job.failed_slot for job in found), default="")):
-        output.warn(f"this run has no slot; to repeat the one that has failed, give the slot {failed_slot}")
+        output.warn(f"this run has no slot; to repeat the failed run, specify the slot {failed_slot}")
     if not wait:
         jobs.print_jobs(found, format)
         return
-    interrupts.describe(lambda: f"the run was requested, and is not cancelled: see `hactl job-runs {name}`")
+    interrupts.describe(lambda: f"the run was requested and has not been cancelled: see `hactl job-runs {name}`")
     deadline = time.monotonic() + timeout
     ended = [_await_run(state_dir, job, deadline) for job in found]
     output.print_result(format, {"runs": ended}, _lines(ended, with_output=True))
@@ -113,23 +119,23 @@ def _await_run(state_dir: Path, job: JobStatus, deadline: float) -> RunStatus:
             state = f"cannot be read ({error})"  # The run may outlive a failover, or a restart of this controller.
         else:
             if not found:
-                causes = "a pause or a restore has cancelled it, or a controller with an older version has taken it"
+                causes = "it was cancelled by a pause or a restore, or picked up by a controller with an older version"
                 raise Failure(f"the run of job {job.name} is not recorded: {causes}; see `hactl jobs`")
             if found[0].outcome not in ("requested", "running"):
                 return found[0]
             state = "is still in progress" if found[0].outcome == "running" else "has not started yet"
         if time.monotonic() >= deadline:
-            remedy = f"it is not cancelled, so see `hactl job-runs {job.name}` later"
-            raise Failure(f"the timeout has passed, and the run of job {job.name} {state}: {remedy}")
+            remedy = f"it has not been cancelled, so check `hactl job-runs {job.name}` later"
+            raise Failure(f"timed out, and the run of job {job.name} {state}: {remedy}")
         time.sleep(_POLL_SECONDS)
 
 
 def _explain_wait(state_dir: Path, job: JobStatus) -> None:
     for status in jobs.ask(state_dir, "/jobs", name=job.name, model=job.model):
         if status.state == "waiting":
-            output.warn(f"the run of job {job.name} waits: {status.reason}")
+            output.warn(f"the run of job {job.name} is waiting: {status.reason}")
         elif status.running_since:
-            output.warn(f"job {job.name} has a run in progress since {status.running_since}")
+            output.warn(f"job {job.name} has had a run in progress since {status.running_since}")
 
 
 def _runs(state_dir: Path, **document: Any) -> list[RunStatus]:
@@ -146,7 +152,7 @@ def _lines(found: list[RunStatus], with_output: bool) -> Iterator[str]:
     for run, line in zip(found, lines, strict=True):
         yield line
         if run.last_slot not in ("", run.slot):
-            yield f"  with all slots up to {run.last_slot}: {run.reason}"
+            yield f"  and all slots up to {run.last_slot}: {run.reason}"
         elif run.reason:
             yield f"  {run.reason}"
         if with_output:

@@ -31,23 +31,25 @@ if TYPE_CHECKING:
 _SETTLE_SECONDS = 30.0
 _POLL_SECONDS = 0.2
 
-JobArgument = Annotated[str, typer.Argument(help="A job that `hactl jobs` lists.", metavar="JOB")]
+JobArgument = Annotated[str, typer.Argument(help="The job's name, as shown by `hactl jobs`.", metavar="JOB")]
 ModelOption = Annotated[
-    str, typer.Option("--model", "-m", help="For a job of each model: only this one. Default: all.")
+    str, typer.Option("--model", "-m", help="For a per-model job, select only this model. Default: all models.")
 ]
-_Settings = Annotated[list[str] | None, typer.Argument(metavar="[KEY=VALUE]…", show_default=False)]
+_Settings = Annotated[
+    list[str] | None, typer.Argument(metavar="KEY=VALUE", help="The settings to apply.", show_default=False)
+]
 _Files = Annotated[
     list[str] | None,
-    typer.Option("--file", metavar="KEY=FILE", help="Read a value from a file, or with - from the standard input."),
+    typer.Option("--file", metavar="KEY=FILE", help="Read a setting's value from a file. Use - for stdin."),
 ]
 
 
 def jobs(
     context: typer.Context,
-    name: Annotated[str, typer.Argument(help="Only this job.", metavar="[JOB]")] = "",
+    name: Annotated[str, typer.Argument(help="Show only this job.", metavar="JOB")] = "",
     format: FormatOption = Format.TEXT,
 ) -> None:
-    """How do the jobs fare?
+    """List jobs and their status.
 
     Shows each job's holder, last success, last failure and next run. Times are in UTC.
     """
@@ -57,9 +59,9 @@ def jobs(
 def pause_job(
     context: typer.Context, name: JobArgument, model: ModelOption = "", format: FormatOption = Format.TEXT
 ) -> None:
-    """Stop a job, and keep it stopped.
+    """Stop a job until it is resumed.
 
-    A run in progress is interrupted. The command returns when the job's process is gone.
+    Interrupts any run in progress, and returns once the job's process has exited.
     """
     found = ask(context.obj, "/jobs/pause", name=name, model=model)
     print_jobs(_await_end(context.obj, found, "stopping", name, model), format)
@@ -68,9 +70,9 @@ def pause_job(
 def resume_job(
     context: typer.Context, name: JobArgument, model: ModelOption = "", format: FormatOption = Format.TEXT
 ) -> None:
-    """Let a paused job run again.
+    """Resume a paused job.
 
-    The slots of the pause are skipped.
+    Slots that were due during the pause are skipped.
     """
     print_jobs(ask(context.obj, "/jobs/resume", name=name, model=model), format)
 
@@ -79,13 +81,13 @@ def move_job(
     context: typer.Context,
     name: JobArgument,
     model: ModelOption = "",
-    to: Annotated[str, typer.Option(help="A controller's id. Default: the next one that answers.")] = "",
+    to: Annotated[str, typer.Option(help="The id of the target controller. Default: the next one that responds.")] = "",
     format: FormatOption = Format.TEXT,
 ) -> None:
     """Move a job to another controller.
 
-    A scheduled run in progress finishes first. If that takes over 30 seconds, the command returns before the move.
-    The job stays there until it fails, or that controller stops.
+    A scheduled run that is in progress finishes first. If that takes more than 30 seconds, the command returns before
+    the job has moved. The job stays on the new controller until it fails or that controller stops.
     """
     before = {job.model: job.holder for job in ask(context.obj, "/jobs", name=name, model=model)}
     found = ask(context.obj, "/jobs/move", id=secrets.token_hex(8), name=name, model=model, to=to)
@@ -93,7 +95,7 @@ def move_job(
     print_jobs(found, format)
     settled = [job for job in found if job.state != "moving"]
     if any(job.holder != to if to else job.holder == before.get(job.model) for job in settled):
-        raise Failure(f"the other controller has not kept job {name}: see its log, and try again")
+        raise Failure(f"job {name} did not stay on the target controller: check that controller's log and try again")
 
 
 def job_config(
@@ -103,10 +105,10 @@ def job_config(
     file: _Files = None,
     format: FormatOption = Format.TEXT,
 ) -> None:
-    """Show or change the settings of a job.
+    """Show or change a job's settings.
 
-    A change applies from the next run on, and restarts a job without a schedule. KEY= unsets a key.
-    Give secrets with --file, because other users can see arguments.
+    Changes take effect on the next run. A job without a schedule is restarted. KEY= unsets a setting. Use --file for
+    secrets, because other users can see command-line arguments.
 
     \b
     Examples:
@@ -123,20 +125,25 @@ def job_config(
 
 
 def try_job(
-    target: Annotated[str, typer.Argument(help="FILE.py, FILE.py:FUNCTION or MODULE:FUNCTION.", metavar="JOB")],
+    target: Annotated[
+        str, typer.Argument(help="The job to run: FILE.py, FILE.py:FUNCTION or MODULE:FUNCTION.", metavar="JOB")
+    ],
     settings: _Settings = None,
     file: _Files = None,
     database: Annotated[Path | None, typer.Option(help="Keep the job's database in this SQLite file.")] = None,
     slot: Annotated[
         str | None,
-        typer.Option(help="The run's slot, or `none` as after a plain `run-job`. Default: the next.", metavar="TIME"),
+        typer.Option(
+            help="The run's slot, or `none` for a run without one, like a plain `run-job`. Default: the next slot.",
+            metavar="TIME",
+        ),
     ] = None,
 ) -> None:
-    """Run a job once, here, without a controller.
+    """Run a job once locally, without a controller.
 
-    The job runs in this process, as this user, on an empty database. Its output does not hide secrets.
+    The job runs in this process, as the current user, with an empty database. Secrets are not redacted from its output.
 
-    No limit applies here. On a unit, a run has its `timeout`, its `memory_mib`, and 512 MiB for all its files.
+    No limits are enforced. On a unit, a run is limited by its `timeout` and `memory_mib`, and to 512 MiB of files.
 
     \b
     Examples:
@@ -159,7 +166,7 @@ def try_job(
             harness.run(slot=given, has_slot=has_slot)
         except SystemExit as error:
             if error.code not in (None, 0):
-                raise Failure(f"the job has called sys.exit({error.code!r})") from error
+                raise Failure(f"the job called sys.exit({error.code!r})") from error
         except Exception as error:
             traceback.print_exception(error)
             raise typer.Exit(REFUSED) from error
@@ -170,9 +177,9 @@ def parse_slot(text: str) -> datetime.datetime:
     try:
         slot = datetime.datetime.fromisoformat(text.strip())
     except ValueError:
-        raise Failure(f"the slot {text!r} is not a time: write it like 2026-05-04T03:30:00Z", USAGE) from None
+        raise Failure(f"invalid slot {text!r}: expected a time such as 2026-05-04T03:30:00Z", USAGE) from None
     if slot.tzinfo is None:
-        raise Failure(f"the slot {text!r} has no time zone: write {slot.isoformat()}Z for UTC, or add an offset", USAGE)
+        raise Failure(f"slot {text!r} has no time zone: use {slot.isoformat()}Z for UTC, or add an offset", USAGE)
     return slot
 
 
@@ -182,7 +189,7 @@ def _load(target: str) -> Job:
     place, _, function = target.partition(":")
     path = Path(place).absolute()
     if place.endswith(".py") and not path.is_file():
-        raise Failure(f"there is no file {place}")
+        raise Failure(f"file not found: {place}")
     folder, name = (path.parent, path.stem) if place.endswith(".py") else (Path.cwd(), place)
     while place.endswith(".py") and (folder / "__init__.py").exists() and folder.name:
         folder, name = folder.parent, f"{folder.name}.{name}".removesuffix(".__init__")
@@ -194,23 +201,23 @@ def _load(target: str) -> Job:
         raise Failure(f"{place} cannot be imported: {error}") from error
     found = {name: value for name, value in vars(module).items() if isinstance(value, Job)}
     if not found:
-        raise Failure(f"{getattr(module, '__file__', place)} has no job: put @job above a function")
+        raise Failure(f"{getattr(module, '__file__', place)} does not define a job: decorate a function with @job")
     if function not in found and (function or len(found) > 1):
-        raise Failure(f"name one of the jobs: {', '.join(f'{place}:{name}' for name in found)}", USAGE)
+        raise Failure(f"specify one of these jobs: {', '.join(f'{place}:{name}' for name in found)}", USAGE)
     return found[function] if function else next(iter(found.values()))
 
 
 def _values(settings: Sequence[str], files: Sequence[str]) -> dict[str, str]:
     if any("=" not in each for each in (*settings, *files)):
-        raise Failure("give each setting as KEY=VALUE, or as --file KEY=FILE", USAGE)  # It may be a secret.
+        raise Failure("specify each setting as KEY=VALUE or --file KEY=FILE", USAGE)  # It may be a secret.
     values = dict(each.split("=", 1) for each in settings)
     for key, path in (each.split("=", 1) for each in files):
         try:
             text = reader.decode(sys.stdin.buffer.read(), "the input") if path == "-" else reader.read(Path(path))
         except OSError as error:
-            raise Failure(f"the file for {key} cannot be read: {error.strerror}") from error
+            raise Failure(f"cannot read the file for {key}: {error.strerror}") from error
         if not text.strip():
-            raise Failure(f"the file for {key} is empty; to unset the key, give {key}=")
+            raise Failure(f"the file for {key} is empty; to unset the key, use {key}=")
         values[key] = setting_text.normalized(text)
     return values
 
@@ -223,7 +230,7 @@ def ask(state_dir: Path, target: str, **document: object) -> list[JobStatus]:
 
 
 def _await_end(state_dir: Path, found: list[JobStatus], state: str, name: str, model: str) -> list[JobStatus]:
-    interrupts.describe(lambda: "the command was stored, and the controllers go on with it: see `hactl jobs`")
+    interrupts.describe(lambda: "the command was stored, and the controllers will still carry it out: see `hactl jobs`")
     began = time.monotonic()
     end = began + _SETTLE_SECONDS
     while any(job.state == state for job in found):

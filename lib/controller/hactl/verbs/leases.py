@@ -19,10 +19,10 @@ _SET = "(controllers)"
 
 
 def leases(context: typer.Context, format: FormatOption = Format.TEXT) -> None:
-    """Which controller is responsible for what?
+    """List leases and the controllers that hold them.
 
-    Also shows since when, and how many renewals were late. The answer is what this controller saw last, at most a few
-    seconds ago. Exits 4 if this controller cannot read the leases now.
+    Also shows when each lease was claimed and how many renewals were late. The output is this controller's latest view,
+    which is at most a few seconds old. Exits with status 4 if this controller cannot currently read the leases.
     """
     body = control_client.ask(context.obj, "GET", "/leases")
     found = control_client.decoded(body, Leases)
@@ -82,7 +82,7 @@ def lines(found: Leases, models: Mapping[str, str], cluster_uuid: str) -> Iterat
     yield from columns(("FOR", "NAMESPACE", "HOLDER", "TOKEN", "SINCE", "LATE RENEWALS"), rows)
     if found.problem:
         yield ""
-        yield f"as last seen: {found.problem}"
+        yield f"showing the last known state: {found.problem}"
 
 
 def _of_model(lease: Lease, models: Mapping[str, str]) -> str:

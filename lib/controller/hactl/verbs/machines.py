@@ -18,12 +18,12 @@ from controller.unit import control_client
 from controller.unit.failure import Failure
 
 _Settings = dict[str, dict[str, str]]
-ModelOption = Annotated[str, typer.Option("--model", "-m", help="The model's name or uuid.")]
-_UNKNOWN = "these instances belong to no machine, and are kept until you delete them at the provider:"
+ModelOption = Annotated[str, typer.Option("--model", "-m", help="The model's name or UUID.")]
+_UNKNOWN = "these instances belong to no machine and are kept until you delete them from the provider:"
 _AGENT_REASONS = {
-    "lost": "no controller reports its agent: check the machine, and the log of agentd there",
-    "not-seen": "its agent has not connected yet; if this stays, see the log of agentd on the machine",
-    "unknown": "its agent may use a controller of an earlier version, which does not report agents",
+    "lost": "no controller reports its agent: check the machine and its agentd log",
+    "not-seen": "its agent has not connected yet; if this persists, check the machine's agentd log",
+    "unknown": "its agent may be connected to an older controller that does not report agents",
 }
 
 
@@ -33,10 +33,10 @@ def machines(
     all: Annotated[bool, typer.Option("--all", help="Also show stopped machines.")] = False,
     format: FormatOption = Format.TEXT,
 ) -> None:
-    """Which machines does a model have?
+    """List the machines in a model.
 
-    Also shows what each machine waits for, and whether its agent is connected. Every controller gives the same answer,
-    because it asks the leader. Instances that belong to no machine follow the table.
+    Shows what each machine is waiting for and whether its agent is connected. Instances that belong to no machine are
+    listed below the table.
     """
     answer = control_client.ask(context.obj, "POST", "/machines", {"model": model}, control_client.DATABASE_SECONDS)
     found = control_client.decoded(answer, dict[str, tuple[ListedMachine, ...]])["machines"]
@@ -56,20 +56,24 @@ def _unknown_instances(state_dir: Path, model: str) -> tuple[Instance, ...] | No
         answer = control_client.ask(state_dir, "POST", "/machines/unknown", body, control_client.DATABASE_SECONDS)
         return control_client.decoded(answer, dict[str, tuple[Instance, ...]])["instances"]
     except Failure as error:
-        output.warn(f"instances that belong to no machine cannot be listed: {error}")
+        output.warn(f"cannot list the instances that belong to no machine: {error}")
         return None
 
 
 def add_machine(
     context: typer.Context,
-    num_machines: Annotated[int, typer.Option("-n", "--num-machines", min=1, max=100, help="How many.")] = 1,
+    num_machines: Annotated[
+        int, typer.Option("-n", "--num-machines", min=1, max=100, help="The number of machines to add.")
+    ] = 1,
     model: ModelOption = CONTROLLER,
-    manual: Annotated[bool, typer.Option("--manual", help="You provide the machine: no provider creates it.")] = False,
+    manual: Annotated[
+        bool, typer.Option("--manual", help="Add a machine that you provide yourself, without using a provider.")
+    ] = False,
     format: FormatOption = Format.TEXT,
 ) -> None:
     """Add machines to a model.
 
-    The command returns at once; `hactl machines` shows the progress.
+    Returns immediately. Use `hactl machines` to follow the progress.
 
     \b
     Examples:
@@ -84,18 +88,18 @@ def add_machine(
         option = "" if model == CONTROLLER else f" --model {model}"
         for machine in added:
             output.print_lines(f"  here:     (umask 077; hactl enrol-machine {machine.number}{option} > agent.conf)")
-            output.print_lines(f"  there:    put it into {local_machine.STATE_DIR} (mode 0600), and run agentd")
+            output.print_lines(f"  there:    copy it to {local_machine.STATE_DIR} (mode 0600) and run agentd")
 
 
 def enrol_machine(
     context: typer.Context,
-    number: Annotated[int, typer.Argument(help="Its number.", metavar="MACHINE")],
+    number: Annotated[int, typer.Argument(help="The machine's number.", metavar="MACHINE")],
     model: ModelOption = CONTROLLER,
 ) -> None:
     """Print a new agent.conf for a machine.
 
-    Use this for a machine that you provide yourself, or that was rolled back to a snapshot. From then on, the
-    machine's agent can log in only with this file. Put the file into /var/lib/ha-agent on the machine.
+    Use this for a machine that you provide yourself, or one that was rolled back to a snapshot. Copy the file to
+    /var/lib/ha-agent on the machine. From then on, its agent can log in only with this file.
 
     \b
     Examples:
@@ -107,41 +111,44 @@ def enrol_machine(
 
 def remove_machine(
     context: typer.Context,
-    numbers: Annotated[list[int], typer.Argument(help="Their numbers.", metavar="MACHINE…")],
+    numbers: Annotated[list[int], typer.Argument(help="The numbers of the machines to remove.", metavar="MACHINE")],
     model: ModelOption = CONTROLLER,
     format: FormatOption = Format.TEXT,
 ) -> None:
-    """Remove machines from a model, for good.
+    """Permanently remove machines from a model.
 
-    The command returns at once, and is safe to repeat.
+    Returns immediately, and is safe to repeat.
     """
     _print(model, _ask(context.obj, "/machines/remove", {"numbers": numbers, "model": model}), format, "removed")
 
 
 def retry_provisioning(
     context: typer.Context,
-    numbers: Annotated[list[int], typer.Argument(help="Their numbers.", metavar="MACHINE…")],
+    numbers: Annotated[list[int], typer.Argument(help="The numbers of the machines to retry.", metavar="MACHINE")],
     model: ModelOption = CONTROLLER,
     format: FormatOption = Format.TEXT,
 ) -> None:
-    """Try again to start machines whose state is `error`.
+    """Retry starting machines in the `error` state.
 
-    The command returns at once; `hactl machines` shows the progress.
+    Returns immediately. Use `hactl machines` to follow the progress.
 
     \b
     Examples:
       hactl retry-provisioning 3
       hactl retry-provisioning --model staging 1 2
     """
-    _print(model, _ask(context.obj, "/machines/retry", {"numbers": numbers, "model": model}), format, "tried again")
+    _print(model, _ask(context.obj, "/machines/retry", {"numbers": numbers, "model": model}), format, "retried")
 
 
 def controller_config(
     context: typer.Context,
-    setting: Annotated[str, typer.Argument(metavar="[KEY[=VALUE]]", help="KEY= unsets it.")] = "",
+    setting: Annotated[
+        str,
+        typer.Argument(metavar="KEY[=VALUE]", help="The setting to show, or to change with =VALUE. KEY= unsets it."),
+    ] = "",
     format: FormatOption = Format.TEXT,
 ) -> None:
-    """Show all settings, or one, or set it.
+    """Show or change the controller settings.
 
     \b
     Examples:
@@ -159,7 +166,7 @@ def controller_config(
     else:
         found = control_client.get(context.obj, "/controller-config", _Settings)["settings"]
         if key and key not in found:
-            raise Failure(f"there is no setting {key}; there are {', '.join(found)}")
+            raise Failure(f"there is no setting {key}; valid settings: {', '.join(found)}")
         found = {k: v for k, v in found.items() if key in ("", k)}
     lines = () if sets else found[key].splitlines() or [""] if key else columns(("KEY", "VALUE"), found.items())
     output.print_result(format, {"settings": found}, lines)
@@ -184,4 +191,4 @@ def _reason(machine: Machine) -> str:
     if machine.retry_seconds is None:
         return machine.reason
     times = "once" if machine.attempts == 1 else f"{machine.attempts} times"
-    return f"{machine.reason} (tried {times}, again every {machine.retry_seconds} s or less)"
+    return f"{machine.reason} (tried {times}, retrying every {machine.retry_seconds} s or less)"

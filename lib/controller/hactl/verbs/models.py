@@ -20,10 +20,7 @@ _POLL_SECONDS = 0.2
 
 
 def models(context: typer.Context, format: FormatOption = Format.TEXT) -> None:
-    """Which models are there?
-
-    Every controller gives the same answer, because it asks the leader.
-    """
+    """List the models."""
     found = _models(context.obj)
     rows = ((m.name, m.life, m.created, m.uuid) for m in found)
     output.print_result(format, {"models": found}, columns(("MODEL", "LIFE", "CREATED", "UUID"), rows))
@@ -31,10 +28,10 @@ def models(context: typer.Context, format: FormatOption = Format.TEXT) -> None:
 
 def add_model(
     context: typer.Context,
-    name: Annotated[str, typer.Argument(help="Up to 63 of a-z, 0-9 and '-'.")],
+    name: Annotated[str, typer.Argument(help="The model's name: up to 63 characters from a-z, 0-9 and '-'.")],
     format: FormatOption = Format.TEXT,
 ) -> None:
-    """Create a model, with an empty database of its own.
+    """Create a model with its own empty database.
 
     \b
     Examples:
@@ -44,18 +41,18 @@ def add_model(
     # Choose the uuid here. If the answer is lost, the repeated request then adds the same model, and no other.
     body = {"name": name, "uuid": new_uuid()}
     model = control_client.post(context.obj, "/models/add", body, Model)
-    output.print_result(format, model, [f"model {model.name} exists ({model.uuid})"])
+    output.print_result(format, model, [f"model {model.name} added ({model.uuid})"])
 
 
 def destroy_model(
     context: typer.Context,
-    model: Annotated[str, typer.Argument(help="Its name or uuid.")],
-    yes: Annotated[bool, typer.Option("--yes", help="Do not ask.")] = False,
-    wait: Annotated[bool, typer.Option(help="Wait until it is gone.")] = True,
-    timeout: Annotated[float, typer.Option(help="The longest wait, in seconds.", min=1.0)] = 120.0,
+    model: Annotated[str, typer.Argument(help="The model's name or UUID.")],
+    yes: Annotated[bool, typer.Option("--yes", help="Do not ask for confirmation.")] = False,
+    wait: Annotated[bool, typer.Option(help="Wait until the model has been destroyed.")] = True,
+    timeout: Annotated[float, typer.Option(help="The maximum time to wait, in seconds.", min=1.0)] = 120.0,
     format: FormatOption = Format.TEXT,
 ) -> None:
-    """Destroy a model and all that is in it.
+    """Destroy a model and everything in it.
 
     This cannot be undone. The command is safe to repeat.
 
@@ -64,19 +61,21 @@ def destroy_model(
       hactl destroy-model staging
       hactl destroy-model --yes --no-wait staging
     """
-    if not yes and not typer.confirm(f"Destroy the model {model} with all that is in it?", err=True):
+    if not yes and not typer.confirm(f"Destroy model {model} and everything in it?", err=True):
         raise Failure("nothing was changed")
     dying = _begin_to_destroy(context.obj, model)
     if not wait:
         output.print_result(format, dying, [f"model {dying.name} is being destroyed"])
         return
-    interrupts.describe(lambda: f"model {dying.name} is being destroyed all the same")
+    interrupts.describe(lambda: f"model {dying.name} is still being destroyed")
     deadline = time.monotonic() + timeout
     while any(m.uuid == dying.uuid for m in _models(context.obj)):
         if time.monotonic() >= deadline:
-            raise Failure(f"model {dying.name} is not gone yet; run `hactl engine` on each controller to see why")
+            raise Failure(
+                f"model {dying.name} has not been destroyed yet; run `hactl engine` on each controller to see why"
+            )
         time.sleep(_POLL_SECONDS)
-    output.print_result(format, _dead(dying), [f"model {dying.name} is gone"])
+    output.print_result(format, _dead(dying), [f"model {dying.name} has been destroyed"])
 
 
 def _begin_to_destroy(state_dir: Path, name_or_uuid: str) -> Model:

@@ -21,34 +21,41 @@ def recover(
     directories: Annotated[
         list[Path] | None,
         typer.Argument(
-            metavar="[DIR]...",
-            help="State directories of stopped controllers, copies of them, or folders under aside/. "
-            "Default: this machine's own.",
+            metavar="DIR",
+            help="State directories of stopped controllers, copies of them, or directories under aside/. "
+            "Default: this machine's state directory.",
             show_default=False,
         ),
     ] = None,
-    use: Annotated[Path | None, typer.Option(help="Use this directory, even if another one is newer.")] = None,
+    use: Annotated[Path | None, typer.Option(help="Use this directory's data, even if another has newer data.")] = None,
     into: Annotated[
         Path | None,
-        typer.Option(help="The state directory for the result. Default: the directory with the chosen data."),
+        typer.Option(help="The state directory to recover into. Default: the one that contains the chosen data."),
     ] = None,
     apply: Annotated[
-        bool, typer.Option("--apply", "--yes", help="Do it. Without this, only say what would be done.")
+        bool,
+        typer.Option(
+            "--apply", "--yes", help="Perform the recovery. Without this option, only show what would be done."
+        ),
     ] = False,
-    salvage: Annotated[bool, typer.Option(help="Also use a damaged directory: the data in its intact files.")] = False,
+    salvage: Annotated[
+        bool, typer.Option(help="Also consider damaged directories, using the data in their intact files.")
+    ] = False,
     force: backup.ForceOption = False,
     format: FormatOption = Format.TEXT,
 ) -> None:
-    """Continue with the newest data, as a cluster of one.
+    """Recover a single-member cluster from the newest data.
 
-    Without --apply, this command only says what would be lost. With --apply, it begins a new epoch. The newest data has
-    the highest (epoch, term, index). Give the directories of as many controllers as you can reach, because only these
-    are compared. The new cluster gets a copy of the chosen data. The data that the copy replaces stays complete under
-    aside/. On a unit, this command stops controllerd and starts it afterwards. Elsewhere, stop controllerd first.
+    Without --apply, the command only shows what would be lost. With --apply, it starts a new epoch from a copy of the
+    newest data, and keeps the replaced data intact under aside/.
+
+    The newest data is the data with the highest (epoch, term, index). Only the directories that you pass are compared,
+    so include those of as many controllers as you can reach. On a unit, the command stops and restarts controllerd.
+    Elsewhere, stop controllerd first.
 
     \b
     Examples:
-      hactl recover                  what would this machine's own data give?
+      hactl recover
       dir=/var/lib/ha-controller
       hactl recover $dir /mnt/1 /mnt/2 --into $dir
       hactl recover $dir/aside/dqlite-… --into $dir --apply

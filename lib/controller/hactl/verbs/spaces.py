@@ -14,9 +14,9 @@ from controller.unit import control_client
 
 
 def spaces(context: typer.Context, format: FormatOption = Format.TEXT) -> None:
-    """Which subnets does each space have?
+    """List spaces and their subnets.
 
-    Also shows which addresses agents and clients get. A star marks the space that `juju-mgmt-space` names.
+    Also shows the addresses that are given to agents and clients. An asterisk marks the space set in `juju-mgmt-space`.
     """
     found = control_client.get(context.obj, "/spaces", Answer)
     output.print_result(format, found, _lines(found))
@@ -25,12 +25,12 @@ def spaces(context: typer.Context, format: FormatOption = Format.TEXT) -> None:
 def add_space(
     context: typer.Context,
     name: Annotated[str, typer.Argument(help="The space's name.", metavar="NAME")],
-    subnets: Annotated[list[str], typer.Argument(help="All subnets of the space.", metavar="CIDR…")],
+    subnets: Annotated[list[str], typer.Argument(help="All of the space's subnets.", metavar="CIDR")],
     format: FormatOption = Format.TEXT,
 ) -> None:
-    """Create a space of exactly these subnets.
+    """Create a space with the given subnets.
 
-    If the space exists, these subnets replace its old ones.
+    If the space already exists, its subnets are replaced.
 
     \b
     Examples:
@@ -48,7 +48,7 @@ def remove_space(
 ) -> None:
     """Remove a space.
 
-    Its subnets then belong to the space alpha. The command is safe to repeat.
+    Its subnets return to the alpha space. The command is safe to repeat.
     """
     found = control_client.post(context.obj, "/spaces/remove", {"name": name}, Answer)
     output.print_result(format, found, _lines(found))
@@ -64,5 +64,5 @@ def _lines(found: Answer) -> Iterator[str]:
     lists = [(i, " ".join(found.agents.get(i, ())), " ".join(found.clients[i])) for i in found.clients]
     yield from columns(("CONTROLLER", "AGENTS", "CLIENTS"), lists)
     if found.charm_space:
-        yield f"space {found.charm_space} is set by the charm's option juju-mgmt-space"
+        yield f"space {found.charm_space} is set by the charm's juju-mgmt-space option"
     yield from (f"note: {note}" for note in found.notes)

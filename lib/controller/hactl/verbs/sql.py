@@ -24,14 +24,14 @@ from dbaccessor.support.sanitize import plain
 from dbaccessor.support.text import reader
 
 _HELP = """\
-End each statement with a semicolon. Statements can only read.
-Ctrl-C cancels a statement, and Ctrl-D ends the shell.
-.tables         the tables, views and indexes
-.ddl [NAME]     the SQL statements that created them
-.namespaces     the databases of the cluster
-.use NAME       go to another database
-.cluster        the members and the leader
-.quit"""
+End each statement with a semicolon. Statements are read-only.
+Ctrl-C cancels a statement, and Ctrl-D exits the shell.
+.tables         list the tables, views and indexes
+.ddl [NAME]     show the SQL statements that created them
+.namespaces     list the cluster's databases
+.use NAME       switch to another database
+.cluster        show the members and the leader
+.quit           exit the shell"""
 
 # hactl waits this much longer than the deadline in the request, because the answer may be on its way.
 _GRACE_SECONDS = 5.0
@@ -103,7 +103,7 @@ class Shell:
                 made = self.read(f"SELECT sql FROM sqlite_schema WHERE sql IS NOT NULL{named} ORDER BY rowid")
                 self.print_result(made, (line for (sql,) in made.rows for line in f"{sql};".expandtabs().splitlines()))
             case _ if word.startswith("."):
-                raise Failure(f"there is no command {word}; .help lists all commands", USAGE)
+                raise Failure(f"unknown command {word}; .help lists all commands", USAGE)
             case _:
                 _show(self, self.read(text))
 
@@ -148,24 +148,24 @@ class Shell:
 def sql(
     context: typer.Context,
     statement: Annotated[
-        str | None, typer.Argument(help="One statement. Default: read statements from the terminal or stdin.")
+        str | None, typer.Argument(help="The statement to run. Default: read statements from the terminal or stdin.")
     ] = None,
-    namespace: Annotated[str, typer.Option("--namespace", "--database", help="Which database.")] = "controller",
-    write: Annotated[bool, typer.Option("--write", help="Allow this one statement to change something.")] = False,
-    yes: Annotated[bool, typer.Option("--yes", help="Do not ask before a write is committed.")] = False,
-    limit: Annotated[int, typer.Option(help="The most rows to show.", min=1, max=100_000)] = 1000,
-    timeout: Annotated[float, typer.Option(help="A statement's timeout, in seconds.", min=0.1)] = 10.0,
+    namespace: Annotated[str, typer.Option("--namespace", "--database", help="The database to use.")] = "controller",
+    write: Annotated[bool, typer.Option("--write", help="Allow the statement to modify the database.")] = False,
+    yes: Annotated[bool, typer.Option("--yes", help="Do not ask for confirmation before committing a write.")] = False,
+    limit: Annotated[int, typer.Option(help="The maximum number of rows to show.", min=1, max=100_000)] = 1000,
+    timeout: Annotated[float, typer.Option(help="The timeout for each statement, in seconds.", min=0.1)] = 10.0,
     unlisted: Annotated[bool, typer.Option(help="Allow a database that .namespaces does not list.")] = False,
     format: Annotated[SqlFormat, typer.Option(help="The output format.")] = SqlFormat.TEXT,
 ) -> None:
-    """Read the databases, or change one with --write.
+    """Query a database, or modify it with --write.
 
-    Without a statement, this command starts a shell. Every controller gives the same answer, because it asks the
-    leader. With --format json, the answer to each statement on stdin is one line.
+    Without a statement, starts an interactive shell. Statements run on the leader. With --format json, each statement
+    read from stdin produces one line of output.
 
     \b
     Examples:
-      hactl sql                                            a shell
+      hactl sql
       hactl sql "SELECT controller_id, name FROM controller_node"
       hactl sql --format json .namespaces
       hactl sql --format csv "SELECT * FROM model" > models.csv
@@ -174,7 +174,7 @@ def sql(
     _check_text(namespace)
     shell = Shell(context.obj, namespace, format, limit, timeout, unlisted)
     if write and statement is None:
-        raise Failure("--write takes one statement as its argument", USAGE)
+        raise Failure("--write requires a single statement as an argument", USAGE)
     if write and statement is not None:
         _write(shell, statement, yes)
         return
@@ -196,11 +196,11 @@ def _write(shell: Shell, statement: str, yes: bool) -> None:
     tried = shell.write(statement, apply=False)
     what = _effect(tried)
     output.warn(f"in {shell.namespace}, as one transaction on the leader, this changes {what}: {statement.strip()}")
-    if not yes and not (sys.stdin.isatty() and typer.confirm("do it?", err=True)):
-        raise Failure("nothing was changed: add --yes to do it")
+    if not yes and not (sys.stdin.isatty() and typer.confirm("commit this change?", err=True)):
+        raise Failure("nothing was changed: add --yes to commit the change")
     done = shell.write(statement, apply=True)
     document = {"rows-affected": done.rows_affected, **({"schema": True} if done.schema else {})}
-    shell.print_result(document, [f"done: {'the schema is' if done.schema else _rows(done)} changed"])
+    shell.print_result(document, [f"done: {'schema' if done.schema else _rows(done)} changed"])
 
 
 def _effect(tried: Outcome) -> str:
@@ -215,7 +215,7 @@ def _rows(outcome: Outcome) -> str:
 
 
 def _interactive(shell: Shell) -> None:
-    output.print_lines("this shell only reads; .help lists its commands")
+    output.print_lines("this shell is read-only; .help lists its commands")
     loop.run_terminal(shell)
     output.print_lines()
 
@@ -227,7 +227,7 @@ def _show(shell: Shell, answer: Answer) -> None:
     else:
         shell.print_result(answer, table(answer))
     if answer.truncated and shell.format is not SqlFormat.JSON:
-        output.warn(f"only the first {len(answer.rows)} rows are shown; ask for less, or give --limit")
+        output.warn(f"only the first {len(answer.rows)} rows are shown; narrow the query or raise --limit")
 
 
 def csv(answer: Answer) -> Iterator[str]:
@@ -263,7 +263,7 @@ def _check_text(text: str) -> None:
     try:
         text.encode()
     except UnicodeEncodeError:
-        raise Failure("this is no UTF-8; write bytes as x'00ff'", USAGE) from None
+        raise Failure("the input is not valid UTF-8; write binary data as x'00ff'", USAGE) from None
 
 
 def _literal(text: str) -> str:

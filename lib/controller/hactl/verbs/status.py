@@ -27,18 +27,23 @@ _WATCH_SECONDS = 1.0
 def status(
     context: typer.Context,
     format: FormatOption = Format.TEXT,
-    controller: Annotated[str, typer.Option("--controller", "-c", help="Ask this one of `hactl controllers`.")] = "",
+    controller: Annotated[
+        str, typer.Option("--controller", "-c", help="Query this controller, as listed by `hactl controllers`.")
+    ] = "",
     verbose: Annotated[
-        bool, typer.Option("--verbose", "-v", help="Also show the ids of the cluster, its epoch and the Dqlite nodes.")
+        bool, typer.Option("--verbose", "-v", help="Also show the cluster id, the epoch and the Dqlite node ids.")
     ] = False,
-    watch: Annotated[bool, typer.Option("--watch", "-w", help="Show it every second, until Ctrl-C.")] = False,
+    watch: Annotated[
+        bool, typer.Option("--watch", "-w", help="Refresh the status every second until you press Ctrl-C.")
+    ] = False,
 ) -> None:
-    """Is the cluster healthy, and what can it lose?
+    """Show the cluster's health and fault tolerance.
 
-    Exits 0 healthy, 3 degraded, 4 no quorum, 5 no answer.
+    Exits with status 0 if the cluster is healthy, 3 if it is degraded, 4 if it has no quorum, and 5 if there is no
+    response.
 
-    On a controller's machine, this command asks the controller there. On any other machine, it asks the current
-    controller, which `hactl controllers` shows.
+    On a controller machine, queries the local controller. On other machines, queries the current controller, as shown
+    by `hactl controllers`.
 
     \b
     Examples:
@@ -56,13 +61,13 @@ def status(
 def switchover(
     context: typer.Context,
     target: Annotated[
-        str | None, typer.Argument(help="A controller's id, or its unit. Default: any other voter.")
+        str | None, typer.Argument(help="The id or unit of the new leader. Default: any other voter.")
     ] = None,
     format: FormatOption = Format.TEXT,
 ) -> None:
-    """Let another controller lead the database.
+    """Transfer database leadership to another controller.
 
-    Writes pause for a moment. Without a target, run this on the leader.
+    Writes pause briefly. If you omit the target, run the command on the current leader.
 
     \b
     Examples:
@@ -72,7 +77,7 @@ def switchover(
     if target is None:
         cluster = control_client.parse_status(control_client.ask(context.obj, "GET", "/status")).cluster
         if cluster is None or not any(member.here and member.leader for member in cluster.members):
-            raise Failure("this controller does not lead: name the controller that is to lead")
+            raise Failure("this controller is not the leader: specify the controller that should take over")
     result = control_client.switch_over(context.obj, target)
     output.print_result(format, {"result": result}, [result])
 
@@ -80,7 +85,7 @@ def switchover(
 def _ask(state_dir: Path, controller: str) -> bytes:
     if controller or (not _is_here(state_dir) and client.is_current()):
         return msgspec.json.encode(client.ask_status(controller))
-    return control_client.ask(state_dir, "GET", "/status", instead=f"Or log in from here: {REGISTER}")
+    return control_client.ask(state_dir, "GET", "/status", instead=f"Or log in from this machine: {REGISTER}")
 
 
 def _show(body: bytes, format: Format, verbose: bool, indent: int = 2) -> int:

@@ -21,10 +21,7 @@ class _Opened(msgspec.Struct, frozen=True, rename="kebab"):
 
 
 def users(context: typer.Context, format: FormatOption = Format.TEXT) -> None:
-    """Who can log in to the controllers?
-
-    Every controller gives the same answer, because it asks the leader.
-    """
+    """List the users."""
     found = control_client.get(context.obj, "/users", dict[str, list[dict[str, str]]])["users"]
     rows = ((user["name"], user["access"], user["state"], user["created"]) for user in found)
     output.print_result(format, {"users": found}, columns(("USER", "ACCESS", "STATE", "CREATED"), rows))
@@ -33,12 +30,14 @@ def users(context: typer.Context, format: FormatOption = Format.TEXT) -> None:
 def add_user(
     context: typer.Context,
     user: _User,
-    superuser: Annotated[bool, typer.Option("--superuser", help="May also change settings.")] = False,
+    superuser: Annotated[
+        bool, typer.Option("--superuser", help="Make the user a superuser, who can also change settings.")
+    ] = False,
     format: FormatOption = Format.TEXT,
 ) -> None:
-    """Add a user, and print a registration string.
+    """Add a user and print a registration string.
 
-    The user needs this string to set a password. It works only once.
+    The user needs this string to set a password. It can be used only once.
 
     \b
     Examples:
@@ -51,12 +50,12 @@ def add_user(
 
 def registration(
     context: typer.Context,
-    user: Annotated[str, typer.Argument(help="The user who is to register.")] = "admin",
+    user: Annotated[str, typer.Argument(help="The user to create the string for.")] = "admin",
     format: FormatOption = Format.TEXT,
 ) -> None:
-    """Print a string with which a user sets a password.
+    """Print a registration string for a user.
 
-    The string works once. Run this on a controller's machine, as root.
+    The user can use the string once, to set a password. Run this command as root on a controller machine.
 
     \b
     Examples:
@@ -72,31 +71,32 @@ def _print(opened: _Opened, format: Format) -> None:
         return
     hours = opened.valid_seconds // 3600
     output.warn(
-        f"this string sets the password of {opened.user} once, within {hours} hours: protect it like a password"
+        f"this string can be used once, to set the password for {opened.user} within {hours} hours: protect it "
+        "like a password"
     )
     output.print_lines(opened.registration)
 
 
 def disable_user(context: typer.Context, user: _User, format: FormatOption = Format.TEXT) -> None:
-    """Stop a user from logging in, until you run `enable-user`.
+    """Prevent a user from logging in.
 
-    Open connections end within seconds.
+    The user's open connections are closed within seconds. Use `enable-user` to restore access.
     """
     _change(context, "disable", user, format)
 
 
 def enable_user(context: typer.Context, user: _User, format: FormatOption = Format.TEXT) -> None:
-    """Let a disabled user log in again.
+    """Allow a disabled user to log in again.
 
-    The password stays the same.
+    The user's password is unchanged.
     """
     _change(context, "enable", user, format)
 
 
 def remove_user(context: typer.Context, user: _User, format: FormatOption = Format.TEXT) -> None:
-    """Remove a user for good.
+    """Permanently remove a user.
 
-    Open connections end within seconds.
+    The user's open connections are closed within seconds.
     """
     _change(context, "remove", user, format)
 

@@ -24,28 +24,30 @@ _ANSWER_SECONDS = 160.0
 _POLL_SECONDS = 0.5
 
 _Wait = Annotated[bool, typer.Option(help="Wait until all controllers have restarted.")]
-_Timeout = Annotated[float, typer.Option(help="The longest wait, in seconds.", min=1.0)]
+_Timeout = Annotated[float, typer.Option(help="The maximum time to wait, in seconds.", min=1.0)]
 
 
 def workers(context: typer.Context, format: FormatOption = Format.TEXT) -> None:
-    """Which packages of workers are installed?
+    """List the installed worker packages.
 
-    Also shows the progress of a change. `hactl jobs` shows the jobs, and `hactl engine` the manifolds.
+    Also shows the progress of an installation or removal. Use `hactl jobs` to list jobs and `hactl engine` to list
+    manifolds.
     """
     _print(context.obj, control_client.get(context.obj, "/workers", Rollout), format)
 
 
 def install_workers(
     context: typer.Context,
-    file: Annotated[Path, typer.Argument(help="A wheel, or a tar or zip file of wheels. At most 32 MiB.")],
+    file: Annotated[Path, typer.Argument(help="A wheel, or a tar or zip archive of wheels, up to 32 MiB.")],
     wait: _Wait = True,
     timeout: _Timeout = 600.0,
     format: FormatOption = Format.TEXT,
 ) -> None:
-    """Install your workers on all controllers.
+    """Install worker packages on all controllers.
 
-    A package replaces the installed one of its name. Jobs restart no controller. For manifolds, the controllers restart
-    one by one. If a manifold fails on the first, that one goes back, and the others never load the new packages.
+    A package replaces any installed package of the same name. Installing jobs does not restart the controllers.
+    Installing manifolds restarts them one at a time. If a manifold fails on the first controller, that controller rolls
+    back and the others never load the new packages.
 
     \b
     Examples:
@@ -56,14 +58,17 @@ def install_workers(
 
 def remove_workers(
     context: typer.Context,
-    names: Annotated[list[str], typer.Argument(help="Packages that `hactl workers` lists.", metavar="NAME…")],
+    names: Annotated[
+        list[str], typer.Argument(help="The packages to remove, as listed by `hactl workers`.", metavar="NAME")
+    ],
     wait: _Wait = True,
     timeout: _Timeout = 600.0,
     format: FormatOption = Format.TEXT,
 ) -> None:
-    """Remove packages of workers from all controllers.
+    """Remove worker packages from all controllers.
 
-    The workers stop within seconds, and their tables stay. For manifolds, the controllers restart one by one.
+    The workers stop within seconds, and their tables are kept. Removing manifolds restarts the controllers one at a
+    time.
     """
     _change(context.obj, "/workers/remove", {"names": names}, timeout if wait else None, format)
 
@@ -71,7 +76,7 @@ def remove_workers(
 def _change(state_dir: Path, target: str, body: dict[str, Any], wait_seconds: float | None, format: Format) -> None:
     release_id = secrets.token_hex(8)
     changed = control_client.post(state_dir, target, {"id": release_id, **body}, Changed, _ANSWER_SECONDS)
-    interrupts.describe(lambda: "the change was stored, and the controllers go on with it: see `hactl workers`")
+    interrupts.describe(lambda: "the change was stored, and the controllers will still apply it: see `hactl workers`")
     rollout: Rollout = changed
     if wait_seconds is not None and changed.restarts:
         rollout = _await_end(state_dir, rollout, release_id, wait_seconds)
@@ -83,13 +88,13 @@ def _print(state_dir: Path, rollout: Rollout, format: Format) -> None:
         with_jobs = control_client.get(state_dir, "/jobs/packages", dict[str, list[Wheel]])["packages"]
     except Failure as error:  # This controller restarts, or has an earlier version.
         with_jobs = []
-        output.warn(f"packages with jobs are not listed: {error}")
+        output.warn(f"cannot list the packages that contain jobs: {error}")
     installed = sorted([*rollout.installed.wheels, *with_jobs], key=lambda wheel: wheel.name)
     document = _document(rollout, installed)
     lines = list(_lines(rollout, installed))
     if isinstance(rollout, Changed) and rollout.next_runs:
         document["next-runs"] = rollout.next_runs
-        rows = [(name, ", ".join(times) or "none: it is paused") for name, times in rollout.next_runs.items()]
+        rows = [(name, ", ".join(times) or "none (job is paused)") for name, times in rollout.next_runs.items()]
         lines += ["", *columns(("JOB", "NEXT RUNS"), rows)]
     output.print_result(format, document, lines)
 
@@ -101,7 +106,7 @@ def _await_end(state_dir: Path, rollout: Rollout, release_id: str, seconds: floa
         if rollout.rejection is not None and rollout.rejection.release.id == release_id:
             raise Failure(f"{rollout.rejection}; all controllers keep {rollout.installed}")
         if rollout.target.id != release_id:
-            raise Failure("another command has replaced this change: see `hactl workers`")
+            raise Failure("this change was superseded by another command: see `hactl workers`")
         pending = {i: state for i, state in _states(rollout).items() if state != "up to date"}
         if not pending:
             return rollout
@@ -109,7 +114,7 @@ def _await_end(state_dir: Path, rollout: Rollout, release_id: str, seconds: floa
         if all(rollout.controllers[i].has_failed for i in pending):
             raise Failure(f"{rollout.installed} is installed, but {summary}")
         if time.monotonic() - began >= seconds:
-            raise Failure(f"the change was stored, and is not complete after {seconds:g} s: {summary}")
+            raise Failure(f"the change was stored but has not completed after {seconds:g} s: {summary}")
         for line in (f"controller {i}: {state}" for i, state in pending.items() if state != "waits for its turn"):
             if line not in shown:
                 shown.add(line)

@@ -67,7 +67,7 @@ def test_address_reports_and_spaces_are_published_on_a_real_node(tmp_path: Path)
         assert ([*map(str, clients.servers["0"])], clients.revision) == (["10.0.0.1:17070", "10.1.0.1:17070"], 1)
         assert await database.run(lambda tx: tables.remove_space(tx, "blue"))
         assert await setter.poll()
-        assert "no space has that name" in setter.report()["notes"][0]
+        assert "no such space exists" in setter.report()["notes"][0]
         database.close()
 
     try:

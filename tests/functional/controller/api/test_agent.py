@@ -75,7 +75,7 @@ def test_an_agent_finds_another_controller_within_seconds_and_follows_the_list(
         assert agentd.process.wait(20) == 0
         assert not conf.with_name("agentd-state.json").exists()
         done = agentd.status()
-        assert (done.returncode, done.stderr) == (5, f"no agentd runs in {tmp_path}\n")
+        assert (done.returncode, done.stderr) == (5, f"agentd is not running in {tmp_path}\n")
 
 
 def test_agent_reports_lost_quorum_and_reconnects_within_five_seconds(controllers: Controllers, tmp_path: Path):
@@ -184,12 +184,12 @@ def test_agent_finds_the_controller_among_six_bad_servers(controllers: Controlle
                         problem = agent.caller.report()["problem"]
                         await asyncio.sleep(0.02)
                 for address, reason in {
-                    of_nobody: "it answers as a web server does (400)",
+                    of_nobody: "it responded like a web server (400)",
                     of_another: "its certificate is not of a trusted authority",
-                    silent: "no answer within 1.5 s",
+                    silent: "no response within 1.5 s",
                     closing: "closed the connection",
-                    redirects: "it answers as a web server does (302)",
-                    web: "it answers as a web server does (404)",
+                    redirects: "it responded like a web server (302)",
+                    web: "it responded like a web server (404)",
                     refusing: "connection refused",
                 }.items():
                     assert any(address in part and reason in part for part in problem.split(";")), (

@@ -16,7 +16,7 @@ from controller.api.connection import Connection
 from controller.api.messages import RPCError
 from demo import pace
 
-REVOKED = "it ended the connection: this login is not valid any more: log in again"
+REVOKED = "it closed the connection: this login is no longer valid: log in again"
 
 
 @pytest.fixture
@@ -118,5 +118,5 @@ def test_without_tls_api_is_off_and_add_user_fails(tmp_path: Path):
         cluster.wait(lambda: "TLS is off" in api(cluster, 0).get("reason", ""), "the reason is told")
         added = hactl.run(cluster.state_dir(0), "add-user", "ann")
         assert (added.returncode, added.stdout) == (1, "")
-        assert "controller.conf says `tls: off`" in added.stderr
+        assert "controller.conf specifies `tls: off`" in added.stderr
         assert [user["name"] for user in hactl.ask(cluster.state_dir(0), "users")["users"]] == ["admin"]

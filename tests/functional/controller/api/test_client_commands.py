@@ -130,14 +130,14 @@ def test_client_command_errors_name_the_remedy(cluster: Cluster, tmp_path: Path)
     form(cluster, 1)
     person = Person(tmp_path / "person")
 
-    assert "there are: admin" in registration(cluster, 0, "nobody").stderr
+    assert "existing users: admin" in registration(cluster, 0, "nobody").stderr
     assert "then `hactl register` here" in person.fails(1, "show-controller")
     assert "you have not registered" in person.fails(1, "switch", "prod")
     assert "must begin with hac1_" in person.fails(1, "register", "hello", types="pw\n")
     person.says("register", registration(cluster, 0).stdout, "--name", "one", types="pw\n")
     again = registration(cluster, 0).stdout
     assert "already stored as one" in person.fails(1, "register", again, "--name", "two", types="pw\n")
-    assert "no name" in person.fails(1, "register", again, "--name", "../two", types="pw\n")
+    assert "not a valid name" in person.fails(1, "register", again, "--name", "../two", types="pw\n")
     assert person.says("switch", "one") == "one\n"
     # None of these has used the string up.
     assert "logged in to one" in person.says("register", again, "--name", "one", types="pw\n")
@@ -148,9 +148,9 @@ def test_operator_adds_a_user_and_controls_login_access(cluster: Cluster, tmp_pa
     here, ann = cluster.state_dir(0), Person(tmp_path / "ann")
 
     added = hactl.run(here, "add-user", "ann")
-    assert "sets the password of ann once" in added.stderr
+    assert "once, to set the password for ann" in added.stderr
     ann.says("register", "--name", "prod", types=f"{added.stdout}pw\n")
-    assert "there is a user ann already" in hactl.run(here, "add-user", "ann").stderr
+    assert "user ann already exists" in hactl.run(here, "add-user", "ann").stderr
     users = [(user["name"], user["access"], user["state"]) for user in hactl.ask(here, "users")["users"]]
     assert users == [("admin", "superuser", "not registered"), ("ann", "login", "registered")]
 

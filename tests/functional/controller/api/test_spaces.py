@@ -50,7 +50,7 @@ def test_management_space_is_published_with_its_notes_and_keeps_client_addresses
     done = hactl.run(first, "remove-space", "blue")
     assert (done.returncode, "juju-mgmt-space=" in done.stderr) == (1, True), done
     hactl.ask(first, "controller-config", "juju-mgmt-space=nowhere")
-    cluster.wait(lambda: any("no space has that name" in n for n in shown()["notes"]), "an unknown space is said")
+    cluster.wait(lambda: any("no such space exists" in n for n in shown()["notes"]), "an unknown space is said")
     hactl.ask(first, "remove-space", "blue")
     hactl.ask(first, "controller-config", "juju-mgmt-space=")
     cluster.wait(lambda: not shown()["notes"], "nothing is left to say")
@@ -59,7 +59,7 @@ def test_management_space_is_published_with_its_notes_and_keeps_client_addresses
 
     done = hactl.run(first, "add-space", "blue", "10.1.0.1/16")
     assert done.returncode == 1
-    assert "'10.1.0.1/16' is no subnet" in done.stderr
+    assert "'10.1.0.1/16' is not a valid subnet" in done.stderr
 
 
 @pytest.mark.long
@@ -78,7 +78,7 @@ def test_configured_management_space_holds_under_any_responsible_controller(clus
     configure([0, 1, 2], "blue")
     cluster.wait(lambda: shown(1)["charm-space"] == "blue", "the rows say what the configuration says")
     cluster.wait(lambda: shown(2).get("management-space") == "blue", "another controller says the same")
-    assert has_facts(hactl.run(cluster.state_dir(2), "spaces").stdout, "space blue", "charm's option")
+    assert has_facts(hactl.run(cluster.state_dir(2), "spaces").stdout, "space blue", "charm's juju-mgmt-space option")
     cluster.wait(lambda: all(len(notes(n)) == 2 for n in range(3)), "every status says who is outside")
     assert has_facts(notes(0)[0], "controller 1", "no address", "juju-mgmt-space blue")
     done = hactl.run(cluster.state_dir(0), "status")

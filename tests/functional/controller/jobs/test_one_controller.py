@@ -28,7 +28,7 @@ def test_the_database_behaves_as_under_the_harness(single):
 
     single.wait(lambda: all(job["last-success"] or job["last-error"] for job in single.jobs("")), "all have run")
     failures = {job["name"]: job["last-error"] for job in single.jobs("")}
-    assert has_facts(failures.pop("forgetful"), "RuntimeError", "without commit()", "rolled back")
+    assert has_facts(failures.pop("forgetful"), "RuntimeError", "without calling commit()", "rolled back")
     assert has_facts(failures.pop("hasty"), "RuntimeError", "async_db.execute", "without `await`")
     assert failures == {"awaiting": "", "blocking": ""}
     single.wait(lambda: "(and 1 more: " in single.hactl("status").stdout, "the status counts the other failure")
@@ -46,7 +46,7 @@ def test_settings_restart_the_job_and_its_secret_shows_nowhere(single):
             time.sleep(600) if mode == "idle" else sys.exit(f"{token} is refused by {os.environ['https_proxy']}")
     """
     single.install("feed", "1", program)
-    single.wait(lambda: "job feed waits: token is not set" in single.hactl("status").stdout, "the status says why")
+    single.wait(lambda: "job feed is waiting: token is not set" in single.hactl("status").stdout, "the status says why")
     assert "the job declares mode, token" in single.hactl("job-config", "feed", "tokn=x").stderr
     (file := single.root / "token").write_text(f"{secret}\r\n")
 
@@ -67,7 +67,7 @@ def test_settings_restart_the_job_and_its_secret_shows_nowhere(single):
     rows = single.rows("job-feed", "SELECT DISTINCT * FROM seen")
     assert rows[:2] == [["idle", secret[::-1], rows[0][2]], ["fail", secret[::-1], proxy]]
     assert error == "SystemExit: *** is refused by http://me:***@127.0.0.1:9"
-    assert "comes from the charm's option job-settings" in refused
+    assert "is set by the charm's option job-settings" in refused
     assert (status.returncode, single.pid(0), single.alive(0)) == (3, pid, True)
     metrics = unix_http.request(single.state_dir(0) / unix_http.CONTROL, "GET", "/metrics")[1].decode()
     assert 'ha_controller_job_failing{model="",name="feed"} 1.0' in metrics
@@ -107,12 +107,12 @@ def test_failed_trial_changes_nothing(single):
     assert "0001-patch.sql has another text" in refusal(program().replace("tick (at)", "tick (at, more)", 1))
     assert "No module named 'absent'; in pyproject.toml" in refusal(program(top="import absent"))
     assert "signal 6" in refusal(program(rename, top="os.abort()"))
-    assert "not a cron expression" in refusal(program(rename, arguments="cron='nightly'"))
+    assert "not a five-field cron expression" in refusal(program(rename, arguments="cron='nightly'"))
     assert "needs absent" in refusal(program(), **{"clock-2.dist-info/METADATA": metadata})
     assert "has a module controller" in refusal(program(), **{"controller/__init__.py": ""})
     assert "SQLite reserves the name journal" in refusal("@job\ndef journal(): pass")
-    assert "has no entry point" in refusal("")
-    assert "both have a job clock" in refusal(program(), name="other")
+    assert "no longer has an entry point" in refusal("")
+    assert "both define a job named clock" in refusal(program(), name="other")
 
     assert single.rows("job-clock", "SELECT name FROM pragma_table_info('tick')") == [["at"]]
     assert (single.job("clock")["package"], single.job("clock")["last-error"].count("Error")) == ("clock 1", 0)
@@ -209,7 +209,7 @@ def test_longest_statement_costs_no_lease(single):
 
     single.wait(lambda: single.job("bulk").get("last-success") or single.job("bulk").get("last-error"), "its end", 100)
 
-    assert single.job("bulk")["last-error"] == "" and "is lost" not in (single.root / "0.log").read_text()
+    assert single.job("bulk")["last-error"] == "" and "was lost" not in (single.root / "0.log").read_text()
 
 
 @pytest.mark.long

@@ -30,7 +30,7 @@ def stopping(cluster):
 
 
 def test_run_finishes_before_controllerd_stops(stopping):
-    assert has_facts(stopping.hactl("status").stdout, "stop", "waiting", "job export")
+    assert has_facts(stopping.hactl("status").stdout, "shutdown", "waiting", "job export")
 
     stopping.ask("sql", "--namespace", "job-export", "--write", "--yes", "INSERT INTO step VALUES ('go on')")
     stopping.wait(lambda: not stopping.alive(0), "controllerd exits", 40)

@@ -46,7 +46,7 @@ def test_failed_slot_is_repeated_by_hand_while_the_job_is_paused(single):
     assert "not-a-real-token" not in str(single.rows("controller", "SELECT * FROM controller_job_run"))
     assert "has already succeeded" in single.hactl("run-job", "export", "--slot", SLOT).stderr
     assert "has no time zone" in single.hactl("run-job", "export", "--slot", "2020-01-01 00:00").stderr
-    assert "is not a time" in single.hactl("run-job", "export", "--slot", "yesterday").stderr
+    assert "invalid slot 'yesterday'" in single.hactl("run-job", "export", "--slot", "yesterday").stderr
     single.wait(lambda: single.job("export")["state"] == "paused", "it stays paused")
 
 
@@ -99,7 +99,7 @@ def test_wait_for_a_run_names_the_missing_setting(single):
 
     waited = single.hactl("run-job", "upload", "--wait", "--timeout", 1)
 
-    assert has_facts(waited.stderr, "job upload", "waits", "token is not set")
+    assert has_facts(waited.stderr, "job upload", "is waiting", "token is not set")
 
 
 @pytest.mark.long
@@ -122,9 +122,9 @@ def test_run_outlasts_a_setting_a_version_and_a_move_and_is_retried_after_a_cras
     impatient = cluster.hactl("run-job", "slow", "--wait", "--timeout", 1)
     cluster.request(0, "POST", "/jobs/move", 25, {"id": "move", "name": "slow", "to": str(second)})
     assert "has not started yet" in impatient.stderr
-    assert "has a run in progress since" in impatient.stderr
+    assert "has had a run in progress since" in impatient.stderr
     assert "running since" in cluster.hactl("jobs").stdout
-    assert "run in progress" in cluster.job("slow", first)["reason"]
+    assert "once the current run finishes" in cluster.job("slow", first)["reason"]
     (cluster.root / "go-2").touch()
     (cluster.root / "go-1").touch()
     cluster.wait(lambda: len(runs(cluster, "slow", "succeeded")) > 1, "the old run and the requested one", 60)
@@ -255,4 +255,4 @@ def test_no_slot_starts_twice_while_a_job_moves_between_release_0_4_0_and_this_o
 
     slots = [slot for slot, _ in ticks()]
     assert slots == sorted(set(slots))
-    assert "may have succeeded already" in cluster.hactl("run-job", "ticker", "--slot", slots[0]).stderr
+    assert "may already have succeeded" in cluster.hactl("run-job", "ticker", "--slot", slots[0]).stderr

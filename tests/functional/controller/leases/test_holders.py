@@ -83,7 +83,9 @@ def test_holder_paused_past_its_duration_cannot_act_or_commit(three: Processes, 
         assert other.at - paused <= bound(holders, paused, other.at, seconds)
         thawed = time.monotonic()
         holders.thaw(first)
-        holders.wait(lambda _: any(word in holders.logs() for word in ("is over", "is lost")), "it has seen for itself")
+        holders.wait(
+            lambda _: any(word in holders.logs() for word in ("has ended: ", "was lost: ")), "it has seen for itself"
+        )
         seen = time.monotonic()
         holders.wait(lambda acts: acts[-1].at > seen + 0.5, "more acts")
         assert {act.holder for act in holders.acts() if act.at > thawed} == {other.holder}

@@ -50,7 +50,7 @@ def test_close_during_send_raises_once_and_leaks_no_exception():
         asking = asyncio.create_task(connection.call("Pinger", 1, "Ping"))
         await socket.sending.wait()
         socket.ends.set()
-        with pytest.raises(ConnectionEnded, match="did not answer any more .keepalive ping timeout"):
+        with pytest.raises(ConnectionEnded, match="stopped responding .keepalive ping timeout"):
             await asking
         del asking
         await connection.close()
@@ -87,6 +87,6 @@ def test_invalid_host_name_is_a_network_error(host: str):
     async def play() -> None:
         await connection.connect(HostPort(host, 17070), context)
 
-    with pytest.raises(PeerError, match="not a valid host name") as raised:
+    with pytest.raises(PeerError, match="invalid host name") as raised:
         asyncio.run(play())
     assert raised.value.kind is Kind.NETWORK

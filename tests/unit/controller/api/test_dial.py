@@ -124,7 +124,7 @@ def test_silent_address_fails_after_the_attempt_timeout():
 
     error = net.fails(A, B)
 
-    assert has_facts(str(error), "reached", A, "no answer", "3 s", B, "no answer", "3 s")
+    assert has_facts(str(error), "reached", A, "no response", "3 s", B, "no response", "3 s")
     assert net.log[-1] == (3.2, "end", B)
 
 
@@ -137,7 +137,7 @@ def test_an_address_given_twice_is_dialled_once():
 
 
 def test_empty_address_list_fails_at_once():
-    assert str(Net().fails()) == "there is no address to dial"
+    assert str(Net().fails()) == "no addresses to dial"
 
 
 def test_without_retry_each_address_is_dialled_once():
@@ -195,7 +195,7 @@ def test_wrong_answer_is_reported_before_a_refused_connection():
 
     error = net.fails(A, B)
 
-    assert str(error).startswith("no address answered as a controller: 10.0.0.2:17070: HTTP status 404; 10.0.0.1")
+    assert str(error).startswith("no controller responded at any address: 10.0.0.2:17070: HTTP status 404; 10.0.0.1")
 
 
 def test_dial_ends_at_the_total_timeout():

@@ -20,9 +20,9 @@ NONE, ONE, TWO, OTHER_TWO = Epoch(0, ""), Epoch(1, "a"), Epoch(2, "b"), Epoch(2,
         (None, ONE, True, []),
         (ONE, ONE, False, []),
         (ONE, TWO, True, []),
-        (TWO, ONE, False, ["left behind", "epoch 1", "epoch 2"]),
+        (TWO, ONE, False, ["outdated", "epoch 1", "epoch 2"]),
         (TWO, OTHER_TWO, False, ["rival", "epoch 2", "hactl status -v"]),
-        (ONE, None, False, ["left behind", "epoch 0", "epoch 1"]),
+        (ONE, None, False, ["outdated", "epoch 0", "epoch 1"]),
     ],
 )
 def test_only_a_newer_epoch_replaces_the_known_one(

@@ -103,15 +103,15 @@ def test_a_certificate_that_cannot_be_used_is_refused_with_the_reason():
     entry = BELOW.sign(REQUEST)
     for certificate, authorities, reason in (
         ("nonsense", [], "cannot be read"),
-        (entry["certificate"], [pem(BELOW.certificate)], "came without the root certificate"),
-        (pem(COMPANY.certificate), [], "is signed by no authority"),
+        (entry["certificate"], [pem(BELOW.certificate)], "does not include its root CA certificate"),
+        (pem(COMPANY.certificate), [], "is not signed by a CA"),
     ):
         with pytest.raises(external_ca.Unusable, match=reason):
             external_ca.chain(certificate, authorities)
 
     for key, moment, reason in (
-        (signing.new_key(), NOW, "is for another key"),
-        (KEY, NOW - DAY, "is not valid before .*, and the clock here shows"),
+        (signing.new_key(), NOW, "does not match the private key"),
+        (KEY, NOW - DAY, "is not valid before .*, and the local clock shows"),
         (KEY, NOW + 91 * DAY, "expired at"),
     ):
         with pytest.raises(external_ca.Unusable, match=reason):

@@ -53,7 +53,7 @@ def test_truncated_string_is_refused_as_incomplete(cut: int):
     [
         ("", "must begin with"),
         ("hello", "must begin with"),
-        ("hac2_abc", "refresh hactl"),
+        ("hac2_abc", "upgrade hactl"),
         ("hac1_" + "A" * 70_000, "too long"),
     ],
 )

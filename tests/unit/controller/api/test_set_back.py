@@ -90,7 +90,7 @@ def test_the_copy_of_another_agent_is_never_used(tmp_path: Path):
         await story.connects()
         story.path.write_text(FIRST.replace("machine-0", "machine-1"))
         async with story.started() as caller:
-            await story.problem(caller, "rejects the password of machine-1")
+            await story.problem(caller, "rejected the password for machine-1")
         heard = story.world.controllers[0].heard
         assert {asked.credentials for asked in heard if asked.auth_tag == "machine-1"} == {"first"}
 
@@ -102,7 +102,7 @@ def test_reverted_machine_reports_the_remedy_and_takes_a_new_file(tmp_path: Path
         story = Story(tmp_path)
         story.world.passwords[TAG] = "its own, which is lost"
         async with story.started(refused_pause=60) as caller:
-            said = await story.problem(caller, "rejects the password")
+            said = await story.problem(caller, "rejected the password")
             assert "`hactl enrol-machine 0 --model m` on a controller" in said
             story.world.passwords[TAG] = "second"
             story.path.write_text(FIRST.replace("first", "second"))

@@ -42,7 +42,7 @@ def test_new_port_bounces_the_api_server(tmp_path: Path, monkeypatch, tls: str):
         await asyncio.sleep(0.05)
         assert not running.done()
         found[0] = conf(db_bind_addresses={"0": "127.0.0.1"}, api_port=1, tls="required")
-        with pytest.raises(Bounce, match="another address or port"):
+        with pytest.raises(Bounce, match="address or port in controller.conf changed"):
             async with asyncio.timeout(5):
                 await running
 

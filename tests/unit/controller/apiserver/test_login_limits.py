@@ -166,7 +166,7 @@ def test_flood_of_unknown_names_does_not_block_other_sources(tmp_path: Path, mon
         tasks = [asyncio.create_task(logins.login(asked, "10.0.0.66", "")) for asked in made_up]
         await until(lambda: sum(task.done() for task in tasks) == 24, "the others are refused at once")
         (reason,) = {await refused(task, messages.TRY_AGAIN) for task in tasks if task.done()}
-        assert has_facts(reason, "too many logins", "this address")
+        assert has_facts(reason, "too many concurrent logins", "this address")
         hers = asyncio.create_task(logins.login(login("user-admin"), "10.0.0.1", ""))
         go.set()
         identity, _ = await hers
@@ -187,6 +187,6 @@ def test_user_name_cannot_forge_a_log_line(tmp_path: Path, caplog: pytest.LogCap
 
     serve(tmp_path, play)
 
-    denied = [record.getMessage() for record in caplog.records if "was denied" in record.getMessage()]
+    denied = [record.getMessage() for record in caplog.records if "denied a " in record.getMessage()]
     assert len(denied) == 2
     assert all(line.isprintable() and "\\nall is well" in line for line in denied)

@@ -90,7 +90,7 @@ def test_all_failed_logins_get_the_same_error(tmp_path: Path, tag: str | None, s
             said = await refused(connection.login(login(tag, secret)), messages.UNAUTHORIZED)
             assert said == "invalid entity name or password"
             said = await refused(connection.call("Pinger", 1, "Ping"), messages.UNAUTHORIZED)
-            assert said == "not logged in: Admin(3).Login comes first"
+            assert said == "not logged in: call Admin(3).Login first"
 
     serve(tmp_path, play)
 
@@ -430,7 +430,7 @@ def test_stopping_server_closes_every_connection_with_a_reason(tmp_path: Path):
         )  # type: ignore[union-attr]
         running.cancel()
         for connection in [*connections, stranger]:
-            assert "this controller stops" in await connection.until_over()
+            assert "this controller is stopping" in await connection.until_over()
             await connection.close()
 
     serve(tmp_path, play)

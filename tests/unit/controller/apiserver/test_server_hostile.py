@@ -134,7 +134,7 @@ def test_silent_client_times_out_at_every_stage(tmp_path: Path, monkeypatch: pyt
             assert await the_end(mute) == b""
             assert await the_end(handshaken) == b""
             assert await the_end(halfway) == b""
-            assert await goodbye(opened) == (1008, "there was no login in time")
+            assert await goodbye(opened) == (1008, "timed out waiting for a login")
             assert await the_end(opened) == b"", "the server closes without waiting for a reply"
         for writer in (mute_writer, handshaken_writer, halfway_writer, opened_writer):
             writer.close()
@@ -232,12 +232,12 @@ def test_requests_and_watchers_over_the_limit_get_quota_exceeded(tmp_path: Path)
         served.fakes.agents.give("machine-0", SECRET)
         async with await served.enter("machine-0", SECRET) as connection:
             watches = [await connection.watch("Machiner", 5, "WatchAPIHostPorts") for _ in range(4)]
-            with pytest.raises(RPCError, match="4 watchers at most") as raised:
+            with pytest.raises(RPCError, match="at most 4 watchers") as raised:
                 await connection.watch("Machiner", 5, "WatchAPIHostPorts")
             assert raised.value.code == messages.QUOTA_EXCEEDED
             waiting = [asyncio.create_task(watches[0]()) for _ in range(6)]
             await asyncio.sleep(0)  # They are sent in this order, before what follows.
-            with pytest.raises(RPCError, match="6 requests at a time") as raised:
+            with pytest.raises(RPCError, match="6 concurrent requests") as raised:
                 await connection.call("Pinger", 1, "Ping")
             assert raised.value.code == messages.QUOTA_EXCEEDED
             served.fakes.addresses.changed()

@@ -84,7 +84,7 @@ def test_users_are_added_disabled_enabled_and_removed_by_name():
         assert not await users.register("ann", "s1", "h")
         assert await users.register("ann", "s2", "h")
         assert await state_of("ann") == "registered"
-        with pytest.raises(errors.Refused, match="there is a user ann already"):
+        with pytest.raises(errors.Refused, match="user ann already exists"):
             await users.add("ann", "login", "s", 60)
 
         await users.open_registration("ann", "s", 60)
@@ -169,7 +169,7 @@ def test_application_password_cannot_be_changed():
 
 @pytest.mark.parametrize("name", ["", "an n", "ann\n", "-ann", "ann@local", "ann@relation", "a" * 252])
 def test_invalid_user_name_is_refused(name: str):
-    with pytest.raises(errors.Refused, match="is no user name"):
+    with pytest.raises(errors.Refused, match="is not a valid user name"):
         asyncio.run(UserStore(SqliteDatabase(*CONTROLLER)).add(name, "login", "s", 60))
 
 

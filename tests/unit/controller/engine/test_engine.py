@@ -284,7 +284,7 @@ def test_undeclared_input_fails_and_names_both_manifolds(caplog: pytest.LogCaptu
         with caplog.at_level(logging.CRITICAL):
             async with running({"a": stage.manifold("a"), "b": Manifold(start)}) as engine:
                 why = engine.report()["manifolds"]["b"]["why"]
-        assert has_facts(why, "b asks for a", "not declare")
+        assert has_facts(why, "b requested a", "not declare")
 
     jumping_loop.run(play())
 
@@ -292,11 +292,11 @@ def test_undeclared_input_fails_and_names_both_manifolds(caplog: pytest.LogCaptu
 def test_a_cycle_and_an_unknown_input_are_refused_by_name():
     stage = Stage()
     table = {"a": stage.manifold("a", "c"), "b": stage.manifold("b", "a"), "c": stage.manifold("c", "b")}
-    with pytest.raises(EngineError, match="in a circle: a -> c -> b -> a"):
+    with pytest.raises(EngineError, match="dependency cycle: a -> c -> b -> a"):
         Engine(table)
-    with pytest.raises(EngineError, match=with_facts("b needs nobody", "table")):
+    with pytest.raises(EngineError, match=with_facts("b depends on nobody", "not a known manifold")):
         Engine({"b": stage.manifold("b", "nobody")})
-    with pytest.raises(EngineError, match="in a circle: b -> b"):
+    with pytest.raises(EngineError, match="dependency cycle: b -> b"):
         Engine({"b": stage.manifold("b", "b")})
 
 

@@ -51,7 +51,7 @@ def test_housed_manifold_runs_only_while_its_flag_is_set():
             if answers:
                 flags[-1].end.set_exception(Bounce("the truth changed"))
         assert seen == ["stopped", "started", "stopped"]
-        assert engine.report()["manifolds"]["work"]["why"] == "missing: is-up says no"
+        assert engine.report()["manifolds"]["work"]["why"] == "missing: is-up is false"
         task.cancel()
         with pytest.raises(asyncio.CancelledError):
             await task

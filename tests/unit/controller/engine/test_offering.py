@@ -54,7 +54,7 @@ def test_gate_is_missing_until_prepared_and_then_starts_dependants():
         }
         async with running(table) as engine:
             assert told(engine, "door")["report"] == {"prepared": False}
-            assert told(engine, "guest")["why"] == "missing: door: it is not prepared yet"
+            assert told(engine, "guest")["why"] == "missing: door: it is not ready yet"
             ready.set()
             await asyncio.sleep(0.5)
             assert engine.output("guest") == "prepared indeed"

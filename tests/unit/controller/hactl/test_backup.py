@@ -48,7 +48,7 @@ def test_torn_backup_names_the_journal_and_leaves_no_file(short: Path, tmp_path:
         done = CliRunner().invoke(app, ["--state-dir", str(short), "backup", str(tmp_path / "b.tar")])
 
     assert done.exit_code == 1
-    assert has_facts(done.output, "no backup", "ended early", "journalctl -u ha-controller")
+    assert has_facts(done.output, "no backup", "cut short", "journalctl -u ha-controller")
     assert list(tmp_path.iterdir()) == []
 
 
@@ -68,7 +68,7 @@ def test_stalled_backup_is_reported_as_ended_early(short: Path, tmp_path: Path, 
         over.set()
 
     assert done.exit_code == 1
-    assert has_facts(done.output, "no backup", "ended early", "journalctl -u ha-controller")
+    assert has_facts(done.output, "no backup", "cut short", "journalctl -u ha-controller")
     assert list(tmp_path.iterdir()) == []
 
 
@@ -76,7 +76,7 @@ def test_backup_without_controllerd_asks_whether_the_service_runs(short: Path, t
     (short / "controller.conf").touch()
     done = CliRunner().invoke(app, ["--state-dir", str(short), "backup", str(tmp_path / "b.tar")])
 
-    assert (done.exit_code, "is the service running?" in done.output) == (5, True)
+    assert (done.exit_code, "check the service" in done.output) == (5, True)
     assert list(tmp_path.iterdir()) == []
 
 
@@ -178,7 +178,7 @@ def test_a_backup_goes_to_stdout_alone_and_is_read_from_stdin(short: Path, tmp_p
         made = hactl("backup", "-")
 
     assert made.stdout == content
-    assert b"stdout written and checked" in made.stderr
+    assert b"stdout written and verified" in made.stderr
     assert b"would restore stdin" in hactl("restore", "-", "--into", "new", "--dry-run", stdin=content).stdout
 
 

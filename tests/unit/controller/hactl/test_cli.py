@@ -184,7 +184,7 @@ def test_unencrypted_provider_is_set_with_a_warning(monkeypatch: pytest.MonkeyPa
     monkeypatch.setattr(machines.control_client, "post", lambda *_: {"settings": {"local-provider": url}})
     done = CliRunner().invoke(app, ["controller-config", f"local-provider={url}"])
 
-    assert (done.exit_code, "travel unencrypted" in done.stderr) == (0, warns)
+    assert (done.exit_code, "are sent unencrypted" in done.stderr) == (0, warns)
 
 
 def test_no_verb_needs_a_secret_among_its_arguments():

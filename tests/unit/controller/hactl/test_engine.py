@@ -37,7 +37,7 @@ def test_lines_list_workers_models_and_plugins_with_reasons():
             **in_models(
                 **{
                     "is-responsible": manifold(holds=False, lease="x"),
-                    "undertaker": manifold("stopped", "missing: is-responsible says no"),
+                    "undertaker": manifold("stopped", "missing: is-responsible is false"),
                     "yes": manifold(holds=True, token="1.7"),
                 }
             ),
@@ -53,8 +53,8 @@ def test_lines_list_workers_models_and_plugins_with_reasons():
         "model staging (u-1), alive",
         "WORKER          STATE    SINCE  STARTS  NOTE",
         "is-responsible  started  5 min  2       no",
-        "undertaker      stopped  5 min  2       missing: is-responsible says no",
-        "yes             started  5 min  2       yes, by 1.7",
+        "undertaker      stopped  5 min  2       missing: is-responsible is false",
+        "yes             started  5 min  2       yes, token 1.7",
         "",
         "PLUGIN  SOURCE      STATE    WHY",
         "probe   probe:make  refused  no\\nsuch",
@@ -84,4 +84,4 @@ def test_instances_that_a_provisioner_spares_are_named():
     report = parsed(in_models(**{"compute-provisioner": manifold(calls=0, spared={"uuid-1": "i-7", "uuid-2": "i-9"})}))
 
     (line,) = [line for line in engine.lines(report, NOW) if "compute-provisioner" in line]
-    assert line.endswith("keeps instances that belong to no machine: i-7, i-9")
+    assert line.endswith("keeping instances that belong to no machine: i-7, i-9")

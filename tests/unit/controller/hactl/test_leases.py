@@ -40,7 +40,12 @@ def test_leases_are_listed_by_model_name():
 def test_lease_of_a_deleted_model_is_shown_only_while_held():
     found = parsed(lease("gone", holder=""), lease("going", holder="2"), problem="no leader")
 
-    assert [line.split()[:1] for line in leases.lines(found, {"u": "one"}, "set")] == [["FOR"], ["going"], [], ["as"]]
+    assert [line.split()[:1] for line in leases.lines(found, {"u": "one"}, "set")] == [
+        ["FOR"],
+        ["going"],
+        [],
+        ["showing"],
+    ]
 
 
 def test_free_lease_is_shown_if_its_model_may_exist():

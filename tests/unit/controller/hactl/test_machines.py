@@ -13,8 +13,12 @@ from controller.unit import unix_http
 @pytest.mark.parametrize(
     ("status", "answer", "said"),
     [
-        (200, b'{"instances": [{"uuid": "u", "instance": "ha-kept"}]}', "at the provider:\n  ha-kept\n"),
-        (503, b'{"reason": "cannot reach LXD", "error": "NotReady"}', "cannot be listed: not done: cannot reach LXD"),
+        (200, b'{"instances": [{"uuid": "u", "instance": "ha-kept"}]}', "from the provider:\n  ha-kept\n"),
+        (
+            503,
+            b'{"reason": "cannot reach LXD", "error": "NotReady"}',
+            "belong to no machine: not done: cannot reach LXD",
+        ),
     ],
 )
 def test_unknown_instances_follow_the_table_which_needs_no_provider(status, answer, said):

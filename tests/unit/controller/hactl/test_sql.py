@@ -268,11 +268,11 @@ def test_write_reports_affected_rows_and_schema_changes(statement: str, rows: in
     [
         ({"rows-affected": 1}, "changes 1 row:", "done: 1 row changed\n"),
         ({"rows-affected": 0}, "changes 0 rows:", "done: 0 rows changed\n"),
-        ({"rows-affected": 0, "schema": True}, "changes the schema:", "done: the schema is changed\n"),
+        ({"rows-affected": 0, "schema": True}, "changes the schema:", "done: schema changed\n"),
         (
             {"rows-affected": 12, "schema": True},
             "changes the schema and deletes 12 rows:",
-            "done: the schema is changed\n",
+            "done: schema changed\n",
         ),
     ],
 )

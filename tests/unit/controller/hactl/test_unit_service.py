@@ -44,7 +44,7 @@ def test_service_is_held_while_stopped_and_started_afterwards(unit: Unit):
         assert hold.is_held(unit.state_dir)
 
     assert unit.calls == ["stop held", "start free"]
-    assert unit_service.next_step() == "controllerd is started"
+    assert unit_service.next_step() == "controllerd has been started"
 
 
 def test_a_service_that_an_operator_holds_stays_stopped(unit: Unit):

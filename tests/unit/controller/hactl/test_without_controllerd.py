@@ -52,7 +52,7 @@ ON_A_CONTROLLER = [
     "remove-workers a",
 ]
 REGISTERED = ["login", "logout", "switch prod", "show-controller", "show-controller --no-ask"]
-REGISTER = "run `hactl registration` as root on a controller's machine, then `hactl register` here"
+REGISTER = "run `hactl registration` as root on a controller machine, then `hactl register` here"
 
 
 @pytest.fixture
@@ -76,7 +76,7 @@ def test_on_a_machine_without_a_controller_a_verb_says_where_to_run_it(place: Pa
 
     assert done.exit_code == 5
     assert "there is no controller on this machine" in done.stderr
-    assert has_facts(done.stderr, "as root", "controller's machine")
+    assert has_facts(done.stderr, "as root", "controller machine")
     assert (REGISTER in done.stderr) == (words == "status")
 
 
@@ -98,7 +98,7 @@ def test_where_controllerd_is_stopped_a_verb_names_the_service(place: Path, word
     done = hactl(place, words)
 
     assert done.exit_code == 5
-    assert "is the service running? systemctl status ha-controller" in done.stderr
+    assert "check the service with systemctl status ha-controller" in done.stderr
 
 
 @pytest.mark.skipif(os.geteuid() != 0, reason="only root can become another user")
@@ -183,5 +183,5 @@ def test_on_a_blocked_unit_a_verb_points_to_juju_status(place: Path, monkeypatch
     done = hactl(place, words)
 
     assert done.exit_code == 5
-    assert "`juju status controller/1` says what the unit needs" in done.stderr
+    assert "`juju status controller/1` shows what the unit needs" in done.stderr
     assert REGISTER not in done.stderr

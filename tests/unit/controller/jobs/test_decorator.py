@@ -9,21 +9,21 @@ from controller.jobs import job
     ("arguments", "reason"),
     [
         ({"every": 60, "cron": "* * * * *"}, "not both"),
-        ({"every": 0}, "between a second"),
+        ({"every": 0}, "between one second"),
         ({"every": 1.5}, "whole number"),
         ({"every": "5m"}, "number of seconds"),
         ({"timeout": 5}, "needs `every` or `cron`"),
         ({"every": 5, "timezone": "Europe/Berlin"}, "only to `cron`"),
-        ({"settings": ["url"]}, "maps each name"),
+        ({"settings": ["url"]}, "must map each name"),
         ({"settings": {"URL": None}}, "'URL'.*a-z"),
         ({"settings": {"a_b": 1}, "secrets": ["a-b"]}, "declared twice"),
-        ({"settings": {"hosts": []}}, "default of hosts"),
-        ({"settings": {"share": float("nan")}}, "default of share"),
+        ({"settings": {"hosts": []}}, "default for hosts"),
+        ({"settings": {"share": float("nan")}}, "default for share"),
         ({"retries": 1}, "needs `every` or `cron`"),
         ({"every": 5, "retries": -1}, "from 0 to 100"),
         ({"every": 5, "retries": True}, "from 0 to 100"),
-        ({"every": 5, "retries": 1, "retry_delay": 0}, "between a second and a day"),
-        ({"schema": [1]}, "list of SQL texts"),
+        ({"every": 5, "retries": 1, "retry_delay": 0}, "between one second and one day"),
+        ({"schema": [1]}, "list of SQL strings"),
     ],
 )
 def test_wrong_arguments_are_refused_at_import(arguments, reason):
@@ -32,11 +32,11 @@ def test_wrong_arguments_are_refused_at_import(arguments, reason):
 
 
 def test_function_that_would_not_run_is_refused():
-    with pytest.raises(TypeError, match="must not yield"):
+    with pytest.raises(TypeError, match="cannot be a generator"):
         job(lambda run: (yield))
-    with pytest.raises(TypeError, match="takes one argument"):
+    with pytest.raises(TypeError, match="must take one argument"):
         job(lambda settings, log: None)
-    with pytest.raises(TypeError, match="name the arguments"):
+    with pytest.raises(TypeError, match="only keyword arguments"):
         job(60)
 
 
@@ -47,7 +47,7 @@ def test_scheduled_job_has_a_timeout_and_stays_callable():
 
 
 def test_schema_is_read_from_a_folder(tmp_path):
-    with pytest.raises(ValueError, match="is the folder in the wheel"):
+    with pytest.raises(ValueError, match="the directory is included in the wheel"):
         job(schema=tmp_path)
     (tmp_path / "0001-a.sql").write_bytes("\ufeffCREATE TABLE a (n);\r\n".encode())
 

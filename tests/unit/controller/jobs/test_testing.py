@@ -17,7 +17,7 @@ def test_the_database_behaves_as_on_a_controller(checks):
 
 
 def test_forgotten_commit_fails_the_run():
-    with Harness(job_database.forgetful) as harness, pytest.raises(RuntimeError, match="without commit"):
+    with Harness(job_database.forgetful) as harness, pytest.raises(RuntimeError, match="without calling commit"):
         harness.run()
 
 
@@ -64,7 +64,7 @@ def test_ambiguous_schedule_runs_with_a_warning(cron, zone, caplog):
         harness.run()
 
     assert len(seen) == 1
-    assert "will refuse" in caplog.text
+    assert "will be rejected" in caplog.text
 
 
 @pytest.mark.parametrize("cron", ["H 3 * * *", "@reboot", "30 2 * * * 2030"])

@@ -237,12 +237,16 @@ def test_emptied_table_ends_held_leases():
 @pytest.mark.parametrize(
     ("key", "seconds", "words"),
     [
-        (Key("singular-controler", "m", "m"), DURATION, "no namespace 'singular-controler'.*: singular-controller"),
-        (Key("singular-controller", "m", "n"), DURATION, "has the name of its model"),
-        (Key("singular-controller", "", ""), DURATION, "is not valid as a lease.s model"),
-        (Key("singular-controller", "a/b", "a/b"), DURATION, "is not valid as a lease.s model"),
-        (KEY, 0.5, "lasts 1.45 to 3600 s"),
-        (KEY, float("nan"), "lasts 1.45 to 3600 s"),
+        (
+            Key("singular-controler", "m", "m"),
+            DURATION,
+            "unknown lease namespace 'singular-controler'.*: singular-controller",
+        ),
+        (Key("singular-controller", "m", "n"), DURATION, "must be named after its model"),
+        (Key("singular-controller", "", ""), DURATION, "is not a valid model for a lease"),
+        (Key("singular-controller", "a/b", "a/b"), DURATION, "is not a valid model for a lease"),
+        (KEY, 0.5, "must be 1.45 to 3600 s"),
+        (KEY, float("nan"), "must be 1.45 to 3600 s"),
     ],
 )
 def test_a_wrong_claim_is_refused_with_the_reason(key: Key, seconds: float, words: str):

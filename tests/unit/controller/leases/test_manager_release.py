@@ -19,7 +19,7 @@ def test_a_clean_stop_gives_the_lease_up_at_once():
         await asyncio.sleep(3)
         began = now()
         await a.stop()
-        with pytest.raises(Lost, match="manager ends"):
+        with pytest.raises(Lost, match="manager is stopping"):
             mine.check()
         await waiting
         assert now() - began < 0.25
@@ -67,7 +67,7 @@ def test_revoked_lease_is_claimable_at_once_with_the_next_token():
             assert mine.token == Token(0, count)
             await one.manager.revoke(KEY)
             assert one.manager.held(KEY) is None
-            with pytest.raises(Lost, match="given up"):
+            with pytest.raises(Lost, match="released"):
                 mine.check()
         # Revoking a free lease does nothing.
         await a.manager.revoke(KEY)
@@ -113,7 +113,7 @@ def test_a_claim_that_is_granted_while_the_manager_ends_is_given_up():
         claiming = asyncio.create_task(a.manager.claim(KEY, DURATION))
         await asyncio.sleep(0.1)
         await a.stop()
-        with pytest.raises(errors.NotReady, match="has ended"):
+        with pytest.raises(errors.NotReady, match="has stopped"):
             await claiming
         assert [row.holder for row in a.store.table.history] == ["0", ""]
         await b.manager.claim(KEY, DURATION)
@@ -204,7 +204,7 @@ def test_a_claim_that_commits_after_the_stop_is_given_up():
             return await move(*rows, **options)
 
         a.store.move = move_after_the_stop
-        with pytest.raises(errors.NotReady, match="has ended"):
+        with pytest.raises(errors.NotReady, match="has stopped"):
             await a.manager.claim(KEY, DURATION)
 
         assert [row.holder for row in a.store.table.history] == ["0", ""]
@@ -231,7 +231,7 @@ def test_revoke_without_a_leader_ends_the_lease_and_frees_it_later():
         mine = await a.manager.claim(KEY, DURATION)
         a.store.cut = True
         await a.manager.revoke(KEY)
-        with pytest.raises(Lost, match="given up"):
+        with pytest.raises(Lost, match="released"):
             mine.check()
 
         a.store.cut = False

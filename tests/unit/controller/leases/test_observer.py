@@ -21,7 +21,7 @@ def test_waiters_over_max_waiting_are_refused(monkeypatch: pytest.MonkeyPatch):
         await a.manager.claim(KEY, DURATION)
         waiting = [asyncio.create_task(b.manager.wait_until_free(KEY)) for _ in range(3)]
         await asyncio.sleep(1)
-        with pytest.raises(errors.Refused, match="3 callers wait"):
+        with pytest.raises(errors.Refused, match="3 callers are already waiting"):
             await b.manager.wait_until_free(KEY)
         for task in waiting:
             task.cancel()
@@ -115,7 +115,7 @@ def test_ended_manager_raises_not_ready_to_waiters():
         await asyncio.sleep(1)
         await b.stop()
         for call in (waiting, b.manager.wait_until_free(KEY), b.manager.claim(KEY, DURATION)):
-            with pytest.raises(errors.NotReady, match="has ended"):
+            with pytest.raises(errors.NotReady, match="has stopped"):
                 await call
 
     play(2, story)

@@ -128,7 +128,7 @@ def test_one_of_three_is_responsible_and_the_others_report_why_not():
                 assert one.state("uses-work") == "started"
                 assert reports["work"]["start-count"] == 1
             else:
-                assert reports["work"]["why"] == "missing: is-responsible says no"
+                assert reports["work"]["why"] == "missing: is-responsible is false"
                 assert reports["is-responsible"]["report"]["why"].endswith(f"is held by controller {holder}")
 
     play(3, story)

@@ -43,7 +43,7 @@ def test_duration_is_the_configured_one_or_the_network_minimum(latency_ms: int, 
         ({"duration_seconds": 2.0}, "too short"),
         ({"attempt_seconds": 2.0, "failover_seconds": 3.0}, "too short"),
         ({"silence_seconds": 4.0}, "too short"),
-        ({"poll_seconds": 0.5}, "quarter of a second"),
+        ({"poll_seconds": 0.5}, "within 0.25 s"),
         ({"duration_seconds": 3601.0}, "out of range"),
     ],
 )

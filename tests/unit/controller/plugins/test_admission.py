@@ -160,7 +160,7 @@ def test_crashes_of_all_controllers_add_up_and_switch_the_package_off(play):
     async def story(process):
         await process.change_rollout(crashes={process.release.wheels[0].sha256: (1.0, 2.0)})
         assert process.admitted_packages() == {"b"}
-        assert "to switch it on, install a again" in process.packages["a"].switched_off
+        assert "to re-enable it, install a again" in process.packages["a"].switched_off
 
         await process.change_rollout(crashes={})
         assert process.admitted_packages() == {"a", "b"}
@@ -170,7 +170,7 @@ def test_crashes_of_all_controllers_add_up_and_switch_the_package_off(play):
 
 def test_a_package_that_crashes_before_the_database_is_reached_is_not_imported(play):
     async def story(process):
-        assert "crashes.json, and restart controllerd" in process.packages["a"].import_problem
+        assert "crashes.json and restart controllerd" in process.packages["a"].import_problem
         assert process.packages["b"].import_problem is None
 
     play(story, crashes={"a": [1.0, 2.0, 3.0], "b": [1.0, 2.0]})

@@ -110,7 +110,7 @@ def test_no_restart_while_a_refresh_is_pending(play):
         (own.state_dir / hold.RESTART_DUE).touch()
 
         assert not await own.poll()
-        assert own.installer.workers.note == "new workers wait: a refresh is pending"
+        assert own.installer.workers.note == "new workers are waiting: a refresh is pending"
 
     play(story)
 

@@ -75,7 +75,7 @@ def test_an_exit_in_a_callback_or_report_ends_nothing(caplog):
         await asyncio.Event().wait()
 
     async def story(engine):
-        await until(lambda: "has tried to end controllerd: SystemExit: 3" in caplog.text)
+        await until(lambda: "tried to exit controllerd: SystemExit: 3" in caplog.text)
         return engine.report()["manifolds"]["w"]["state"]
 
     assert play(lambda _: SimpleNamespace(run=run, report=sys.exit), story) == "started"

@@ -85,14 +85,14 @@ def test_plugins_merge_in_any_dependency_order():
     ("name", "facts"),
     [
         ("takes_a_name", ["base", "manifold", "already"]),
-        ("needs_nobody", ["five needs no-such"]),
-        ("circle", ["circle", "a -> b -> a"]),
+        ("needs_nobody", ["five depends on no-such"]),
+        ("circle", ["cycle", "a -> b -> a"]),
         ("raises", ["ZeroDivisionError: on purpose"]),
         ("a_list", ["TypeError", "list", "Manifolds"]),
         ("no_inputs_at_all", ["TypeError", "NoneType"]),
         ("a_number_for_a_name", ["TypeError", "dict", "Manifolds"]),
         ("ends_the_program", ["SystemExit: 2"]),
-        ("TABLE", ["TypeError", "TABLE", "no function"]),
+        ("TABLE", ["TypeError", "TABLE", "not a function"]),
         ("no_such_thing", ["KeyError", "no_such_thing"]),
     ],
 )

@@ -32,9 +32,9 @@ def test_read_finds_the_wheels_in_an_archive(dist, tmp_path, form):
     ("name", "cause"),
     [
         ("absent", "no file"),
-        ("dist", "is a folder"),
-        ("dist/README", "is no wheel"),
-        ("twice.zip", "several wheels of census"),
+        ("dist", "is a directory"),
+        ("dist/README", "is not a wheel"),
+        ("twice.zip", "several wheels for census"),
         ("torn", "damaged"),
     ],
 )
@@ -82,7 +82,7 @@ def test_unpack_keeps_executable_bits_and_drops_setuid(tmp_path):
     ("statement", "cause"),
     [
         ("print('noise'); import absent", "^plugin census cannot be imported: ModuleNotFoundError"),
-        ("import os; os.abort()", "ends its process"),
+        ("import os; os.abort()", "caused its process to exit"),
         (None, "no wheel has an entry point"),
     ],
 )

@@ -22,7 +22,7 @@ def test_job_that_skips_most_slots_is_not_healthy(durations, is_healthy):
 
 
 def test_clock_that_is_set_back_is_reported_if_it_holds_back_a_slot():
-    assert "starts no slot up to 1970-01-01T00:30:00Z" in health.problem(MINUTELY, Record(cursor=1800), 100)
+    assert "skips all slots up to 1970-01-01T00:30:00Z" in health.problem(MINUTELY, Record(cursor=1800), 100)
     assert health.problem(MINUTELY, Record(cursor=1800), 1795) is None
     assert health.problem(Definition(cron="@daily"), Record(cursor=1800), 100) is None
 

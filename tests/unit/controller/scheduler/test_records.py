@@ -100,7 +100,7 @@ def test_flapping_job_gets_few_events():
         record, text = records.with_event(run, ended(run, "failed" if second % 2 else "succeeded", every), second)
         told += [text] * bool(text)
 
-    assert told == ["failed on controller 0: boom", "works again"] * 3
+    assert told == ["failed on controller 0: boom", "is working again"] * 3
 
 
 def test_every_job_has_a_valid_database_name():

@@ -176,7 +176,7 @@ def test_slot_whose_row_is_deleted_is_repeated_only_with_force():
     for outcome in ["failed"] + ["succeeded"] * (runs.MAX_ROWS + 2):
         job.run(outcome)
 
-    with pytest.raises(errors.Refused, match="may have succeeded already"):
+    with pytest.raises(errors.Refused, match="may already have succeeded"):
         job.request(6 * HOUR)
     for hour, force in ((2, False), (4, False), (6, True)):  # Skipped, failed, and forgotten.
         job.request(hour * HOUR, force=force)
@@ -189,13 +189,18 @@ def test_failure_that_outlives_the_row_of_its_successful_retry_permits_no_repeat
         job.run(outcome)
 
     assert job.rows("outcome", f"slot = {HOUR}") == [("failed",)]
-    with pytest.raises(errors.Refused, match="may have succeeded already"):
+    with pytest.raises(errors.Refused, match="may already have succeeded"):
         job.request(HOUR)
 
 
 @pytest.mark.parametrize(
     ("hours", "reason"),
-    [(3, "in the future"), (0.5, "not a slot .* 1970-01-01T01:00:00Z"), (2, "running now"), (1, "already requested")],
+    [
+        (3, "in the future"),
+        (0.5, "not a slot .* 1970-01-01T01:00:00Z"),
+        (2, "running now"),
+        (1, "already been requested"),
+    ],
 )
 def test_wrong_request_is_refused(hours, reason):
     job = ScheduledJob(HOURLY, 1)

@@ -175,7 +175,7 @@ class Year:
             job = self.job
             slots = calendar(job.definition.cron)
             if any(job.now + health.MAX_SKEW_SECONDS < slot <= job.record.cursor for slot in slots):
-                assert "starts no slot" in job.problem()
+                assert "skips all slots" in job.problem()
             if not offset and "pause and resume" in (job.problem() or ""):
                 job.pause()
                 job.resume()

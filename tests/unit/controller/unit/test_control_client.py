@@ -88,7 +88,7 @@ def test_unresolved_indefinite_prints_outcome_unknown(
 
     assert done.exit_code == 1
     assert DOUBT in done.stderr
-    assert "is the service running" not in done.stderr
+    assert "check the service" not in done.stderr
     assert len(asked) >= 2
 
 
@@ -112,7 +112,7 @@ def test_refused_after_a_torn_answer_prints_outcome_unknown(state_dir: Path):
 
     assert done.exit_code == 1
     assert done.stderr.startswith(f"hactl: {DOUBT}: ")
-    assert done.stderr.endswith("; asked again: there is no such model\n")
+    assert done.stderr.endswith("; on retry: there is no such model\n")
 
 
 @pytest.mark.parametrize(
@@ -146,7 +146,7 @@ def models(asked: Request) -> bytes | None:
 
 
 @pytest.mark.parametrize("first", [TORN, INDEFINITE])
-@pytest.mark.parametrize(("words", "now"), [((), "is gone"), (("--no-wait",), "is being destroyed")])
+@pytest.mark.parametrize(("words", "now"), [((), "has been destroyed"), (("--no-wait",), "is being destroyed")])
 def test_destroy_model_succeeds_if_the_retry_finds_no_model(
     state_dir: Path, first: bytes, words: tuple[str, ...], now: str
 ):
@@ -177,7 +177,7 @@ def test_destroy_model_reports_a_refusal_of_the_retry(state_dir: Path):
         done = hactl(state_dir, "destroy-model", "--yes", "staging")
 
     assert done.exit_code == 1
-    assert done.stderr.endswith("; asked again: it must stay\n")
+    assert done.stderr.endswith("; on retry: it must stay\n")
 
 
 @pytest.mark.parametrize("verb", ["engine", "leases", "models"])
@@ -185,7 +185,7 @@ def test_answer_of_another_version_is_reported_as_unexpected(state_dir: Path, ve
     with raw_socket(state_dir / unix_http.CONTROL, lambda _: answer([])):
         done = hactl(state_dir, verb)
 
-    assert (done.exit_code, "unexpected answer" in done.stderr) == (1, True)
+    assert (done.exit_code, "unexpected response" in done.stderr) == (1, True)
 
 
 def test_unsent_request_is_not_indefinite(state_dir: Path):

@@ -190,5 +190,5 @@ def test_the_longest_state_directory_has_room_for_each_socket(path: Path):
     with unix_http.serving(longest / unix_http.CONFIG_CHANGE, {}):
         pass
 
-    with pytest.raises(OSError, match="use a path of up to 87 bytes"):
+    with pytest.raises(OSError, match="use a path of at most 87 bytes"):
         unix_http.require_short(Path(f"{longest}d"))

@@ -72,7 +72,7 @@ def _start(service: str) -> None:
     deadline = time.monotonic() + _BOOT_SECONDS
     while not Path("/run/systemd/private").exists():
         if time.monotonic() > deadline:
-            sys.exit(f"systemd has not started within {_BOOT_SECONDS:g} s")
+            sys.exit(f"systemd did not start within {_BOOT_SECONDS:g} s")
         time.sleep(0.1)
     if subprocess.run(["systemctl", "enable", "--now", "--no-block", service], check=False).returncode:
         sys.exit(1)

@@ -89,7 +89,7 @@ class Project:
             found = await self._rest.get(f"/1.0/images/{target}", _Image)
         except (NotFound, BadRequest):  # Since 5.21.4, LXD rejects a text that cannot be a fingerprint.
             remedy = "copy it there with `lxc image copy`, or change lxd-image"
-            raise TryAgain(f"LXD's project {self._rest.project} has no image {image}: {remedy}") from None
+            raise TryAgain(f"LXD project {self._rest.project} has no image {image}: {remedy}") from None
         actual = plain(f"{found.type} on {found.architecture}", MAX_REASON_CHARACTERS)
         needed = f"container on {platform.machine()}"
         if actual != needed:
@@ -124,7 +124,7 @@ class Project:
                 last_line = output.decode(errors="replace").strip().rpartition("\n")[2]
                 return status, plain(last_line, MAX_REASON_CHARACTERS)
             case _:
-                raise TryAgain(f"LXD has not recorded how a command in {name} ended")
+                raise TryAgain(f"LXD did not record the exit status of a command in {name}")
 
     async def address(self, name: str) -> str | None:
         """Return the container's address, "" if it has none yet, and None if it does not run. IPv4 is preferred."""

@@ -63,21 +63,21 @@ class LxdProvider:
 
     async def start(self, uuid: str, spec: Spec) -> Instance:
         if not _UUID.fullmatch(uuid):
-            raise Refused(f"{uuid!r} is no uuid: remove the machine and add another")
+            raise Refused(f"{uuid!r} is not a valid UUID: remove the machine and add another")
         name = self._tags(uuid).name
-        async with _step(f"LXD has not created and started {name}", "see `lxc operation list`"):
+        async with _step(f"LXD did not create and start {name}", "see `lxc operation list`"):
             container = await self._find_or_create(uuid, spec)
             await self.project.boot(container)
         async with _step(f"the agent was not installed in {name}", "see `lxc operation list`"):
             await self._install(container, spec)
-        async with _step(f"{name} got no address", "check the network in the project's profile `default`"):
+        async with _step(f"{name} did not get an address", "check the network in the project's `default` profile"):
             return Instance(uuid, name, await self.project.await_address(name))
 
     async def stop(self, uuid: str) -> None:
         if not _UUID.fullmatch(uuid):
             return
         name = self._tags(uuid).name
-        async with _step(f"LXD has not deleted {name}", "see `lxc operation list`"):
+        async with _step(f"LXD did not delete {name}", "see `lxc operation list`"):
             container = await self._find(name)
             if container is not None and self._machine_of(container) == uuid:
                 await self.project.delete(container)
@@ -108,7 +108,7 @@ class LxdProvider:
         """Return the container with its tags, or None if there is none. Raises TryAgain."""
         container = await self.project.find(name)
         if container is not None and container.is_unreachable and not container.config:
-            raise TryAgain(f"LXD cannot tell the state of {name}: check its host with `lxc cluster list`")
+            raise TryAgain(f"LXD cannot determine the state of {name}: check its host with `lxc cluster list`")
         return container
 
     def _machine_of(self, container: Container) -> str | None:
@@ -128,7 +128,10 @@ class LxdProvider:
         if container is None:
             raise TryAgain(f"the new container {wanted.name} was deleted")
         if self._machine_of(container) != uuid:
-            raise Refused(f"the container {wanted.name} lacks our tags: rename it, and run hactl retry-provisioning")
+            raise Refused(
+                f"container {wanted.name} exists without HA Controller's tags: rename it, then run hactl "
+                "retry-provisioning"
+            )
         return container
 
     async def _install(self, container: Container, spec: Spec) -> None:
@@ -140,8 +143,8 @@ class LxdProvider:
         status, reason = await self.project.run(name, "sh", "-c", _INSTALL, "sh", ABI, "-I", "-c", _GUEST, arguments)
         if status == guest.UNFIT:
             await self._discard(container)
-            remedy = "change lxd-image, and run hactl retry-provisioning"
-            raise Refused(f"the image {self.image} does not fit: {reason}; {remedy}")
+            remedy = "change lxd-image, then run hactl retry-provisioning"
+            raise Refused(f"the image {self.image} is not suitable: {reason}; {remedy}")
         if status != 0:
             await self.project.run(name, "rm", "-f", upload)  # Or else the retries would fill the disk.
             raise TryAgain(f"cannot install the agent in {name}: {reason or f'exit status {status}'}")

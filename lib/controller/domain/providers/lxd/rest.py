@@ -103,10 +103,12 @@ class Rest:
             if answer.type != "error":
                 return decoding.from_json(bytes(answer.metadata), kind)
         except msgspec.DecodeError as error:
-            raise TryAgain(self._quoting(f"the answer is invalid: {error}")) from None
+            raise TryAgain(self._quoting(f"invalid response: {error}")) from None
         reason = self._quoting(answer.error)
         if answer.error_code == HTTPStatus.FORBIDDEN:
-            raise TryAgain(f"{reason}: check that `lxc config trust` opens the project {self.project} to client-cert")
+            raise TryAgain(
+                f"{reason}: check that `lxc config trust` grants access to project {self.project} for client-cert"
+            )
         if answer.error_code == HTTPStatus.NOT_FOUND:
             raise NotFound(reason)
         if answer.error_code == HTTPStatus.BAD_REQUEST:
@@ -131,7 +133,7 @@ class Rest:
         head, _, body = answer.partition(b"\r\n\r\n")
         status = head.partition(b" ")[2][:3]
         if not status.isdigit():
-            raise TryAgain(f"cannot reach LXD at {self.url}: the connection ended without an answer")
+            raise TryAgain(f"cannot reach LXD at {self.url}: the connection closed without a response")
         return int(status), body
 
     async def _send(self, request: bytes) -> bytes:
@@ -143,7 +145,7 @@ class Rest:
             while piece := await reader.read(_MAX_ANSWER_BYTES):
                 answer += piece
                 if len(answer) > _MAX_ANSWER_BYTES:
-                    raise TryAgain(self._quoting(f"the answer has more than {_MAX_ANSWER_BYTES >> 20} MiB"))
+                    raise TryAgain(self._quoting(f"the response is larger than {_MAX_ANSWER_BYTES >> 20} MiB"))
             return bytes(answer)
         finally:
             transports.abort(writer.transport)
@@ -152,12 +154,14 @@ class Rest:
         if peer is None:
             raise ConnectionResetError
         if peer.getpeercert(binary_form=True) != self._pinned:
-            raise TryAgain(f"{self.url} shows another certificate than server-cert: correct lxd-url or lxd-credential")
+            raise TryAgain(
+                f"{self.url} presented a certificate other than server-cert: correct lxd-url or lxd-credential"
+            )
 
 
 def _cause(error: OSError) -> str:
     if isinstance(error, TimeoutError):
-        return f"no answer within {REQUEST_SECONDS:g} s"
+        return f"no response within {REQUEST_SECONDS:g} s"
     if isinstance(error, ConnectionError):
-        return os.strerror(error.errno) if error.errno else "the connection ended without an answer"
+        return os.strerror(error.errno) if error.errno else "the connection closed without a response"
     return error.strerror or str(error)

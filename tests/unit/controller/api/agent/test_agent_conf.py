@@ -143,7 +143,7 @@ def test_empty_addresses_or_authorities_are_refused():
     for nothing in ([], [()], [(), ()]):
         with pytest.raises(BadAgentConf, match="has no address"):
             agent_conf.with_servers(conf, nothing)
-    with pytest.raises(BadAgentConf, match="the old authorities stay"):
+    with pytest.raises(BadAgentConf, match="keeping the old certificates"):
         agent_conf.with_authorities(conf, " \n")
 
 
@@ -174,7 +174,7 @@ def test_the_authorities_are_replaced_as_a_block():
 
 @pytest.mark.parametrize("line", ["# format 2.1", "# format 3.0", "# format 10.0"])
 def test_a_newer_format_is_refused_and_says_what_to_do(line: str):
-    with pytest.raises(BadAgentConf, match=r"newer than 2\.0, which agentd reads: refresh agentd"):
+    with pytest.raises(BadAgentConf, match=r"newer than the supported format 2\.0: upgrade agentd"):
         agent_conf.parse(JUJU.replace("# format 2.0", line))
 
 
@@ -190,20 +190,20 @@ HEAD = "# format 2.0\ntag: machine-0\n"
         ("# format 1.18\ntag: machine-0\n", "older"),
         ("# format 2.0\n", "mapping"),
         ("# format 2.0\n- a\n", "mapping"),
-        ("# format 2.0\n{tag: machine-0}\n", "one key on each line"),
-        ("# format 2.0\nnonce: x\n", "no tag"),
-        ("# format 2.0\ntag: machine\n", "not a tag"),
-        ("# format 2.0\ntag: robot-0\n", "not a tag"),
-        ("# format 2.0\ntag: [machine-0]\n", "tag is not text"),
-        (HEAD + "tag: machine-1\n", "tag is there twice"),
+        ("# format 2.0\n{tag: machine-0}\n", "one key per line"),
+        ("# format 2.0\nnonce: x\n", "missing tag"),
+        ("# format 2.0\ntag: machine\n", "not a valid tag"),
+        ("# format 2.0\ntag: robot-0\n", "not a valid tag"),
+        ("# format 2.0\ntag: [machine-0]\n", "tag is not a string"),
+        (HEAD + "tag: machine-1\n", "tag appears twice"),
         (HEAD + "controller: here\n", "controller"),
         (HEAD + "apiaddresses: 10.0.0.1:17070\n", "apiaddresses is not a list"),
         (HEAD + "apiaddresses: [10.0.0.1]\n", "'10.0.0.1' is not host:port"),
-        (HEAD + "apiaddresses: [[a]]\n", "apiaddresses is not text"),
+        (HEAD + "apiaddresses: [[a]]\n", "apiaddresses is not a string"),
         (HEAD + "values: [a]\n", "values is not a mapping"),
         (HEAD + "a: b: c\n", "line 3"),
         (HEAD + "a: \x01\n", "characters"),
-        (HEAD + "? [a]\n: b\n", "a key in line 3"),
+        (HEAD + "? [a]\n: b\n", "a key on line 3"),
         (HEAD + "--- \na: b\n", "YAML"),
         (HEAD + "a: " + "[" * 700, "nested"),
     ],

@@ -242,7 +242,7 @@ def test_refused_new_password_is_reported_and_the_old_one_kept(tmp_path: Path):
     async def script(story: Story) -> None:
         story.world.password_error = "no room"
         async with story.running():
-            await story.until_problem("refuses the agent's new password: no room")
+            await story.until_problem("rejected the agent's new password: no room")
             assert story.conf.oldpassword == "first" == story.world.passwords[TAG]
 
     play(tmp_path, script, TEXT.replace("apipassword: first", "oldpassword: first"))
@@ -270,7 +270,9 @@ def test_rejected_password_reports_the_remedy_and_slows_retries(tmp_path: Path):
     async def script(story: Story) -> None:
         story.world.passwords[TAG] = "another"
         async with story.running():
-            await story.until_problem("rejects the password of machine-0: run `hactl enrol-machine 0` on a controller")
+            await story.until_problem(
+                "rejected the password for machine-0: run `hactl enrol-machine 0` on a controller"
+            )
             logins = sum(len(c.heard) for c in story.world.controllers)
             await asyncio.sleep(0.05)
             assert sum(len(c.heard) for c in story.world.controllers) == logins, "the pause is at least half of 0.2 s"
@@ -315,7 +317,7 @@ def test_caller_keeps_the_newest_epoch_and_refuses_older_ones(tmp_path: Path):
             assert first.connection.controller.heard[-1].epoch == new, "the login carried the newer epoch"
             # One that does not compare by itself is refused here.
             first.connection.controller.epoch = None
-            await story.until_problem("it was left behind: it has epoch 0, and epoch 2 was seen before")
+            await story.until_problem("it is outdated: it has epoch 0, but epoch 2 has already been seen")
             first.connection.controller.epoch = Epoch(2, "rival")
             await story.until_problem("belongs to a rival cluster with epoch 2")
             assert story.conf.epoch == new
@@ -379,7 +381,7 @@ def test_new_address_list_ends_the_retry_pause(tmp_path: Path):
     ("text", "words"),
     [
         (TEXT.replace("# format 2.0", "# format 3.0"), "format 3.0 is newer"),
-        (TEXT.replace("apipassword: first", ""), "there is no password"),
+        (TEXT.replace("apipassword: first", ""), "the password is missing"),
         ("# format 2.0\ntag: machine-0\napipassword: x\n", "apiaddresses is empty"),
         ("torn", "first line"),
     ],
@@ -425,7 +427,7 @@ def test_agent_moves_to_the_suggested_controller_even_if_that_has_failed_recentl
         async with story.running():
             connected = await story.caller.connected()
             for n in (0, 1, 0, 2, 1, 0):
-                connected.connection.end(f"it ended the connection: {messages.MOVE_TO}{host(n)}")
+                connected.connection.end(f"it closed the connection: {messages.MOVE_TO}{host(n)}")
                 connected = await story.next_after(connected)
                 assert connected.connection.address == host(n)
 
@@ -436,7 +438,7 @@ def test_a_suggested_address_that_agent_conf_lacks_is_not_dialled(tmp_path: Path
     async def script(story: Story) -> None:
         async with story.running():
             connected = await story.caller.connected()
-            connected.connection.end(f"it ended the connection: {messages.MOVE_TO}{host(9)}")
+            connected.connection.end(f"it closed the connection: {messages.MOVE_TO}{host(9)}")
             await story.next_after(connected)
             assert host(9) not in story.world.dialled
 

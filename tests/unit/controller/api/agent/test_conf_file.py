@@ -84,7 +84,7 @@ def test_a_newer_format_is_left_alone_and_the_file_is_named(path: Path):
 
 def test_unreadable_file_raises_bad_agent_conf_with_the_reason(tmp_path: Path):
     file = AgentConfFile(tmp_path / "agent.conf")
-    with pytest.raises(BadAgentConf, match="is not there: run `hactl enrol-machine"):
+    with pytest.raises(BadAgentConf, match="does not exist: run `hactl enrol-machine"):
         file.read()
     file.path.mkdir()
     with pytest.raises(BadAgentConf, match="cannot be read"):
@@ -103,7 +103,7 @@ def test_lock_timeout_names_the_lock_file(path: Path):
     with lock.open("w") as held:
         fcntl.flock(held, fcntl.LOCK_EX)
 
-        with pytest.raises(BadAgentConf, match=r"another process has held .*agent\.conf\.lock for 0\.1 s"):
+        with pytest.raises(BadAgentConf, match=r"another process has locked .*agent\.conf\.lock for 0\.1 s"):
             AgentConfFile(path).update(lambda c: c, limit_seconds=0.1)
 
     AgentConfFile(path).update(lambda c: c, limit_seconds=0.1)

@@ -6,6 +6,7 @@ import asyncio
 import contextlib
 import ipaddress
 import random
+import re
 from collections.abc import AsyncIterator, Awaitable, Callable
 from pathlib import Path
 from typing import Any
@@ -282,7 +283,7 @@ def test_a_file_that_cannot_be_written_now_is_written_later(tmp_path: Path):
         await story.settled()
         story.path.rename(story.path.with_suffix(".away"))
         story.world.publish([host(0)], [host(1)], [host(2)], [host(3)])
-        await story.until(lambda: "is not there" in story.updater.report()["problem"], "the problem is reported")
+        await story.until(lambda: "does not exist" in story.updater.report()["problem"], "the problem is reported")
         story.path.with_suffix(".away").rename(story.path)
         await story.until(lambda: host(3) in story.listed, "the new list")
         await story.until(lambda: story.updater.report()["problem"] == "", "the problem is cleared")
@@ -310,7 +311,10 @@ def test_new_authorities_are_trusted_once_a_controller_shows_a_certificate_of_th
         await story.settled()
         # They are said before the controllers have certificates of theirs.
         story.world.authorities = "the next authority"
-        await story.until(lambda: "not trusted yet" in story.updater.report()["problem"], "the problem is reported")
+        await story.until(
+            lambda: "cannot trust the new CA certificates yet" in story.updater.report()["problem"],
+            "the problem is reported",
+        )
         assert "no controller can be trusted" in story.updater.report()["problem"]
         assert story.conf.cacert == "the authority"
         story.world.certified_by = {"the authority", "the next authority"}
@@ -393,7 +397,7 @@ def test_an_outage_does_not_bring_back_the_addresses_of_the_last_login(tmp_path:
 
     play(tmp_path, script)
 
-    assert "was an old version" not in caplog.text
+    assert "was outdated" not in caplog.text
 
 
 @pytest.mark.parametrize("changes", ["addresses", "authorities"])
@@ -424,7 +428,7 @@ def test_a_copy_that_cannot_be_changed_does_not_hold_up_the_file(tmp_path: Path,
 
     play(tmp_path, script)
 
-    assert "agent.conf.last-good cannot be changed" in caplog.text
+    assert re.search(r"cannot update \S*agent\.conf\.last-good: ", caplog.text)
 
 
 def test_the_copy_keeps_its_own_addresses_until_the_new_ones_answer(tmp_path: Path):

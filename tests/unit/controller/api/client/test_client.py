@@ -370,7 +370,7 @@ def test_call_in_flight_raises_connection_ended_without_a_retry(tmp_path: Path):
             asking = asyncio.create_task(client.call("Controller", 11, "ControllerConfig", None, dict))
             await client.call("Pinger", 1, "Ping")  # Answered after the other was taken up.
             await going.stop()
-            with pytest.raises(ConnectionEnded, match="this controller stops"):
+            with pytest.raises(ConnectionEnded, match="this controller is stopping"):
                 await asking
 
     play(tmp_path, story)
@@ -383,7 +383,7 @@ def test_locked_store_does_not_prevent_a_login(tmp_path: Path, caplog: pytest.Lo
         with filelock.FileLock(cluster.store.directory / LOCK):
             async with await Client.connect(impatient, "prod", pace=PACE) as client:
                 await client.call("Pinger", 1, "Ping")
-        assert "not updated" in caplog.text
+        assert "cannot update the client store" in caplog.text
         assert cluster.endpoints() == cluster.addresses[:1]
 
     play(tmp_path, story)
@@ -404,7 +404,7 @@ def test_unwritable_store_does_not_use_up_the_registration(tmp_path: Path):
         )
         text = registration.render(told)
         (tmp_path / "hers" / LOCK).mkdir(parents=True)  # It can be read, and not written.
-        with pytest.raises(StoreError, match="cannot be changed"):
+        with pytest.raises(StoreError, match="cannot be updated"):
             await Client.register(Store(tmp_path / "hers"), text, "new", pace=PACE)
         async with await Client.register(cluster.store, text, "new", pace=PACE):
             pass
@@ -439,7 +439,7 @@ def test_register_skips_a_controller_without_a_leader(tmp_path: Path):
         cluster.all[2].fakes.users.register = register  # type: ignore[method-assign]
         with pytest.raises(NotNow) as raised:
             await Client.register(cluster.store, registration.render(told), "new", pace=PACE)
-        assert all(f"{a}: the controllers cannot answer now" in str(raised.value) for a in cluster.addresses)
+        assert all(f"{a}: the controllers are temporarily unavailable" in str(raised.value) for a in cluster.addresses)
 
     play(tmp_path, story)
 
@@ -461,7 +461,7 @@ def test_register_sets_the_password_and_stores_the_cluster_once(tmp_path: Path):
         )
         text = registration.render(told)
         cluster.store.add("taken", Entry("another", (), ""), Account("admin"))
-        with pytest.raises(StoreError, match="choose another name"):
+        with pytest.raises(StoreError, match="choose a different name"):
             await Client.register(cluster.store, text, "new", name="taken", pace=PACE)
         with pytest.raises(BadRegistration):
             await Client.register(cluster.store, text[:-9], "new", pace=PACE)

@@ -186,7 +186,7 @@ def test_replacing_a_cluster_drops_the_old_entry_and_account(store: Store):
 
 @pytest.mark.parametrize("name", ["", ".", "../prod", "a/b", "a b", "-a", "x" * 101, "a\nb"])
 def test_invalid_controller_name_is_refused(store: Store, name: str):
-    with pytest.raises(StoreError, match="no name"):
+    with pytest.raises(StoreError, match="not a valid name"):
         store.add(name, Entry("another", (), CA), Account("admin"))
 
 
@@ -205,21 +205,21 @@ def test_switching_and_logging_out(store: Store):
     assert store.set_account("test", None)
     assert not store.set_account("test", None)
     assert store.find("test").account is None
-    with pytest.raises(Unknown, match="there are: prod, test.*hactl switch"):
+    with pytest.raises(Unknown, match="known controllers: prod, test.*hactl switch"):
         store.find("other")
 
 
 def test_lock_timeout_names_the_lock_file(store: Store):
     impatient = Store(store.directory, lock_seconds=0.2)
 
-    with filelock.FileLock(store.directory / LOCK), pytest.raises(StoreError, match=r"has held .*store\.lock"):
+    with filelock.FileLock(store.directory / LOCK), pytest.raises(StoreError, match=r"has locked .*store\.lock"):
         impatient.switch("prod")
 
 
 def test_uncreatable_directory_raises_store_error(tmp_path: Path):
     (tmp_path / "file").write_text("")
 
-    with pytest.raises(StoreError, match="cannot be changed"):
+    with pytest.raises(StoreError, match="cannot be updated"):
         Store(tmp_path / "file" / "data").add("prod", Entry(UUID, (), CA), Account("admin"))
 
 

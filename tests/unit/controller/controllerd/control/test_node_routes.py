@@ -47,7 +47,7 @@ def test_slow_rebuild_is_answered_and_continues(loop: asyncio.AbstractEventLoop,
     assert status == 200
     answer = json.loads(body)
     assert answer["done"] is False
-    assert "not done within 0.1 s, but it continues" in answer["reason"]
+    assert "not finished after 0.1 s, but still in progress" in answer["reason"]
     loop.call_soon_threadsafe(let_go.set)
     assert ended.wait(5), "the rebuild continues after the timeout"
 

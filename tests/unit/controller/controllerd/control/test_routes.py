@@ -85,7 +85,7 @@ def test_cancelled_change_is_indefinite_and_cancelled_read_not_ready(
         found, answer = asked.result()
 
     assert (found, answer["error"]) == (status, error)
-    assert "controllerd ends" in answer["reason"]
+    assert "controllerd is stopping" in answer["reason"]
 
 
 @pytest.mark.parametrize(("method", "reads", "status", "error"), KINDS)
@@ -93,7 +93,7 @@ def test_timed_out_change_is_indefinite_and_read_not_ready(
     loop: asyncio.AbstractEventLoop, method: str, reads: bool, status: int, error: str
 ):
     found, answer = ask(Work(), loop, method, Work.never, reads=reads, limit_seconds=0.05)
-    assert (found, answer) == (status, {"error": error, "reason": "no outcome within 0.05 s"})
+    assert (found, answer) == (status, {"error": error, "reason": "no result within 0.05 s"})
 
     found, answer = ask(Work(), loop, method, Work.late, reads=reads)
     assert (found, answer["error"]) == (status, error)
@@ -128,4 +128,4 @@ def test_invalid_body_returns_400(body: bytes):
     status, _, answer = routes.with_errors(lambda given: decoding.from_json(given, Asked))(body)
 
     assert status == 400
-    assert b"not understood" in answer
+    assert b"invalid request" in answer

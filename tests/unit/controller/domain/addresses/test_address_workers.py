@@ -106,7 +106,7 @@ def test_unencrypted_provider_adds_a_note_to_the_published_list():
     them.do(lambda tx: tables.put_setting(tx, "local-provider", "http://10.77.0.1:17999"))
     them.poll()
     (note,) = them.published(tables.AGENTS).notes
-    assert "secrets of new machines travel unencrypted" in note
+    assert "secrets of new machines are sent unencrypted" in note
     them.do(lambda tx: tables.put_setting(tx, "local-provider", "https://10.77.0.1:17999"))
     them.poll()
     assert them.published(tables.AGENTS).notes == ()
@@ -138,7 +138,7 @@ def test_management_space_changes_only_the_agents_list():
     them.poll()
     assert them.list(tables.AGENTS) == everything
     (note,) = them.setter.report()["notes"]
-    assert "no space has that name" in note
+    assert "no such space exists" in note
 
     revision, _ = them.revisions()
     them.set("")
@@ -180,7 +180,7 @@ def test_an_incomplete_discovery_leaves_the_last_list_published():
     assert not them.poll()
 
     assert them.list(tables.AGENTS) == before
-    assert "the last list stays published" in them.setter.report()["notes"][0]
+    assert "keeping the last published list" in them.setter.report()["notes"][0]
 
 
 def test_set_space_moves_subnets_and_rejects_bad_input():
@@ -193,7 +193,7 @@ def test_set_space_moves_subnets_and_rejects_bad_input():
 
     for name, subnets, named in [
         ("blue", ["10.1.0.1/16"], "10.1.0.1/16"),
-        ("blue", ["here"], "'here' is no subnet"),
+        ("blue", ["here"], "'here' is not a valid subnet"),
         ("alpha", ["10.1.0.0/16"], "'alpha' has no subnets of its own"),
         ("", [], "'' is not a valid name for a space"),
         (
@@ -229,7 +229,7 @@ def test_setter_survives_a_database_error_and_logs_it_once(caplog: pytest.LogCap
     jumping_loop.run(play())
 
     (logged,) = [r.message for r in caplog.records if "no leader" in r.message]
-    assert "addresses" in logged
+    assert "address lists" in logged
 
 
 class Fenced(Exception):

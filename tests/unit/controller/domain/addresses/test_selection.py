@@ -67,7 +67,7 @@ def test_unknown_management_space_falls_back_with_a_note():
     assert found.agents == chosen(A, B, C).agents
     assert found.fallbacks == ("0", "1", "2")
     (note,) = found.notes
-    assert "no space has that name" in note
+    assert "no such space exists" in note
 
 
 def test_address_outside_all_subnets_is_in_the_default_space():
@@ -118,7 +118,7 @@ def test_selection_without_diallable_addresses_is_not_published():
         found = selection.select(controllers, NO_SPACES)
 
         assert not found.agents and not found.clients
-        assert "the last list stays published" in found.notes[0]
+        assert "keeping the last published list" in found.notes[0]
 
 
 def test_one_address_in_two_spellings_is_one_address():

@@ -158,7 +158,7 @@ def test_changing_the_charm_space_is_refused_with_the_juju_command():
     ]
 
     for asked, named in refused:
-        with pytest.raises(errors.Refused, match="the charm's option juju-mgmt-space") as error:
+        with pytest.raises(errors.Refused, match="the charm's juju-mgmt-space option") as error:
             jumping_loop.run(asked)
         assert named in str(error.value)
 
@@ -189,7 +189,7 @@ def test_only_the_charm_space_is_locked_until_the_option_is_unset():
     jumping_loop.run(them.spaces.set("wide", ("10.0.0.0/8",)))
     assert them.do(tables.spaces).of("10.1.0.7") == "mgmt", "the charm's subnet is narrower"
     jumping_loop.run(them.spaces.remove("wide"))
-    with pytest.raises(errors.Refused, match="no subnet"):
+    with pytest.raises(errors.Refused, match="not a valid subnet"):
         jumping_loop.run(them.spaces.set("bad", ("10.1.0.1/24",)))
 
     them.configure(4, None)

@@ -24,7 +24,7 @@ def test_leader_member_and_role_changes_give_events():
     assert texts(changes.of_cluster(THREE, replace(THREE, leader="1", roles=roles))) == [
         "controller 1 leads, after controller 0",
         "controller 2 left",
-        "controller 0 is a stand-by, and was a voter",
+        "controller 0 is now a stand-by (was a voter)",
         "controller 3 joined as a voter",
     ]
 
@@ -37,8 +37,8 @@ def test_refresh_certificate_and_data_put_aside_give_events():
     assert texts(found) == [
         "controller 1 runs 0.4.0, after 0.3.0",
         "controller 1 has a new api.pem: serial 2",
-        "controller 1 has no cert.pem any more",
-        "controller 1 put data aside, in aside/dqlite-20260102T030405Z-damaged",
+        "controller 1 has no cert.pem anymore",
+        "controller 1 put its data aside in aside/dqlite-20260102T030405Z-damaged",
     ]
     assert found[-1].time == "2026-01-02T03:04:05.000Z"
 

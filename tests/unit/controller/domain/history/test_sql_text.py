@@ -19,7 +19,7 @@ from controller.domain.history import sql_text
             "CREATE TRIGGER g AFTER INSERT ON t BEGIN SELECT RAISE(ABORT, secret); SELECT 'secret'; END",
             "CREATE TRIGGER g AFTER INSERT ON t BEGIN SELECT RAISE(ABORT, ?) SELECT ? END",
         ),
-        ("INSERT INTO t VALUES ('secret", "a statement that cannot be read"),
+        ("INSERT INTO t VALUES ('secret", "an unparsable statement"),
     ],
 )
 def test_without_values_keeps_no_literal_and_no_comment(sql, kept):

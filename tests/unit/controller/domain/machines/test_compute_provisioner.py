@@ -60,10 +60,10 @@ def test_machines_without_a_provider_stay_pending_with_a_reason():
             await world.until(lambda: NO_PROVIDER in world.reasons(), "the reason")
             assert world.states() == {0: "pending", 1: "pending", 2: "pending"}
             assert "hactl controller-config local-provider=" in NO_PROVIDER
-            assert "juju status says why" in NO_PROVIDER
+            assert "juju status shows why" in NO_PROVIDER
             world.provider = True
             await world.until_states("started", "started", "pending")
-            assert world.reasons() == {"", "manual: waits for its agent"}
+            assert world.reasons() == {"", "manual: waiting for its agent"}
 
     jumping_loop.run(story())
 

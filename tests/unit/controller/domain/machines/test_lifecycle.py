@@ -209,7 +209,7 @@ def test_retry_refuses_unknown_started_and_manual_machines():
 
     for numbers, words in (
         ([0, 7], "no machine 7"),
-        ([0, 1], "only a machine in error is tried again: machine 1 is started"),
+        ([0, 1], "only machines in the error state can be retried: machine 1 is started"),
         ([0, 1, 3], "machine 1 is started, machine 3 is manual"),
     ):
         with pytest.raises(errors.Refused, match=words):

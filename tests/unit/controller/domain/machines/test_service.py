@@ -101,7 +101,7 @@ def test_a_new_secret_is_handed_out_even_if_it_cannot_be_announced(caplog):
 
 
 def test_duplicate_uuid_is_refused():
-    with pytest.raises(errors.Refused, match="a uuid is given twice"):
+    with pytest.raises(errors.Refused, match="duplicate UUID"):
         asyncio.run(World().machines.add("web", [UUID, UUID]))
 
 
@@ -113,6 +113,6 @@ def test_oversized_machine_number_is_refused_as_unknown():
 def test_one_request_adds_up_to_100_machines():
     world, uuids = World(), [f"{UUID[:-3]}{n:03}" for n in range(101)]
 
-    with pytest.raises(errors.Refused, match="between one and 100 machines"):
+    with pytest.raises(errors.Refused, match="between 1 and 100, not"):
         asyncio.run(world.machines.add("web", uuids))
     assert len(asyncio.run(world.machines.add("web", uuids[:100]))) == 100

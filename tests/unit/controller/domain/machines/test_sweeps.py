@@ -26,7 +26,7 @@ def test_instance_without_a_row_is_kept_and_named_once(caplog):
             await asyncio.sleep(3 * Pace().idle)
             assert provisioner.report()["spared"] == {STRANGER: stranger.id}
         assert world.cloud.ended == []
-        assert caplog.text.count("belongs to no machine") == 1
+        assert caplog.text.count("does not belong to any machine") == 1
 
     jumping_loop.run(story())
 

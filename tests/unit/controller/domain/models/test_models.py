@@ -26,12 +26,12 @@ def test_check_name_accepts_juju_model_names(name: str):
 
 @pytest.mark.parametrize("name", ["", "A", "-a", "a_b", "a b", "ä", "x" * 64, "a\n", "../a"])
 def test_check_name_refuses_other_names(name: str):
-    with pytest.raises(errors.Refused, match=with_facts("valid name", "model")):
+    with pytest.raises(errors.Refused, match="not a valid model name"):
         model.check_name(name)
 
 
 def test_a_name_that_looks_like_a_uuid_is_refused_because_verbs_take_either():
-    with pytest.raises(errors.Refused, match="looks like a uuid"):
+    with pytest.raises(errors.Refused, match="looks like a UUID"):
         model.check_name(model.new_uuid())
 
 
@@ -39,7 +39,7 @@ def test_check_uuid_accepts_only_the_canonical_form():
     uuid = model.new_uuid()
     assert model.check_uuid(uuid) == uuid
     for wrong in (uuid.upper(), uuid.replace("-", ""), uuid[:-1], ""):
-        with pytest.raises(errors.Refused, match="no uuid"):
+        with pytest.raises(errors.Refused, match="not a valid UUID"):
             model.check_uuid(wrong)
 
 

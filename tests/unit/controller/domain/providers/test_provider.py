@@ -228,7 +228,7 @@ def test_timeout_raises_try_again_and_missing_socket_not_done(tmp_path: Path, mo
 
         async with await asyncio.start_unix_server(converse, tmp_path / "s"):
             provider: Provider = LocalProvider(f"unix://{tmp_path}/s", {}, "")
-            with pytest.raises(TryAgain, match="did not answer within 0.2 s") as silence:
+            with pytest.raises(TryAgain, match="did not respond within 0.2 s") as silence:
                 await provider.list()
             assert type(silence.value) is TryAgain, "a sent request may have been carried out"
         with pytest.raises(NotDone, match="nobody"):

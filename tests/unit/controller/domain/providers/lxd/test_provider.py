@@ -53,7 +53,7 @@ def test_a_container_with_our_name_but_without_our_tags_is_not_touched():
         lxd.add(Tags("cluster", "model", uuid).name, {})
 
         await lxd.provider().stop(uuid)
-        with pytest.raises(Refused, match="lacks our tags"):
+        with pytest.raises(Refused, match="exists without HA Controller's tags"):
             await lxd.provider().start(uuid, SPEC)
 
         assert {request.split()[0] for request in lxd.requests} == {"GET"}
@@ -153,7 +153,7 @@ def test_a_server_with_another_certificate_gets_no_request():
     async def story(lxd):
         lxd.settings = replace(lxd.settings, server_cert=fake_lxd.key_pair()[0])
 
-        with pytest.raises(NotDone, match="another certificate than server-cert"):
+        with pytest.raises(NotDone, match="a certificate other than server-cert"):
             await lxd.provider().start(fresh(), SPEC)
 
         assert lxd.requests == []
