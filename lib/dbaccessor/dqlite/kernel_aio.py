@@ -15,13 +15,13 @@ from dbaccessor import errors
 # The number of the system call io_setup in a 64-bit process. The C library has no function for it.
 _IO_SETUP: Final = {"x86_64": 206, "aarch64": 0, "riscv64": 0, "loongarch64": 0, "ppc64le": 227, "s390x": 243}
 _COUNTERS = Path("/proc/sys/fs")
-_FORBIDDEN: Final = "a seccomp filter forbids it: allow io_setup, io_submit, io_getevents and io_destroy"
+_FORBIDDEN: Final = "a seccomp filter blocks it: allow io_setup, io_submit, io_getevents and io_destroy"
 _CAUSES: Final = {
-    errno.ENOSYS: "this machine lacks io_setup, as QEMU's emulation does: use an image for the machine's own"
+    errno.ENOSYS: "io_setup is not available, as under QEMU emulation: use an image for the machine's native"
     " architecture, a kernel with CONFIG_AIO, and no seccomp filter that hides the call",
     errno.EPERM: _FORBIDDEN,
     errno.EACCES: _FORBIDDEN,
-    errno.EAGAIN: "other programs have used it up: raise the sysctl fs.aio-max-nr on the host",
+    errno.EAGAIN: "other programs have exhausted it: increase the fs.aio-max-nr sysctl on the host",
 }
 
 
@@ -34,7 +34,7 @@ def require() -> None:
 def problem() -> str | None:
     """Return why no node can run in this process, and the remedy. None if AIO works, or the architecture is unknown."""
     cause = _CAUSES.get(errno.EAGAIN if _is_used_up() else _ask_kernel())
-    return cause and f"the database needs the kernel's asynchronous I/O (AIO), but {cause}"
+    return cause and f"the database requires kernel asynchronous I/O (AIO), but {cause}"
 
 
 def _ask_kernel() -> int:

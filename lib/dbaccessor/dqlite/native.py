@@ -17,7 +17,7 @@ from dbaccessor.dqlite import engine_guards, library_file
 from dbaccessor.dqlite.node_guards import NodeGuards
 
 OLDEST = (1, 18, 0)
-_NEEDED = f"libdqlite >= {'.'.join(map(str, OLDEST))} is needed"
+_NEEDED = f"libdqlite >= {'.'.join(map(str, OLDEST))} is required"
 
 LIBRARY_VARIABLE = library_file.LIBRARY_VARIABLE
 # A package that was built without the engine has the reason in this file.
@@ -91,7 +91,7 @@ class Library:
         self.version_info = (number // 10000, number // 100 % 100, number % 100)
         self.version = ".".join(map(str, self.version_info))
         if self.version_info < OLDEST:
-            raise errors.LibraryTooOld(f"{_NEEDED}, and {path} is {self.version}. {remedy()}")
+            raise errors.LibraryTooOld(f"{_NEEDED}, but {path} is {self.version}. {remedy()}")
         self.pinned = self.has("dbaccessor_guard_node")
         self.has_pinned_sqlite = self.has("dbaccessor_peek_autocommit")
         self.guards: NodeGuards
@@ -125,9 +125,9 @@ def remedy() -> str:
     """Return a sentence that says how to get the engine."""
     if os.environ.get(LIBRARY_VARIABLE):
         return f"Correct or unset {LIBRARY_VARIABLE}"
-    reinstall = "repeat your `pip install` with the options --force-reinstall --no-cache-dir"
+    reinstall = "rerun `pip install` with --force-reinstall --no-cache-dir"
     if _NO_ENGINE.exists():
-        return f"The engine was not built, because {_NO_ENGINE.read_text(encoding='utf-8')}. Fix that, and {reinstall}"
+        return f"The engine was not built because {_NO_ENGINE.read_text(encoding='utf-8')}. Fix that, then {reinstall}"
     return f"To build the engine, {reinstall}, or run scripts/setup in a checkout"
 
 
@@ -142,5 +142,5 @@ def load() -> Library:
         c: Any = ffi.dlopen(path, _NEVER_UNLOAD)
         c.dqlite_version_number()
     except (OSError, AttributeError) as error:  # AttributeError: the library has no function for its version.
-        raise errors.LibraryTooOld(f"{_NEEDED}, and {path} cannot be loaded: {error}. {remedy()}") from error
+        raise errors.LibraryTooOld(f"{_NEEDED}, but {path} cannot be loaded: {error}. {remedy()}") from error
     return Library(path, ffi, c)

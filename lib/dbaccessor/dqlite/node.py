@@ -86,11 +86,11 @@ class Node:
         the library cannot start on the data in the directory. Raises RuntimeError if a new process is needed.
         """
         if self._handle is not None:
-            raise errors.Refused(f"node {self.name} is running already")
+            raise errors.Refused(f"node {self.name} is already running")
         if problem := kernel_aio.problem():
             raise errors.NotReady(problem)
         # Check the files first, because a start that fails inside the library leaks its listening socket.
-        _check_files(self.directory, f"start of {self.name}", self.dqlite_id)
+        _check_files(self.directory, f"starting {self.name}", self.dqlite_id)
         library = self._library
         c = self._library.c
         handle = node_handle.create(library, self.dqlite_id, self.name, self.directory)
@@ -102,11 +102,11 @@ class Node:
             library.guards.attach(handle)
             set_pace = library.guards.snapshot_pacer(handle)
             for operation, code in self._configure(handle, is_paced=set_pace is not None):
-                node_handle.check(library, handle, f"{operation} of {self.name}", code)
+                node_handle.check(library, handle, f"{operation} for {self.name}", code)
             code = c.dqlite_node_start(handle)
             if code != 0 and (failure := _disk_failure(library, handle)):
                 raise WriteFailed(failure)
-            node_handle.check(library, handle, f"start of {self.name}", code)
+            node_handle.check(library, handle, f"starting {self.name}", code)
         except BaseException:
             c.dqlite_node_destroy(handle)
             self._callback = None
@@ -146,9 +146,12 @@ class Node:
         # Take no snapshot within the start. After `recover`, it would get term 1, and so count as the oldest one.
         after = kept = snapshot_pace.MAX_KEPT_ENTRIES
         if not is_paced:
-            log.warning("libdqlite %s takes snapshots only by the number of transactions", self._library.version)
+            log.warning("libdqlite %s schedules snapshots by transaction count only", self._library.version)
             after = snapshot_pace.choose(snapshot_pace.Sizes(), self._spread).threshold
-        yield f"a snapshot after {after} transactions", c.dqlite_node_set_snapshot_params(handle, after, kept)
+        yield (
+            f"setting the snapshot threshold to {after} transactions",
+            c.dqlite_node_set_snapshot_params(handle, after, kept),
+        )
 
     def stop(self) -> None:
         """Stop the node and wait until its threads have ended. Do nothing if it is not running."""
@@ -160,7 +163,7 @@ class Node:
             self._set_pace = None
         code = self._library.c.dqlite_node_stop(handle)
         if code != 0:
-            log.warning("stop of %s returned %d: %s", self.name, code, node_handle.message(self._library, handle))
+            log.warning("stopping %s returned %d: %s", self.name, code, node_handle.message(self._library, handle))
         self._library.c.dqlite_node_destroy(handle)
         self._callback = None
 
@@ -175,7 +178,7 @@ class Node:
                 log.debug("%s cannot connect: %s", self.name, error)
                 return 1
             except BaseException:
-                log.exception("%s: the connect function failed in an unexpected way", self.name)
+                log.exception("%s: unexpected error in the connect function", self.name)
                 return 1
             return 0
 
@@ -205,7 +208,9 @@ def _check_files(directory: Path, operation: str, dqlite_id: int) -> None:
         try:
             disk_log.keep_one_vote(directory, dqlite_id)
         except OSError as error:
-            raise errors.NotReady(f"{operation}: no access to the node's vote: {error.strerror or error}") from error
+            raise errors.NotReady(
+                f"{operation}: cannot access the node's stored vote: {error.strerror or error}"
+            ) from error
 
 
 def recover(directory: Path, dqlite_id: int, name: str) -> None:
@@ -216,7 +221,7 @@ def recover(directory: Path, dqlite_id: int, name: str) -> None:
     was higher. So terms from before and after a recovery cannot be compared.
     """
     library = native.load()
-    _check_files(directory, f"recovery of {name}", dqlite_id)
+    _check_files(directory, f"recovering {name}", dqlite_id)
     handle = node_handle.create(library, dqlite_id, name, directory)
     try:
         address = library.ffi.new("char[]", name.encode())
@@ -225,7 +230,7 @@ def recover(directory: Path, dqlite_id: int, name: str) -> None:
         infos[0].id = dqlite_id
         infos[0].address = int(library.ffi.cast("uintptr_t", address))
         infos[0].dqlite_role = 0  # A voter.
-        node_handle.check(library, handle, f"recovery of {name}", library.c.dqlite_node_recover_ext(handle, infos, 1))
+        node_handle.check(library, handle, f"recovering {name}", library.c.dqlite_node_recover_ext(handle, infos, 1))
     finally:
         library.c.dqlite_node_destroy(handle)
 
@@ -233,7 +238,7 @@ def recover(directory: Path, dqlite_id: int, name: str) -> None:
 def last_entry(directory: Path, dqlite_id: int, name: str) -> LastEntry:
     """Return the newest entry of the log in `directory`, index 0 if there is none. No node may run there."""
     library = native.load()
-    _check_files(directory, f"reading of the log of {name}", dqlite_id)
+    _check_files(directory, f"reading the log of {name}", dqlite_id)
     with node_handle.locked(directory):
         handle = node_handle.create(library, dqlite_id, name, directory)
         try:

@@ -47,7 +47,7 @@ def off_target(members: Collection[Member]) -> str | None:
     found = [m.role for m in members]
     have = Targets(*map(found.count, Role))
     want = targets(len(found))
-    return None if have == want else f"there are {have}, and there should be {want}"
+    return None if have == want else f"the cluster has {have}, but should have {want}"
 
 
 def critical_domains(members: Collection[Member], domains: Mapping[int, str]) -> list[str]:

@@ -155,7 +155,7 @@ class Functions:
             case bytes():
                 self._return_blob(context, value, len(value), _TRANSIENT)
             case _:
-                raise TypeError(f"this {type(value).__name__} cannot be stored")
+                raise TypeError(f"a value of type {type(value).__name__} cannot be stored")
 
     def _fail(self, name: str, context: int, error: BaseException) -> None:
         reason = str(error) if isinstance(error, errors.Refused) else f"{type(error).__name__}: {error}"

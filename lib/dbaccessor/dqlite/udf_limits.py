@@ -39,8 +39,9 @@ class CallLimits:
         """Raise Refused if a function may not handle a value of this size."""
         if self.is_confined and size_bytes > MAX_CONFINED_BYTES:
             raise errors.Refused(
-                f"it would handle {size_bytes} bytes, and the controllers' limit for this function is"
-                f" {MAX_CONFINED_BYTES >> 20} MiB: shorten the value with substr(), or compute this in your program"
+                f"it would process {size_bytes} bytes, but the controllers limit this function to"
+                f" {MAX_CONFINED_BYTES >> 20} MiB: shorten the value with substr(), or compute the result in your"
+                " program"
             )
         if size_bytes > size_limits.for_value(0):
             raise errors.from_failure(errors.TOO_BIG, "string or blob too big", changes=False)
@@ -48,7 +49,10 @@ class CallLimits:
     @contextlib.contextmanager
     def _alone(self) -> Iterator[None]:
         if not self._large_call.acquire(timeout=_WAIT_SECONDS):
-            raise errors.Refused(f"other statements' calls with large values took {_WAIT_SECONDS:g} s: try again later")
+            raise errors.Refused(
+                f"timed out after {_WAIT_SECONDS:g} s waiting for other statements' calls with large values: try again"
+                " later"
+            )
         try:
             yield
         finally:

@@ -65,7 +65,7 @@ def is_internal_trigger(sql: str | None) -> bool:
 
 
 def taken(name: str) -> errors.Refused:
-    return errors.Refused(f"dbaccessor needs the name {name} for a table of its own: give yours another name")
+    return errors.Refused(f"the name {name} is reserved for one of dbaccessor's own tables: choose a different name")
 
 
 def check_statement(sql: str, tokens: Sequence[Token], reserved: Collection[str] = RESERVED) -> None:

@@ -33,7 +33,7 @@ def find(tokens: Iterable[Token]) -> tuple[str | None, ...]:
         text = token.text
         if token.kind == "named" and text not in seen:
             if text.startswith("#") or text.endswith("(") or not text[1:].strip(":"):
-                raise errors.Refused(f"{text} is not a parameter; write ?, ?1 or :name")
+                raise errors.Refused(f"{text} is not a valid parameter; use ?, ?1 or :name")
             seen.add(text)
             names.append(text)
         elif token.kind == "mark":
@@ -41,7 +41,7 @@ def find(tokens: Iterable[Token]) -> tuple[str | None, ...]:
             number = int(digits or 0) if text != "?" else len(names) + 1
             names += [None] * (min(number, MAX_PARAMETERS + 1) - len(names))
     if len(names) > MAX_PARAMETERS:
-        raise errors.Refused(f"the statement has more parameters than the {MAX_PARAMETERS} that are possible")
+        raise errors.Refused(f"the statement has more than {MAX_PARAMETERS} parameters")
     return tuple(names)
 
 
@@ -52,9 +52,13 @@ def bind(names: Sequence[str | None], params: Parameters) -> tuple[Value, ...]:
     if isinstance(params, Mapping):
         return tuple(_convert(_look_up(params, name), name) for name in names)
     if isinstance(params, str | bytes) or not hasattr(params, "__getitem__"):
-        raise errors.Refused(f"the values are in a {type(params).__name__}: give a tuple, a list or a dict")
+        raise errors.Refused(
+            f"parameters of type {type(params).__name__} are not supported: pass a tuple, list or dict"
+        )
     if any(names):
-        raise errors.Refused(f"the parameter {next(filter(None, names))} has a name: give the values in a dict")
+        raise errors.Refused(
+            f"the statement has the named parameter {next(filter(None, names))}: pass the values in a dict"
+        )
     if len(params) != len(names):
         raise errors.Refused(f"the statement has {len(names)} parameters, and {len(params)} values are given")
     return tuple([_convert(value, position) for position, value in enumerate(params, 1)])
@@ -62,12 +66,14 @@ def bind(names: Sequence[str | None], params: Parameters) -> tuple[Value, ...]:
 
 def _look_up(params: Mapping[str, Argument], name: str | None) -> Argument:
     if name is None:
-        raise errors.Refused("the values are in a dict, but a parameter has no name: give a tuple or a list")
+        raise errors.Refused(
+            "the values are in a dict, but the statement has a positional parameter: pass a tuple or list"
+        )
     try:
         return params[name[1:]]
     except KeyError as error:
         interruptions.pass_on(error)
-        raise errors.Refused(f"no value is given for the parameter {name}") from None
+        raise errors.Refused(f"no value was supplied for parameter {name}") from None
 
 
 def _convert(value: Argument, place: object) -> Value:

@@ -80,7 +80,7 @@ class Row(_WithAttributes):
         for position, column in enumerate(self._columns):
             if column.lower() == name.lower():
                 return position
-        raise KeyError(f"there is no column {name}; there are {', '.join(self._columns)}")
+        raise KeyError(f"there is no column {name}; the columns are {', '.join(self._columns)}")
 
 
 def named(columns: tuple[str, ...]) -> Callable[[tuple[Any, ...]], Row]:

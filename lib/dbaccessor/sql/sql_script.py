@@ -85,4 +85,6 @@ class Splitter:
         self._parts.append(text)
         self._length += len(text)
         if self._length > self._max_characters:
-            raise Unreadable(f"a statement has more than {self._max_characters} characters: look for an open quote")
+            raise Unreadable(
+                f"a statement is longer than {self._max_characters} characters: check for an unclosed quote"
+            )

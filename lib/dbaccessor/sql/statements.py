@@ -250,7 +250,7 @@ def _read(sql: str) -> Statement:
     if not words:
         raise errors.Refused("the statement is empty")
     if tokens[0].kind != "word":
-        raise errors.Refused(f"a statement begins with a verb such as SELECT, not with {tokens[0].text}")
+        raise errors.Refused(f"a statement must begin with a keyword such as SELECT, not {tokens[0].text}")
     verb = _verb(words)
     if verb not in _KINDS:
         raise errors.Refused(f"{verb} is not a statement that can be sent")
@@ -260,7 +260,7 @@ def _read(sql: str) -> Statement:
     if verb == "ROLLBACK" and any(word.text == "TO" for word in words):
         kind = Kind.SAVEPOINT
     if verb == "EXPLAIN" and re.match("EXPLAIN (QUERY PLAN )?PRAGMA", " ".join(word.text for word in words[:4])):
-        raise errors.Refused("EXPLAIN PRAGMA is not possible: SQLite executes many pragmas while it compiles them")
+        raise errors.Refused("EXPLAIN PRAGMA is not supported: SQLite executes many pragmas while compiling them")
     _check_hidden_writes(tokens)
     may_yield_nul = verb != "EXPLAIN" and nul_text.may_yield(tokens)
     if may_yield_nul and verb not in ("SELECT", "VALUES"):
@@ -313,7 +313,7 @@ def _verb(words: Sequence[Token]) -> str:
     for word in words[1:]:
         if word.depth == 0 and word.text in _AFTER_WITH:
             return word.text
-    raise errors.Refused("the statement begins with WITH, but no SELECT, INSERT, UPDATE or other verb follows")
+    raise errors.Refused("the statement begins with WITH, but has no SELECT, INSERT, UPDATE or other main clause")
 
 
 def _is_temporary(verb: str, tokens: Sequence[Token]) -> bool:
@@ -330,7 +330,7 @@ def _check_pragma(tokens: Sequence[Token]) -> Kind:
         return Kind.READ
     if name in _PRAGMAS_THAT_WRITE and len(rest) > 1:
         return Kind.WRITE
-    raise errors.Refused(f"PRAGMA {name.lower()} is not possible here, or not with a value")
+    raise errors.Refused(f"PRAGMA {name.lower()} is not supported here, or not with a value")
 
 
 def _check_hidden_writes(tokens: Sequence[Token]) -> None:
@@ -340,7 +340,9 @@ def _check_hidden_writes(tokens: Sequence[Token]) -> None:
             continue
         is_call = token.text.upper() in _FUNCTIONS and after is not None and after.text == "("
         if _PRAGMA_TABLE.fullmatch(token.text) or (is_call and not _is_table_name(tokens, at)):
-            raise errors.Refused(f"{token.text.lower()} is not possible here; if it is only text, give it as a value")
+            raise errors.Refused(
+                f"{token.text.lower()} is not supported here; if it is only a string, pass it as a parameter"
+            )
 
 
 def _is_table_name(tokens: Sequence[Token], at: int) -> bool:
@@ -359,7 +361,8 @@ def _check_negations(values: Sequence[Value]) -> None:
     count = max(len(_NEGATION.findall(value)) for value in values if isinstance(value, str))
     if count > MAX_NEGATIONS:
         raise errors.Refused(
-            f"the search has NOT {count} times, and at most {MAX_NEGATIONS} are possible; write a NOT (b OR c)"
+            f"the search uses NOT {count} times, but at most {MAX_NEGATIONS} are allowed; combine the terms, as in a"
+            " NOT (b OR c)"
         )
 
 
@@ -373,13 +376,13 @@ def _check_common_tables(tokens: Sequence[Token]) -> None:
     remedy = "store partial results in a temporary table"
     if len(depths) > MAX_COMMON_TABLES:
         raise errors.Refused(
-            f"the statement has {len(depths)} common table expressions, and at most {MAX_COMMON_TABLES} are possible;"
+            f"the statement has {len(depths)} common table expressions, but at most {MAX_COMMON_TABLES} are allowed;"
             f" {remedy}"
         )
     if sum(depths) > MAX_SUBQUERY_LEVELS:
         raise errors.Refused(
-            f"the statement's common table expressions have {sum(depths)} levels of subqueries together, and at most"
-            f" {MAX_SUBQUERY_LEVELS} are possible; {remedy}"
+            f"the statement's common table expressions have {sum(depths)} levels of subqueries in total, but at most"
+            f" {MAX_SUBQUERY_LEVELS} are allowed; {remedy}"
         )
 
 

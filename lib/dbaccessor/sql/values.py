@@ -33,7 +33,7 @@ class InvalidText(bytes):
 
 def encode_u64(value: int) -> bytes:
     if not 0 <= value < 2**64:
-        raise ProtocolError(f"{value} does not fit into 64 bits")
+        raise ProtocolError(f"{value} does not fit in 64 bits")
     return _U64.pack(value)
 
 
@@ -44,7 +44,7 @@ def encode_text(text: str) -> bytes:
     except UnicodeEncodeError as error:
         raise ProtocolError(f"text is not valid Unicode: {error.reason}") from error
     if b"\0" in data:
-        raise ProtocolError("text contains NUL, and the node would cut it there")
+        raise ProtocolError("text contains NUL and would be truncated by the node")
     return data + bytes(WORD - len(data) % WORD)
 
 
@@ -92,7 +92,7 @@ def within(body: bytes, end: int) -> int:
 
 
 def _too_short(body: bytes, end: int) -> ProtocolError:
-    return ProtocolError(f"a response ends {end - len(body)} bytes too early")
+    return ProtocolError(f"the response is {end - len(body)} bytes too short")
 
 
 def _number_reader(layout: struct.Struct) -> _Reader[Any]:
@@ -115,7 +115,7 @@ _f64_at: Final[_Reader[float]] = _number_reader(_F64)
 def text_at(body: bytes, offset: int) -> tuple[str, int]:
     end = body.find(b"\0", offset)
     if end < 0:
-        raise ProtocolError("a text in a response does not end")
+        raise ProtocolError("the response contains an unterminated string")
     return body[offset:end].decode("utf-8", "replace"), within(body, offset + (end - offset) // WORD * WORD + WORD)
 
 
@@ -129,7 +129,7 @@ def _stored_text_at(body: bytes, offset: int) -> tuple[str | InvalidText, int]:
 def _blob_at(body: bytes, offset: int) -> tuple[bytes, int]:
     size, start = u64_at(body, offset)
     if size > len(body) - start:
-        raise ProtocolError(f"a blob of {size} bytes does not fit into {len(body) - start}")
+        raise ProtocolError(f"a blob of {size} bytes does not fit in the remaining {len(body) - start}")
     return body[start : start + size], within(body, start + size + -size % WORD)
 
 
@@ -158,4 +158,4 @@ def readers(codes: bytes, count: int) -> tuple[_Reader[Value], ...]:
     try:
         return tuple(_READERS[codes[column // 2] >> column % 2 * 4 & 0xF] for column in range(count))
     except KeyError as error:
-        raise ProtocolError(f"a value of the unknown type {error}") from None
+        raise ProtocolError(f"unknown value type {error}") from None

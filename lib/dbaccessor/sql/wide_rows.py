@@ -86,7 +86,7 @@ def narrow(sql: str, described: bytes | None, *, is_query: bool) -> tuple[str, t
     if _fit(names):
         return sql, None
     if len(names) > MAX_COLUMNS:
-        raise errors.Refused(f"the result has {len(names)} columns, and at most {MAX_COLUMNS} are possible")
+        raise errors.Refused(f"the result has {len(names)} columns, but at most {MAX_COLUMNS} are supported")
     if not is_query:
         raise too_long()
     short = ", ".join(f"c{n}" for n in range(len(names)))
@@ -99,7 +99,7 @@ def decode(described: bytes | None) -> tuple[str, ...]:
 
 
 def too_long() -> errors.Refused:
-    return errors.Refused(f"the column names take more than {_MAX_NAMES_BYTES} bytes; give short ones with AS")
+    return errors.Refused(f"the column names total more than {_MAX_NAMES_BYTES} bytes; use AS to shorten them")
 
 
 def _fit(names: Iterable[str]) -> bool:

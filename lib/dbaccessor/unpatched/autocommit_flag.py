@@ -31,7 +31,7 @@ def find_reader(library: ctypes.PyDLL) -> Callable[[int], int] | None:
         return ctypes.PYFUNCTYPE(ctypes.c_int, ctypes.c_void_p)(("dbaccessor_peek_autocommit", library))
     offsets = _probe_offsets(library)
     if len(offsets) != 1:
-        log.warning("this SQLite's connections have an unknown layout: an endless write cannot be interrupted")
+        log.warning("this SQLite has an unknown connection layout, so runaway writes cannot be interrupted")
         return None
     (offset,) = offsets
     return lambda db: _byte_at(db + offset)

@@ -58,6 +58,9 @@ class BlockedLoopWatch:
 
 
 def _interrupt(tokens: list[int]) -> None:
-    log.warning("the node is blocked, as after a loss of leadership: its %d running statements end", len(tokens))
+    log.warning(
+        "the node is blocked, which can happen after it loses leadership: interrupting its %d running statements",
+        len(tokens),
+    )
     for token in tokens:
         abandoned_statements.interrupt(token, asyncio.get_running_loop())

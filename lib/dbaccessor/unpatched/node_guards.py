@@ -22,7 +22,7 @@ class UnpatchedGuards:
 
     def __init__(self, path: str, ffi: Any, c: Any) -> None:
         if problem := wal_guard.install(path):
-            raise errors.LibraryTooOld(f"the guards against lost data cannot attach to SQLite, because {problem}")
+            raise errors.LibraryTooOld(f"the data loss guards cannot attach to SQLite because {problem}")
         interrupts.on_abandon.append(abandoned_statements.interrupt)
         self._ffi = ffi
         self._c = c

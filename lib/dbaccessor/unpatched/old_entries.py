@@ -60,7 +60,9 @@ class OldEntries:
                 kept += self._header(message) or part
                 continue
             if self._has_first_entry and self._snapshot_index():
-                raise ConnectionAbortedError("the node got a snapshot while it was sent the log from entry 1")
+                raise ConnectionAbortedError(
+                    "the node received a snapshot while it was being sent the log from entry 1"
+                )
             kept += part[self._skip_bytes :]
             self._skip_bytes = max(0, self._skip_bytes - len(part))
         return memoryview(kept)

@@ -16,8 +16,8 @@ def refuse(state_dir: Path, version_file: Path) -> None:
         return
     if (loaded := native.load().c.sqlite3_libversion_number()) < recorded:
         raise errors.LibraryTooOld(
-            f"the data in {state_dir} may need SQLite {_dotted(recorded)}, and this machine's libdqlite has"
-            f" {_dotted(loaded)}. {native.remedy()}. If your schema needs no newer SQLite, you can instead set"
+            f"the data in {state_dir} may need SQLite {_dotted(recorded)}, but this machine's libdqlite has"
+            f" {_dotted(loaded)}. {native.remedy()}. If your schema does not need the newer SQLite, you can instead set"
             f" {native.LIBRARY_VARIABLE}={native.library_path()}"
         )
 

@@ -122,7 +122,7 @@ class _Callbacks:
             self._raise_cause()
             if str(error).startswith("user-defined"):
                 # sqlite3 has discarded the exception. The query must at least end, and not go on to the leader.
-                raise errors.Refused(f"{error}, or a signal handler has interrupted it", code=errors.ERROR) from error
+                raise errors.Refused(f"{error}, or a signal handler interrupted it", code=errors.ERROR) from error
             raise
         self._raise_cause()
         return result

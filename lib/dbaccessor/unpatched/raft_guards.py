@@ -52,7 +52,7 @@ class RaftGuards(Guards):
 
     def leaving(self, pieces: Pieces) -> memoryview:
         if any(message is not None and message.kind == REQUEST_VOTE for _, message in pieces) and self.is_changing():
-            raise ConnectionAbortedError("the node must not win an election during its change of members")
+            raise ConnectionAbortedError("the node must not win an election during its membership change")
         # The voter's proxy sets the aliases too, unless it runs a version before 0.3.0.
         return protocol.join(raft_aliases.rewrite(pieces))
 

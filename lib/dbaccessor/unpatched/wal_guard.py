@@ -110,7 +110,7 @@ def install(path: str) -> str | None:
 
     entry = sqlite.callback(_ENTRY, opened, error=_OK)
     _keep_for_ever(entry)
-    return None if (code := functions.sqlite3_auto_extension(entry)) == _OK else f"SQLite has returned the code {code}"
+    return None if (code := functions.sqlite3_auto_extension(entry)) == _OK else f"SQLite returned code {code}"
 
 
 def _reach_problem(path: str) -> str | None:
@@ -120,10 +120,10 @@ def _reach_problem(path: str) -> str | None:
         for scope in (path, None)
     )
     if named is None:
-        return f"{path} hides its SQLite: use a libdqlite that is linked with SQLite dynamically"
+        return f"{path} does not expose its SQLite: use a libdqlite that is dynamically linked with SQLite"
     if preferred not in (None, named):
         return (
-            "another SQLite is in this process's global scope, and libdqlite would use that one: take it out of"
+            "another SQLite is in this process's global scope, and libdqlite would use that one: remove it from"
             " LD_PRELOAD, or do not load it with RTLD_GLOBAL"
         )
     return None

@@ -141,8 +141,8 @@ class BaseConnection(WireConnection):
         """
         if not statements.is_database_name(name):
             raise errors.Refused(
-                f"{name!r} is no name for a database: up to 128 letters, digits, '.', '_' and '-',"
-                " and no -journal, -shm or -wal at the end"
+                f"{name!r} is not a valid database name: use up to 128 letters, digits, '.', '_' and '-', and do not"
+                " end with -journal, -shm or -wal"
             )
         await self.ask(wire.Request(RequestType.OPEN, (name, 0, "")), wire.Empty, deadline_seconds)
 
@@ -150,7 +150,7 @@ class BaseConnection(WireConnection):
         """Run one statement that yields no rows. Raises Refused, before anything is sent, for any other statement."""
         statement = statements.read(sql)
         if statement.kind is Kind.READ or statement.returning:
-            raise errors.Refused(f"{statement.verb} yields rows: run it with query(), not execute()")
+            raise errors.Refused(f"{statement.verb} returns rows: run it with query(), not execute()")
         values = statement.bind(params)
         locks = statement.sql == "BEGIN IMMEDIATE"
         request = pipeline.LOCK if locks else Call(statement, values).request

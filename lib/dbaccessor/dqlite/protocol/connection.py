@@ -72,7 +72,7 @@ class Connection(BaseConnection):
     def check_result_size(self) -> None:
         if self._inbox.received > results.MAX_RESULT_BYTES:
             raise errors.Refused(
-                f"the result is larger than {results.MAX_RESULT_BYTES} bytes; ask for less, or stream it"
+                f"the result is larger than {results.MAX_RESULT_BYTES} bytes; select less data, or stream it"
             )
 
     def descriptor(self) -> int:
@@ -117,7 +117,7 @@ class Connection(BaseConnection):
         self._reservation.release()
 
     def explain(self, error: Exception) -> str:
-        return f"no answer within {self._seconds:g} s" if self.is_late else super().explain(error)
+        return f"no response within {self._seconds:g} s" if self.is_late else super().explain(error)
 
     def _end_late(self) -> None:
         self.is_late = True
@@ -160,7 +160,7 @@ class Inbox(asyncio.BufferedProtocol):
         self._view = memoryview(self._bytes)
         transport.set_protocol(self)
         if reader.at_eof() or transport.is_closing():
-            self.ended = reader.exception() or EOFError("the node ended the connection")
+            self.ended = reader.exception() or EOFError("the node closed the connection")
 
     async def news(self) -> None:
         """Resume reading if it was paused. Then wait until bytes arrive, the connection ends, or `wake` is called."""
@@ -200,5 +200,5 @@ class Inbox(asyncio.BufferedProtocol):
 
     def _end(self, error: Exception | None) -> None:
         if self.ended is None:
-            self.ended = error or EOFError("the node ended the connection")
+            self.ended = error or EOFError("the node closed the connection")
             self.wake()

@@ -50,7 +50,7 @@ async def run(connection: BaseConnection, calls: Sequence[Call], seconds: float)
     After any exception, the transaction must be rolled back. Only after Indefinite may one of these writes be stored.
     """
     if not connection.earlier_rowid.can_clear:
-        raise errors.Refused("a node before 0.5.0 would report the rowid of another caller")
+        raise errors.Refused("a node older than 0.5.0 would report another caller's rowid")
     savepoints = [f"ha_controller_write_{next(_numbers)}" for _ in calls]
     check = wire.encode(_request(f"SELECT 1 WHERE {CHECK_FUNCTION}()"))
     requests = b"".join(

@@ -53,7 +53,7 @@ class Spool:
         except OSError as error:  # A connection would take it for its own failure, and the query would be repeated.
             interruptions.pass_on(error)
             place = tempfile.tempdir or "TMPDIR"  # `gettempdir` fails if there is none.
-            raise errors.Refused(f"the result cannot be kept in {place}: {error.strerror}") from error
+            raise errors.Refused(f"cannot store the result in {place}: {error.strerror}") from error
         self._sizes_in_file.append(len(data))
 
     def read(self) -> Iterator[Part]:

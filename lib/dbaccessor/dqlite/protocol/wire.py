@@ -149,7 +149,7 @@ def encode(request: Request) -> bytes:
         body += values.encode_parameters(request.parameters, schema)
     if len(body) > MAX_BODY_BYTES:
         raise ProtocolError(
-            f"a request of {len(body)} bytes is larger than {MAX_BODY_BYTES}: store a large value in parts"
+            f"a request of {len(body)} bytes is larger than {MAX_BODY_BYTES} bytes: split large values into parts"
         )
     return HEADER.pack(len(body) // WORD, request.type, schema, request.mark) + body
 
@@ -192,8 +192,8 @@ class Decoder:
         size = words * WORD
         if size > MAX_BODY_BYTES:
             if (kind, schema) == (_ROWS, 0):
-                raise TooLarge(f"the result is larger than {MAX_BODY_BYTES} bytes; ask for less at a time")
-            raise ProtocolError(f"a response claims {size} bytes, more than {MAX_BODY_BYTES}")
+                raise TooLarge(f"the result is larger than {MAX_BODY_BYTES} bytes; select less data at a time")
+            raise ProtocolError(f"the response declares {size} bytes, but the limit is {MAX_BODY_BYTES}")
         end = HEADER.size + size
         if len(self._buffer) < end:
             return None
@@ -202,7 +202,7 @@ class Decoder:
         del self._buffer[:end]
         decode = _RESPONSES.get(kind)
         if decode is None or schema != 0:
-            raise ProtocolError(f"a response of type {kind}, schema {schema} is not known")
+            raise ProtocolError(f"a response of type {kind}, schema {schema} is not recognized")
         return decode(body)
 
 
@@ -214,7 +214,7 @@ def _fields(body: bytes, *reads: Callable[[bytes, int], tuple[Any, int]]) -> lis
         value, offset = read(body, offset)
         found.append(value)
     if left := len(body) - offset:
-        raise ProtocolError(f"a response has {left} bytes too many")
+        raise ProtocolError(f"the response has {left} trailing bytes")
     return found
 
 
@@ -228,10 +228,10 @@ def _decode_failure(body: bytes) -> Failure:
     while start >= WORD and 0 not in body[start - WORD : start]:
         start -= WORD
     if start < WORD or 0 not in body[-WORD:]:
-        raise ProtocolError("a failure without a code")
+        raise ProtocolError("the failure response has no error code")
     code, _ = u64_at(body, start - WORD)
     if code > 0xFFFFFFFF:
-        raise ProtocolError(f"a failure with the impossible code {code}")
+        raise ProtocolError(f"the failure response has invalid error code {code}")
     return Failure(code, body[start:].split(b"\0", 1)[0].decode("utf-8", "replace"))
 
 
@@ -246,12 +246,12 @@ def _decode_server(body: bytes) -> Server:
 def _decode_members(body: bytes) -> Members:
     count, _ = u64_at(body, 0)
     if count > len(body) // (3 * WORD):
-        raise ProtocolError(f"{count} members do not fit into {len(body)} bytes")
+        raise ProtocolError(f"{count} members do not fit in {len(body)} bytes")
     _, *fields = _fields(body, u64_at, *(u64_at, text_at, u64_at) * count)
     members: list[Member] = []
     for dqlite_id, name, role in zip(fields[::3], fields[1::3], fields[2::3], strict=True):
         if role > Role.SPARE:
-            raise ProtocolError(f"{name} has the unknown role {role}")
+            raise ProtocolError(f"{name} has unknown role {role}")
         members.append(Member(dqlite_id, name, Role(role)))
     return Members(tuple(members))
 
@@ -270,7 +270,7 @@ def _decode_empty(body: bytes) -> Empty:
 def _decode_rows(body: bytes) -> RowsPart:
     count, offset = u64_at(body, 0)
     if count > (len(body) - offset) // WORD:
-        raise ProtocolError(f"{count} columns do not fit into {len(body) - offset} bytes")
+        raise ProtocolError(f"{count} columns do not fit in {len(body) - offset} bytes")
     columns: list[str] = []
     for _ in range(count):
         name, offset = text_at(body, offset)
@@ -285,7 +285,7 @@ def _decode_rows(body: bytes) -> RowsPart:
     code_bytes = ((count + 1) // 2 + WORD - 1) // WORD * WORD
     while (marker := body[offset : offset + WORD]) != _ROWS_DONE and marker != _ROWS_MORE:
         if not count:
-            raise ProtocolError("a row without columns")
+            raise ProtocolError("the response has a row without columns")
         readers = values.readers(body[offset : offset + code_bytes], count)
         offset += code_bytes
         row: list[Value] = []
@@ -294,7 +294,7 @@ def _decode_rows(body: bytes) -> RowsPart:
             row.append(value)
         rows.append(tuple(row))
     if left := len(body) - offset - WORD:
-        raise ProtocolError(f"a response has {left} bytes too many")
+        raise ProtocolError(f"the response has {left} trailing bytes")
     return RowsPart(tuple(columns), tuple(rows), marker == _ROWS_DONE)
 
 

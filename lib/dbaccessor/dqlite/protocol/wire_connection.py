@@ -106,7 +106,7 @@ class WireConnection:
         if isinstance(response, expected):
             return response
         if not isinstance(response, wire.Failure):
-            raise wire.ProtocolError(f"{type(response).__name__} came instead of {expected.__name__}")
+            raise wire.ProtocolError(f"{type(response).__name__} was received instead of {expected.__name__}")
         error = errors.from_failure(response.code, response.message, changes=changes)
         if errors.spoils_connection(response.code) or _ROWS_YIELDED in response.message:
             self.close()
@@ -188,7 +188,7 @@ class _Conversation(NamedTuple):
         if not self.connection.usable:
             self.connection.release()
             # An answer can arrive together with its deadline, so the previous request may not have reported this.
-            cause = ", because the time for its previous request ran out" if self.connection.is_late else ""
+            cause = " because its previous request timed out" if self.connection.is_late else ""
             raise errors.NotReady(f"the connection is closed{cause}")
 
     async def __aexit__(self, _kind: object, error: BaseException | None, _traceback: object) -> None:
@@ -208,8 +208,8 @@ class _Conversation(NamedTuple):
         ran_seconds = self.connection.led_at - self.connection.asked_at
         if self.is_statement and ran_seconds >= SLOW_STATEMENT_SECONDS and not self.connection.is_late:
             return kind(
-                f"{self.connection.explain(error)}; the statement had run for {ran_seconds:.0f} s and may have"
-                " caused this, so it is not sent to the next leader: check it before you repeat it",
+                f"{self.connection.explain(error)}; the statement had been running for {ran_seconds:.0f} s and may be"
+                " the cause, so it was not resent to the next leader: check it before retrying",
                 code=errors.NOT_RESENT,
             )
         return kind(self.connection.explain(error))

@@ -174,7 +174,7 @@ def _read_segment(path: Path, first: int = 0, last: int = 0) -> Segment:
             missing = last or not os.fstat(fd).st_size
             return Segment(path.name, first, last, damage=f"{path.name} is empty" if missing else "", torn=not last)
         if not file_format.is_known(path, word):
-            return Segment(path.name, first, last, damage=f"{path.name} does not begin like a segment")
+            return Segment(path.name, first, last, damage=f"{path.name} does not have a valid segment header")
         terms: list[int] = []
         kind, end = 0, file_format.WORD.size
         for batch in file_format.batches(fd):
@@ -185,13 +185,13 @@ def _read_segment(path: Path, first: int = 0, last: int = 0) -> Segment:
             end = batch.end
         damage = ""
         if os.pread(fd, 2 * file_format.WORD.size, end).strip(b"\0"):
-            damage = f"{path.name} is damaged behind its entry {len(terms)}"
+            damage = f"{path.name} is damaged after entry {len(terms)}"
         elif rest := file_format.bytes_from(fd, end):
-            damage = f"{path.name} has {rest} bytes behind its end"
+            damage = f"{path.name} has {rest} trailing bytes"
         torn = not last and not file_format.is_cut_off(fd, end)
     expected = last - first + 1
     if last and len(terms) != expected:
-        damage = damage or f"{path.name} holds {len(terms)} entries instead of {expected}"
+        damage = damage or f"{path.name} contains {len(terms)} entries instead of {expected}"
         if len(terms) > expected:  # The indexes in the file's name are wrong, so no entry can be used.
             terms = []
     return Segment(path.name, first, last, tuple(terms), end, damage, torn, kind == file_format.CHANGE)
@@ -232,7 +232,7 @@ def keep_one_vote(directory: Path, dqlite_id: int) -> None:
     version, term = version + 1, max(term, last.term)
     content = file_format.METADATA.pack(file_format.FORMAT, version, term, dqlite_id)
     files.replace(directory / f"metadata{2 - version % 2}", content)
-    log.info("this node votes for no other node in term %d, because its last vote may be lost", term)
+    log.info("this node will not vote for another node in term %d, because its last vote may have been lost", term)
 
 
 def hazard(directory: Path) -> str | None:
@@ -248,7 +248,7 @@ def hazard(directory: Path) -> str | None:
     for *_, name in listing.snapshots:
         if (directory / name).stat().st_size:  # The library ignores an empty snapshot.
             if snapshot_file.is_cut_off(directory / name):
-                return f"{name} ends too early"
+                return f"{name} is truncated"
             break
     snapshots = [Snapshot(name, term, index) for term, index, _, name in listing.snapshots]
     closed = [Segment(name, first, last) for first, last, name in listing.closed]

@@ -100,7 +100,10 @@ def is_known(path: Path, word: int) -> bool:
     Raises UnknownFormat if the word is the number of a later format.
     """
     if FORMAT < word <= _MAX_FORMAT:
-        raise UnknownFormat(f"{path} has format {word}, and this version knows {FORMAT}: refresh this unit or program")
+        raise UnknownFormat(
+            f"{path} has format {word}, but this version only supports format {FORMAT}: refresh this unit or upgrade"
+            " this program"
+        )
     return word == FORMAT
 
 

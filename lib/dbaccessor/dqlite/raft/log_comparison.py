@@ -86,7 +86,7 @@ async def contradiction(directory: Path, name: str, ask: Callable[[int], Awaitab
     if last is None or not last.index:
         return None
     if await asyncio.to_thread(membership.voters, directory) == (name,):
-        return "its log names no other voter, but another node leads"
+        return "its log lists no other voter, but another node is the leader"
     # All entries in a snapshot were committed.
     committed_term, committed, *_ = Listing.of(directory).snapshot
     index = last.index
@@ -110,4 +110,4 @@ async def contradiction(directory: Path, name: str, ask: Callable[[int], Awaitab
                 return None
             break
         index = (local_entry if local_entry.term > theirs.term else theirs).begin - 1
-    return "its log contradicts the leader's log, as after a disk was set back to an old state"
+    return "its log contradicts the leader's log, which can happen after a disk is reverted to an earlier state"

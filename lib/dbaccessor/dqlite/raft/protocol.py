@@ -132,7 +132,7 @@ class Messages:
             self.rest = 8 * words
             self._is_raft = request == CONNECT
         elif data[:size] != wire.HELLO:
-            raise UnknownMessage(f"the protocol's version is {int.from_bytes(data[:size], 'little')}")
+            raise UnknownMessage(f"unsupported protocol version {int.from_bytes(data[:size], 'little')}")
         self._greeted = True
         return size
 

@@ -46,7 +46,7 @@ def write(path: Path, databases: Mapping[str, Path]) -> None:
             yield heads[name]
             with file.open("rb") as source:
                 if source.peek(20)[16:20] != _PAGES_AND_MODE:
-                    raise errors.Refused(f"the database {name} does not have WAL mode and pages of 4 KiB")
+                    raise errors.Refused(f"database {name} must use WAL mode and 4 KiB pages")
                 while part := source.read(_PART_BYTES):
                     yield part
 
@@ -70,7 +70,7 @@ def _compressed(parts: Iterator[bytes], total: int) -> Iterator[bytes]:
 
     def written(size: int) -> bytes:
         if c.LZ4F_isError(size):
-            raise OSError("a snapshot cannot be compressed")
+            raise OSError("cannot compress the snapshot")
         return bytes(ffi.buffer(out, size))
 
     written(c.LZ4F_createCompressionContext(context, _LZ4F_VERSION))
@@ -104,10 +104,10 @@ def meta_damage(path: Path) -> str | None:
     if len(data) < file_format.SNAPSHOT_HEAD.size or not file_format.is_known(
         path, file_format.WORD.unpack_from(data)[0]
     ):
-        return f"{path.name} does not begin like a snapshot's description"
+        return f"{path.name} does not have a valid snapshot metadata header"
     # The format and the checksum come first. The checksum covers everything after them.
     if file_format.checksum([data[2 * size :]]) != file_format.WORD.unpack_from(data, size)[0]:
-        return f"{path.name} is damaged: its checksum does not fit"
+        return f"{path.name} is damaged: its checksum does not match"
     return None
 
 
@@ -155,7 +155,7 @@ def decompressed(path: Path) -> Iterator[bytes]:
             return
         context = ffi.new("LZ4F_dctx **")
         if c.LZ4F_isError(c.LZ4F_createDecompressionContext(context, _LZ4F_VERSION)):
-            raise MemoryError("no room to decompress a snapshot")
+            raise MemoryError("not enough memory to decompress the snapshot")
         try:
             out = ffi.new("char[]", _PART_BYTES)
             written, taken = ffi.new("size_t *"), ffi.new("size_t *")
@@ -168,6 +168,6 @@ def decompressed(path: Path) -> Iterator[bytes]:
                 if left == 0:
                     return
                 part = part[taken[0] :] or file.read(_PART_BYTES)
-            raise ValueError(f"{path.name} ends too early")
+            raise ValueError(f"{path.name} is truncated")
         finally:
             c.LZ4F_freeDecompressionContext(context[0])

@@ -84,7 +84,7 @@ def _relieve_leader(voters: Sequence[MemberHealth], leader_id: int) -> Transfer 
     healthy = _with_health(voters, Health.HEALTHY)
     failed = any(voter.member.dqlite_id == leader_id for voter in _with_health(voters, Health.FAILED))
     if failed and len(healthy) >= quorum.quorum(len(voters)):
-        return Transfer(healthy[0].member, "the leader has a fault, or is leaving")
+        return Transfer(healthy[0].member, "the leader has a fault or is leaving")
     return None
 
 
@@ -131,7 +131,7 @@ def _spread_voters(cluster: Sequence[MemberHealth]) -> Assign | None:
         return None
     member = ready[0].member
     role = Role.VOTER if member.role is Role.STANDBY else Role.STANDBY
-    return Assign(member, role, f"no voter is in failure domain {ready[0].domain}")
+    return Assign(member, role, f"there is no voter in failure domain {ready[0].domain}")
 
 
 def _fill_standbys(cluster: Sequence[MemberHealth]) -> Assign | None:
@@ -140,7 +140,7 @@ def _fill_standbys(cluster: Sequence[MemberHealth]) -> Assign | None:
     if not spares or len(_with_role(staying, Role.STANDBY)) >= quorum.STANDBYS:
         return None
     domains = Counter(s.domain for s in staying)
-    return Assign(min(spares, key=lambda s: domains[s.domain]).member, Role.STANDBY, "it gets a copy of the data")
+    return Assign(min(spares, key=lambda s: domains[s.domain]).member, Role.STANDBY, "it needs a copy of the data")
 
 
 def _catching_up(unsure: Sequence[MemberHealth]) -> Wait:

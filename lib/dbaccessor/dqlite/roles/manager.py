@@ -84,7 +84,7 @@ class RoleManager:
                 await asyncio.sleep(_BRISK_PAUSE_SECONDS)
         except (errors.DbAccessorError, OSError) as error:
             if str(error) != self._failure:
-                log.warning("cannot change the roles now: %s", error)
+                log.warning("cannot change roles right now: %s", error)
             self._failure = str(error)
 
     async def _step(self) -> bool:
@@ -96,7 +96,7 @@ class RoleManager:
             change = self._plan(dataclasses.replace(survey, members=await connection.cluster()))
             if isinstance(change, Assign):
                 await self._assign(change.member.dqlite_id, change.role)
-                log.info("%s is a %s now: %s", change.member.name, change.role, change.reason)
+                log.info("%s is now a %s: %s", change.member.name, change.role, change.reason)
             elif isinstance(change, Transfer):
                 own = survey.reports.get(survey.leader_id)
                 is_planned = own is not None and own.retiring and not own.ailing

@@ -117,7 +117,7 @@ def _open_segments(directory: Path) -> tuple[Listing, list[tuple[str, bytes]]]:
             continue
         if Listing.of(directory) == listing:
             return listing, found[::-1]
-    raise OSError(f"the log in {directory} changes too fast to be copied")
+    raise OSError(f"the log in {directory} is changing too fast to be copied")
 
 
 async def fetch(
@@ -140,7 +140,7 @@ async def fetch(
     while line := await _read_line(reader):
         size, _, name = line.partition(" ")
         if not file_format.is_raft_file(name):
-            raise ConnectionError(f"{name!r} is no file of a node's data")
+            raise ConnectionError(f"{name!r} is not a Raft data file")
         with (directory / name).open("xb", buffering=0) as file:
             for left in range(_number(size), 0, -_PART_BYTES):
                 part = await _in_time(reader.readexactly(min(left, _PART_BYTES)))
@@ -162,7 +162,7 @@ async def _read_line(reader: asyncio.StreamReader) -> str:
 
 def _number(text: str) -> int:
     if not text.isdecimal():
-        raise ConnectionError(f"{text!r} is no size")
+        raise ConnectionError(f"{text!r} is not a valid size")
     return int(text)
 
 
@@ -171,6 +171,6 @@ async def _in_time(reading: Awaitable[_T]) -> _T:
         async with asyncio.timeout(_PART_SECONDS):
             return await reading
     except TimeoutError as error:
-        raise ConnectionResetError(f"nothing came for {_PART_SECONDS:g} s") from error
+        raise ConnectionResetError(f"no data received for {_PART_SECONDS:g} s") from error
     except (EOFError, ssl.SSLError) as error:
-        raise ConnectionResetError("the connection ended before the copy was complete") from error
+        raise ConnectionResetError("the connection was closed before the copy was complete") from error

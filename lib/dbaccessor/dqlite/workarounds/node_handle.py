@@ -37,9 +37,11 @@ def create(library: native.Library, dqlite_id: int, name: str, directory: Path) 
     such a failure of a distribution's library, every later call raises RuntimeError, because a new process is needed.
     """
     if not 0 < dqlite_id <= MAX_ID:
-        raise errors.Refused(f"{dqlite_id} is no node id")
+        raise errors.Refused(f"{dqlite_id} is not a valid node id")
     if _failures:
-        raise RuntimeError(f"only a new process can create a node, as libdqlite failed in this one: {_failures[0]}")
+        raise RuntimeError(
+            f"a new process is needed to create a node, because libdqlite failed in this one: {_failures[0]}"
+        )
     _ask_for_room(directory)
     _ask_for_descriptors()
     out = library.ffi.new("dqlite_node **")
@@ -48,10 +50,10 @@ def create(library: native.Library, dqlite_id: int, name: str, directory: Path) 
     try:
         if code != 0 and not library.pinned:
             _failures.append(message(library, handle))
-        check(library, handle, f"creation of {name} in {directory}", code, passes=True)
+        check(library, handle, f"creating {name} in {directory}", code, passes=True)
         if library.has("dqlite_node_set_auto_recovery"):
             code = library.c.dqlite_node_set_auto_recovery(handle, False)
-            check(library, handle, f"auto-recovery off for {name}", code)
+            check(library, handle, f"disabling auto-recovery for {name}", code)
     except BaseException:
         library.c.dqlite_node_destroy(handle)
         raise
@@ -64,7 +66,7 @@ def _ask_for_room(directory: Path) -> None:
         with tempfile.TemporaryFile(dir=directory) as file:
             os.posix_fallocate(file.fileno(), 0, _PROBE_BYTES)
     except OSError as error:
-        raise errors.NotReady(f"no file can be made in {directory}: {error.strerror or error}") from error
+        raise errors.NotReady(f"cannot create a file in {directory}: {error.strerror or error}") from error
 
 
 def _ask_for_descriptors() -> None:
@@ -77,7 +79,9 @@ def _ask_for_descriptors() -> None:
             for _ in range(_DESCRIPTORS):
                 held.enter_context(Path(os.devnull).open("rb"))
         except OSError as error:
-            raise errors.NotReady(f"fewer than {_DESCRIPTORS} descriptors are free: {error.strerror}") from error
+            raise errors.NotReady(
+                f"fewer than {_DESCRIPTORS} file descriptors are available: {error.strerror}"
+            ) from error
 
 
 def check(library: native.Library, handle: Any, operation: str, code: int, *, passes: bool = False) -> None:
@@ -101,5 +105,5 @@ def locked(directory: Path) -> Iterator[None]:
         try:
             fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
         except BlockingIOError as error:
-            raise errors.NotReady(f"another node uses {directory}") from error
+            raise errors.NotReady(f"another node is using {directory}") from error
         yield

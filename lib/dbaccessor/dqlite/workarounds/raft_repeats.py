@@ -63,7 +63,7 @@ class Repeats:
         Raises ConnectionError if the connection has to end.
         """
         if self._has_given_up:  # Raise one call late, so that the follower gets the last forwarded message whole.
-            raise ConnectionAbortedError("the follower does not acknowledge entries")
+            raise ConnectionAbortedError("the follower is not acknowledging entries")
         kept: Pieces = []
         for part, message in self._messages.feed(data):
             if message is not None:

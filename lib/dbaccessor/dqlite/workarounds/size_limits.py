@@ -80,6 +80,6 @@ def database_warning(name: str, size_bytes: int) -> str | None:
     if size_bytes < MAX_DATABASE_BYTES:
         return None
     return (
-        f"{name}: cannot grow, because it has {size_bytes >> 20} MiB, and the limit is {MAX_DATABASE_BYTES >> 20} MiB:"
-        " delete rows, or move tables to another database"
+        f"{name}: cannot grow because its size is {size_bytes >> 20} MiB and the limit is {MAX_DATABASE_BYTES >> 20}"
+        " MiB: delete rows, or move tables to another database"
     )

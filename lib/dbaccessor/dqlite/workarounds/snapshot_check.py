@@ -61,7 +61,7 @@ class Check:
             code = error.code if error.code in (_BUSY, _NOMEM) else _CORRUPT
         if found is None:
             return 0
-        log.error("the database %s of a snapshot cannot be loaded: %s", name.decode(errors="replace"), found)
+        log.error("cannot load database %s from the snapshot: %s", name.decode(errors="replace"), found)
         return code
 
     def _damage(self, name: bytes, vfs: bytes) -> str | None:

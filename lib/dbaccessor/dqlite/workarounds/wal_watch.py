@@ -100,12 +100,17 @@ class WalWatch:
             successor = await self._hand_over()
             if successor:
                 log.warning(
-                    "the write-ahead log has %d frames, because reads never pause: %s leads now", frames, successor
+                    "the write-ahead log has %d frames because reads never pause: handed leadership to %s",
+                    frames,
+                    successor,
                 )
                 self._on_relief("handover")
             elif frames >= HUGE_FRAMES:
                 await self._restart()
-                log.warning("the write-ahead log had %d frames, and no other node can lead: this node restarts", frames)
+                log.warning(
+                    "the write-ahead log had %d frames and no other node can take over as leader: restarting this node",
+                    frames,
+                )
                 self._on_relief("restart")
             else:
                 return
@@ -113,7 +118,7 @@ class WalWatch:
         except (errors.DbAccessorError, OSError) as error:
             self._not_before = now + _AGAIN_SECONDS
             if str(error) != self._trouble:  # Log a problem only once: it may last for days.
-                log.warning("the write-ahead log has %d frames, and nothing could be done yet: %s", frames, error)
+                log.warning("the write-ahead log has %d frames and cannot be emptied yet: %s", frames, error)
             self._trouble = str(error)
 
     def _handle_slow_reads(self, frames: int, *, has_grown: bool) -> bool:
@@ -126,7 +131,7 @@ class WalWatch:
             self._guards.end_read(read.token)
             if read.token not in self._ended:
                 self._ended[read.token] = frames
-                log.warning("the write-ahead log has %d frames, because of a slow read: that read ends", read.frames)
+                log.warning("the write-ahead log has %d frames because of a slow read: aborting that read", read.frames)
                 self._on_relief("reader")
         # If the log has doubled all the same, new reads overlap the ended ones, and only a handover helps.
         return bool(blocking) and frames < 2 * min(self._ended.values(), default=frames)

@@ -93,7 +93,7 @@ def test_a_frozen_leader_makes_requests_end_at_their_deadline(three: Processes):
             three.freeze(leader)
             try:
                 started = time.monotonic()
-                with pytest.raises(errors.Indefinite, match="no answer within"):
+                with pytest.raises(errors.Indefinite, match="no response within"):
                     await connection.execute("INSERT INTO t VALUES(1)", deadline_seconds=0.3)
                 assert time.monotonic() - started < 2
                 assert not connection.usable

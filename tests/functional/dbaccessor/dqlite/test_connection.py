@@ -115,7 +115,7 @@ def test_node_survives_clients_that_disconnect_during_an_answer(nodes: InProcess
         numbers = "WITH RECURSIVE c(x) AS (SELECT 1 UNION ALL SELECT x+1 FROM c WHERE x<200000)"
         async with nodes.connect(0) as other:
             await other.open_database("data")
-            with pytest.raises(errors.NotReady, match="no answer within"):
+            with pytest.raises(errors.NotReady, match="no response within"):
                 await other.query(f"{numbers} SELECT x, 'some text to fill a page' FROM c", deadline_seconds=patience)
             assert not other.usable
         await connection.execute("CREATE TABLE t(a)")

@@ -17,7 +17,7 @@ from system import preloaded
 
 pytestmark = pytest.mark.needs("cc")
 
-NEED = "the database needs the kernel's asynchronous I/O (AIO), but "
+NEED = "the database requires kernel asynchronous I/O (AIO), but "
 # The member of `connect` drops LD_PRELOAD, but inherits a seccomp filter. This one lets io_setup fail with ENOSYS.
 CONNECT = """
 import ctypes, errno, os, struct, sys, dbaccessor
@@ -53,12 +53,12 @@ def address() -> str:
 def test_connect_names_a_missing_aio(tmp_path: Path):
     line = only_error(["-c", CONNECT, str(tmp_path), address()])
 
-    assert f"{NEED}this machine lacks io_setup" in line
+    assert f"{NEED}io_setup is not available" in line
 
 
 @pytest.mark.parametrize(
     ("program", "error", "remedy"),
-    [("serve", errno.EPERM, "allow io_setup"), ("controllerd", errno.EAGAIN, "raise the sysctl fs.aio-max-nr")],
+    [("serve", errno.EPERM, "allow io_setup"), ("controllerd", errno.EAGAIN, "increase the fs.aio-max-nr sysctl")],
 )
 def test_service_names_the_cause_and_the_remedy(tmp_path: Path, program: str, error: int, remedy: str):
     disk = FaultyDisk(faulty_disk.compile_library(tmp_path), tmp_path / "disk")
@@ -83,4 +83,4 @@ def test_counters_show_that_aio_is_used_up(tmp_path: Path, monkeypatch):
 
     (tmp_path / "aio-nr").write_text("65536\n")
 
-    assert "raise the sysctl fs.aio-max-nr" in kernel_aio.problem()
+    assert "increase the fs.aio-max-nr sysctl" in kernel_aio.problem()

@@ -104,7 +104,7 @@ def test_a_node_starts_again_after_a_stop_with_the_same_object_and_address(nodes
         founded.start()
         assert asyncio.run(nodes.wait_for_leader()) == 0
 
-    with pytest.raises(errors.Refused, match="running already"):
+    with pytest.raises(errors.Refused, match="already running"):
         founded.start()
 
 
@@ -114,11 +114,11 @@ def test_a_directory_that_another_node_uses_is_not_ready(nodes: InProcess):
         nodes.ids[0], nodes.name(0), nodes.directory(0), bind_address="@rival-of-a-test", connect=nodes.dial
     )
 
-    with pytest.raises(errors.NotReady, match="uses"):
+    with pytest.raises(errors.NotReady, match="is using"):
         rival.start()
-    with pytest.raises(errors.NotReady, match="uses"):
+    with pytest.raises(errors.NotReady, match="is using"):
         node.recover(nodes.directory(0), nodes.ids[0], nodes.name(0))
-    with pytest.raises(errors.NotReady, match="uses"):
+    with pytest.raises(errors.NotReady, match="is using"):
         node.last_entry(nodes.directory(0), nodes.ids[0], nodes.name(0))
 
     nodes.stop(0)
@@ -179,7 +179,7 @@ def test_node_start_waits_for_enough_free_file_descriptors(nodes: InProcess):
                 held.append(os.dup(0))
         for _ in range(6):
             os.close(held.pop())
-        with pytest.raises(errors.NotReady, match="descriptors are free: Too many open files"):
+        with pytest.raises(errors.NotReady, match="descriptors are available: Too many open files"):
             nodes.start(0)
     finally:
         for fd in held:
@@ -261,7 +261,7 @@ def test_a_missing_library_is_an_error_that_names_the_version_needed():
         check=True,
     )
 
-    assert "1.18.0 is needed" in result.stdout
+    assert "1.18.0 is required" in result.stdout
     assert "libno-such-thing.so" in result.stdout
 
 
@@ -283,4 +283,4 @@ def test_only_the_pinned_engine_starts_beside_another_global_sqlite(tmp_path, ho
 
     said = subprocess.run([sys.executable, "-c", code], env=environment, capture_output=True, text=True, timeout=60)
 
-    assert ("take it out of LD_PRELOAD" if is_refused else "not ready after 0 s") in said.stderr.splitlines()[-1]
+    assert ("remove it from LD_PRELOAD" if is_refused else "not ready after 0 s") in said.stderr.splitlines()[-1]

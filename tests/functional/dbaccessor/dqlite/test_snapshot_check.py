@@ -57,7 +57,7 @@ def test_node_does_not_start_on_a_damaged_page(
     with pytest.raises(errors.Refused, match="raft_start"):
         nodes.start(0)
 
-    assert [r.args[0] for r in caplog.records if "cannot be loaded" in r.msg] == ["bad"]
+    assert [r.args[0] for r in caplog.records if "cannot load" in r.msg] == ["bad"]
 
 
 @checks_pages
@@ -70,7 +70,7 @@ def test_follower_does_not_install_a_damaged_page(nodes: InProcess, tmp_path: Pa
     nodes.start(1)
 
     async def is_refused() -> bool:
-        return "the database bad of a snapshot cannot be loaded" in caplog.text
+        return "cannot load database bad from the snapshot" in caplog.text
 
     async def play() -> None:
         joining = asyncio.create_task(nodes.join(1))

@@ -189,7 +189,7 @@ def test_a_full_database_refuses_to_grow(nodes: InProcess, monkeypatch: pytest.M
     monkeypatch.setattr(size_limits, "MAX_DATABASE_BYTES", 16 * 4096)
 
     async def story(database: Database) -> None:
-        with pytest.raises(errors.Refused, match="not possible"):
+        with pytest.raises(errors.Refused, match="not supported"):
             await database.read("PRAGMA max_page_count = 1000")
         with pytest.raises(errors.Refused, match="at most 5 GiB, .*: delete rows"):
             for n in range(20):

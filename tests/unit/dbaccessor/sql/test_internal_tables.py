@@ -19,7 +19,7 @@ from dbaccessor.sql import internal_tables, tokens
     ],
 )
 def test_reserved_name_is_refused(sql: str):
-    with pytest.raises(errors.Refused, match="needs the name schema_.*another name"):
+    with pytest.raises(errors.Refused, match="the name schema_.* is reserved.*different name"):
         internal_tables.check_statement(sql, tokens.split(sql))
 
 

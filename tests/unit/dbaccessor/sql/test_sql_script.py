@@ -40,5 +40,5 @@ def test_long_input_is_split_in_linear_time(line):
 
 
 def test_an_open_quote_ends_at_the_limit():
-    with pytest.raises(Unreadable, match="open quote"):
+    with pytest.raises(Unreadable, match="unclosed quote"):
         split("SELECT '" + "a\n" * 100, 50)

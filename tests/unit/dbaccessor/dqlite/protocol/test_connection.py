@@ -81,7 +81,7 @@ def test_request_after_a_missed_deadline_names_that_cause():
     async def play(node: FakeNode, connection: Connection) -> None:
         with pytest.raises(errors.NotReady):
             await connection.leader(deadline_seconds=0.01)
-        with pytest.raises(errors.NotReady, match=with_facts("closed", "time", "previous request")):
+        with pytest.raises(errors.NotReady, match=with_facts("closed", "previous request", "timed out")):
             await connection.leader()
 
     hold(play, always(SILENCE))
@@ -89,7 +89,7 @@ def test_request_after_a_missed_deadline_names_that_cause():
 
 def test_response_of_the_wrong_type_closes_the_connection():
     async def play(node: FakeNode, connection: Connection) -> None:
-        with pytest.raises(errors.Indefinite, match="Empty came instead of Result"):
+        with pytest.raises(errors.Indefinite, match="Empty was received instead of Result"):
             await connection.execute("DELETE FROM t")
         assert not connection.usable
 
@@ -223,7 +223,7 @@ def test_refused_request_is_not_sent():
             with pytest.raises(errors.Refused):
                 await ask(sql)
         for name in ("", ":memory:", "a/b", "x" * 200, ".x", "data-wal", "data-journal", "data-SHM"):
-            with pytest.raises(errors.Refused, match="no name"):
+            with pytest.raises(errors.Refused, match="not a valid database name"):
                 await connection.open_database(name)
         with pytest.raises(errors.Refused, match="NUL"):
             await dqlite_nodes.add(connection, 7, "a\0b")

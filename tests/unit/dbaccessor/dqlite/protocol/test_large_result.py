@@ -32,7 +32,7 @@ def test_a_spool_has_only_the_parts_since_it_was_cleared(memory_bytes):
 def test_a_spool_without_room_names_the_directory(monkeypatch):
     monkeypatch.setattr(tempfile, "TemporaryFile", full_disk)
 
-    with pytest.raises(errors.Refused, match=f"cannot be kept in {tempfile.gettempdir()}: No space"):
+    with pytest.raises(errors.Refused, match=f"cannot store the result in {tempfile.gettempdir()}: No space"):
         Spool().add(PARTS[0])
 
 

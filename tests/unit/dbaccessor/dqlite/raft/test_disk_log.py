@@ -72,7 +72,7 @@ def test_bytes_far_behind_the_end_of_a_segment_are_damage(tmp_path: Path):
         file.write(bytes(3 << 20) + b"x\0" + bytes(2 << 20) + b"yz" + bytes(99))
 
     log = disk_log.read(tmp_path)
-    assert (log.index, log.damage) == (1, f"{path.name} has {(2 << 20) + 4} bytes behind its end")
+    assert (log.index, log.damage) == (1, f"{path.name} has {(2 << 20) + 4} trailing bytes")
 
 
 @pytest.mark.parametrize("offset", [0, 8, 20, 60])
@@ -206,5 +206,5 @@ def test_newlog_refuses_a_database_that_would_abort_libdqlite(tmp_path: Path):
     with closing(sqlite3.connect(tmp_path / "t")) as database:
         database.execute("CREATE TABLE t (n)")
 
-    with pytest.raises(errors.Refused, match="database t does not have"):
+    with pytest.raises(errors.Refused, match="database t must use"):
         new_log.write(tmp_path, 4711, "a", {"t": tmp_path / "t"})

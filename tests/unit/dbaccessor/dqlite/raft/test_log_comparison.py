@@ -100,7 +100,7 @@ def test_log_of_a_sole_voter_contradicts_another_leader(tmp_path: Path):
     own = write(tmp_path / "own", "1a")
     (own / "open-1").write_bytes(raft_logs.FORMAT + raft_logs.change(NAME, "controller-2-7") + bytes(64))
 
-    assert "names no other voter" in contradiction(own, write(tmp_path / "leader", "1a 1b 1c 1d"))
+    assert "lists no other voter" in contradiction(own, write(tmp_path / "leader", "1a 1b 1c 1d"))
 
 
 def test_leader_of_an_older_version_gives_no_contradiction(tmp_path: Path):

@@ -89,7 +89,7 @@ def test_hazard_names_damage_that_libdqlite_crashes_on_or_ignores(whole: Path, t
     assert "term" in hazard(deleted, "metadata1", "metadata2")
     assert hazard(emptied, "metadata1") == ""
     assert hazard(zeroed, "metadata1") == "metadata1 is damaged"
-    assert hazard(halved, "snapshot-1-8-77") == "snapshot-1-8-77 ends too early"
+    assert hazard(halved, "snapshot-1-8-77") == "snapshot-1-8-77 is truncated"
     assert hazard(emptied, "open-1") == "open-1 is empty"
     assert "open-1 is damaged" in hazard(halved, "open-1")
     assert "before open-1" in hazard(deleted, *(n for n in file_format.names(whole) if n[0] in "0s"))

@@ -53,7 +53,7 @@ def test_a_refused_change_is_shown_logged_once_and_tried_again(caplog):
     run(leader, 10)
 
     assert has_facts(leader.roles.pending, "controller-2-102", "voter", "already in progress")
-    assert caplog.text.count("cannot change the roles") == 1
+    assert caplog.text.count("cannot change roles") == 1
     leader.refusal = None
     play(leader, lambda _: leader.roles.settle(0))
     assert leader.requests == ["assign 102 voter"]

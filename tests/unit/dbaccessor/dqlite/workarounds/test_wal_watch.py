@@ -100,7 +100,7 @@ def test_refused_handover_is_retried_and_logged_once(caplog: pytest.LogCaptureFi
     assert watched(HUGE_FRAMES, heir="refused")[0] == ["refused"]
     caplog.clear()
     assert watched(HUGE_FRAMES, heir="refused", looks=30, pause=0.1)[0] == ["refused"] * 3
-    assert caplog.text.count("nothing could be done yet: no") == 1
+    assert caplog.text.count("cannot be emptied yet: no") == 1
 
 
 def test_watch_pauses_after_a_handover():
