@@ -28,7 +28,7 @@ from dbaccessor.state.identity import Epoch, controller_of, dqlite_id_of
 from dbaccessor.support.text import spelling
 
 _OWN_SECONDS = 0.2
-_OTHER = "is of another cluster or epoch"
+_OTHER = "belongs to another cluster or epoch"
 # The pause between two rounds of questions. It grows, because an election that has taken long may take much longer.
 _PAUSE_SECONDS = 0.02
 _GROWTH = 1.05
@@ -153,7 +153,7 @@ class Connector:
             if lingering is not None:
                 lingering.cancel()
             self._news = loop.create_future()
-            self._problems = {"": "no address is known"}
+            self._problems = {"": "no addresses are known"}
             self._tasks = {"": loop.create_task(self._keep_asking())}
         may_linger = self._dialer.keyring is not None
         try:
@@ -200,7 +200,7 @@ class Connector:
     async def _ask(self, address: str) -> None:
         conversation = self._conversations.setdefault(address, Conversation(self._dialer, address, patient=True))
         self._problems.pop("", None)
-        self._problems.setdefault(address, f"{address} has not answered yet")
+        self._problems.setdefault(address, f"{address} has not responded yet")
         try:
             answer = await conversation.ask()
             objection = self._objection(answer)
@@ -284,7 +284,7 @@ class MemberConnector(Connector):
             return await super().to_terms(name, deadline=deadline)
         terms = self._terms()
         if terms is None or terms.report is None or terms.dqlite_id != dqlite_id_of(name):
-            raise errors.NotReady("the local node's terms are not known")
+            raise errors.NotReady("the local node's Raft terms are unknown")
         return LocalTerms(terms, self._terms)
 
     async def _ask_own(self) -> str:
@@ -346,7 +346,7 @@ class OutsideConnector(Connector):
             return super()._explain(problems)
         cause = ", perhaps because the relation was removed" if self.is_application else ""
         problems = problems.replace("this member's", "this client's")
-        return f"this client's credential is refused{cause} ({problems})"
+        return f"this client's credential was rejected{cause} ({problems})"
 
     def _addresses_to_ask(self) -> Iterable[str]:
         addresses = dict(self._addresses())
@@ -365,8 +365,8 @@ class OutsideConnector(Connector):
             if found.number < own.number:
                 return _OTHER
             return (
-                f"is of another cluster: there are two epochs of number {own.number}; this program follows {own.tag},"
-                f" and that member is in {found.tag}"
+                f"belongs to another cluster: two epochs have the number {own.number}; this program follows {own.tag},"
+                f" but that member is in {found.tag}"
             )
         if answer.leading:
             self._uuid, self._epoch = answer.cluster_uuid, found
@@ -378,4 +378,7 @@ class OutsideConnector(Connector):
         own = self._epoch
         if own is None or epoch.cluster_id == own.cluster_id or epoch.has_new_id:
             return None
-        return f"is of another cluster: this program follows {own.cluster_id}, and that one is {epoch.cluster_id}"
+        return (
+            f"belongs to another cluster: this program follows {own.cluster_id}, but that member is in"
+            f" {epoch.cluster_id}"
+        )

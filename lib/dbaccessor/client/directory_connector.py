@@ -78,11 +78,11 @@ class DirectoryConnector(FollowingConnector):
     def _other_cluster(self, answer: Answer, epoch: Epoch) -> str | None:
         own, directory = self._identity, self._store.state_dir
         if own is not None and epoch.cluster_id != (own.superseded or own.epoch).cluster_id:
-            return f"is of another cluster than the data in {directory}"
+            return f"belongs to a different cluster than the data in {directory}"
         listed = {controller_of(member.name) for member in answer.members}
         if own is None or (own.state == "joining" and answer.leading and own.controller_id not in listed):
-            return f"is of a cluster that the member in {directory} has not joined"
+            return f"belongs to a cluster that the member in {directory} has not joined"
         local_epoch = own.superseded or own.epoch
         if epoch != local_epoch and epoch.number <= local_epoch.number:
-            return f"is in epoch {epoch}, but the data in {directory} is of epoch {local_epoch}"
+            return f"is in epoch {epoch}, but the data in {directory} is from epoch {local_epoch}"
         return None

@@ -104,7 +104,7 @@ class Doubt:
 
     def __exit__(self, _kind: object, last: BaseException | None, _traceback: object) -> None:
         if self.error and isinstance(last, errors.DbAccessorError) and not isinstance(last, errors.Indefinite):
-            raise errors.Indefinite(f"{self.error}; asked again: {last}", code=self.error.code) from last
+            raise errors.Indefinite(f"{self.error}; the retry failed: {last}", code=self.error.code) from last
 
 
 async def run_idempotent(attempt: Callable[[], Awaitable[_T]], deadline: float) -> _T:

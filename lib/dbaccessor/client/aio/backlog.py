@@ -36,7 +36,7 @@ MAX_SECONDS = 0.5
 _MAX_ATTEMPTS: Final = 3
 # After a group has failed, there is none for so long. The statements may be slow, or the leader too old for groups.
 _PAUSE_SECONDS: Final = 5.0
-_UNANSWERED: Final = "the statement was sent with a COMMIT, whose answer has not arrived"
+_UNANSWERED: Final = "the statement was sent with a COMMIT, but no response has arrived"
 
 _Work = ReplayableTransaction[Connection]
 

@@ -64,7 +64,7 @@ class Batch:
         for sql, kind in ((self.write, statements.Kind.WRITE), (self.ask, statements.Kind.READ)):
             found = statements.check(sql, ("[]",))
             if found.kind is not kind or found.returning:
-                raise errors.Refused(f"this {found.verb} cannot be the {kind.value} statement of a batch")
+                raise errors.Refused(f"this {found.verb} cannot be used as a batch's {kind.value} statement")
         if statements.fails_in_part(self.write):
             # OR FAIL keeps the rows written before an error, and the COMMIT that is already sent would commit them.
             raise errors.Refused("OR FAIL is not allowed in a batch: a batch is atomic")
@@ -91,7 +91,7 @@ class GroupCommit:
         self._waiting: deque[_Request] = deque()
         self._taken: list[_Request] = []
         self._task: asyncio.Task[None] | None = None
-        self._problem = "it was not tried yet"
+        self._problem = "it has not been attempted yet"
 
     async def submit(self, *values: Given, deadline_seconds: float = 10) -> tuple[Any, ...] | None:
         """Write one request.
@@ -110,7 +110,7 @@ class GroupCommit:
         if self._connections.closed:
             raise errors.NotReady("the database is closed")
         if len(self._waiting) >= MAX_WAITING:
-            raise errors.Overloaded(f"{len(self._waiting)} requests wait already")
+            raise errors.Overloaded(f"{len(self._waiting)} requests are already waiting")
         self._waiting.append(request)
         if self._task is None:
             self._task = asyncio.create_task(self._work())
@@ -141,7 +141,9 @@ class GroupCommit:
 
     def _fail_late(self, request: _Request) -> None:
         if request.sent:
-            self._fail(request, errors.Indefinite, "no answer in time; it may be committed")
+            self._fail(
+                request, errors.Indefinite, "timed out waiting for a response; the batch may have been committed"
+            )
         else:
             self._fail(request, errors.NotReady, f"the batch could not be committed in time: {self._problem}")
 
@@ -252,11 +254,13 @@ def _encode(values: tuple[Given, ...]) -> bytes:
     for position, value in enumerate(values, 1):
         if value is not None and not isinstance(value, (int, str)):
             # Refuse bytes, because JSON has no blobs, and floats, because SQLite can misread their last digit in JSON.
-            raise errors.Refused(f"value {position}: a {type(value).__name__} cannot be in a batch; give int or text")
+            raise errors.Refused(
+                f"value {position}: type {type(value).__name__} is not supported in a batch; use int or str"
+            )
         problem = parameters.value_problem(value)
         if problem:
             raise errors.Refused(f"value {position}: {problem}")
     encoded = msgspec.json.encode([int(value) if isinstance(value, bool) else value for value in values])
     if len(encoded) > MAX_BYTES:
-        raise errors.Refused(f"the request has {len(encoded)} bytes, but a batch has room for {MAX_BYTES}")
+        raise errors.Refused(f"the request is {len(encoded)} bytes, but the limit for a batch is {MAX_BYTES}")
     return encoded

@@ -358,7 +358,7 @@ class Database:
             return
         if ran.rows:
             raise errors.Refused(
-                f"{error}; the schema patch {name} has run since this program started: call create_database again, and"
+                f"{error}; schema patch {name} was applied after this program started: call create_database again and"
                 " use the new tables",
                 code=error.code,
             ) from error

@@ -84,7 +84,7 @@ class AsyncLeaderCheck(LeaderCheck[Round]):
     async def _ask_followers(self, connection: BaseConnection, voters: frozenset[str], deadline: float) -> None:
         leader = connection.name
         if connection.dialled_as != self._check_identity():
-            raise errors.NotReady("the cluster's epoch changed while this was read")
+            raise errors.NotReady("the cluster's epoch changed during the read")
         if not voters:
             raise errors.NotReady(without_node_ids(f"{leader} lists no voters", "member"))
         needed = voters_needed(voters, leader)  # 0 if the leader is the only voter: only its own vote could depose it.
@@ -98,16 +98,18 @@ class AsyncLeaderCheck(LeaderCheck[Round]):
             done, _ = await asyncio.wait(asked, timeout=retry.left(deadline), return_when=asyncio.FIRST_COMPLETED)
             for each in done:
                 name = asked.pop(each)
-                named = "no leader any more" if each.cancelled() else each.result()
+                named = "no leader (the request was cancelled)" if each.cancelled() else each.result()
                 if named == leader:
                     needed -= 1
                 else:
-                    problems.append(f"{name} names {named}")
+                    problems.append(f"{name} follows {named}")
             if not done or len(asked) < needed:
-                problem = "; ".join(natural_order.sort(problems)) if done else "too few voters answered in time"
-                raise errors.NotReady(without_node_ids(f"{leader} is not confirmed as the leader: {problem}", "member"))
+                problem = "; ".join(natural_order.sort(problems)) if done else "too few voters responded in time"
+                raise errors.NotReady(
+                    without_node_ids(f"{leader} could not be confirmed as the leader: {problem}", "member")
+                )
         if connection.dialled_as != self._connector.identity:
-            raise errors.NotReady("the cluster's epoch changed while this was read")
+            raise errors.NotReady("the cluster's epoch changed during the read")
         self._remember(leader, voters)
         if not self._led and len(voters) >= MIN_VOTERS:
             self._round(0).begin()  # This confirms nothing, but it finds the leader's term for the next read.

@@ -167,7 +167,7 @@ class Databases:
                     )
             self._close_unlisted(name)
         for patch in waiting:
-            log.info("%s: %s waits until all controllers are of version %d", name, patch.name, patch.needs)
+            log.info("%s: %s is deferred until all controllers run version %d", name, patch.name, patch.needs)
         return waiting
 
     async def finish_creation(self, name: str, *, deadline_seconds: float = 30) -> None:
@@ -180,7 +180,7 @@ class Databases:
         async with self._alone(name, deadline):
             listed = await self.unlisted(CONTROLLER).read(asked, (name,), deadline_seconds=retry.left(deadline))
             if not listed.rows:
-                raise errors.NotReady(f"{name} was deleted meanwhile")
+                raise errors.NotReady(f"{name} was deleted concurrently")
             incarnation, complete = listed.one()
             try:
                 found = await self._stored_incarnation(name, deadline)
@@ -198,7 +198,7 @@ class Databases:
             found, done = await database.run(_inspect, read_only=True, deadline_seconds=retry.left(deadline))
             if found not in ("", incarnation):
                 if await self._incarnation(name, deadline) != incarnation:
-                    raise errors.NotReady(f"{name} was deleted and created again meanwhile")
+                    raise errors.NotReady(f"{name} was deleted and recreated concurrently")
                 await self._clear(name, found, deadline)
                 continue
             part, foreign_keys = next(schema.parts(patches, done))
@@ -321,7 +321,9 @@ class Databases:
         After a change of leader, hundreds of databases need new connections at once. So they share one query.
         """
         self._wanted[name] = max(deadline, self._wanted.get(name, deadline))
-        async with retry.in_time(deadline, f"no leader has answered in time whether there is a database {name!r}"):
+        async with retry.in_time(
+            deadline, f"timed out waiting for a leader to confirm the existence of database {name!r}"
+        ):
             return (await self._listed.answer()).get(name)
 
     async def _find_wanted(self) -> dict[str, str]:
@@ -337,7 +339,7 @@ class Databases:
     async def _alone(self, name: str, deadline: float) -> AsyncIterator[None]:
         """Let one caller at a time create or delete this database, because each call closes the shared handle."""
         lock = self._changing.setdefault(name, asyncio.Lock())
-        async with retry.in_time(deadline, f"another call creates or deletes {name}, and did not end in time"):
+        async with retry.in_time(deadline, f"another call that is creating or deleting {name} did not finish in time"):
             await lock.acquire()
         try:
             yield
@@ -347,11 +349,11 @@ class Databases:
 
 def check_name(name: str) -> None:
     if name == CONTROLLER:
-        raise errors.Refused("the controller's own database is neither created nor deleted")
+        raise errors.Refused("the controller's own database cannot be created or deleted")
     if not _NAME.fullmatch(name) or not statements.is_database_name(name):
         raise errors.Refused(
-            f"{name!r} is no name for a database: up to 63 of a-z, 0-9, '.', '_' and '-', a letter or digit first, and"
-            " no -journal, -shm or -wal at the end"
+            f"{name!r} is not a valid database name: use up to 63 characters from a-z, 0-9, '.', '_' and '-', start"
+            " with a letter or digit, and do not end with -journal, -shm or -wal"
         )
 
 

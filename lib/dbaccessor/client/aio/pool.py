@@ -65,7 +65,9 @@ class ConnectionBudget:
 
     async def dial(self, connector: Connector, deadline: float, *, is_extra: bool = False) -> Connection:
         """Return a new connection to the leader, once few others are dialling. Raises NotReady."""
-        async with retry.in_time(deadline, "no leader could be reached in time: other databases wait for one too"):
+        async with retry.in_time(
+            deadline, "no leader could be reached in time: other databases are also waiting for one"
+        ):
             await self._dials.acquire()
         try:
             if not is_extra:
@@ -140,11 +142,11 @@ class Pool:
             await self._slots.acquire()
             return
         if self._waiting >= MAX_WAITING:
-            raise errors.Overloaded(f"{self._waiting} {self._what} wait for {self._name} already")
+            raise errors.Overloaded(f"{self._waiting} {self._what} are already waiting for {self._name}")
         self._waiting += 1
         self.measured.queue += 1
         try:
-            async with retry.in_time(deadline, f"other {self._what} on {self._name} did not end in time"):
+            async with retry.in_time(deadline, f"other {self._what} on {self._name} did not finish in time"):
                 await self._slots.acquire()
         finally:
             self._waiting -= 1
@@ -168,7 +170,8 @@ class Pool:
                 connection.close()  # Only idle for too long, not broken: `drop` would count it in the metrics.
         if self.closed:
             raise errors.NotReady(
-                f"this handle to {self._name} is closed: its node has stopped, or the database was deleted; get another"
+                f"this handle to {self._name} is closed because its node stopped or the database was deleted: get a new"
+                " handle"
             )
         if self._gate is not None:
             await self._gate(deadline)

@@ -73,21 +73,21 @@ def load(folder: str | os.PathLike[str] | Traversable) -> tuple[Patch, ...]:
 def check_numbers(patches: Sequence[Patch]) -> None:
     """Raise ValueError unless the patches are numbered 1, 2, 3 and so on. A duplicate number would skip a patch."""
     if [p.number for p in patches] != list(range(1, len(patches) + 1)):
-        raise ValueError(f"the patches are not numbered 0001, 0002 and so on: {', '.join(p.name for p in patches)}")
+        raise ValueError(
+            f"patches must be numbered consecutively from 0001, but found: {', '.join(p.name for p in patches)}"
+        )
 
 
 def parse(name: str, text: str) -> Patch:
     """Return the patch in `text`. Raises ValueError."""
     found = _FILE.fullmatch(name)
     if found is None:
-        raise ValueError(f"{name} is no name for a patch: NNNN-what.sql")
+        raise ValueError(f"{name} is not a valid patch name: expected NNNN-description.sql")
     needs = _NEEDS.match(text)
     body = text[needs.end() :] if needs else text
     for comment in tokens.comments(body):
         if _MEANT.search(comment):
-            raise ValueError(
-                f"{name}: {comment!r} counts only as the very first line, in the form `-- needs version N`"
-            )
+            raise ValueError(f"{name}: {comment!r} must be the very first line, in the form `-- needs version N`")
     return Patch(int(found[1]), name, tuple(tokens.split_script(body)), int(needs[1]) if needs else 0)
 
 
@@ -119,7 +119,7 @@ async def apply(
     `foreign_keys=False`, as `parts` says.
     """
     if not _LEDGER.fullmatch(ledger):
-        raise ValueError(f"{ledger!r} is no name for a ledger: one word of a-z")
+        raise ValueError(f"{ledger!r} is not a valid ledger name: use only the letters a-z")
     for name in _ledger_names(ledger):
         if (found := await definition(tx, name)) is not None and not internal_tables.is_own(found):
             if patches:
@@ -156,7 +156,7 @@ async def definition(tx: Transaction, name: str) -> str | None:
 
 
 def too_old(needed: int, own_version: int) -> errors.Refused:
-    problem = f"the database needs version {needed}, but this is version {own_version}"
+    problem = f"the database requires version {needed}, but this is version {own_version}"
     return errors.Refused(f"{problem}: refresh this member")
 
 
@@ -166,8 +166,8 @@ async def _compare(tx: Transaction, patch: Patch, digest: object, ledger: str) -
         await tx.execute(f"UPDATE {ledger}_patch SET digest = ? WHERE number = ?", (patch.digest, patch.number))
     elif digest != patch.digest:
         raise errors.Refused(
-            f"{patch.name} has another text than when it ran on this database: restore that text, and put the change"
-            " into a new patch"
+            f"{patch.name} has changed since it was applied to this database: restore its original text and put the"
+            " change in a new patch"
         )
 
 
@@ -197,8 +197,8 @@ async def _run_statement(tx: Transaction, statement: str) -> None:
     await tx.execute(statement)
     if (others := (await tx.query("SELECT total_changes()")).scalar() - expected) > 0:
         raise errors.Refused(
-            f"dropping {table} would delete or change {others} rows of tables that refer to it:"
-            " run the transaction with foreign_keys=False"
+            f"dropping {table} would delete or change {others} rows in tables that reference it: run the transaction"
+            " with foreign_keys=False"
         )
 
 

@@ -42,11 +42,14 @@ async def shrink(connector: Connector, name: str, *, deadline_seconds: float = _
             if not (await connection.query(_IS_NEEDED, deadline_seconds=retry.left(deadline))).scalar():
                 return True
             if not (await dialer.ask(dialer.address_of(connection.name))).all_can_shrink:
-                log.info("the deleted database %s keeps its memory until all members are known to be upgraded", name)
+                log.info(
+                    "the memory of deleted database %s will not be freed until all members are known to be upgraded",
+                    name,
+                )
                 return False
             await connection.ask(_VACUUM, wire.Result, retry.left(deadline), changes=True)
     except (errors.DbAccessorError, OSError) as error:
-        log.info("the memory of the deleted database %s is freed later: %s", name, error)
+        log.info("the memory of deleted database %s will be freed later: %s", name, error)
         return False
     return True
 

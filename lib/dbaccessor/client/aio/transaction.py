@@ -141,7 +141,7 @@ class Transaction:
     async def executemany(self, sql: str, many: Iterable[Parameters]) -> Result:
         """Run one statement once for each set of values. The result has the sum of the affected rows."""
         if statements.read(sql).returning:
-            raise errors.Refused("executemany() returns no rows: run a statement with RETURNING with execute()")
+            raise errors.Refused("executemany() cannot return rows: use execute() for a statement with RETURNING")
         total = 0
         # After an error, a program may go on with its iterator, and would miss the rows that a series has taken.
         size = series.MAX_CALLS if isinstance(many, list | tuple) else 1
@@ -213,11 +213,11 @@ class Transaction:
 
     def _check(self, sql: str, params: Parameters) -> statements.Statement:
         if self._over:
-            raise errors.Refused("the transaction is over")
+            raise errors.Refused("the transaction has already ended")
         if self._late:
             raise errors.NotReady(_TOO_LATE)
         if self._failure is not None:
-            raise errors.Refused(f"the transaction has failed already: {self._failure}", code=self._failure.code)
+            raise errors.Refused(f"the transaction has already failed: {self._failure}", code=self._failure.code)
         statement = statements.check(sql, params)
         if statement.kind is Kind.CONTROL:
             raise errors.Refused(f"{statement.verb} is not allowed inside a transaction; leave the block to end it")
@@ -324,7 +324,7 @@ class Transaction:
                 await self._leader_check.confirm_read(connection, deadline=self._deadline)
         except (errors.NotReady, errors.NotLeader) as unconfirmed:
             raise errors.NotReady(
-                f"nothing was committed; what the transaction read is not confirmed: {unconfirmed}",
+                f"nothing was committed; the transaction's reads could not be confirmed: {unconfirmed}",
                 code=unconfirmed.code,
             ) from error
         finally:
@@ -346,7 +346,7 @@ async def check_references(query: Callable[[str], Awaitable[Rows]]) -> None:
     """Raise Refused if a row refers to a missing row. With foreign keys off, SQLite itself does not check this."""
     broken = await query("PRAGMA foreign_key_check")
     if broken.rows:
-        tables = sorted({f"rows of {row[0]!s} refer to missing rows of {row[2]!s}" for row in broken.rows})
+        tables = sorted({f"rows in {row[0]!s} reference missing rows in {row[2]!s}" for row in broken.rows})
         raise errors.Refused(f"nothing was committed: {', and '.join(tables)}")
 
 
@@ -354,8 +354,8 @@ def before_commit(error: errors.DbAccessorError, still_seconds: float = 0) -> er
     """Return the error to raise if `error` came before COMMIT. `still_seconds`: how long the event loop was blocked."""
     if still_seconds > _PAUSE_SECONDS:
         return errors.NotReady(
-            f"nothing was committed: {error}; the event loop of this process stood still for {still_seconds:.1f} s, so"
-            " the leader may have ended the transaction: do long work in asyncio.to_thread",
+            f"nothing was committed: {error}; this process's event loop was blocked for {still_seconds:.1f} s, so the"
+            " leader may have aborted the transaction: move long-running work to asyncio.to_thread",
             code=error.code,
         )
     if isinstance(error, errors.Indefinite):

@@ -55,7 +55,7 @@ class Follower:
         try:
             if self._connection is None or not self._connection.usable:
                 if loop.time() < self._dial_from:
-                    return "no leader (it could not be reached a moment ago)"
+                    return "no leader (it was unreachable a moment ago)"
                 self._dial_from = loop.time() + _DIAL_PAUSE_SECONDS
                 self._connection = await self._connector.to_member(self._name, deadline=loop.time() + _DIAL_SECONDS)
                 self._dial_from = 0.0

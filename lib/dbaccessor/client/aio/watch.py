@@ -68,7 +68,7 @@ class Watch:
 
     def __init__(self, database: _Database, table: str, after: str | None, deadline_seconds: float) -> None:
         if after is not None and not after.partition("-")[0].isdecimal():
-            raise errors.Refused(f"{after!r} is not the position of a change")
+            raise errors.Refused(f"{after!r} is not a valid change position")
         self._database = database
         self._table = "".join(c.lower() if c.isascii() else c for c in table)  # As SQLite compares names.
         self._rowids = f"SELECT json_group_object(name, rowid) AS rowids {changelog.objects(self._table)}"
@@ -124,25 +124,25 @@ class Watch:
             found = ()
         if not found or found[0][1] != position:
             await self._check_names(read)
-            raise self._missed(f"the log no longer has position {position}")
+            raise self._missed(f"the change log no longer contains position {position}")
         return changelog.judge(self._table, json.loads(found[0][0])), [row[1:] for row in found[1:]]
 
     def _take(self, at: str, name: str, operation: Any, key: str) -> str | None:
         """Queue the entry if it is a change to our table. Return the reason if it says that changes may be missing."""
         if (name, operation, key) == (LOG, changelog.DOUBT, self._table):
-            return "another trigger ran before the watch's own, or the table was rebuilt"
+            return "another trigger ran before the watch's trigger, or the table was rebuilt"
         if name != self._table:
             return None
         if operation == changelog.BEGAN:
             return "the table was rebuilt"
         if (values := changelog.decode(key)) is None:
-            return "a trigger of version 0.3.0 has recorded a key inexactly"
+            return "a trigger created by version 0.3.0 recorded an inexact key"
         self._ready.append(Change(operation, values, at))
         return None
 
     def _missed(self, reason: str) -> errors.ChangesMissed:
         return errors.ChangesMissed(
-            f"changes to {self._table} may be missing, because {reason}: start a new watch, and read the table again"
+            f"changes to {self._table} may have been missed because {reason}: start a new watch and reread the table"
         )
 
     async def _renew(self) -> str:
@@ -156,7 +156,7 @@ class Watch:
         await self._check_names(tx.query)
         columns = await tx.query(_COLUMNS, {"table": self._table})
         if not columns or self._table == LOG:
-            raise errors.Refused(f"there is no table {self._table} that could be watched")
+            raise errors.Refused(f"table {self._table} does not exist or cannot be watched")
         triggers = changelog.judge(self._table, json.loads((await tx.query(self._rowids)).scalar()))
         if not await tx.query("SELECT 1 FROM sqlite_schema WHERE type = 'table' AND name = ?", (LOG,)):
             await tx.execute(changelog.CREATE)
@@ -183,4 +183,6 @@ class Watch:
         names = json.dumps([LOG, changelog.mark(self._table), *changelog.trigger_names(self._table)])
         values = {"names": names, "create": changelog.CREATE, "append": changelog.APPEND}
         if (found := (await query(_IN_THE_WAY, values)).first()) is not None:
-            raise errors.Refused(f"a watch needs the name of your {found[0]} {found[1]}: give yours another name")
+            raise errors.Refused(
+                f"cannot start the watch because it needs the name of your {found[0]} {found[1]}: rename yours"
+            )

@@ -39,7 +39,7 @@ class WriteOrder:
         self.window = WriteWindow()
         self._writers = writers
         self._backlog = backlog
-        self._problem = f"other transactions on {name} did not end in time"
+        self._problem = f"other transactions on {name} did not finish in time"
         self._turns: list[Turn] = []
         self._change = asyncio.Event()
 

@@ -93,7 +93,7 @@ async def commit_and_find(
     for found, changed, inserted in stored.rows:
         if found == mark.id:
             return wire.Result(inserted, changed)
-    raise errors.Indefinite("the statement's mark is missing")
+    raise errors.Indefinite("the statement's commit mark is missing")
 
 
 async def commit_nothing(route: Route[Any], deadline: float) -> None:
@@ -145,9 +145,9 @@ async def _look_for(
     if own is not None and own[1] is not None:
         return wire.Result(own[2], own[1])
     if connection.dialled_as != dialled_as:
-        raise errors.Refused("a new epoch has begun, whose data may lack what the old one has committed")
+        raise errors.Refused("a new epoch has begun, which may be missing commits from the previous one")
     if not found.rows:
-        raise errors.Refused("the marks of that time are deleted")
+        raise errors.Refused("the commit marks from that time have been deleted")
     if own is None:
         await _make_void(route, connection, mark, deadline)
     return None

@@ -27,7 +27,7 @@ MAX_LOSSES: Final = 2
 _SLOW_COMMIT_SECONDS = 0.2
 _TOO_LARGE: Final = (
     "if the transaction changed many megabytes, they did not reach the other members within 15 times"
-    " network-latency-ms: write less at a time, or raise that option"
+    " network-latency-ms: write less per transaction, or increase that option"
 )
 _MARK_FAILS: Final = (errors.ERROR, errors.FULL, errors.CONSTRAINT | 5 << 8)  # The last is a NOT NULL constraint.
 _LOST: Final = (errors.NotReady, errors.NotLeader)
@@ -230,7 +230,7 @@ class ReplayableTransaction(Generic[_C]):
         losses = 0
         while True:
             if (connection := self.connection) is None:
-                raise errors.NotReady("nothing was committed: the transaction is lost")
+                raise errors.NotReady("nothing was committed: the transaction was lost")
             was_usable = connection.usable
             try:
                 return await step(connection, *arguments, **keywords)
@@ -239,7 +239,7 @@ class ReplayableTransaction(Generic[_C]):
                 if not self.replays or connection.is_late or error.code == errors.NOT_RESENT:
                     raise
                 if losses >= MAX_LOSSES or self.retries_exhausted:
-                    raise _lost_again(error, "that has happened twice", error.code) from error
+                    raise _lost_again(error, "this has happened twice", error.code) from error
                 await self._replay(error)
 
     def release(self, *, close: bool = False) -> None:
@@ -364,7 +364,7 @@ class ReplayableTransaction(Generic[_C]):
 
     async def _replay_once(self, deadline: float) -> None:
         if (entries := self._journal.entries) is None:
-            raise errors.Refused(f"its statements and values have more than {journal.MAX_BYTES >> 20} MiB")
+            raise errors.Refused(f"its statements and parameters exceed {journal.MAX_BYTES >> 20} MiB")
         connection = await self._begin(deadline)
         try:
             if connection.dialled_as != self._dialled_as:
@@ -372,7 +372,7 @@ class ReplayableTransaction(Generic[_C]):
             self._prepare_replay(connection)
             for number, entry in enumerate(entries, 1):
                 if not entry.accept(await self._run(connection, entry.call)):
-                    raise errors.Refused(f"its statement {number} has another result now")
+                    raise errors.Refused(f"statement {number} now returns a different result")
             await self._leader_check.confirm_read(connection, deadline=self._route.wait_deadline())
         except BaseException:
             self.release(close=True)
@@ -384,18 +384,18 @@ class ReplayableTransaction(Generic[_C]):
 
 def _not_replayed(cause: errors.DbAccessorError, obstacle: str, code: int = 0) -> errors.NotReady:
     """Return the error for a transaction that was lost through `cause`, and that only its program can repeat."""
-    return errors.NotReady(f"nothing was committed, so repeat the transaction: {_loss(cause, obstacle)}", code=code)
+    return errors.NotReady(f"nothing was committed, so retry the transaction: {_loss(cause, obstacle)}", code=code)
 
 
 def _lost_again(cause: errors.DbAccessorError, obstacle: str, code: int = 0) -> errors.NotReady:
     """Return the error for a transaction that no next leader has run either. It may be what ends the leaders."""
     return errors.NotReady(
-        f"nothing was committed: {_loss(cause, obstacle)}; if a leader has crashed, this transaction may be the cause,"
-        " so look at the members' logs first",
+        f"nothing was committed: {_loss(cause, obstacle)}; if a leader crashed, this transaction may be the cause, so"
+        " check the members' logs before retrying",
         code=code,
     )
 
 
 def _loss(cause: errors.DbAccessorError, obstacle: str) -> str:
     reason = str(cause).removeprefix("nothing was committed: ")
-    return f"nothing was stored, because its connection was lost ({reason}), and it cannot be replayed: {obstacle}"
+    return f"nothing was stored because its connection was lost ({reason}), and it cannot be replayed: {obstacle}"

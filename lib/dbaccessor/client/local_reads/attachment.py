@@ -188,8 +188,8 @@ class Attachment:
         if leaders_build == self._build:
             return True
         warn_once(
-            f"this program's SQLite {self._build[0]} is another build than the leader's {leaders_build[0]}; install"
-            " the same wheel of dbaccessor for both"
+            f"this program's SQLite {self._build[0]} is a different build from the leader's {leaders_build[0]}; install"
+            " the same dbaccessor wheel for both"
         )
         return False
 
@@ -198,7 +198,7 @@ class Attachment:
         with contextlib.suppress(OSError, msgspec.DecodeError):
             reported = decoding.from_json(status_socket.ask(self._state_dir), Status).local_reads
             if reported is None:
-                return LocalReads(on=False, reason=f"the member in {self._state_dir} keeps no replica", lasting=True)
+                return LocalReads(on=False, reason=f"the member in {self._state_dir} has no replica", lasting=True)
             if not reported.on:
                 return reported
         return LocalReads(on=False, reason=f"the replica in {self._state_dir} cannot be reached: {error}")
@@ -207,4 +207,4 @@ class Attachment:
 @functools.lru_cache(256)
 def warn_once(problem: str) -> None:
     """Log why reads are not local. The cache suppresses a repetition of the same text."""
-    log.warning("reads go to the leader: %s", problem)
+    log.warning("sending reads to the leader: %s", problem)

@@ -114,7 +114,7 @@ class LocalDatabase(Database):
             return rows
 
         try:
-            async with retry.in_time(deadline, "the query did not end in time"):
+            async with retry.in_time(deadline, "the query did not finish in time"):
                 return await blocking.call(read_in_thread, self._threads)
         except BaseException:
             cancelled.set()

@@ -125,7 +125,7 @@ class EngineSqlite:
         number = len(self._callbacks.implementations)
         code = self._engine.dbaccessor_query_define(self._pointer, kind, name.encode(), argument_count, number)
         if code != sqlite3.SQLITE_OK:
-            raise sqlite3.OperationalError(f"{name} cannot be defined: check its name and its number of arguments")
+            raise sqlite3.OperationalError(f"{name} cannot be defined: check its name and argument count")
         self._callbacks.implementations.append(implementation)
 
     def _fill_part(self, part: list[tuple[Any, ...]]) -> Part:
@@ -203,7 +203,9 @@ class _Callbacks:
         try:
             topic, number, group, arguments = decode(question)
         except engine_messages.INVALID_TEXT_ERRORS as error:
-            raise sqlite_errors.from_function(error, "a text that is not UTF-8 cannot be passed to Python") from error
+            raise sqlite_errors.from_function(
+                error, "text that is not valid UTF-8 cannot be passed to Python"
+            ) from error
         if topic == _AUTHORIZE:
             return encode(int(self._guard.authorize(*arguments)))
         if topic == _PROGRESS:

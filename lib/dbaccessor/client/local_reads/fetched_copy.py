@@ -52,7 +52,7 @@ def read(route: SessionRoute, query: LocalQuery, max_bytes: int) -> Rows | None:
         raise sqlite_errors.to_client_error(error) from error
     except OSError as error:
         interruptions.pass_on(error)
-        raise errors.Refused(f"the query needs a copy of the database in the temporary directory: {error}") from error
+        raise errors.Refused(f"cannot copy the database to the temporary directory for this query: {error}") from error
 
 
 async def _fetch_if_cluster_is_small(route: SessionRoute, path: Path, max_bytes: int, deadline: float) -> bool:
@@ -69,8 +69,8 @@ async def _fetch_if_cluster_is_small(route: SessionRoute, path: Path, max_bytes:
         route.close_borrowed()
     if is_too_large:
         raise errors.Refused(
-            f"the database {route.database} has more than {max_bytes >> 20} MiB, so a query with a function in"
-            f" Python needs a replica: run {MIN_VOTERS} members, or compute the value in the program"
+            f"database {route.database} is larger than {max_bytes >> 20} MiB, so a query that calls a Python function"
+            f" needs a replica: run {MIN_VOTERS} members, or compute the value in your program"
         )
     return is_small
 

@@ -66,4 +66,4 @@ def required_moment(stale_seconds: float) -> float:
 def check_staleness(seconds: object) -> None:
     """Raise Refused unless `seconds` is a valid value for the argument `stale_seconds`."""
     if not isinstance(seconds, int | float) or isinstance(seconds, bool) or not 0 <= seconds < math.inf:
-        raise errors.Refused(f"`stale_seconds` is {repr(seconds)[:60]}: give a number of seconds, or 0")
+        raise errors.Refused(f"invalid `stale_seconds` value {repr(seconds)[:60]}: expected a number of seconds, or 0")

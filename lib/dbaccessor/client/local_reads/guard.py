@@ -57,7 +57,7 @@ class Guard:
     def check_time(self) -> None:
         """Raise NotReady if the query must end."""
         if time.monotonic() >= self.deadline or (self.is_cancelled is not None and self.is_cancelled()):
-            raise errors.NotReady("the query did not end in time")
+            raise errors.NotReady("the query did not finish in time")
 
     def note_progress(self) -> None:
         """Do the work of the progress handler. Raises NotReady if the query must end."""

@@ -118,7 +118,7 @@ class LocalReader:
         except sqlite3.Error as error:
             interruptions.pass_on(error)
             _raise_if_final(error, database, query)
-            log.debug("the leader answers %r: %s", query.statement.sql, error)
+            log.debug("sending %r to the leader: %s", query.statement.sql, error)
             return None
         self._open_results.add(rows)
         return rows

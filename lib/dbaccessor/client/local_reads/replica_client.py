@@ -40,7 +40,7 @@ APPLIER_SECONDS: Final = 0.2
 _LEADER_SECONDS: Final = 3.0
 # While the leader is silent, the local term is checked at this interval. A new term ends the wait early.
 _TERM_CHECK_SECONDS: Final = 0.1
-_WITHDRAWN: Final = "the replica is withdrawn"
+_WITHDRAWN: Final = "the replica has been withdrawn"
 
 # The cache saves time, because the leader sends the same bytes until its next commit.
 _decode_read_index = functools.lru_cache(4)(ReadIndex.decode)
@@ -79,7 +79,7 @@ class ReplicaClient:
         offer = self._offer
         self._caller = self._dialer.caller
         if (self._caller.cluster_uuid, self._caller.epoch) != (offer.cluster_uuid, offer.epoch):
-            raise DialError(f"the replica is of epoch {offer.epoch}, and the leader is in epoch {self._caller.epoch}")
+            raise DialError(f"the replica is from epoch {offer.epoch}, but the leader is in epoch {self._caller.epoch}")
         self._leader = self._open_stream(leader, purpose="read-index")
         self._leader_name = leader
         candidates = sorted(offer.voters - {leader, offer.name})
@@ -90,7 +90,7 @@ class ReplicaClient:
             with contextlib.suppress(DialError):
                 self._witnesses[name] = self._open_stream(name, purpose="terms")
         if not self._has_majority():
-            raise DialError("no majority of at least three voters can be reached")
+            raise DialError("cannot reach a majority of the voters, or there are fewer than three")
 
     def close(self) -> None:
         with self._lock:
@@ -235,7 +235,7 @@ class ReplicaClient:
         while len(data) < read_index.ANSWER.size:
             received = self._leader.receive(read_index.ANSWER.size - len(data), _TERM_CHECK_SECONDS)
             if not received and (freshness.now() >= deadline or self._shared.newest_term != local_term):
-                raise Disconnected("the leader does not answer")
+                raise Disconnected("the leader is not responding")
             data += received
         return _decode_read_index(data)
 

@@ -102,7 +102,7 @@ class ReplicaConnection:
                 self._inspect_schema()
             self._require_schema(query.schema_version)
             if self._has_converted_columns or len(columns) > wide_rows.MAX_COLUMNS:
-                raise sqlite3.NotSupportedError("only the leader gives this query's result")
+                raise sqlite3.NotSupportedError("only the leader can return this query's result")
         except BaseException as error:
             self._end_failed_query(error, release)
             raise

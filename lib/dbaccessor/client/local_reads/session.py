@@ -81,7 +81,7 @@ class LocalSession(Session):
         if statement.verb not in LOCAL_VERBS:
             return f"{statement.verb} runs on the leader"
         if self.transaction.is_open:
-            return "this is a transaction, and `local_transactions` is off"
+            return "a transaction is open and `local_transactions` is off"
         query = LocalQuery(statement, values, timeout_seconds=self._limits.statement_seconds, definitions=definitions)
         moment = max(freshness.required_moment(self._stale_seconds), self._used_leader_at)
         wait_seconds = self._limits.wait_seconds
@@ -104,9 +104,9 @@ class LocalSession(Session):
             # the leader has counted enough, or the query would have run on a copy.
             may_be_outdated = state is state_at_start or state.reason.startswith(shared_state.TOO_FEW_VOTERS)
             if state.lasting and not may_be_outdated:
-                return f"reads are not local: {state.reason}"
+                return f"local reads are unavailable: {state.reason}"
             if time.monotonic() >= deadline:
-                reason = state.reason or f"it is behind, or lacks the database {self._database}"
+                reason = state.reason or f"it is lagging, or does not have database {self._database}"
                 self._has_waited_in_vain = True
                 if substitute is not None:
                     return reason
@@ -133,7 +133,7 @@ class LocalSession(Session):
         try:
             rows = self._guarded(fetched_copy.read, self._route, query, max_bytes)
         except SchemaMismatch:
-            raise errors.NotReady("the schema has changed while the query began: repeat it") from None
+            raise errors.NotReady("the schema changed while the query was starting: retry the query") from None
         finally:
             self._used_leader_at = freshness.now()
         if rows is None:

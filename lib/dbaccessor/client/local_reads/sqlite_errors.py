@@ -39,7 +39,7 @@ def to_client_error(error: sqlite3.Error) -> errors.DbAccessorError:
     """Return the error that the client would have raised if the query had failed in this way on the leader."""
     code = getattr(error, "sqlite_errorcode", errors.ERROR)
     if code == errors.FULL:
-        message = f"{error} (code {code}); the query has filled this machine's temporary directory"
+        message = f"{error} (code {code}); the query filled this machine's temporary directory"
         return errors.Refused(message, code=code)
     return errors.from_failure(code, str(error), changes=False)
 

@@ -105,5 +105,5 @@ class EngineOverlay(EngineSqlite):
         code = self._engine.dbaccessor_transaction_run(self._pointer, self._state_pointer, request, max_rows)
         self._check(code)
         if code == sqlite3.SQLITE_ROW:
-            raise sqlite3.NotSupportedError("a statement has a large result")
+            raise sqlite3.NotSupportedError("a statement returns a large result")
         return engine_messages.decode_result(self._handle.output[: self._handle.output_size])

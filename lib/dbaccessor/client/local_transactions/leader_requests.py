@@ -118,12 +118,12 @@ class UnsentWrites:
     def obstacle(self, call: Call) -> str | None:
         """Return why this call cannot be added."""
         if not self.has_room_for(call):
-            return f"a write and its values have more than {MAX_WRITE_BYTES >> 20} MiB"
+            return f"a write and its parameters exceed {MAX_WRITE_BYTES >> 20} MiB"
         if MARKS in call.sql.lower():  # The commit's own mark may then fail, which only the leader can tell.
-            return "a statement changes the table of commit marks"
+            return "a statement modifies the commit mark table"
         _, opening, rest = call.sql.rpartition("/*")
         if opening and "*/" not in rest:  # It would hide the rest of the request, with the check and COMMIT.
-            return "a statement may end within a comment"
+            return "a statement may end in an unterminated comment"
         return None
 
     def add(self, call: Call, effect: Effect) -> None:

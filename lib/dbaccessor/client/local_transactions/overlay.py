@@ -48,12 +48,12 @@ _SETTINGS: Final = (
     f"PRAGMA cache_spill = {MAX_CHANGED_PAGES}",  # The overlay refuses to spill.
     "PRAGMA secure_delete = FAST",  # Otherwise, each freed page would count as changed.
 )
-_CALLS_HOST: Final = "a statement uses a function or a collation that SQLite itself does not implement"
-_WITHOUT_CLOCK: Final = "the leader has an earlier version, or its clock has recently disagreed"
+_CALLS_HOST: Final = "a statement uses a function or collation that is not built into SQLite"
+_WITHOUT_CLOCK: Final = "the leader runs an older version or its clock was recently out of sync"
 _OBSTACLES: Final = {
-    engine_overlay.DEPENDS_ON_CONNECTION: "a statement asks about its connection, or its schema does",
+    engine_overlay.DEPENDS_ON_CONNECTION: "a statement or its schema depends on connection state",
     engine_overlay.DEPENDS_ON_HOST: _CALLS_HOST,
-    engine_overlay.DEPENDS_ON_MODULE: "a write uses a virtual table of another module than FTS5",
+    engine_overlay.DEPENDS_ON_MODULE: "a write uses a virtual table module other than FTS5",
     engine_overlay.DEPENDS_ON_FTS5: f"a write uses a full-text index, and {_WITHOUT_CLOCK}",
 }
 
@@ -68,7 +68,7 @@ def obstacle_in(statement: Statement) -> str | None:
     if not is_query and not statement.counts_rows and statement.kind is not Kind.SAVEPOINT:
         return f"{statement.verb} runs on the leader"
     if statement.may_yield_nul or statement.width is wide_rows.Width.EXCEEDS:
-        return "the leader may refuse a statement's result"
+        return "the leader may reject a statement's result"
     return None
 
 
@@ -95,7 +95,7 @@ class _TransactionGuard(Guard):
         # `executemany` asks for the foreign keys, which depend only on the schema.
         lists_keys = first in ("foreign_key_list", "pragma_foreign_key_list")
         if not is_control and not lists_keys and not super()._allows(action, first, second):
-            raise sqlite3.NotSupportedError("a statement asks about its connection, or about the database's file")
+            raise sqlite3.NotSupportedError("a statement depends on connection state or on the database file")
         return True
 
 
@@ -176,11 +176,11 @@ class Overlay:
         with self._busy:
             self._begin(grant, foreign_keys=foreign_keys)
         if self._has_converted_columns:
-            raise sqlite3.NotSupportedError("the leader converts the values of a column")
+            raise sqlite3.NotSupportedError("the leader converts a column's values")
         if self._state.build != grant.build:
-            raise sqlite3.NotSupportedError("the leader has another version of the engine")
+            raise sqlite3.NotSupportedError("the leader runs a different engine version")
         if self._state.estimates != grant.estimates:
-            raise OtherEstimates("the leader's query planner has other statistics")
+            raise OtherEstimates("the leader's query planner has different statistics")
 
     def run(self, call: Call) -> Outcome:
         """Return the outcome that the leader would give. Call `obstacle_in` first. Also raises DbAccessorError."""
@@ -271,7 +271,7 @@ class Overlay:
             self._guard.cpu_deadline = math.inf
         self._check_repeatable(is_query=is_query, may_call_python=may_call_python)
         if isinstance(rows, PartWithInvalidText) or len(columns) > wide_rows.MAX_COLUMNS:
-            raise sqlite3.NotSupportedError("only the leader gives this statement's result")
+            raise sqlite3.NotSupportedError("only the leader can return this statement's result")
         return self._make_result(call.statement, rows, columns)
 
     def _let_others_run(self) -> None:
@@ -297,15 +297,15 @@ class Overlay:
         if self._recording.used:
             self._check_inputs(is_query=is_query)
         if self._state.changes.has_random_rowid:
-            raise sqlite3.NotSupportedError("a table has used its largest rowid, so SQLite draws new ones at random")
+            raise sqlite3.NotSupportedError("a table has reached the maximum rowid, so SQLite picks new ones at random")
 
     def _check_inputs(self, *, is_query: bool) -> None:
         if self._recording.used & engine_overlay.USES_TIME_ZONE:
             raise sqlite3.NotSupportedError("a statement uses the leader's time zone, through 'localtime' or 'utc'")
         if not self._recording.has_leaders_clock:
-            raise sqlite3.NotSupportedError(f"a statement uses the time or chance, and {_WITHOUT_CLOCK}")
+            raise sqlite3.NotSupportedError(f"a statement uses the current time or random values, and {_WITHOUT_CLOCK}")
         if not is_query and self._recording.size > (limit := engine_overlay.MAX_RECORDED_BYTES):
-            raise sqlite3.NotSupportedError(f"a write draws more than {limit >> 10} KiB of random bytes")
+            raise sqlite3.NotSupportedError(f"a write generates more than {limit >> 10} KiB of random bytes")
 
     def _check_dependencies(self, *, may_call_python: bool) -> None:
         dependencies = self._state.dependencies

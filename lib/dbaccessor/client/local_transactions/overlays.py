@@ -60,15 +60,19 @@ class Overlays:
     def find_replica(self, route: SessionRoute, *, is_patient: bool) -> ReplicaClient:
         """Return the client of the replica. Call this before taking the write lock, because it may wait."""
         if engine_overlay.load() is None or route.database == CONTROLLER:
-            raise sqlite3.NotSupportedError("this libdqlite runs the transactions of this database only on the leader")
+            raise sqlite3.NotSupportedError(
+                "with this libdqlite, transactions on this database can only run on the leader"
+            )
         if time.monotonic() < self._paused_until:
-            raise NotYet("the leader and the replica have recently disagreed")
+            raise NotYet("the leader and the replica recently disagreed")
         self.reader.wait_for_first_attempt(route.limits.wait_seconds / 2)
         deadline = time.monotonic() + route.limits.wait_seconds / 2
         outdated = None
         while (replica_client := self.reader.use_replica()) is None or replica_client.is_member_silent():
             state = self.reader.state
-            reason = f"reads are not local: {state.reason or 'the replica is withdrawn, or does not answer'}"
+            reason = (
+                f"local reads are unavailable: {state.reason or 'the replica has been withdrawn or is not responding'}"
+            )
             is_gone = not state.on and state is not attachment.DETACHED
             may_wait = is_patient and (self.is_needed or not is_gone)
             if state.lasting and state is not outdated:
@@ -105,9 +109,9 @@ class Overlays:
             connection, grant.term, grant.log_index, witness_terms, answer_seconds
         ):
             if replica_client.is_closed:
-                raise NotYet("the leader or the members have changed")
+                raise NotYet("the leader or the membership has changed")
             if not is_patient or replica_client.is_member_silent() or time.monotonic() >= deadline or not self._wait():
-                raise NotYet("the replica is behind")
+                raise NotYet("the replica is lagging")
         self._missed_at = math.inf
 
     def acquire(self, replica_client: ReplicaClient, database: str) -> PooledOverlay:
@@ -135,13 +139,19 @@ class Overlays:
         """Leave all transactions to the leader for a while, so that one that the program repeats can succeed."""
         self._paused_until = time.monotonic() + PAUSE_SECONDS
         log.warning(
-            "transactions run on the leader for %g s, because it and the replica disagree: %s", PAUSE_SECONDS, problem
+            "running transactions on the leader for %g s because it disagrees with the replica: %s",
+            PAUSE_SECONDS,
+            problem,
         )
 
     def pause_inputs(self, problem: str) -> None:
         """Leave the statements that use the time to the leader for a while, because a clock is being corrected."""
         self._inputs_paused_until = time.monotonic() + PAUSE_SECONDS
-        log.warning("transactions that use the time or chance run on the leader for %g s: %s", PAUSE_SECONDS, problem)
+        log.warning(
+            "running transactions that use the current time or random values on the leader for %g s: %s",
+            PAUSE_SECONDS,
+            problem,
+        )
 
     @property
     def records_inputs(self) -> bool:

@@ -43,7 +43,7 @@ class ReplicaSession(LocalSession):
             return super().run_here(statement, values, definitions, leader_sql, substitute)
         transaction.check_alive()
         if transaction.work is None and transaction.is_deferred:
-            return "a deferred transaction reads on the leader until its first write"
+            return "a deferred transaction reads from the leader until its first write"
         self._overlays.is_needed |= substitute is None
         if transaction.work is None:
             self.run(_TAKE_LOCK, ())
@@ -52,9 +52,9 @@ class ReplicaSession(LocalSession):
         if work.has_missed_replica and substitute is None:
             self._guarded(self._continue_with, work.replay_on_replica)
         if not work.is_on_replica:
-            reason = f"this transaction runs on the leader, because {work.obstacle}"
+            reason = f"this transaction runs on the leader because {work.obstacle}"
             if work.is_obstacle_passing and substitute is None:
-                raise errors.NotReady(f"this query needs the replica, so call rollback() and repeat: {reason}")
+                raise errors.NotReady(f"this query needs the replica, so call rollback() and retry: {reason}")
             return reason
         query = QueryWithDefinitions(statement, values, definitions, substitute)
         outcome = self._guarded(self._run_in_transaction, transaction, query)

@@ -30,8 +30,8 @@ from dbaccessor.sql.statements import GRANT_FUNCTION, Kind, Statement
 from dbaccessor.sql.values import Value
 from dbaccessor.support import interruptions
 
-_OLD_LEADER: Final = "the leader has an earlier version, or a distribution's libdqlite"
-_LOST: Final = "it has lost its first connection to the leader"
+_OLD_LEADER: Final = "the leader runs an older version or a distribution's libdqlite"
+_LOST: Final = "it lost its original connection to the leader"
 # Each write has run on the replica in a tenth of this time. The leader may be slower, and compiles each one again.
 _MAX_WRITE_SECONDS: Final = 10 * overlay.MAX_CPU_SECONDS
 _MAX_UNSENT_SECONDS: Final = leader_requests.MAX_WRITES * overlay.MAX_CPU_SECONDS
@@ -99,7 +99,7 @@ class ReplicaTransaction(ReplayableTransaction[SyncConnection]):
         await self.roll_back()
         self._is_patient = True
         self._replays_on_replica = True
-        await self._replay(errors.NotReady("it had to wait for the replica, without the write lock"))
+        await self._replay(errors.NotReady("it released the write lock to wait for the replica"))
         self._replays_on_replica = False
 
     async def run_first(self, connection: SyncConnection, call: Call, wait_seconds: float) -> Outcome:
@@ -163,7 +163,7 @@ class ReplicaTransaction(ReplayableTransaction[SyncConnection]):
             connection.lacks_grants = True
             self._leave_replica(_OLD_LEADER)
         elif (grant := Grant.decode(*answer.rows[0])) is None or connection.anchor is None:
-            self._leave_replica("the members are changing, or the database is full", is_passing=True)
+            self._leave_replica("the membership is changing or the database is full", is_passing=True)
         else:
             grant, connection.clock_skew_microseconds = grant.correct_clock(
                 asked_at, connection.clock_skew_microseconds
@@ -230,7 +230,7 @@ class ReplicaTransaction(ReplayableTransaction[SyncConnection]):
         assert self._overlay is not None
         pooled = self._overlay
         if not connection.usable:
-            raise errors.NotReady(f"nothing was committed, so repeat the transaction: {_LOST}", code=errors.NOT_RESENT)
+            raise errors.NotReady(f"nothing was committed, so retry the transaction: {_LOST}", code=errors.NOT_RESENT)
         seconds = self._session_route.limits.statement_seconds
         outcome: Result | errors.DbAccessorError
         note_activity()
@@ -246,19 +246,19 @@ class ReplicaTransaction(ReplayableTransaction[SyncConnection]):
             raise errors.NotReady(f"nothing was committed: {outcome}", code=errors.NOT_RESENT)
         self._unsent.latest_time = pooled.connection.latest_time
         if not pooled.connection.is_in_transaction:
-            self._leave_replica(f"a query has failed: {outcome}")
+            self._leave_replica(f"a query failed: {outcome}")
         return outcome
 
     def _leave_replica_after(self, error: Exception) -> None:
         interruptions.pass_on(error)
         is_obstacle = isinstance(error, sqlite3.NotSupportedError)
-        obstacle = str(error) if is_obstacle else f"a statement has failed on the replica: {error}"
+        obstacle = str(error) if is_obstacle else f"a statement failed on the replica: {error}"
         self._leave_replica(obstacle, is_passing=isinstance(error, NotYet))
 
     def _leave_replica(self, obstacle: str, *, is_passing: bool = False) -> None:
         self.obstacle = obstacle
         self.is_obstacle_passing = is_passing
-        log.debug("the leader runs a transaction, because %s", obstacle)
+        log.debug("running a transaction on the leader because %s", obstacle)
         self._release_overlay()
 
     def _release_overlay(self) -> None:
@@ -372,11 +372,11 @@ class ReplicaTransaction(ReplayableTransaction[SyncConnection]):
             self._overlays.pause_inputs(str(error))
         elif error.code != errors.FULL:  # Only the leader writes the rest of a full-text index, which may not fit.
             self._overlays.pause(str(error))
-        return errors.NotReady(f"the leader has refused writes that the replica had accepted: {error}")
+        return errors.NotReady(f"the leader rejected writes that the replica had accepted: {error}")
 
     async def _replay_once(self, deadline: float) -> None:
         if self._has_used_definitions:
-            raise errors.Refused("the leader lacks the functions of the program that one of its queries has used")
+            raise errors.Refused("one of its queries used Python functions that are not available on the leader")
         if self._replays_on_replica:
             self._find_replica()
         else:

@@ -40,8 +40,8 @@ _CREATION_PAUSE_SECONDS = 0.1
 _CLOSED = "this process has closed its connections to the cluster"
 
 _HOW_TO_CREATE = (
-    "check the name. Only a member creates a database, so add it to --database of one `dbaccessor serve` and restart"
-    " that member, or pass a member's `address` to connect"
+    "check the name. Only a member can create a database, so add it to --database on one `dbaccessor serve` and restart"
+    " that member, or pass a member's `address` to connect()"
 )
 _T = TypeVar("_T")
 
@@ -103,8 +103,8 @@ class Client:
         except errors.Refused as error:
             while await blocking.call(lambda: self._is_being_created(database)):
                 if time.monotonic() + _CREATION_PAUSE_SECONDS >= deadline:
-                    problem = f"the member has not created the database {database!r} yet"
-                    raise errors.NotReady(f"{problem}: `dbaccessor ready` says why") from error
+                    problem = f"the member has not created database {database!r} yet"
+                    raise errors.NotReady(f"{problem}: run `dbaccessor ready` to see why") from error
                 await asyncio.sleep(_CREATION_PAUSE_SECONDS)
             try:
                 await self.databases.require(database, deadline)

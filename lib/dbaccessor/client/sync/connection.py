@@ -39,7 +39,7 @@ def finish(work: Coroutine[Any, Any, _T]) -> _T:
     except StopIteration as end:
         return cast(_T, end.value)
     work.close()
-    raise RuntimeError("a blocking request has waited for an event loop")
+    raise RuntimeError("a blocking request tried to wait on an event loop")
 
 
 def _heartbeat(idle_limit_seconds: float) -> bytes:
@@ -184,7 +184,7 @@ class SyncConnection(BaseConnection):
             if kind != _FILES:
                 self._decoder.feed(header + self._read(words * values.WORD))
                 self.expect(await self.receive(), wire.Empty, changes=False)
-                raise wire.ProtocolError("a dump has no files")
+                raise wire.ProtocolError("the dump contains no files")
             for number in range(*struct.unpack("<Q", self._read(values.WORD))):
                 while 0 not in self._read(values.WORD):  # The file's name.
                     pass
@@ -204,11 +204,11 @@ class SyncConnection(BaseConnection):
     def _check_deadline(self) -> None:
         if time.monotonic() >= self._deadline:
             self.is_late = True
-            raise Disconnected("no answer in time")
+            raise Disconnected("timed out waiting for a response")
 
     def _check_slow(self) -> None:
         self._check_deadline()
         if (leader := self._find_leader()) == self.name:
             self.led_at = time.monotonic()
         elif pool.is_lost(leader, time.monotonic() - self.led_at):
-            raise Disconnected(f"it does not answer, and {leader or 'no member'} leads")
+            raise Disconnected(f"it is not responding, and {leader or 'no member'} is the leader")

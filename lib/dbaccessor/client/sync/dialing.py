@@ -45,7 +45,7 @@ def _open(dialer: Dialer, endpoint: Endpoint, hello: Hello) -> socket.socket:
         length = handshake.body_length(read_exactly(stream, handshake.HEADER.size))
         answer = handshake.decode(Answer, read_exactly(stream, length))
         if not answer.accepted:
-            raise RefusedByPeer(f"it refuses: {answer.reason}", answer)
+            raise RefusedByPeer(f"it rejected the connection: {answer.reason}", answer)
     except BaseException:
         endpoint.avoid()
         if stream is not None:
@@ -59,6 +59,6 @@ def read_exactly(stream: socket.socket, size: int) -> bytes:
     data = b""
     while len(data) < size:
         if not (more := stream.recv(size - len(data))):
-            raise EOFError("the connection has ended")
+            raise EOFError("the connection was closed")
         data += more
     return data

@@ -30,7 +30,7 @@ from dbaccessor.dqlite.protocol.results import Result
 from dbaccessor.dqlite.protocol.wire import Value
 from dbaccessor.sql.statements import Kind, Statement
 
-_INTERRUPTED = "an exception has interrupted one of its statements"
+_INTERRUPTED = "an exception interrupted one of its statements"
 # The leader's proxy takes each COMMIT for the end of the write lock. This empty statement corrects that.
 _STILL_LOCKS = wire.Request(wire.RequestType.EXEC_SQL, (0, ""), mark=wire.LOCKS)
 
@@ -195,7 +195,7 @@ class Session:
             seconds = self._limits.statement_seconds
             # If the member has led meanwhile, the query is the cause, and would take as long again.
             if connection.is_late and connection.led_at > connection.asked_at and time.monotonic() >= ends_at:
-                problem = f"{error}: the query has run for statement_seconds ({seconds:g} s)"
+                problem = f"{error}: the query exceeded statement_seconds ({seconds:g} s)"
                 raise errors.NotReady(problem, code=errors.NOT_RESENT) from error
             raise
         route.release(connection)
@@ -287,7 +287,9 @@ class Session:
     def _check_lock(self, lock_seconds: float | None) -> None:
         """Fail a write that must not wait, if this process has the lock. The leader would let it wait for a second."""
         if lock_seconds == 0 and (holder := self._client.lock_holders.get(self._database)) and holder.holds_lock():
-            raise errors.NotReady(f"{NO_LOCK}: database is locked by a transaction of this process", code=errors.BUSY)
+            raise errors.NotReady(
+                f"{NO_LOCK}: database is locked by another transaction in this process", code=errors.BUSY
+            )
 
     def _run_first(self, transaction: SyncTransaction, call: Call) -> Outcome:
         """Take the write lock, and run the statement. The transaction has begun once the outcome is confirmed."""

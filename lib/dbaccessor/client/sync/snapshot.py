@@ -30,11 +30,11 @@ from dbaccessor.sql import marks, statements
 
 _OUTDATED: Final = (
     "database is locked: another connection has written since this transaction's first query, so call rollback() and"
-    " repeat the transaction, or begin it with BEGIN IMMEDIATE"
+    " retry the transaction, or start it with BEGIN IMMEDIATE"
 )
-_CHANGED: Final = "its snapshot was lost, and the data that it had read has changed since"
-_PAUSED: Final = "the leader lets no transaction begin to read until it has emptied its write-ahead log"
-_CROWDED: Final = "too many transactions are reading on the leader: end them sooner, or use smaller pools"
+_CHANGED: Final = "its snapshot was lost, and the data it read has since changed"
+_PAUSED: Final = "the leader is holding back new read transactions until it has emptied its write-ahead log"
+_CROWDED: Final = "too many read transactions are open on the leader: finish them sooner, or use smaller pools"
 
 
 def _own_query(sql: str, values: tuple[Value, ...] = ()) -> Call:
@@ -67,7 +67,7 @@ class Snapshot:
         try:
             return await retries.run(self._run_once, call, retries.deadline)
         except _Changed as error:
-            raise errors.NotReady(f"call rollback() and repeat the transaction: {error}") from None
+            raise errors.NotReady(f"call rollback() and retry the transaction: {error}") from None
         finally:
             if self._connection is None:
                 self.close()

@@ -61,7 +61,7 @@ class Stream:
     def send_at_once(self, data: bytes) -> None:
         """Send a short message, for which a healthy connection always has room."""
         if self.send(data, 0) != len(data):
-            raise Disconnected("it does not read")
+            raise Disconnected("the peer is not reading from the connection")
 
     def receive(self, max_bytes: int, seconds: float) -> bytes:
         """Return the next bytes, or none if none arrive in time."""
@@ -73,7 +73,7 @@ class Stream:
                 _raise_unless_busy(error)
                 continue
             if not data:
-                raise Disconnected("the node ended the connection")
+                raise Disconnected("the node closed the connection")
             return data
         return b""
 
@@ -81,7 +81,7 @@ class Stream:
         data = b""
         while len(data) < size:
             if not (more := self.receive(size - len(data), seconds)):
-                raise Disconnected("no answer in time")
+                raise Disconnected("timed out waiting for a response")
             data += more
         return data
 

@@ -53,4 +53,4 @@ class SyncTransaction(TransactionState):
         ):
             self.failure = f"it was idle for {self.idle_seconds:g} s"
         if self.failure is not None:
-            raise errors.NotReady(f"the transaction was rolled back, so call rollback() and repeat it: {self.failure}")
+            raise errors.NotReady(f"the transaction was rolled back, so call rollback() and retry it: {self.failure}")

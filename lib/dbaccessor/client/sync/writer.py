@@ -144,7 +144,9 @@ class Writer:
         connection = await work.begin(retries.deadline)
         if self._route.is_claimed(connection):
             await work.roll_back()
-            raise LockNotGranted(f"{NO_LOCK}: database is locked by a transaction of this process", code=errors.BUSY)
+            raise LockNotGranted(
+                f"{NO_LOCK}: database is locked by another transaction in this process", code=errors.BUSY
+            )
         return connection
 
 

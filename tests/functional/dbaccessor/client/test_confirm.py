@@ -45,7 +45,9 @@ def test_voters_vouch_for_the_leader_they_follow_and_for_no_other(three: Process
             # Whoever has voted goes on naming its old leader until it hears from the new one.
             while (named := await follower.leader()) is None or named[1] != three.name(new):
                 await asyncio.sleep(0.005)
-        with pytest.raises(errors.NotReady, match=with_facts(f"member {old}", "not confirmed", f"names member {new}")):
+        with pytest.raises(
+            errors.NotReady, match=with_facts(f"member {old}", "not be confirmed", f"follows member {new}")
+        ):
             await ask()
         confirmer.close()
 

@@ -47,7 +47,7 @@ def test_transaction_commits_on_exit_and_rolls_back_on_error(nodes: InProcess):
             await database.run(fail)
 
         assert await content(database) == ["one"]
-        with pytest.raises(errors.Refused, match="over"):
+        with pytest.raises(errors.Refused, match="already ended"):
             await transaction.execute("INSERT INTO t(b) VALUES(?)", ("late",))
 
     on_one_node(nodes, play)
@@ -86,7 +86,7 @@ def test_no_statement_runs_after_sqlite_has_rolled_the_transaction_back(nodes: I
         await transaction.execute("INSERT INTO t(b) VALUES('y')")
         with pytest.raises(errors.Refused, match="UNIQUE"):
             await transaction.execute("INSERT OR ROLLBACK INTO t(b) VALUES('x')")
-        with pytest.raises(errors.Refused, match="failed already"):
+        with pytest.raises(errors.Refused, match="already failed"):
             await transaction.execute("INSERT INTO t(b) VALUES('z')")
 
     async def play(database: Database) -> None:

@@ -117,7 +117,7 @@ def test_a_pruned_mark_leaves_the_commit_in_doubt(db, other, lose, monkeypatch):
     db.execute(ADD)
     lose(MARK, arrives=True, then=lambda _: prune(other, monkeypatch))
 
-    with pytest.raises(dbapi.CommitInDoubt, match="marks of that time are deleted"):
+    with pytest.raises(dbapi.CommitInDoubt, match="marks from that time have been deleted"):
         db.commit()
 
     assert count(other) == 1
@@ -135,7 +135,7 @@ def test_a_missing_mark_proves_nothing_in_another_epoch(db, other, lose):
 
 @pytest.mark.parametrize("change", [ADD, "UPDATE counter SET n = 0.0"])
 def test_a_replay_with_another_result_commits_nothing(db, other, lose, change):
-    with pytest.raises(dbapi.Unavailable, match="nothing was committed.*another result"), db.transaction():
+    with pytest.raises(dbapi.Unavailable, match="nothing was committed.*different result"), db.transaction():
         db.execute("INSERT INTO t VALUES (?)", (count(db),))
         lose(MARK, arrives=False, then=lambda _: other.execute(change))
 
@@ -158,7 +158,7 @@ def test_a_replay_with_another_rowid_than_the_program_has_read_commits_nothing(d
     db.execute(f"UPDATE counter SET n = {'last_insert_rowid()' if in_sql else cursor.lastrowid}")
     lose(MARK, arrives=False, then=lambda _: other.execute("INSERT INTO t VALUES ('other')"))
 
-    with pytest.raises(dbapi.Unavailable, match="statement 1 has another result"):
+    with pytest.raises(dbapi.Unavailable, match="statement 1 now returns a different result"):
         db.commit()
 
     assert count(other) == 0
@@ -228,7 +228,7 @@ def test_a_slow_statement_is_not_sent_to_the_next_leader(other, lose, monkeypatc
     other.executescript(before)
     lose(sql.encode(), arrives=False, then=after_a_long_run)
 
-    with pytest.raises(dbapi.Unavailable, match=with_facts("3 s", "not sent", "next leader")):
+    with pytest.raises(dbapi.Unavailable, match=with_facts("3 s", "not resent", "next leader")):
         other.execute(sql)
 
     other.rollback()
@@ -243,7 +243,7 @@ def test_a_database_does_not_resend_a_slow_statement_either(empty, other, lose, 
 
     lose(sql.encode(), arrives=False, then=after_a_long_run)
 
-    with pytest.raises(errors.NotReady, match="not sent to the next leader"):
+    with pytest.raises(errors.NotReady, match="not resent to the next leader"):
         asyncio.run(story())
 
 

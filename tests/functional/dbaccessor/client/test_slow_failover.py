@@ -46,7 +46,7 @@ def test_slow_queries_end_with_their_leader(three, monkeypatch):
             time.sleep(0.05)
         three.kill(leader)
 
-    assert all("not sent to the next leader" in str(query.exception()) for query in queries)
+    assert all("not resent to the next leader" in str(query.exception()) for query in queries)
     assert len(connections) == 2
 
 

@@ -210,7 +210,7 @@ def test_a_block_reads_under_the_write_lock(connect, other):
 def test_many_readers_leave_connections_for_writers(connect, other):
     readers = [begin_reading(connect()) for _ in range(reader_gate.MAX_PER_DATABASE)]
 
-    with pytest.raises(dbapi.Unavailable, match="too many transactions are reading"):
+    with pytest.raises(dbapi.Unavailable, match="too many read transactions are open"):
         begin_reading(connect(wait_seconds=1))
     other.execute(ADD)
     readers.pop().rollback()

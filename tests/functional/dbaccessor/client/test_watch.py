@@ -90,7 +90,7 @@ def test_watch_behind_the_log_raises_changes_missed(play, monkeypatch):
         await changes.start()
         await db.executemany("INSERT INTO job (state) VALUES (?)", [(n,) for n in range(6)])
 
-        with pytest.raises(dbaccessor.ChangesMissed, match="the log no longer has"):
+        with pytest.raises(dbaccessor.ChangesMissed, match="the change log no longer contains"):
             await anext(changes)
         assert await db.scalar(f"SELECT count(*) FROM {changelog.LOG}") == 1 + 5
 
@@ -122,7 +122,7 @@ def test_position_from_another_history_raises_changes_missed(play):
 
         with pytest.raises(dbaccessor.ChangesMissed):
             await anext(db.watch("job", after=f"{number}-000000000000"))
-        with pytest.raises(dbaccessor.Refused, match="there is no table jbo"):
+        with pytest.raises(dbaccessor.Refused, match="table jbo does not exist"):
             await anext(db.watch("jbo"))
 
     play(story)
@@ -287,7 +287,7 @@ def test_a_table_of_the_user_with_the_name_of_the_log_is_left_alone(play, column
         await db.executescript(f"CREATE TABLE Schema_Change ({columns}); INSERT INTO schema_change (seq) VALUES (1)")
         schema = await db.read("SELECT sql FROM sqlite_schema")
 
-        with pytest.raises(dbaccessor.Refused, match="your table Schema_Change: give yours another name"):
+        with pytest.raises(dbaccessor.Refused, match="your table Schema_Change: rename yours"):
             await anext(db.watch("job", after=after))
 
         assert await db.read("SELECT sql FROM sqlite_schema") == schema

@@ -182,7 +182,7 @@ def test_connector_follows_only_the_first_of_two_rival_epochs(monkeypatch: pytes
         assert await found({"127.0.0.1": first, "127.0.0.2": second}) == "node-1"
         with pytest.raises(errors.NotReady, match=with_facts("member 2", "two epochs", 2, "aa", "bb")):
             await found({"127.0.0.2": second})
-        with pytest.raises(errors.NotReady, match="member 2 is of another cluster or epoch"):
+        with pytest.raises(errors.NotReady, match="member 2 belongs to another cluster or epoch"):
             await found({"127.0.0.2": Epoch(1, "aa")})
         assert await found({"127.0.0.2": Epoch(3, "bb")}) == "node-2"
 

@@ -45,7 +45,7 @@ def test_not_ready_after_indefinite_raises_indefinite(afterwards: Exception):
         outcome(DOUBT, afterwards)
 
     assert found.value.__cause__ is afterwards
-    assert str(found.value) == f"{DOUBT}; asked again: {afterwards}"
+    assert str(found.value) == f"{DOUBT}; the retry failed: {afterwards}"
 
 
 @pytest.mark.parametrize("only", NOTHING_DONE)

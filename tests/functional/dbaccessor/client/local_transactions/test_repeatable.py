@@ -35,13 +35,13 @@ MOVES = {
     "SELECT datetime(0, 'unixepoch', 'u' || 'tc')": "time zone",
     "INSERT INTO history VALUES (1, randomblob(70000))": "random bytes",
     "UPDATE page SET views = sin(id)": "function",
-    "INSERT INTO crowded DEFAULT VALUES": "largest rowid",
+    "INSERT INTO crowded DEFAULT VALUES": "maximum rowid",
     "INSERT INTO area VALUES (1, 2, 3)": "virtual table",
     "INSERT INTO history SELECT id, low FROM area": "virtual table",
     "CREATE INDEX IF NOT EXISTS by_views ON page (views)": "CREATE",
     "PRAGMA table_info(page)": "PRAGMA",
-    "SELECT sqlite_version()": "asks about",
-    "DELETE FROM schema_commit_mark WHERE changed IS NULL": "commit marks",
+    "SELECT sqlite_version()": "depends on connection state",
+    "DELETE FROM schema_commit_mark WHERE changed IS NULL": "commit mark table",
     "UPDATE page SET views = 7 /* without an end": "comment",
     "INSERT INTO history VALUES (1, zeroblob(2000000))": "too big",
     f"{COUNT_TO.format(6)} INSERT INTO history SELECT i, zeroblob(900000) FROM n": "full",
@@ -307,7 +307,7 @@ def test_a_leader_of_0_6_0_gets_the_statements_that_it_cannot_repeat(tmp_path, c
                     site.db.execute("INSERT INTO page (title) VALUES ('undone'), ('home')")
                 assert obstacle(site.db) is None
                 site.db.execute(sql)
-                assert has_facts(obstacle(site.db), "earlier version")
+                assert has_facts(obstacle(site.db), "older version")
                 seen = content(site.db)
             assert content(site.remote) == seen
 

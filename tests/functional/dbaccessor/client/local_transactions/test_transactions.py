@@ -130,7 +130,7 @@ def test_a_statement_with_few_but_slow_steps_ends_at_its_deadline(site):
     db = site.connect(statement_seconds=0.3)
     db.create_function("twice", 1, lambda value: 2 * value, deterministic=True)  # SQLite calls it only once.
     db.execute("BEGIN")
-    with pytest.raises(dbapi.Unavailable, match="committed: the query did not end in time"):
+    with pytest.raises(dbapi.Unavailable, match="committed: the query did not finish in time"):
         db.execute(f"{COUNT_TO.format(1500)} SELECT sum(length(hex(zeroblob(twice(1) * 2000000 + i)))) FROM n")
     db.rollback()
 
@@ -331,7 +331,7 @@ def test_a_python_function_waits_for_the_replica_or_asks_for_a_repetition(site, 
 
     monkeypatch.setattr(overlays, "_PATIENCE_SECONDS", 0.01)
     monkeypatch.setattr(ReplicaClient, "has_leaders_state", lambda *_: False)
-    with pytest.raises(dbapi.Unavailable, match=with_facts("repeat", "behind")), site.db.transaction():
+    with pytest.raises(dbapi.Unavailable, match=with_facts("retry", "lagging")), site.db.transaction():
         site.db.execute("SELECT twice(1)")
 
 
@@ -370,7 +370,7 @@ def test_a_transaction_fails_if_its_reads_change_while_it_waits_for_the_replica(
         site.remote.execute("UPDATE page SET views = 5")
         return find_replica(*arguments, **options)
 
-    with pytest.raises(dbapi.Unavailable, match=with_facts("repeat", "another result")), site.db.transaction():
+    with pytest.raises(dbapi.Unavailable, match=with_facts("retry", "different result")), site.db.transaction():
         with without_replica(site, monkeypatch):
             site.db.execute("UPDATE page SET views = ?", [site.db.execute("SELECT views + 1 FROM page").scalar()])
         monkeypatch.setattr(overlays.Overlays, "find_replica", after_another_write)
@@ -430,7 +430,7 @@ def test_a_transaction_that_has_lost_its_lock_commits_only_if_its_reads_still_ho
             site.db.commit()
         else:
             site.remote.execute(ADD, (other_title,))
-            with pytest.raises(dbapi.Unavailable, match="another result"):
+            with pytest.raises(dbapi.Unavailable, match="different result"):
                 site.db.commit()
             site.db.rollback()
         assert site.titles() == outcome
@@ -440,7 +440,7 @@ def test_a_transaction_that_has_used_a_python_function_is_not_replayed(site):
     site.db.execute("BEGIN")
     site.db.execute(ADD, (site.db.execute("SELECT twice(title) FROM page").scalar(),))
     site.db._session.transaction.work.connection.close()
-    with pytest.raises(dbapi.Unavailable, match=with_facts("repeat", "functions")):
+    with pytest.raises(dbapi.Unavailable, match=with_facts("retry", "functions")):
         site.db.commit()
 
     assert site.titles() == ["home"]

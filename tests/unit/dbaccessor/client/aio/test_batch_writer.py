@@ -135,7 +135,7 @@ def test_a_batch_is_bounded_in_bytes():
         await asyncio.gather(*(committer.submit(str(n), "x" * 1000, 0) for n in range(100)))
         assert len(node.batches) == 4
         assert max(map(len, node.batches)) < 30 * 1024
-        with pytest.raises(errors.Refused, match="a batch has room for"):
+        with pytest.raises(errors.Refused, match="the limit for a batch is"):
             await committer.submit("long", "x" * 30000, 0)
 
     hold(play)

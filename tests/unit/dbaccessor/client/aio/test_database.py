@@ -242,7 +242,7 @@ def test_retries_end_at_the_deadline_with_the_last_reason():
     async def play(node: FakeNode, database: Database) -> None:
         node.script = answering(BEGIN=[failure(5, "database is locked")] * 1000)
         started = asyncio.get_running_loop().time()
-        with pytest.raises(errors.NotReady, match="database is locked|too late|no answer"):
+        with pytest.raises(errors.NotReady, match="database is locked|too late|no response"):
             await database.run(insert, deadline_seconds=0.2)
         assert asyncio.get_running_loop().time() - started < 1
         # With pauses of 5 to 50 ms, and no fewer attempts than the longest pause allows.
@@ -265,7 +265,7 @@ def test_transactions_queue_up_to_max_waiting(monkeypatch: pytest.MonkeyPatch):
                 group.create_task(database.run(hold_on))
             while not node.statements:
                 await asyncio.sleep(0)
-            with pytest.raises(errors.Refused, match="2 transactions wait"):
+            with pytest.raises(errors.Refused, match="2 transactions are already waiting"):
                 await database.run(insert)
             release.set()
         assert node.statements == ["BEGIN IMMEDIATE", "COMMIT"] * 3
@@ -294,7 +294,7 @@ def test_pool_closes_idle_connections_and_keeps_those_in_use(monkeypatch: pytest
 def test_transaction_queued_past_its_deadline_raises_not_ready():
     async def play(node: FakeNode, database: Database) -> None:
         async with database.transaction():
-            with pytest.raises(errors.NotReady, match="did not end in time"):
+            with pytest.raises(errors.NotReady, match="did not finish in time"):
                 await database.run(insert, deadline_seconds=0.05)
         await database.run(insert)
 

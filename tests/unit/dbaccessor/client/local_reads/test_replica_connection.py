@@ -96,10 +96,10 @@ def test_a_column_whose_values_libdqlite_changes_leaves_the_database_to_the_lead
 
 
 def test_an_endless_query_ends_at_its_deadline_also_while_it_streams(run):
-    with pytest.raises(errors.NotReady, match="did not end in time"):
+    with pytest.raises(errors.NotReady, match="did not finish in time"):
         run(f"{NUMBERS} SELECT count(*) FROM n", 0.01)
     rows = run(f"{NUMBERS} SELECT i FROM n WHERE i < 1500", 0.3)
-    with pytest.raises(errors.NotReady, match="did not end in time"):
+    with pytest.raises(errors.NotReady, match="did not finish in time"):
         list(rows.parts)
 
     assert len(run.ended) == 2
@@ -290,7 +290,7 @@ def test_the_programs_definitions_work_as_in_sqlite3(connect, sql: str, expected
         ("evaluated('missing')", "user-defined function raised exception"),
         ("evaluated('list')", "user-defined function raised exception"),
         ("evaluated('large')", "too big"),
-        ("evaluated(CAST(x'ff' AS TEXT))", "not UTF-8|user-defined"),
+        ("evaluated(CAST(x'ff' AS TEXT))", "not valid UTF-8|user-defined"),
         ("added(column1)", "aggregate's 'step' method raised error"),
     ],
 )
