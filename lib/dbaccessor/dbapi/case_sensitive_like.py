@@ -21,7 +21,8 @@ _QUOTING: Final = (("[", "[[]"), ("*", "[*]"), ("?", "[?]"))
 _WILDCARDS: Final = (("%", "*"), ("_", "?"))
 _STAND_INS: Final = ("[**]", "[??]", "[*?]")
 _PLAIN_LIKE: Final = (
-    "with PRAGMA case_sensitive_like, write x LIKE (pattern) ESCAPE '\\', with a literal after any ESCAPE, or use GLOB"
+    "with PRAGMA case_sensitive_like, use the form x LIKE (pattern) ESCAPE '\\', where any ESCAPE is followed by a"
+    " literal, or use GLOB"
 )
 _SCHEMA_WITH_LIKE: Final = "SELECT name, sql FROM sqlite_schema WHERE instr(lower(sql), 'like')"
 
@@ -53,7 +54,8 @@ def check_schema(query: Callable[[str], Rows]) -> None:
 def _check_definition(name: str, found: Sequence[Token]) -> None:
     if any(token.is_word("LIKE") for token in found):
         raise NotSupportedError(
-            f"PRAGMA case_sensitive_like cannot apply to the LIKE in {name}, which all connections share: use GLOB"
+            f"PRAGMA case_sensitive_like cannot apply to the LIKE in {name}, which is shared by all connections: use"
+            " GLOB"
         )
 
 

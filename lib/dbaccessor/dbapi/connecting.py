@@ -66,12 +66,16 @@ def connect(
     except errors.Refused as error:
         raise exceptions.translate(error) from error
     if uri:
-        raise exceptions.NotSupportedError("a replicated database has no file, and so no URI: give `directory`")
+        raise exceptions.NotSupportedError(
+            "a replicated database has no file, so URIs are not supported: pass `directory`"
+        )
     if like_sqlite3:
         factory = _like_sqlite3(factory)
         timeout = _SQLITE3_TIMEOUT_SECONDS if timeout is None else timeout
     elif _opens_file(factory):
-        raise exceptions.NotSupportedError("`factory` would open a file: derive it from dbaccessor.dbapi.Connection")
+        raise exceptions.NotSupportedError(
+            "`factory` would open a local file: derive it from dbaccessor.dbapi.Connection"
+        )
     lock_seconds = wait_seconds if timeout is None else max(0.0, timeout)
 
     def reach_cluster() -> clusters.Cluster:

@@ -29,8 +29,8 @@ from dbaccessor.sql.parameters import Parameters
 from dbaccessor.support import interruptions
 
 _INTERRUPTED: Final = (
-    "this call has interrupted another one on the same connection, and nothing was done: in a signal handler, only set"
-    " a flag, or raise an exception"
+    "this call interrupted another call on the same connection and had no effect: a signal handler should only set a"
+    " flag or raise an exception"
 )
 
 _Method = TypeVar("_Method", bound=Callable[..., Any])

@@ -105,7 +105,7 @@ class CounterCalls(rewriting.Rewrite):
                 if (value := values[name.text]) is not None:
                     yield Edit(name.start, closing.end, f"(/*{name.text}*/0 + {value})")
                 elif not self._is_known_to_leader():
-                    raise NotSupportedError(f"{name.text.lower()}() is not known after this write: use RETURNING")
+                    raise NotSupportedError(f"{name.text.lower()}() is not available after this write: use RETURNING")
 
 
 @functools.lru_cache(32)

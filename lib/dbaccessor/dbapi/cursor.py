@@ -62,7 +62,7 @@ class Cursor:
 
     def __init__(self, connection: _Connection) -> None:
         if not hasattr(connection, "_run"):
-            raise TypeError(f"a cursor needs a dbaccessor.dbapi.Connection, not {type(connection).__name__}")
+            raise TypeError(f"a cursor requires a dbaccessor.dbapi.Connection, not {type(connection).__name__}")
         self._connection = connection
         self.row_factory: Callable[[Any, tuple[Any, ...]], object] | None = None
         self.arraysize = 1
@@ -264,6 +264,8 @@ def _stream(rows: Streamed | LargeRows, connection: _Connection) -> Iterator[tup
 
     def end() -> Any:
         if not is_complete:  # Any exception ends a generator, also Ctrl-C. The result must not look complete then.
-            raise OperationalError("an earlier fetch was interrupted, and the other rows are lost: run the query again")
+            raise OperationalError(
+                "an earlier fetch was interrupted and the remaining rows were lost: run the query again"
+            )
 
     return itertools.chain(itertools.chain.from_iterable(parts()), iter(end, None))

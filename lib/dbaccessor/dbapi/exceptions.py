@@ -8,7 +8,7 @@ from dbaccessor import errors
 from dbaccessor.support.node_names import without_node_ids
 
 # The reason of most NotSupportedErrors.
-REMOTE = "the leader must be able to run every statement, in another process"
+REMOTE = "every statement must be able to run on the leader, in another process"
 
 _TOO_BIG = 18
 _MISMATCH = 20

@@ -22,7 +22,7 @@ _EXPORT: Final = "the database is not in this process; use `dbaccessor export`"
 def _unsupported(name: str, reason: str) -> Callable[..., NoReturn]:
     def refuse(self: Extensions, *_: object, **__: object) -> NoReturn:
         self._check_open(any_thread=name == "interrupt")
-        raise exceptions.NotSupportedError(f"{name}() is not possible: {reason}")
+        raise exceptions.NotSupportedError(f"{name}() is not supported: {reason}")
 
     refuse.__doc__ = "Raises NotSupportedError."
     return refuse
@@ -118,7 +118,7 @@ class Extensions:
         """Refuse to replace a built-in that a statement may use without naming it, as through a column or a trigger."""
         if user := self._user_in_schema(name):
             raise exceptions.NotSupportedError(
-                f"{user} would keep using SQLite's own {name}, because {REMOTE}: give yours another name"
+                f"{user} would keep using SQLite's built-in {name}, because {REMOTE}: give yours a different name"
             )
 
     def _user_in_schema(self, name: str) -> str | None:
@@ -131,7 +131,7 @@ class Extensions:
         if definition is not None and (user := self._find_regexp_conflict(definition)):
             if definition.sample() is None:
                 raise exceptions.NotSupportedError(
-                    f"{regexp.DIFFERS}; {user} would keep using the member's: give yours another name"
+                    f"{regexp.DIFFERS}; {user} would keep using the member's: give yours a different name"
                 )
             regexp.warn_of_stand_in()
         self._runner.functions.define_regexp(definition)
@@ -151,9 +151,12 @@ class Extensions:
     def _refuse_if(self, is_wanted: bool, what: str) -> None:
         self._check_open()
         if is_wanted:
-            raise exceptions.NotSupportedError(f"{what} is not possible: {REMOTE}")
+            raise exceptions.NotSupportedError(f"{what} is not supported: {REMOTE}")
 
 
 @functools.cache
 def _warn_of_progress_handler() -> None:
-    log.warning("a progress handler is never called, because %s: to end long statements, set statement_seconds", REMOTE)
+    log.warning(
+        "the progress handler will never be called, because %s: set statement_seconds to interrupt long statements",
+        REMOTE,
+    )

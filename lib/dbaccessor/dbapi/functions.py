@@ -93,15 +93,15 @@ class Functions:
         name = rewriting.called(statement.sql, self.names)
         if name == "regexp" and (statement.kind is not Kind.READ or self._local is None):
             raise NotSupportedError(
-                f"regexp is defined in Python, but the leader runs this statement; {regexp.DIFFERS}: put flags such as"
-                " (?i) into the pattern, or compute the result in the program"
+                f"regexp is defined in Python, but this statement runs on the leader; {regexp.DIFFERS}: put flags such"
+                " as (?i) in the pattern, or compute the result in your program"
             )
         if name and statement.kind is not Kind.READ:
             raise NotSupportedError(
-                f"{name} is defined in Python, but the leader runs every write: pass its result instead"
+                f"{name} is defined in Python, but all writes run on the leader: pass its result as a parameter instead"
             )
         if name and self._local is None:
-            raise NotSupportedError(f"{name} is defined in Python, but {REMOTE}: compute it in the program")
+            raise NotSupportedError(f"{name} is defined in Python, but {REMOTE}: compute the value in your program")
         return name
 
     def run(self, callee: str, statement: Statement, values: tuple[Value, ...]) -> Result:
@@ -110,7 +110,9 @@ class Functions:
         if isinstance(outcome, str):
             raise _not_local(callee, outcome)
         if isinstance(outcome, TypedResult) and len(outcome.declared_types) != len(outcome.returned.columns):
-            raise NotSupportedError(f"PARSE_DECLTYPES cannot find the types beside {callee}: use PARSE_COLNAMES")
+            raise NotSupportedError(
+                f"PARSE_DECLTYPES cannot determine the column types of a query that uses {callee}: use PARSE_COLNAMES"
+            )
         return outcome
 
     def _run_here(
@@ -125,14 +127,14 @@ class Functions:
 
 
 def _not_local(callee: str, reason: str) -> NotSupportedError:
-    return NotSupportedError(f"{callee} is defined in Python, and needs a local read, but {reason}")
+    return NotSupportedError(f"{callee} is defined in Python and needs a local read, but {reason}")
 
 
 @functools.lru_cache(256)
 def _warn_once(name: str) -> None:
     log.warning(
-        "%s is defined in Python, but %s: a statement that names it raises NotSupportedError, and a view, trigger or"
-        " index cannot use it",
+        "%s is defined in Python, but %s: statements that use it will raise NotSupportedError, and views, triggers and"
+        " indexes cannot use it",
         name,
         REMOTE,
     )

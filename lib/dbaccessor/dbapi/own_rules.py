@@ -13,8 +13,8 @@ from dbaccessor.sql.statements import Kind, Statement
 log = logging.getLogger("dbaccessor.dbapi.connection")  # Programs may have configured the logger by this name.
 
 _LOST_WORK: Final = (
-    "a transaction has ended without commit(), so %s is rolled back, which sqlite3 would have stored: call commit(), or"
-    " connect with like_sqlite3=True"
+    "a transaction ended without commit(), so %s was rolled back, although sqlite3 would have committed it: call"
+    " commit(), or connect with like_sqlite3=True"
 )
 
 

@@ -134,10 +134,10 @@ def _value(name: str, text: str) -> int | str:
         return text
     if name == "busy_timeout":
         if not is_number:
-            raise ProgrammingError(f"PRAGMA busy_timeout takes milliseconds, not {text}")
+            raise ProgrammingError(f"PRAGMA busy_timeout expects milliseconds, not {text}")
         return max(0, int(text))
     if (name, text) == ("secure_delete", "fast"):
         return 2
     if not is_number and text not in _WORDS:
-        raise ProgrammingError(f"PRAGMA {name} takes ON or OFF, not {text}")
+        raise ProgrammingError(f"PRAGMA {name} expects ON or OFF, not {text}")
     return int(int(text) > 0) if is_number else _WORDS[text]

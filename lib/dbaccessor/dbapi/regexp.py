@@ -19,9 +19,11 @@ log = logging.getLogger("dbaccessor.dbapi.extensions")
 # The comments in the edits let `rewriting.original_name` tell them from the program's own text.
 
 REGEXP: Final = "REGEXP"
-DIFFERS: Final = "the member has its own regexp, which is re.search without flags, and yours gives other answers"
+DIFFERS: Final = "the member's built-in regexp is re.search without flags, and yours returns different results"
 _FRAMEWORKS: Final = ("django", "sqlalchemy", "peewee", "playhouse")
-_PLAIN_REGEXP: Final = "the leader cannot call your regexp here: write (x) REGEXP (pattern), and not in a definition"
+_PLAIN_REGEXP: Final = (
+    "the leader cannot call your regexp here: use the form (x) REGEXP (pattern), outside schema definitions"
+)
 _BEFORE_OPERAND: Final = (
     "SELECT",
     "DISTINCT",
@@ -95,8 +97,8 @@ def tolerant(definition: Definition) -> Function:
 @functools.cache
 def warn_of_stand_in() -> None:
     log.warning(
-        "the member's own regexp, which is re.search without flags, stands in for yours in writes, in the schema, and"
-        " in queries on the leader. Both agree on sample texts: if yours differs for other values, give it another name"
+        "the member's built-in regexp (re.search without flags) replaces yours in writes, in the schema and in queries"
+        " on the leader. The two agree on sample strings; if yours differs for other values, give it a different name"
     )
 
 

@@ -76,7 +76,7 @@ class Runner:
             result = self._run_without_python(statement, values)
         rules.after_statement()
         if statement.wants_types and not isinstance(result, TypedResult) and result.returned:
-            raise exceptions.NotSupportedError("PARSE_DECLTYPES needs a leader of 0.4.0 or later")
+            raise exceptions.NotSupportedError("PARSE_DECLTYPES requires the leader to run version 0.4.0 or later")
         if edits:
             result = _with_original_names(result, sql, edits)
         return result, statement.counts_rows

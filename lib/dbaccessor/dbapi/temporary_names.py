@@ -31,7 +31,7 @@ class TemporaryNames:
             schema, name = tokens.target(statement.sql, statement.verb)
             if not schema and name.upper() in self._expired and name.upper() not in hidden_now:
                 raise NotSupportedError(
-                    f"{LIFETIME}, so {name} now means the permanent one: to change that, write main.{name}"
+                    f"{LIFETIME}, so {name} now refers to the permanent one: to modify it, write main.{name}"
                 )
 
     def note_drop(self, statement: Statement) -> None:

@@ -19,8 +19,8 @@ from dbaccessor.sql.statements import DATE_FUNCTIONS, Kind, Statement
 from dbaccessor.sql.values import Value
 
 MISMATCH: Final = (
-    "'localtime' and 'utc' would use the leader's time zone, which is not this program's: give all members and programs"
-    " the same TZ, or convert the time in Python"
+    "'localtime' and 'utc' would use the leader's time zone, which differs from this program's: set the same TZ for all"
+    " members and programs, or convert the time in Python"
 )
 _MODIFIERS: Final = ("localtime", "utc")
 _VALID_SECONDS: Final = 10

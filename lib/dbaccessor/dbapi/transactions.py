@@ -21,7 +21,7 @@ from dbaccessor.sql.values import Value
 
 _READONLY: Final = 8
 _QUERY_ONLY: Final = "attempt to write a readonly database: PRAGMA query_only is on"
-_INTERRUPTED_COMMIT: Final = errors.Indefinite("an exception has interrupted it, so its outcome is unknown")
+_INTERRUPTED_COMMIT: Final = errors.Indefinite("it was interrupted by an exception, so its outcome is unknown")
 _MAY_CHANGE_SCHEMA: Final = ("CREATE", "ALTER", "DROP", "ROLLBACK")
 _CHANGED_BY_DROP: Final = (
     "SELECT DISTINCT s.name FROM sqlite_schema AS s, pragma_foreign_key_list(s.name) AS f WHERE s.type = 'table'"
@@ -178,7 +178,7 @@ class Transactions:
     def check_last_commit(self) -> None:
         """Raise the error of a failed commit again, unless the program has moved on from it."""
         if (failed := self._record.commit_error) is not None:
-            message = f"the last commit has failed and has ended its transaction, so call rollback(): {failed}"
+            message = f"the last commit failed and ended its transaction, so call rollback(): {failed}"
             raise type(failed)(message, code=failed.code)
 
     def roll_back(self) -> None:
@@ -266,7 +266,7 @@ class Transactions:
         is_open = self._session.transaction.is_open
         self.check_writable()
         if statement.verb == "CREATE" and statement.temporary and not is_open:
-            raise NotSupportedError(f"{temporary_names.LIFETIME}, and none is open: send BEGIN first")
+            raise NotSupportedError(f"{temporary_names.LIFETIME}, and no transaction is open: execute BEGIN first")
         self._temporary_names.check(statement, self._record.hidden_names if is_open else frozenset())
         if statement.verb == "DROP" and self._session.foreign_keys:
             self._protect_children(statements.dropped_table(statement.sql))
@@ -344,6 +344,6 @@ class Transactions:
         for (child,) in self.query(_CHANGED_BY_DROP, table):
             if self.query(f"SELECT 1 FROM {tokens.quoted(child)} LIMIT 1"):
                 raise errors.Refused(
-                    f"dropping {table} would delete or change rows of {child}: send PRAGMA foreign_keys = OFF before"
+                    f"dropping {table} would delete or change rows in {child}: execute PRAGMA foreign_keys = OFF before"
                     f" the transaction, or empty {child} first"
                 )

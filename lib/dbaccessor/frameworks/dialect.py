@@ -104,17 +104,18 @@ class Dialect(SQLiteDialect):
     def create_connect_args(self, url: URL) -> tuple[list[Any], dict[str, Any]]:
         if url.host or url.port or url.username or url.password:
             raise exc.ArgumentError(
-                "this URL has no host: write dbaccessor:///DATABASE?directory=…&address=…&members=…"
+                "the URL must not have a host, port or login: use"
+                " dbaccessor:///DATABASE?directory=…&address=…&members=…"
             )
         arguments: dict[str, Any] = {"database": url.database} if url.database else {}
         for name, values in url.normalized_query.items():
             if name not in _ARGUMENTS:
-                raise exc.ArgumentError(f"the URL has the unknown argument {name}; there are {', '.join(_ARGUMENTS)}")
+                raise exc.ArgumentError(f"unknown URL argument {name}; valid arguments are {', '.join(_ARGUMENTS)}")
             text = ",".join(values)
             try:
                 arguments[name] = _ARGUMENTS[name](text)
             except ValueError:
-                raise exc.ArgumentError(f"{text!r} in the URL is not valid for {name}") from None
+                raise exc.ArgumentError(f"{text!r} is not a valid value for the URL argument {name}") from None
         return [], arguments
 
     @classmethod

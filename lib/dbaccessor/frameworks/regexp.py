@@ -8,7 +8,7 @@ from dbaccessor.frameworks.matching import search
 
 def regexp(pattern: str | bytes | None, value: object) -> bool | None:
     if isinstance(pattern, bytes):  # Also for NULL, which the DB-API may have put in place of a blob.
-        raise TypeError("the pattern of REGEXP must be a text")
+        raise TypeError("the REGEXP pattern must be a string")
     return None if pattern is None or value is None else search.is_found(pattern, str(value))
 
 

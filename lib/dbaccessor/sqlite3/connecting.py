@@ -111,13 +111,13 @@ def _target(database: files.FileName, cluster: dict[str, Any]) -> files.Target:
         if target := files.find(database):
             return target
         raise exceptions.ProgrammingError(
-            f"no cluster is named for {name!r}: give directory, address and members, or call"
-            " dbaccessor.sqlite3.redirect first. For a database on this machine only, use the standard module"
+            f"no cluster is configured for {name!r}: pass directory, address and members, or call"
+            " dbaccessor.sqlite3.redirect first. For a local database, use the standard sqlite3 module"
         )
     path = files.parse(name).path
     if path is None or not statements.is_database_name(name):
         raise exceptions.ProgrammingError(
-            f"{name!r} cannot be the name of a replicated database: give a name such as 'main' or 'app.db', or send"
-            " this file to the cluster with dbaccessor.sqlite3.redirect"
+            f"{name!r} is not a valid name for a replicated database: use a name such as 'main' or 'app.db', or"
+            " redirect this file to the cluster with dbaccessor.sqlite3.redirect"
         )
     return files.Target(path, {**cluster, "database": name}, RedirectedPath(path))

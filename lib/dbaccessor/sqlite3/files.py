@@ -49,9 +49,9 @@ class Target:
             load = shlex.join(["dbaccessor", "sql", str(directory), "--database", database, "--write"])
             command = shlex.join(["dbaccessor", "import", str(directory), str(self.path), "--database", database])
             raise exceptions.OperationalError(
-                f"{self.path} has data, but the cluster's database {database} is empty. To load the file while a"
-                f" member runs, run `{dump} | {load}`. To replace all of the cluster's data with the file, stop every"
-                f" member, and run `{command} --put-aside`. To start empty, move the file away"
+                f"{self.path} contains data, but the cluster's database {database} is empty. To load the file while a"
+                f" member is running, run `{dump} | {load}`. To replace all of the cluster's data with the file, stop"
+                f" every member and run `{command} --put-aside`. To start with an empty database, move the file away"
             )
         self.is_checked = True
 

@@ -31,8 +31,8 @@ REASON: Final = (
 _BYTES: Final = 1024
 _NOTE: Final = "README"
 _NOTE_TEXT: Final = (
-    "This folder keeps SQLite from creating a local database at a path that dbaccessor.sqlite3.redirect has sent to a"
-    " cluster.\nCall redirect in each process. If you no longer use it, delete this folder.\n"
+    "This directory prevents SQLite from creating a local database at a path that dbaccessor.sqlite3.redirect has"
+    " redirected to a cluster.\nCall redirect in every process. If you no longer use it, delete this directory.\n"
 )
 
 
@@ -134,7 +134,11 @@ def _clear_journals(path: Path) -> None:
                 continue
             kept = journal.rename(journal.with_name(f"{journal.name}.{time.time_ns()}"))
             log.warning(
-                "%s belongs to the database that was at %s, and is now %s: keep it with that file", journal, path, kept
+                "%s belongs to the database that used to be at %s and was renamed to %s: keep it with that database"
+                " file",
+                journal,
+                path,
+                kept,
             )
 
 

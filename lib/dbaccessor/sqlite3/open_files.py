@@ -32,11 +32,13 @@ def require_closed(path: Path) -> None:
     modes = _access_modes(path)
     if modes - {os.O_RDONLY}:
         raise exceptions.ProgrammingError(
-            f"{path} is open in this process already, and writes through that connection would miss the cluster: call"
-            " redirect before you import the module that connects, or close its connections and file objects first"
+            f"{path} is already open in this process, and writes through that connection would bypass the cluster: call"
+            " redirect before importing the module that connects, or close its connections and file objects first"
         )
     if modes:
-        log.warning("%s was opened for reading before its redirection, so that reader keeps the local data", path)
+        log.warning(
+            "%s was opened for reading before it was redirected, so that reader still sees the local data", path
+        )
 
 
 def _access_modes(path: Path) -> set[int]:

@@ -72,8 +72,8 @@ class RedirectedPath:
     def warn_if_never_opened(self) -> None:
         if self._was_opened is not None and not self._was_opened[0] and self._pid == os.getpid():
             log.warning(
-                "%s was redirected, but never opened by this process: if it has used a database, its writes are in a"
-                " local file, so give redirect that file's path",
+                "%s was redirected but never opened by this process: if the process used a database, its writes went"
+                " to a local file, so pass that file's path to redirect",
                 self._path,
             )
 
@@ -99,10 +99,14 @@ class RedirectedPath:
         self._is_misled &= not statement.counts_rows
         table = statements.dropped_table(statement.sql) if self._is_misled else None
         if table and query(_IS_TABLE, table) and query(f"SELECT 1 FROM main.{tokens.quoted(table)} LIMIT 1"):
-            remedy = "start it again" if marker.size(self._path) else "create an empty file there, and start it again"
+            remedy = (
+                "restart the program"
+                if marker.size(self._path)
+                else ("create an empty file there and restart the program")
+            )
             raise exceptions.OperationalError(
-                f"the table {table} has rows on the cluster, and was not dropped: {self._path} was missing, so the"
-                f" program may take its database for a new one; {remedy}"
+                f"table {table} has rows on the cluster and was not dropped: {self._path} was missing, so the program"
+                f" may have assumed that its database is new; {remedy}"
             )
 
     def check_file(self) -> None:
@@ -122,14 +126,14 @@ class RedirectedPath:
             try:
                 marker.remove(self._path, keeps_empty_file=self._was_empty)
             except OSError as error:
-                log.warning("the marker %s cannot be removed: %s; delete it to use a local file", self._path, error)
+                log.warning("cannot remove the marker %s: %s; delete it to use a local file", self._path, error)
 
     def _replace_missing_file(self) -> None:
         """Place the marker if the user has moved the old database away, or has deleted the marker."""
         if not (self._is_active and self._has_existed) or marker.size(self._path) is not None:
             return
         if not self._has_own_file:
-            log.warning("%s was deleted, but its database on the cluster keeps its tables: drop them", self._path)
+            log.warning("%s was deleted, but its database on the cluster still has its tables: drop them", self._path)
         self._has_own_file = False
         with self._changing():
             marker.place(self._path)
@@ -137,15 +141,15 @@ class RedirectedPath:
 
     def _warn_of_new_start(self) -> None:
         log.warning(
-            "%s marks a database on a cluster, but the member's directory is new, so the program starts with an empty"
-            " database: if that is not intended, stop the program, and check `directory` and its volume",
+            "%s marks a database on a cluster, but the member's directory is new, so the program is starting with an"
+            " empty database: if this is not intended, stop the program and check `directory` and its volume",
             self._path,
         )
 
     def _warn_of_write(self) -> None:
         log.warning(
-            "%s is redirected, but the local file has been written, and the cluster lacks those writes: call"
-            " dbaccessor.sqlite3.redirect in each process, and move the file away so that other processes fail",
+            "%s is redirected, but the local file has received writes that are not on the cluster: call"
+            " dbaccessor.sqlite3.redirect in every process, and move the file away so that other processes fail",
             self._path,
         )
 
@@ -160,7 +164,7 @@ class RedirectedPath:
             if marker.size(self._path) is None and not self._has_warned_of_marker:
                 self._has_warned_of_marker = True
                 log.warning(
-                    "%s cannot be created (%s), so the program cannot see that its database exists: create an empty"
+                    "%s cannot be created (%s), so the program cannot tell that its database exists: create an empty"
                     " file there once the database has its tables",
                     self._path,
                     error.strerror,

@@ -156,12 +156,14 @@ def _new_target(name: files.FileName, arguments: dict[str, Any], others: list[fi
     database = arguments["database"]
     is_url = isinstance(name, str) and name.startswith("sqlite") and "://" in name
     if path is None or path.is_dir() or is_url:
-        raise exceptions.ProgrammingError(f"{name!r} is not a file: give the path that the library opens with sqlite3")
+        raise exceptions.ProgrammingError(f"{name!r} is not a file: pass the path that the library opens with sqlite3")
     if not isinstance(database, str) or not statements.is_database_name(database):
-        raise exceptions.ProgrammingError(f"{database!r} cannot be a database's name: use letters, digits, . _ and -")
+        raise exceptions.ProgrammingError(
+            f"{database!r} is not a valid database name: use letters, digits, '.', '_' and '-'"
+        )
     for other in others:
         if files.is_same(path, other.path):
-            raise exceptions.ProgrammingError(f"{path} is redirected already: call undo() on that redirection first")
+            raise exceptions.ProgrammingError(f"{path} is already redirected: call undo() on that redirection first")
         place = ("directory",) if arguments["directory"] else ("directory", "members", "tls", "port")
         if all(arguments.get(key) == other.arguments.get(key) for key in ("database", *place)):
             raise exceptions.ProgrammingError(
@@ -193,8 +195,8 @@ def _watch_for_bypasses() -> None:
     def check(event: str, arguments: tuple[Any, ...]) -> None:
         if event == "sqlite3.connect" and (target := files.find(arguments[0])) and not _is_our_own_call():
             raise exceptions.NotSupportedError(
-                f"{target.path} is redirected, but this call would open the file itself. Call redirect before you"
-                " import the library. Use sqlite3.connect instead of sqlite3.Connection, and super() in a subclass"
+                f"{target.path} is redirected, but this call would open the local file. Call redirect before importing"
+                " the library. Use sqlite3.connect instead of sqlite3.Connection, and super() in a subclass"
             )
 
     sys.addaudithook(check)  # Python cannot remove it. Without redirected files, it does nothing.

@@ -76,7 +76,9 @@ def _convert(argument: object, number: int) -> Value:
             return None if math.isnan(value) else value
         case str():
             if b"\0" in value.encode():
-                raise NotSupportedError(f"parameter {number} is a text with NUL, which the leader would cut: use bytes")
+                raise NotSupportedError(
+                    f"parameter {number} is text with NUL characters, which the leader would truncate: use bytes"
+                )
             return value
     try:
         buffer = memoryview(value)

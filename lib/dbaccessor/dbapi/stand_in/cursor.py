@@ -45,7 +45,7 @@ class Cursor(cursor.Cursor, sqlite3.Cursor):  # type: ignore[misc]
 
     def __init__(self, connection: Any) -> None:
         if not getattr(connection, "like_sqlite3", False):
-            raise TypeError(f"this cursor needs a connection of dbaccessor.sqlite3, not {type(connection).__name__}")
+            raise TypeError(f"this cursor requires a dbaccessor.sqlite3 connection, not {type(connection).__name__}")
         if type(self) is Cursor:
             connection._empty_database.cursor(self._initialize_c_part)  # Only `cursor` forgets cursors that are gone.
         else:

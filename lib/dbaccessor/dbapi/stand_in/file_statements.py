@@ -60,4 +60,4 @@ class FileStatements(rewriting.Answer):
 
 @functools.cache
 def _warn_of_vacuum() -> None:
-    log.warning("VACUUM does nothing on a cluster: free pages are used again, and restoring a backup removes them")
+    log.warning("VACUUM has no effect on a cluster: free pages are reused, and restoring a backup removes them")

@@ -78,7 +78,9 @@ class Creation(creation.BaseDatabaseCreation):
         name: str = self._get_test_db_name()
         if keepdb:
             return name
-        question = f"The database {name!r} has tables. Type 'yes' to delete it for the tests, or 'no' to cancel: "
+        question = (
+            f"The database {name!r} already has tables. Type 'yes' to delete it for the tests, or 'no' to cancel: "
+        )
         if not autoclobber and self._has_tables(name) and input(question) != "yes":
             sys.exit("Tests cancelled.")
         self._destroy_test_db(name, verbosity)
@@ -100,7 +102,7 @@ class Creation(creation.BaseDatabaseCreation):
 
 class Client(client.BaseDatabaseClient):
     def runshell(self, parameters: object) -> None:
-        raise ImproperlyConfigured("dbshell is not possible: the sqlite3 program cannot open a replicated database")
+        raise ImproperlyConfigured("dbshell is not supported: the sqlite3 program cannot open a replicated database")
 
 
 class Cursor(dbapi.Cursor):
@@ -133,7 +135,7 @@ class DatabaseWrapper(base.DatabaseWrapper):
         options = {"foreign_keys": True, **self.settings_dict["OPTIONS"], "database": name}
         mode = options.pop("transaction_mode", None) or "DEFERRED"
         if str(mode).upper() not in ("DEFERRED", "IMMEDIATE", "EXCLUSIVE"):
-            raise ImproperlyConfigured(f"transaction_mode is {mode!r}: use DEFERRED, IMMEDIATE or EXCLUSIVE")
+            raise ImproperlyConfigured(f"invalid transaction_mode {mode!r}: use DEFERRED, IMMEDIATE or EXCLUSIVE")
         options.pop("init_command", None)
         return {**options, "check_same_thread": False}  # Django checks the thread itself.
 

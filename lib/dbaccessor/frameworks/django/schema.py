@@ -75,9 +75,9 @@ class SchemaEditor(schema.DatabaseSchemaEditor):
             size -= self._ask(f"SELECT total(length(CAST({column} AS BLOB))) FROM {self.quote_name(table)}")
         if 0 < limit < size:
             raise NotSupportedError(
-                f"this migration would copy the table {table} with {size >> 20} MiB, but a transaction holds at most"
+                f"this migration would copy table {table}, which is {size >> 20} MiB, but a transaction is limited to"
                 f" {limit >> 20} MiB: move the rows to a new model in batches, in a migration with atomic = False, or"
-                " raise network_latency_ms on all members (2 MiB for each ms, up to 480 MiB)"
+                " increase network_latency_ms on all members (2 MiB per ms, up to 480 MiB)"
             )
 
     def _measure(self, model: Any, *, indexes: bool = True) -> int:

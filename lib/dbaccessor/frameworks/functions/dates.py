@@ -135,7 +135,7 @@ def _local_moment(value: object, zone: str | None = None, stored_zone: str | Non
 
 def _find_zone(name: str) -> ZoneInfo:
     if not _ZONE.fullmatch(name):
-        raise ValueError(f"{name[:_MAX_TEXT_LENGTH]!r} is not the name of a time zone")
+        raise ValueError(f"{name[:_MAX_TEXT_LENGTH]!r} is not a valid time zone name")
     return ZoneInfo(name)
 
 

@@ -80,8 +80,8 @@ class _Child:
             exit_code = None if answer else self._end()
         if exit_code == -signal.SIGPROF:
             raise errors.Refused(
-                f"the pattern {pattern[:80]!r} took more than {seconds:g} s on one value of {len(text)} characters:"
-                " make it backtrack less, for example without a repetition inside a repetition"
+                f"the pattern {pattern[:80]!r} took more than {seconds:g} s on a single value of {len(text)}"
+                " characters: reduce backtracking, for example by avoiding nested repetition"
             )
         if answer:
             _idle.append(self)

@@ -251,7 +251,7 @@ def test_a_query_ends_at_its_limit(empty):
     endless = "WITH RECURSIVE c(x) AS (SELECT 1 UNION ALL SELECT x + 1 FROM c) SELECT count(*) FROM c"
     db = dbaccessor.connect(**empty, statement_seconds=0.2, wait_seconds=0.2)
 
-    with pytest.raises(dbapi.Unavailable, match="no answer in time"):
+    with pytest.raises(dbapi.Unavailable, match="timed out waiting for a response"):
         db.execute(endless)
 
 
@@ -260,7 +260,7 @@ def test_a_query_that_has_used_up_its_time_on_a_live_leader_is_not_repeated(empt
     endless = "WITH RECURSIVE c(x) AS (SELECT 1 UNION ALL SELECT x + 1 FROM c) SELECT count(*) FROM c"
     db = dbaccessor.connect(**empty, statement_seconds=1, wait_seconds=3600)
 
-    with pytest.raises(dbapi.Unavailable, match=r"has run for statement_seconds \(1 s\)"):
+    with pytest.raises(dbapi.Unavailable, match=r"exceeded statement_seconds \(1 s\)"):
         db.execute(endless)
 
 
@@ -269,7 +269,7 @@ def test_a_query_does_not_wait_for_minutes_on_a_frozen_leader(alone, empty, monk
     dbaccessor.connect(**empty).execute("SELECT 1")
     alone.freeze(0)
     try:
-        with pytest.raises(dbapi.Unavailable, match="no member leads"):
+        with pytest.raises(dbapi.Unavailable, match="no member is the leader"):
             dbaccessor.connect(**empty, wait_seconds=0.2).execute("SELECT 1")
     finally:
         alone.thaw(0)
@@ -297,7 +297,7 @@ def test_dropping_a_parent_never_deletes_child_rows(db):
     )
     with pytest.raises(dbapi.IntegrityError):
         db.execute("INSERT INTO child VALUES (2)")
-    with pytest.raises(dbapi.ProgrammingError, match="would delete or change rows of child"):
+    with pytest.raises(dbapi.ProgrammingError, match="would delete or change rows in child"):
         db.execute("DROP TABLE t")
     db.rollback()
 

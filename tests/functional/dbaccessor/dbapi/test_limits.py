@@ -108,7 +108,7 @@ def test_a_result_has_up_to_500_columns(run):
     assert run("EXPLAIN SELECT *, * FROM v")[1]
     assert len(run("PRAGMA table_xinfo(t)")[1]) == 500
     for sql in ("SELECT *, 1 FROM v", f"SELECT {listed(range(501))}", f"VALUES ({listed(range(501))})"):
-        with pytest.raises(REFUSED, match="501 columns, and at most 500"):
+        with pytest.raises(REFUSED, match="501 columns, but at most 500"):
             run(sql)
 
 
@@ -129,7 +129,7 @@ def test_a_rowid_has_the_long_name_of_its_column(run):
     run("INSERT INTO t VALUES (7)")
 
     assert run("SELECT rowid FROM t") == (["x" * 5000], [(7,)])
-    with pytest.raises(REFUSED, match="give short ones with AS"):
+    with pytest.raises(REFUSED, match="use AS to shorten them"):
         run("INSERT INTO t VALUES (8) RETURNING oid")
 
 
@@ -195,7 +195,7 @@ def test_a_statement_has_up_to_1_000_000_bytes(run):
 def test_a_statement_has_up_to_32766_parameters(run):
     for count in (255, 256, 32766):  # From 256 on, the request has another format.
         assert run(f"SELECT ?1, ?{count}", range(count))[1] == [(0, count - 1)]
-    with pytest.raises(REFUSED, match="more parameters than the 32766"):
+    with pytest.raises(REFUSED, match="more than 32766 parameters"):
         run("SELECT ?32767", range(32767))
 
 
@@ -269,7 +269,7 @@ def test_the_name_of_a_database_has_up_to_63_characters(tmp_path):
 
         assert members.connect(database="x" * 63).execute("SELECT 1").scalar() == 1
         for name in ("x" * 64, "x" * 600, "", ":memory:", "controller-wal"):
-            with pytest.raises(dbapi.Error, match="no name for a database|no database"):
+            with pytest.raises(dbapi.Error, match="not a valid database name|no database"):
                 members.connect(database=name).execute("SELECT 1")
         assert members.processes[0].poll() is None
 
@@ -281,7 +281,7 @@ def test_a_batch_takes_28_kib_and_4096_requests_can_wait(play):
     async def story(db):
         committer = db.group_commit(batch)
         assert await committer.submit("x" * (28 * 1024 - len('[""]'))) == (1,)
-        with pytest.raises(errors.Refused, match="a batch has room for 28672"):
+        with pytest.raises(errors.Refused, match="the limit for a batch is 28672"):
             await committer.submit("x" * (28 * 1024 - len('[""]') + 1))
 
         calls = (committer.submit(n, deadline_seconds=60) for n in range(4097))
@@ -370,7 +370,7 @@ def test_an_event_loop_may_stall_briefly_while_another_writer_waits(play, member
     async def story(db):
         other = dbaccessor.connect(**member, autocommit=True)
         other.execute("DELETE FROM t")
-        with contextlib.nullcontext() if is_kept else pytest.raises(errors.NotReady, match="stood still"):
+        with contextlib.nullcontext() if is_kept else pytest.raises(errors.NotReady, match="was blocked"):
             async with db.transaction() as tx:
                 await tx.execute("INSERT INTO t (k) VALUES ('stalled')")
                 waiter = asyncio.get_running_loop().run_in_executor(None, other.execute, "UPDATE t SET b = 1")

@@ -119,11 +119,11 @@ def test_an_unsampled_function_that_differs_is_never_replaced(three, monkeypatch
 def test_the_members_stands_in_for_writes_and_on_the_leader_and_the_log_says_so_once(db, caplog):
     with db.transaction():
         find(db, "^t")
-        assert "stands in" not in caplog.text
+        assert "replaces yours" not in caplog.text
         assert db.execute("UPDATE word SET text = 'tax' WHERE text REGEXP '^t'").rowcount == 1
         assert find(db, "^t") == ["tax"]
 
-    assert caplog.text.count("stands in") == 1
+    assert caplog.text.count("replaces yours") == 1
 
 
 def test_a_query_waits_only_once_for_a_replica_that_does_not_answer(db, monkeypatch):
@@ -148,7 +148,7 @@ def test_a_transaction_is_replayed_only_if_the_members_gives_the_same_rows(db):
 
     db.execute("DROP INDEX with_x")
     lose_connection_after("e")
-    with pytest.raises(dbapi.Unavailable, match="another result"):
+    with pytest.raises(dbapi.Unavailable, match="different result"):
         lose_connection_after("^t")
 
 
@@ -157,4 +157,4 @@ def test_a_frameworks_function_takes_the_path_of_any_query_without_a_warning(db,
     monkeypatch.delattr(session.LocalSession, "run_here")
 
     assert find(db, "^t") == ["tea"]
-    assert "stands in" not in caplog.text
+    assert "replaces yours" not in caplog.text

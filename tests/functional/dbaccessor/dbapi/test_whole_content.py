@@ -62,7 +62,7 @@ def test_only_what_a_watch_has_made_is_left_out(alone, db, tmp_path):
     ],
 )
 def test_statement_that_would_lose_content_is_refused(db, sql):
-    with pytest.raises(dbapi.ProgrammingError, match=r"text with NUL|needs the name schema_patch"):
+    with pytest.raises(dbapi.ProgrammingError, match=r"text with NUL|the name schema_patch is reserved"):
         db.execute(sql)
 
 

@@ -133,7 +133,7 @@ try:
     add("code", models.IntegerField(null=True, unique=True))
     sys.exit("the table was copied")
 except NotSupportedError as error:
-    assert "app_note with 2 MiB, but a transaction holds at most 1 MiB" in str(error), error
+    assert "app_note, which is 2 MiB, but a transaction is limited to 1 MiB" in str(error), error
 with connection.schema_editor() as editor:
     editor.remove_field(Note, Note._meta.get_field("text"))
 assert ask("SELECT * FROM app_note") == [(1, 1, "5%", 0)]

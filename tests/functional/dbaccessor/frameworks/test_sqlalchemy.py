@@ -86,7 +86,7 @@ def test_autogenerate_sees_neither_our_tables_nor_our_column_types(engine):
 
 def test_batch_mode_keeps_child_rows_or_is_refused(engine, url):
     strict = sa.create_engine(url + "&foreign_keys=on")
-    with pytest.raises(sa.exc.ProgrammingError, match="would delete or change rows of item"):
+    with pytest.raises(sa.exc.ProgrammingError, match="would delete or change rows in item"):
         rebuild_shop(strict)
     strict.dispose()
 
@@ -172,7 +172,11 @@ def test_tasks_write_at_once_and_a_cancelled_one_releases_the_lock(engine, url):
 
 @pytest.mark.parametrize(
     ("url", "reason"),
-    [("//10.0.0.1/main", "has no host"), ("///?addr=1", "unknown argument addr"), ("///?port=x", "not valid")],
+    [
+        ("//10.0.0.1/main", "must not have a host"),
+        ("///?addr=1", "unknown URL argument addr"),
+        ("///?port=x", "not a valid"),
+    ],
 )
 def test_a_wrong_url_is_explained(url, reason):
     with pytest.raises(sa.exc.ArgumentError, match=reason):
@@ -243,7 +247,7 @@ def test_what_sqlite3_stores_without_a_commit_is_stored_or_reported(second_engin
     Base.metadata.create_all(second_engine)
 
     assert count_items(second_engine) == (0 if option else 2)
-    assert ("sqlite3 would have stored" in caplog.text) == (not option)
+    assert ("sqlite3 would have committed" in caplog.text) == (not option)
 
 
 def test_an_ordinary_rollback_gives_no_warning(engine, caplog):
@@ -251,7 +255,7 @@ def test_an_ordinary_rollback_gives_no_warning(engine, caplog):
         connection.execute(sa.delete(Item))
         delete_nested(connection)
 
-    assert "sqlite3 would have stored" not in caplog.text
+    assert "sqlite3 would have committed" not in caplog.text
 
 
 @pytest.mark.parametrize("option", [LIKE_SQLITE3])

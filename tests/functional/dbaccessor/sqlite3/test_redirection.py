@@ -170,7 +170,9 @@ def test_an_empty_file_is_marked_and_is_empty_again_after_undo(empty):
     assert Path("app.db").read_bytes() == b""
 
 
-@pytest.mark.parametrize(("file", "remedy"), [("app.db", "; start it again"), ("plain/app.db", "create an empty file")])
+@pytest.mark.parametrize(
+    ("file", "remedy"), [("app.db", "; restart the program"), ("plain/app.db", "create an empty file")]
+)
 def test_a_program_that_has_found_no_file_cannot_drop_rows_before_it_writes_any(empty, file, remedy):
     Path("plain").touch()  # Not even root can create a file below it.
 
@@ -178,7 +180,7 @@ def test_a_program_that_has_found_no_file_cannot_drop_rows_before_it_writes_any(
         fill(empty)  # Another machine was quicker.
         db = stack.enter_context(contextlib.closing(sqlite3.connect(file)))
 
-        with pytest.raises(sqlite3.OperationalError, match=f"the table t has rows.*{remedy}"):
+        with pytest.raises(sqlite3.OperationalError, match=f"table t has rows.*{remedy}"):
             db.executescript(SETUP)
         assert db.execute("SELECT a FROM t").fetchall() == [(1,)]
         db.executescript("CREATE TABLE new (a); INSERT INTO new SELECT a FROM t; DROP TABLE t")
@@ -195,7 +197,7 @@ def test_a_real_file_stays_unchanged_and_a_write_to_it_is_reported(empty, caplog
         assert (Path("app.db").read_bytes(), caplog.messages) == (content, [])
         assert run_in_another_process("INSERT INTO t VALUES (3)") == ""
         db.executescript("INSERT INTO t VALUES (4)")
-        assert "the cluster lacks those writes" in caplog.text
+        assert "writes that are not on the cluster" in caplog.text
 
     assert run_in_another_process("SELECT * FROM t") == ""
 
@@ -207,7 +209,7 @@ def test_a_write_to_the_file_between_two_runs_is_reported(caplog):
     run("app.db", "CREATE TABLE t (a)")
 
     with redirect("app.db", "data"):
-        assert "the cluster lacks those writes" in caplog.text
+        assert "writes that are not on the cluster" in caplog.text
 
 
 def test_redirect_starts_the_member_without_waiting_for_the_others():
@@ -287,7 +289,7 @@ def test_a_call_that_bypasses_the_redirection_is_refused(empty):
 
     with redirect("app.db", **empty):
         for opener in (kept, sqlite3.Connection):
-            with pytest.raises(sqlite3.NotSupportedError, match="would open the file itself"):
+            with pytest.raises(sqlite3.NotSupportedError, match="would open the local file"):
                 opener("app.db")
 
 
@@ -296,8 +298,8 @@ def test_a_call_that_bypasses_the_redirection_is_refused(empty):
     [
         (":memory:", "is not a file"),
         (".", "is not a file"),
-        ({"a.db": "a/b"}, "cannot be a database's name"),
-        ({"a.db": "a", "./a.db": "b"}, "redirected already"),
+        ({"a.db": "a/b"}, "is not a valid database name"),
+        ({"a.db": "a", "./a.db": "b"}, "already redirected"),
         ("sqlite:///a.db", "not a file"),
         ({"a.db": "main", "b.db": "main"}, "would share the database main"),
     ],

@@ -194,7 +194,7 @@ def test_a_progress_handler_is_ignored_with_one_warning(connect, caplog):
         db.set_progress_handler(lambda: True, 1)
 
     assert db.execute("SELECT 1").fetchall() == [(1,)]
-    assert caplog.text.count("a progress handler is never called") == 1
+    assert caplog.text.count("the progress handler will never be called") == 1
 
 
 def test_a_bad_definition_fails_at_once(connect):
@@ -286,7 +286,7 @@ def test_the_option_gives_the_same_connection(empty):
 def test_without_a_cluster_only_memory_is_opened(tmp_path):
     with contextlib.closing(stand_in.connect(":memory:")) as db:
         assert type(db) is sqlite3.Connection
-    with pytest.raises(stand_in.ProgrammingError, match="no cluster is named"):
+    with pytest.raises(stand_in.ProgrammingError, match="no cluster is configured"):
         stand_in.connect(tmp_path / "app.db")
 
 

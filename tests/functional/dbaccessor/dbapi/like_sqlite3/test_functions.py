@@ -207,7 +207,7 @@ def test_a_collation_that_a_column_has_cannot_be_replaced(connect):
     db = connect()
     db.execute("CREATE TABLE person (name COLLATE NOCASE)")
 
-    with pytest.raises(dbapi.NotSupportedError, match="person would keep using SQLite's own nocase"):
+    with pytest.raises(dbapi.NotSupportedError, match="person would keep using SQLite's built-in nocase"):
         db.create_collation("nocase", lambda a, b: 0)
     with pytest.raises(dbapi.NotSupportedError, match="BINARY"):
         db.create_collation("binary", lambda a, b: 0)
@@ -217,7 +217,7 @@ def test_the_stand_in_cannot_replace_a_function_that_the_schema_calls(connect):
     db = connect(like_sqlite3=True)
     db.execute("CREATE TABLE person (name, folded AS (lower(name)))")
 
-    with pytest.raises(dbapi.NotSupportedError, match="person would keep using SQLite's own lower"):
+    with pytest.raises(dbapi.NotSupportedError, match="person would keep using SQLite's built-in lower"):
         db.create_function("lower", 1, str.casefold)
 
 

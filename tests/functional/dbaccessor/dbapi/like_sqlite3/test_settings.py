@@ -62,7 +62,7 @@ def test_function_in_python_is_reported_once_when_it_is_defined(db, connect, cap
         connection.create_function("regexp", 2, lambda pattern, text: bool(re.search(pattern, text)))
 
     (warning,) = (record.getMessage() for record in caplog.records if record.name.endswith(".extensions"))
-    assert re.match("seldom_used is defined in Python.* raises NotSupportedError", warning)
+    assert re.match("seldom_used is defined in Python.* will raise NotSupportedError", warning)
 
 
 def test_what_cannot_work_says_why(db, connect):

@@ -113,13 +113,13 @@ def test_ddl_that_sqlite3_would_have_kept_is_not_lost_in_silence(connect, caplog
     for call in (*calls, end):
         getattr(db, call)()
 
-    assert ("its DDL is rolled back" in caplog.text) == warns
+    assert ("its DDL was rolled back" in caplog.text) == warns
 
 
 def test_no_temporary_object_ends_unnoticed(db):
     db.execute(INSERT, ["kept"])
     for sql in ("TEMP TABLE t (a)", "TABLE temp.u (a)", "TEMP TRIGGER g AFTER INSERT ON t BEGIN SELECT 1; END"):
-        with pytest.raises(dbapi.NotSupportedError, match="send BEGIN first"):
+        with pytest.raises(dbapi.NotSupportedError, match="execute BEGIN first"):
             db.execute(f"CREATE {sql}")
     with db.transaction():
         db.execute("CREATE TEMP TABLE u AS SELECT name FROM t")
@@ -156,5 +156,5 @@ def test_a_temporary_table_that_sqlite3_would_keep_after_a_rollback_protects_its
         default.execute("DELETE FROM t")
         default.rollback()
 
-        with pytest.raises(dbapi.NotSupportedError, match="now means the permanent one"):
+        with pytest.raises(dbapi.NotSupportedError, match="now refers to the permanent one"):
             default.execute("DROP TABLE t")

@@ -59,7 +59,7 @@ def test_an_ordinary_search_needs_no_child(pattern, length):
 def test_a_search_ends_at_its_limit_and_the_next_one_works(monkeypatch):
     monkeypatch.setattr(search, "MAX_SECONDS", 0.05)
 
-    with pytest.raises(errors.Refused, match=r"took more than 0\.05 s .* backtrack less"):
+    with pytest.raises(errors.Refused, match=r"took more than 0\.05 s .* reduce backtracking"):
         search.is_found(NESTED, "1" * 25)
 
     assert search.is_found(NESTED, "1" * 25 + ";")
