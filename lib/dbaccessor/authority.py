@@ -1,13 +1,13 @@
-"""A certificate authority in a folder, for clusters without a charm: `python -m dbaccessor.authority --help`.
+"""A file-based certificate authority for clusters without a charm: `python -m dbaccessor.authority --help`.
 
-One file holds the whole authority, with its key: anyone who has the folder can issue member certificates. A member's
-signed files go to tls/ in its state directory. They are checked before they replace older files.
+A single file contains the authority and its key, so anyone with access to the directory can issue member certificates.
+A member's signed files are written to tls/ in its state directory, and are verified before they replace older files.
 
-    found   make the authority                        once
-    sign    make or renew one member's files          for each member; again every year, and after rotate and retire
-    client  the same for a program that is no member  as often as sign
-    rotate  a new authority signs from now on         if a key may be stolen, or the authority ends soon; then sign all
-    retire  only the newest authority is trusted      after rotate, when all files are signed anew; then sign all again
+    found   create the authority                  once
+    sign    create or renew a member's files      for each member; repeat yearly, and after rotate and retire
+    client  create or renew a client's files      as often as sign
+    rotate  start signing with a new authority    if a key may be stolen or the authority expires soon; then sign all
+    retire  trust only the newest authority       after rotate, once all files are re-signed; then sign all again
 """
 
 from __future__ import annotations
@@ -51,7 +51,7 @@ class Stored(msgspec.Struct, frozen=True, kw_only=True):
 
 def found(directory: Path) -> None:
     if (directory / FILE_NAME).exists():
-        raise NotDone(f"{directory} holds an authority already")
+        raise NotDone(f"{directory} already contains a certificate authority")
     directory.mkdir(mode=0o700, parents=True, exist_ok=True)
     new = signing.found(_now())
     _save(directory, Stored(key=new.key, certificate=new.certificate, trusted=(new.certificate,)))
@@ -63,7 +63,7 @@ def sign(directory: Path, controller_id: str, state_dir: Path) -> datetime.datet
     An existing key is kept. A running node uses the new files for its next connection.
     """
     if not controller_id:
-        raise NotDone("a controller's id is not empty")
+        raise NotDone("the controller id must not be empty")
     return _issue(_load(directory), controller_id, state_dir / cert_files.DIRECTORY)
 
 
@@ -97,7 +97,7 @@ def _issue(kept: Stored, controller_id: str, folder: Path) -> datetime.datetime:
     except signing.BadClock as error:
         raise NotDone(str(error)) from error
     except (ValueError, TypeError) as error:  # Also BadRequest. Omit the error's text: it may quote the key.
-        raise NotDone(f"{key_file} holds no key that can be signed: move it away, and sign again") from error
+        raise NotDone(f"{key_file} does not contain a usable key: move the file away and sign again") from error
     contents = {
         cert_files.KEY: key.encode(),
         # Replace the authorities before the certificate: nodes refuse a certificate whose authority they do not trust.
@@ -108,7 +108,7 @@ def _issue(kept: Stored, controller_id: str, folder: Path) -> datetime.datetime:
     try:
         cert_files.check(contents, controller_id or None).at(now)
     except cert_files.BadCredentials as error:
-        raise NotDone(f"members would not accept the new files: {error}") from error
+        raise NotDone(f"members would reject the new files: {error}") from error
     for name, content in contents.items():
         files.replace(folder / name, content)
     return signing.ends(leaf)
@@ -117,16 +117,20 @@ def _issue(kept: Stored, controller_id: str, folder: Path) -> datetime.datetime:
 def _load(directory: Path) -> Stored:
     """Read the authority from its folder, or from a copy of its file."""
     if pem.may_be_key(str(directory)):
-        raise NotDone("give the path of the authority's folder or file, not its content")
+        raise NotDone("specify the path of the authority's directory or file, not its contents")
     path = directory if directory.is_file() else directory / FILE_NAME
     try:
         kept = decoding.from_json(reader.read(path), Stored)
     except FileNotFoundError as error:
-        raise NotDone(f"{directory} holds no authority: the command `found` makes one") from error
+        raise NotDone(
+            f"{directory} does not contain a certificate authority: create one with the `found` command"
+        ) from error
     except (msgspec.DecodeError, reader.Unreadable) as error:
         raise NotDone(f"{path} is damaged: restore it") from error
     if kept.schema > SCHEMA:
-        raise NotDone(f"{path} has schema {kept.schema}, and this version knows {SCHEMA}: use a newer version")
+        raise NotDone(
+            f"{path} has schema {kept.schema}, but this version supports schema {SCHEMA}: use a newer version"
+        )
     return kept
 
 
@@ -155,20 +159,33 @@ def _execute(options: argparse.Namespace) -> str:
     match options.command:
         case "found":
             found(directory)
-            return f"{directory / FILE_NAME} is the authority now: anyone who has this file can make members"
+            return (
+                f"{directory / FILE_NAME} now contains the certificate authority: anyone who has this file can issue"
+                " member certificates"
+            )
         case "sign":
             ends = sign(directory, options.controller_id, options.state_dir)
             where = options.state_dir / cert_files.DIRECTORY
-            return f"{where} is valid for controller {options.controller_id} until {ends:%Y-%m-%d}: sign again before"
+            return (
+                f"{where} is valid for controller {options.controller_id} until {ends:%Y-%m-%d}: sign again before"
+                " that date"
+            )
         case "client":
             ends = sign_client(directory, options.folder)
-            return f"{options.folder} is valid for a program outside until {ends:%Y-%m-%d}: sign again before"
+            return (
+                f"{options.folder} is valid for an external client until {ends:%Y-%m-%d}: sign again before that date"
+            )
         case "rotate":
             rotate(directory)
-            return "a new authority signs from now on: sign for every member and client, then retire the old one"
+            return (
+                "a new authority now signs certificates: sign again for every member and client, then retire the old"
+                " one"
+            )
         case _:
             retire(directory)
-            return "only the newest authority is trusted: sign once more for every member and client, so that they know"
+            return (
+                "only the newest authority is now trusted: sign again for every member and client to apply the change"
+            )
 
 
 def _parser() -> argparse.ArgumentParser:
@@ -184,16 +201,23 @@ def _parser() -> argparse.ArgumentParser:
 
     def add(name: str, what: str) -> argparse.ArgumentParser:
         command = commands.add_parser(name, help=what, description=what)
-        command.add_argument("dir", type=Path, metavar="DIR", help="the authority's own folder, on one safe machine")
+        command.add_argument(
+            "dir", type=Path, metavar="DIR", help="the authority's directory, kept on a single secure machine"
+        )
         return command
 
-    add("found", "Make the authority.")
-    member = add("sign", "Make or renew the key and certificate of one member.")
-    member.add_argument("controller_id", metavar="CONTROLLER_ID", help="which member")
-    member.add_argument("state_dir", type=Path, metavar="STATE_DIR", help="its state directory; files go to tls/ there")
-    outside = add("client", "Make or renew the key and certificate of a program that is no member.")
-    outside.add_argument("folder", type=Path, metavar="FOLDER", help="where its files go")
-    add("rotate", "Let a new authority sign from now on. The old one stays trusted until it is retired.")
+    add("found", "Create the certificate authority.")
+    member = add("sign", "Create or renew a member's key and certificate.")
+    member.add_argument("controller_id", metavar="CONTROLLER_ID", help="the member's id")
+    member.add_argument(
+        "state_dir",
+        type=Path,
+        metavar="STATE_DIR",
+        help="the member's state directory; the files are written to its tls/ subdirectory",
+    )
+    outside = add("client", "Create or renew an external client's key and certificate.")
+    outside.add_argument("folder", type=Path, metavar="FOLDER", help="the directory to write the client's files to")
+    add("rotate", "Start signing with a new authority. The old one remains trusted until it is retired.")
     add("retire", "Trust only the newest authority.")
     return parser
 

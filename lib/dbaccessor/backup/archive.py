@@ -112,20 +112,23 @@ def unpack(
                 content = tar.extractfile(member) if member.isreg() else None
                 name = member.name.removeprefix(_FOLDER).removesuffix(_SUFFIX)
                 if content is None or member.name in texts or name in files:
-                    raise BadArchive(f"{path} holds {member.name!r}, which no backup has")
+                    raise BadArchive(f"{path} contains {member.name!r}, which does not belong in a backup")
                 if member.name in (_MANIFEST, _CHECKSUM):
                     texts[member.name] = content.read(_MAX_MANIFEST_BYTES)
                 elif member.name == f"{_FOLDER}{name}{_SUFFIX}" and statements.is_database_name(name):
                     files[name] = (folder or Path()) / f"{name}{_SUFFIX}"
                     is_wanted = folder is not None and only in (None, name)
                     if is_wanted and member.size > shutil.disk_usage(files[name].parent).free:
-                        raise OSError(errno.ENOSPC, f"{files[name].parent} has no room for {member.size} bytes")
+                        raise OSError(
+                            errno.ENOSPC,
+                            f"{files[name].parent} does not have enough free space for {member.size} bytes",
+                        )
                     if is_wanted or not skims:
                         sums[name] = _copy(content, files[name] if is_wanted else Path(os.devnull))
                 else:
-                    raise BadArchive(f"{path} holds {member.name!r}, which no backup has")
+                    raise BadArchive(f"{path} contains {member.name!r}, which does not belong in a backup")
     except (tarfile.TarError, EOFError, UnicodeError, zlib.error, gzip.BadGzipFile, lzma.LZMAError) as error:
-        unknown = f"is no backup, or its end is missing: {str(error).splitlines()[0]}"
+        unknown = f"is not a backup, or is truncated: {str(error).splitlines()[0]}"
         raise BadArchive(f"{path} {file_kinds.why_no_backup(path) or unknown}") from error
     manifest = _manifest(path, texts)
     for entry in manifest.databases:
@@ -134,7 +137,7 @@ def unpack(
         if entry.name in sums and sums[entry.name] != entry.sha256:
             raise BadArchive(f"{path} is damaged: the database {entry.name} has changed since the backup")
     if len(files) != len(manifest.databases):
-        raise BadArchive(f"{path} holds databases that its manifest does not name")
+        raise BadArchive(f"{path} contains databases that are not listed in its manifest")
     return manifest, files
 
 
@@ -159,7 +162,7 @@ def scratch_folder(within: Path | None = None) -> tempfile.TemporaryDirectory[st
 
 def _manifest(path: Path, texts: dict[str, bytes]) -> Manifest:
     if _MANIFEST not in texts or _CHECKSUM not in texts:
-        raise BadArchive(f"{path} is not complete: its end, the manifest, is missing")
+        raise BadArchive(f"{path} is incomplete: the manifest at the end of the file is missing")
     text = texts[_MANIFEST]
     if texts[_CHECKSUM].decode("ascii", "replace").split()[:1] != [hashlib.sha256(text).hexdigest()]:
         raise BadArchive(f"{path} is damaged: its manifest has changed since the backup")
@@ -167,7 +170,8 @@ def _manifest(path: Path, texts: dict[str, bytes]) -> Manifest:
         document = decoding.from_json(text, dict[str, Any])
         if document.get("schema", 0) > SCHEMA:
             raise BadArchive(
-                f"{path} has schema {document['schema']}, but this version reads {SCHEMA}: use a newer one"
+                f"{path} has schema {document['schema']}, but this version supports schema {SCHEMA}: use a newer"
+                " version"
             )
         return decoding.convert(document, Manifest)
     except (msgspec.DecodeError, TypeError) as error:
@@ -187,13 +191,16 @@ def check_database(name: str, path: Path) -> None:
     if found is not None:
         raise BadArchive(f"the database {name} is damaged: {found}")
     if page_bytes != PAGE_BYTES:
-        raise BadArchive(f"the database {name} has pages of {page_bytes} bytes, and a node needs {PAGE_BYTES}")
+        raise BadArchive(f"the database {name} has a page size of {page_bytes} bytes, but a node requires {PAGE_BYTES}")
 
 
 def explained(error: Exception) -> str:
     """Return the error's text. SQLite calls a schema malformed also if only a newer version can parse it."""
     if isinstance(error, sqlite3.Error) and str(error).startswith("malformed database schema"):
-        return f"{error}; if that is newer SQL, use a Python whose SQLite is newer than {sqlite3.sqlite_version}"
+        return (
+            f"{error}; if the schema uses newer SQL syntax, use a Python whose SQLite is newer than"
+            f" {sqlite3.sqlite_version}"
+        )
     return str(error)
 
 

@@ -95,5 +95,5 @@ def members(controller: Path) -> tuple[Known, ...]:
                 return ()
             rows = database.execute("SELECT controller_id, name, dqlite_bind_address FROM controller_node").fetchall()
     except sqlite3.Error as error:
-        raise BadArchive(f"the backup's list of members cannot be read: {error}") from error
+        raise BadArchive(f"cannot read the backup's member list: {error}") from error
     return tuple(Known(str(i), str(name), str(address or "")) for i, name, address in rows)

@@ -46,7 +46,7 @@ def complete(files: Mapping[str, Path], new: Path) -> tuple[dict[str, Path], tup
             return databases, _enter(controller, wanted)
     except sqlite3.Error as error:
         raise errors.Refused(
-            f"the list of databases cannot be completed, so restored databases would later be emptied: {error}"
+            f"cannot update the database list, so the restored databases would later be emptied: {error}"
         ) from error
 
 

@@ -16,7 +16,9 @@ log = logging.getLogger(__name__)
 def refuse_database(file: Path) -> None:
     """Raise FileExistsError if `file` is a SQLite database."""
     if file.is_file() and file_kinds.is_sqlite(file):
-        raise FileExistsError(errno.EEXIST, "it is a SQLite database, so name another file for the backup", str(file))
+        raise FileExistsError(
+            errno.EEXIST, "this file is a SQLite database; choose a different file for the backup", str(file)
+        )
 
 
 def keep_if_of_another_cluster(file: Path, new: Manifest) -> None:
@@ -35,4 +37,4 @@ def keep_if_of_another_cluster(file: Path, new: Manifest) -> None:
         return
     names = (file.with_name(f"{file.name}.{number}") for number in itertools.count(1))
     kept = file.rename(next(name for name in names if not name.exists()))
-    log.warning("%s was a backup of another cluster, so it is kept as %s", file, kept)
+    log.warning("%s was a backup of another cluster, so it has been kept as %s", file, kept)

@@ -16,9 +16,11 @@ _SQL: Final = re.compile(rb"(\xef\xbb\xbf)?\s*(--|/\*|(PRAGMA|BEGIN|CREATE|INSER
 MARKER_APPLICATION_ID: Final = b"dbAc"
 _APPLICATION_ID_OFFSET: Final = 68
 
-_MARKER: Final = "only marks a database that is on a cluster, and has no data: get the data with `dbaccessor export`"
-_EMPTY: Final = "is empty: check the command that has written or downloaded it"
-_DUMP: Final = "is SQL text: make a database of it with `sqlite3 NEW_FILE < FILE`, and give that to `dbaccessor import`"
+_MARKER: Final = (
+    "is only a marker for a database on a cluster and contains no data: get the data with `dbaccessor export`"
+)
+_EMPTY: Final = "is empty: check the command that wrote or downloaded it"
+_DUMP: Final = "is SQL text: convert it with `sqlite3 NEW_FILE < FILE`, then pass the new file to `dbaccessor import`"
 
 
 def why_no_database(path: Path) -> str | None:
@@ -29,8 +31,8 @@ def why_no_database(path: Path) -> str | None:
     if _TAR.match(head):
         return "is a tar archive: if it is a backup, use `dbaccessor restore`"
     if head.startswith(_COMPRESSED):
-        return "is compressed: unpack it first; if it is a backup, use `dbaccessor restore`"
-    return _empty_or_dump(head) or "is no SQLite file, or is encrypted: check that it is the right file"
+        return "is compressed: decompress it first, or use `dbaccessor restore` if it is a backup"
+    return _empty_or_dump(head) or "is not a SQLite file, or is encrypted: check that it is the right file"
 
 
 def why_no_backup(path: Path) -> str | None:

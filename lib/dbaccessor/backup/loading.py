@@ -96,7 +96,7 @@ class _Target:
                 await _send(connection, step, deadline)
                 await _send(connection, Step(f"PRAGMA user_version = {count + 1}"), deadline)
             elif committed != count + 1:  # A former leader may not know yet that it was replaced.
-                raise errors.NotReady(f"{self._name} has {committed} steps of the restore instead of {count}")
+                raise errors.NotReady(f"{self._name} has committed {committed} restore steps, expected {count}")
             await connection.execute("COMMIT", deadline_seconds=retry.left(deadline))
         except errors.DbAccessorError:
             self.close()

@@ -77,7 +77,7 @@ def write_marked(directory: Path, into: Path, mark: int) -> Content:
                     for file in opened.values():
                         _cut(file, len(page))
                     return Content(databases, index)
-    raise MarkMissing("the copied log ends too early, because too much was written meanwhile: try again")
+    raise MarkMissing("the copied log is incomplete because too much was written during the copy: try again")
 
 
 def write_newest(
@@ -121,7 +121,7 @@ def write_snapshot(path: Path, into: Path, only: str | None = None, without: Col
     databases = {}
     version, count = state.words(2)
     if version != _FORMAT:
-        raise ValueError(f"{path.name} has the unknown format {version}")
+        raise ValueError(f"{path.name} has unknown format version {version}")
     for number in range(count):
         name = state.text()
         size, log_size = state.words(2)
@@ -149,7 +149,7 @@ class _Reader:
     def take(self, size: int) -> bytes:
         while len(self._rest) < size:
             if (part := next(self._parts, None)) is None:
-                raise ValueError("a snapshot ends too early")
+                raise ValueError("a snapshot is truncated")
             self._rest += part
         taken = self._rest[:size]
         self._rest = self._rest[size:]

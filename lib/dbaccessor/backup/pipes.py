@@ -55,7 +55,7 @@ def writing(path: Path) -> Iterator[Path]:
                 if stat.S_ISREG(os.fstat(stream).st_mode):
                     os.fsync(stream)
         except OSError as error:
-            cause = "its reader has closed it" if isinstance(error, BrokenPipeError) else error.strerror
+            cause = "the reader closed the pipe" if isinstance(error, BrokenPipeError) else error.strerror
             raise OSError(f"the output to {name} is incomplete, so do not use it: {cause}") from error
 
 
@@ -95,7 +95,7 @@ def _opened(path: Path, name: str, mode: int) -> Iterator[int]:
         if os.isatty(stream):
             raise OSError(f"{name} is a terminal: use a pipe or a file, and run ssh or kubectl exec without -t")
         if stat.S_ISBLK(os.fstat(stream).st_mode):
-            raise OSError(f"{name} is a disk: mount it, and name a file there")
+            raise OSError(f"{name} is a disk device: mount it and specify a file on it")
         yield stream
     finally:
         os.close(stream)

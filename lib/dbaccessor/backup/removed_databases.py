@@ -34,16 +34,16 @@ def compare(manifest: Manifest, present: Collection[str] | None, *, may_be_stale
     `may_be_stale` says that other members may have created databases which `present` lacks.
     """
     saved = [entry.name for entry in manifest.databases]
-    kept = f"all are removed except {_listing(saved)}"
+    kept = f"all databases are removed except {_listing(saved)}"
     if present is None:
         return Removal(None, _joined(f"the cluster's databases cannot be listed here: {kept}", left_out(manifest)))
     names = tuple(sorted(set(present) - set(saved)))
     if names:
-        warning: str | None = f"these databases are removed, because the file lacks them: {_listing(names)}"
+        warning: str | None = f"these databases are removed because the file does not contain them: {_listing(names)}"
     else:
         warning = left_out(manifest)
     if may_be_stale:
-        warning = _joined(warning, f"other members may have databases that this one does not know: {kept}")
+        warning = _joined(warning, f"other members may have databases that are unknown to this one: {kept}")
     return Removal(names, warning)
 
 
@@ -51,7 +51,7 @@ def left_out(manifest: Manifest) -> str | None:
     """Return a sentence with the databases that a backup of chosen databases lacks, or None."""
     if not manifest.left_out:
         return None
-    return f"the backup leaves out these databases, and a restore does not keep them: {_listing(manifest.left_out)}"
+    return f"these databases are excluded from the backup and are not kept by a restore: {_listing(manifest.left_out)}"
 
 
 def listed_in(data_dir: Path) -> tuple[str, ...] | None:

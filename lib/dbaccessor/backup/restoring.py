@@ -84,7 +84,7 @@ def restore(
         adjust(content)
         rows.update(content.rows)
         for name in content.entered:
-            progress(f"{name}: added to the list of databases, because the backup's list has no correct row for it")
+            progress(f"{name}: added to the database list, because the backup's list has no valid entry for it")
         shown.set("compacting the databases")
         compacted = {name: sqlite_files.compact(name, path) for name, path in content.databases.items()}
         for name, path in compacted.items():
@@ -145,7 +145,7 @@ def _try(directory: Path, identity: Identity) -> None:
 
 
 def _refuse(_name: str) -> int:
-    raise ConnectionRefusedError("the only member connects to no other node")
+    raise ConnectionRefusedError("a single member does not connect to other nodes")
 
 
 def prepare(
@@ -167,19 +167,19 @@ def prepare(
     """
     manifest, members = read(file, with_members=not (new_cluster or force), skims=skims)
     if not any(entry.size for entry in manifest.databases):
-        raise CannotRecover(f"{file} has no data, and would only empty the cluster: name another backup")
+        raise CannotRecover(f"{file} contains no data, so restoring it would empty the cluster: choose another backup")
     saved = _identity_of(manifest, member)
     where = _new_cluster(into, saved, keep_name) if new_cluster else _same_cluster(into, saved, force)
     if member and force_new_cluster.configuration_of(into) is None:
         where = dataclasses.replace(where, controller_id=member)  # An earlier restore may have had the wrong member.
     if where.store.has_files() and not put_aside:
-        raise CannotRecover(f"{into} holds data: to move this data to {into / 'aside'}, add --put-aside")
+        raise CannotRecover(f"{into} already contains data: to move that data to {into / 'aside'}, add --put-aside")
     inquiry = inquiry or Inquiry()
     where = force_new_cluster.ask_other_controllers(where, inquiry, force=force)
     if objection := source_check.objection(manifest, members, where, inquiry):
         raise CannotRecover(
-            f"{objection}: to make a separate copy, add --new-cluster; to replace their data, stop them all first, or"
-            " add --force"
+            f"{objection}: to make a separate copy, add --new-cluster; to replace the members' data, stop them all"
+            " first or add --force"
         )
     return manifest, where
 
@@ -203,7 +203,7 @@ def _same_cluster(into: Path, saved: Identity, force: bool) -> Target:
     try:
         where = force_new_cluster.target(into, saved)
     except CannotRecover as error:
-        raise CannotRecover(f"{error}; or add --new-cluster to create another cluster with this content") from error
+        raise CannotRecover(f"{error}; or add --new-cluster to create a separate cluster from this backup") from error
     here = where.store.identity()
     if here is None or here.cluster_uuid != where.cluster_uuid:
         return where
@@ -211,8 +211,8 @@ def _same_cluster(into: Path, saved: Identity, force: bool) -> Target:
     is_name_enough = force or is_import or force_new_cluster.has_rule(into, Rule.NAME_IDENTIFIES_CLUSTER)
     if not (is_name_enough or comparison.may_be_one_cluster(here, saved)):
         raise CannotRecover(
-            f"the backup has the cluster id {saved.epoch.cluster_id}, but {into} has {here.epoch.cluster_id}: check"
-            " that it is the right backup, and then add --new-cluster or --force"
+            f"the backup has cluster id {saved.epoch.cluster_id}, but {into} has {here.epoch.cluster_id}: check that"
+            " it is the right backup, then add --new-cluster or --force"
         )
     return dataclasses.replace(where, cluster_id=here.epoch.cluster_id)
 
@@ -224,7 +224,7 @@ def _new_cluster(into: Path, saved: Identity, keep_name: bool) -> Target:
     # Only by its name do the charm and a cloud's instances know their cluster.
     keep_name = keep_name and not force_new_cluster.has_rule(into, Rule.NAME_IDENTIFIES_CLUSTER)
     if named == saved.cluster_uuid and not keep_name:
-        raise CannotRecover(f"the configuration in {into} names the backup's own cluster: omit --new-cluster")
+        raise CannotRecover(f"the configuration in {into} is for the backup's own cluster: omit --new-cluster")
     wanted = named or (saved.cluster_uuid if keep_name else str(uuid.uuid4()))
     where = force_new_cluster.target(into, saved, cluster_uuid=wanted)
     here = where.store.identity()

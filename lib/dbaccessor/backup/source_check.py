@@ -34,13 +34,13 @@ def objection(manifest: Manifest, listed: Sequence[Known], where: Target, inquir
     for member, address in asked.items():
         named = f"the backup's member {member} at {address}"
         if problem := findings.refusals.get(member):
-            return f"{named} runs, but does not tell this machine whether it serves ({problem})"
+            return f"{named} is running, but will not tell this machine whether it is serving ({problem})"
         if problem := findings.unresolved.get(member):
-            return f"{named} cannot be asked whether it serves ({problem})"
+            return f"{named} cannot be asked whether it is serving ({problem})"
         for answer in (answer for i, answer in findings.answers if i == member):
             is_local = (
                 here is not None and answer.name == here.name
             )  # hactl asks before it stops this directory's node.
             if answer.cluster_uuid == manifest.cluster_uuid and answer.leader and not is_local:
-                return f"{named} still serves"
+                return f"{named} is still serving"
     return None

@@ -61,10 +61,10 @@ class Dump:
         with archive.scratch_folder() as folder:
             manifest, files = archive.unpack(file, Path(folder), only=name, skims=True)
             if name not in files:
-                raise BadArchive(f"{file} has no database {name}; it has {', '.join(files)}")
+                raise BadArchive(f"{file} has no database {name}; it contains {', '.join(files)}")
             self._file_bytes = files[name].stat().st_size
             if not self._file_bytes:
-                raise BadArchive(f"the database {name} is empty in {file}: name another backup")
+                raise BadArchive(f"the database {name} is empty in {file}: choose another backup")
             archive.check_database(name, files[name])
             self._source = archive.open_database(files[name])
             query = "SELECT type, name, tbl_name, sql FROM sqlite_schema WHERE sql IS NOT NULL ORDER BY rowid"

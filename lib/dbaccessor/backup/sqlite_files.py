@@ -79,14 +79,15 @@ def _vacuum_if_possible(name: str, path: Path) -> None:
         with closing(sqlite3.connect(path)) as database:
             if database.execute("PRAGMA page_size").fetchone() != (archive.PAGE_BYTES,):
                 raise errors.Refused(
-                    f"{error}; in its own program, send PRAGMA page_size = {archive.PAGE_BYTES} and VACUUM"
+                    f"{error}; run PRAGMA page_size = {archive.PAGE_BYTES} and VACUUM in the program that created the"
+                    " file"
                 ) from error
         archive.check_database(name, path)
 
 
 def _refuse_empty(database: sqlite3.Connection) -> None:
     if not database.execute("SELECT 1 FROM sqlite_schema").fetchone():
-        raise errors.Refused("it has no tables: if it is a copy, also copy the original's file that ends in -wal")
+        raise errors.Refused("it has no tables: if it is a copy, also copy the original's -wal file")
 
 
 def _refuse_nul(database: sqlite3.Connection) -> None:
@@ -96,8 +97,8 @@ def _refuse_nul(database: sqlite3.Connection) -> None:
         columns = [c for (c,) in database.execute("SELECT name FROM pragma_table_xinfo(?) WHERE hidden != 2", (table,))]
         if found := database.execute(nul_text.finder(table, columns)).fetchone():
             raise errors.Refused(
-                f"the column {columns[found[0]]} of {table} has a text with NUL, which a node would cut there:"
-                " CAST such texts AS BLOB, or remove the NUL"
+                f"column {columns[found[0]]} of {table} contains text with a NUL character, which a node would"
+                " truncate: CAST such values AS BLOB, or remove the NUL"
             )
 
 
@@ -175,8 +176,9 @@ def collation_warnings(name: str, path: Path) -> list[str]:
                 if before.is_word("COLLATE") and token.text.upper() not in _COLLATIONS:
                     users.setdefault(token.text.lower(), set()).add(table)
     return [
-        f"{name}: members lack the collation {collation}, so statements that sort, compare or write with it fail on"
-        f" {', '.join(sorted(tables))}: replace it with NOCASE or BINARY in the file's own program, and import again"
+        f"{name}: members do not have the collation {collation}, so statements that sort, compare or write with it"
+        f" will fail on {', '.join(sorted(tables))}: replace it with NOCASE or BINARY in the program that created the"
+        " file, then import again"
         for collation, tables in users.items()
     ]
 

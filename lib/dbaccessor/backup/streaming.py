@@ -148,7 +148,7 @@ async def _take(connector: Connector, dialer: Dialer, local_data: Path, folder: 
             finally:
                 writer.transport.abort()
         except ConnectionError as error:
-            raise errors.NotReady(f"the data of the leader could not be copied: {error}") from error
+            raise errors.NotReady(f"cannot copy the leader's data: {error}") from error
     progress.set("reading the raft log")
     return await asyncio.to_thread(_read, copied, folder, mark)
 
@@ -179,6 +179,6 @@ def _temporary_folder() -> Iterator[Path]:
             yield Path(name)
     except OSError as error:
         raise errors.NotReady(
-            f"the folder for temporary files ({tempfile.tempdir or 'there is none'}) cannot store a copy of"
-            f" the databases: {error.strerror or error}; free space there, or set TMPDIR to another folder"
+            f"the temporary directory ({tempfile.tempdir or 'there is none'}) cannot store a copy of the databases:"
+            f" {error.strerror or error}; free up space there, or set TMPDIR to another directory"
         ) from error

@@ -30,8 +30,8 @@ def choose(maker: str, members: Mapping[str, str], local: Collection[str]) -> st
     if members.get(maker) == maker:  # A member without an explicit id adopts the stored one at a new address.
         return maker
     raise errors.Refused(
-        "the directory is new, so add --member with the id of the member that will run there; the backup's members"
-        f" are {', '.join(natural_order.sort(members))}"
+        "the directory is new, so add --member with the id of the member that will use it; the backup's members are"
+        f" {', '.join(natural_order.sort(members))}"
     )
 
 

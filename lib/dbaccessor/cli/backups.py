@@ -51,13 +51,15 @@ def back_up(directory: Path, file: Path) -> None:
     with _writing(file) as path:
         manifest = _make(directory, path)
     _record(directory)
-    _report(file, f"has the databases {_names(manifest)}, and is checked")
+    _report(file, f"contains the databases {_names(manifest)} and has been verified")
 
 
 def back_up_into(directory: Path, folder: Path, keep: int) -> None:
     """Add a backup to a folder. When it is checked and on the disk, delete the cluster's backups beyond `keep`."""
     if folder.resolve().is_relative_to(directory.resolve()):
-        raise errors.Refused(f"{folder} would be lost with the member's data: name a folder outside of {directory}")
+        raise errors.Refused(
+            f"{folder} would be lost along with the member's data: choose a directory outside {directory}"
+        )
     began = datetime.datetime.now(datetime.UTC)
     with _sigterm_as_interrupt(), work_folder.inside(folder) as work:
         manifest = _make(directory, work / "backup.tar")
@@ -66,13 +68,13 @@ def back_up_into(directory: Path, folder: Path, keep: int) -> None:
         (work / "backup.tar").rename(file)
         files.sync(folder)
     _record(directory)
-    _report(file, f"has the databases {_names(manifest)}, and is checked")
+    _report(file, f"contains the databases {_names(manifest)} and has been verified")
     for old in retention.expired(file, manifest, keep):
         try:
             old.unlink(missing_ok=True)
         except OSError as error:
             # A timer would retry a failed command, and each retry would push another day's backup out of the folder.
-            print(f"dbaccessor: the new backup is good, but {old} cannot be deleted: {error.strerror}", file=sys.stderr)
+            print(f"dbaccessor: the backup succeeded, but {old} cannot be deleted: {error.strerror}", file=sys.stderr)
         else:
             print(f"deleted {old}")
 
@@ -80,7 +82,7 @@ def back_up_into(directory: Path, folder: Path, keep: int) -> None:
 def check(file: Path) -> None:
     with _sigterm_as_interrupt(), pipes.reading(file) as path, progress.on_terminal("checking the backup"):
         manifest = checking.check(path)
-    print(f"{pipes.input_name(file)} is whole, and has the databases {_names(manifest)}")
+    print(f"{pipes.input_name(file)} is intact and contains the databases {_names(manifest)}")
     if warning := removed_databases.left_out(manifest):
         print(warning)
 
@@ -88,23 +90,23 @@ def check(file: Path) -> None:
 def export(source: Path, file: Path, database: str) -> None:
     """Write one database as a SQLite file. `source` is a member's state directory, or a backup."""
     if not (pipes.is_stream(source) or source.exists()):
-        raise errors.Refused(f"{source} does not exist: name a member's state directory, or a backup")
+        raise errors.Refused(f"{source} does not exist: specify a member's state directory or a backup")
     if file.exists() and not pipes.is_stream(file):
         # A program may have it open, or it may have a write-ahead log that would damage the new content.
-        raise errors.Refused(f"{file} exists: name a new file")
+        raise errors.Refused(f"{file} already exists: choose a new file name")
     with _writing(file) as path, work_folder.inside(path.parent) as work:
         if source.is_dir():
             _make(source, work / "backup.tar", database)
             source = work / "backup.tar"
         with pipes.reading(source) as backup, progress.on_terminal(f"unpacking {database}"):
             manifest = _unpack_plain(backup, database, work, path)
-    _report(file, f"is a plain SQLite file with the content of {database} at {plain(manifest.made)}")
+    _report(file, f"is a plain SQLite file with the contents of {database} as of {plain(manifest.made)}")
 
 
 def _unpack_plain(backup: Path, database: str, work: Path, file: Path) -> Manifest:
     manifest, databases = archive.unpack(backup, work, only=database, skims=True)
     if (unpacked := databases.get(database)) is None:
-        raise errors.NoDatabase(f"the backup has no database {database}: give --database one of {_names(manifest)}")
+        raise errors.NoDatabase(f"the backup has no database {database}: set --database to one of {_names(manifest)}")
     try:
         sqlite_files.make_plain(unpacked)
     except sqlite3.Error as error:
@@ -151,7 +153,9 @@ def _record(directory: Path) -> None:
         backup_times.record_backup(directory)
     except OSError as error:
         problem = f"{directory} cannot be written: {error.strerror}"
-        print(f"dbaccessor: the backup is good, but the metrics will not show it, because {problem}", file=sys.stderr)
+        print(
+            f"dbaccessor: the backup succeeded, but will not appear in the metrics because {problem}", file=sys.stderr
+        )
 
 
 def _make(directory: Path, file: Path, only: str | None = None) -> Manifest:
@@ -161,13 +165,15 @@ def _make(directory: Path, file: Path, only: str | None = None) -> Manifest:
     except errors.NotReady as error:
         if directory_lock.is_owned(directory):
             raise
-        remedy = "start its program, or `dbaccessor serve`"
-        raise errors.NotReady(f"the member in {directory} does not run: {remedy} ({error})") from error
+        remedy = "start its program, or run `dbaccessor serve`"
+        raise errors.NotReady(f"the member in {directory} is not running: {remedy} ({error})") from error
     except OSError as error:
         if error.errno not in (errno.ENOSPC, errno.EDQUOT):
             raise
-        remedy = "it needs room for the backup, and as much again for the check"
-        raise errors.Refused(f"no backup was made, because the disk of {file.parent} is full: {remedy}") from error
+        remedy = "the backup needs twice its own size in free space, so that it can be verified"
+        raise errors.Refused(
+            f"no backup was made because the disk that holds {file.parent} is full: {remedy}"
+        ) from error
 
 
 def _connector(directory: Path) -> OutsideConnector:
@@ -194,7 +200,7 @@ async def _download(directory: Path, file: Path, only: str | None, shown: Progre
     ):
         listed = await databases.names()
     if only is not None and only not in listed:
-        raise errors.NoDatabase(f"there is no database {only}; there are {', '.join(listed)}")
+        raise errors.NoDatabase(f"there is no database {only}; available databases: {', '.join(listed)}")
     caller = connector.dialer.caller
     assert caller.epoch is not None
     # Only a member may copy the leader's files. This process shows the certificate of the member in `directory`.

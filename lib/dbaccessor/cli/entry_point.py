@@ -24,7 +24,7 @@ def _run(arguments: list[str] | None) -> int:
     if problem := grammar.place_positionals(options, rest):
         parser.error(problem)
     if not options.directory:
-        print(f"dbaccessor: give the member's state directory, or set {grammar.DIRECTORY_VARIABLE}", file=sys.stderr)
+        print(f"dbaccessor: specify the member's state directory, or set {grammar.DIRECTORY_VARIABLE}", file=sys.stderr)
         return 1
     if options.command == "ready":
         try:

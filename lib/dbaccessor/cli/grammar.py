@@ -22,29 +22,29 @@ _LEVELS: Final = ("debug", "info", "warning", "error")
 # The options that `connect` has too, each with its type and its help.
 SERVE_OPTIONS: Final[dict[str, tuple[type, str]]] = {
     "address": (str, "the HOST[:PORT] at which the other members reach this one (required)"),
-    "members": (str, "every member as [ID=]HOST[:PORT], separated by commas; default: only this one"),
-    "listen": (str, "the HOST[:PORT] to listen on, such as 0.0.0.0 in a container; default: the address"),
-    "secret": (str, "the path of the shared authority.json, which members on several machines need for TLS"),
+    "members": (str, "all members as a comma-separated list of [ID=]HOST[:PORT]; default: only this one"),
+    "listen": (str, "the HOST[:PORT] to listen on, such as 0.0.0.0 in a container; default: the member's address"),
+    "secret": (str, "the path of the shared authority.json; required for TLS when the members are on several machines"),
     "port": (int, "the TCP port for addresses without one; default: 17666"),
     "cluster": (str, "the cluster's name, which must be the same on all members; default: embedded"),
-    "departed": (str, "the ids or addresses of members that are gone for good, separated by commas"),
-    "failure_domain": (str, "this member's zone or rack; the voters are spread over different ones"),
+    "departed": (str, "the ids or addresses of permanently removed members, separated by commas"),
+    "failure_domain": (str, "this member's zone or rack; voters are spread across failure domains"),
     "network_latency_ms": (
         int,
-        "scales the timeouts: raise it on a slow network, at the cost of a slower failover; default: 60",
+        "scales the timeouts: raise it on a slow network, at the cost of slower failover; default: 60",
     ),
     "max_value_mib": (
         int,
-        "the size limit of one text or blob, in MiB; default: at least 128, and more in a large database",
+        "the maximum size of a text or blob value, in MiB; default: at least 128, more in a large database",
     ),
-    "local_reads": (str, "true lets this machine's programs query a local replica, false the leader; default: true"),
+    "local_reads": (str, "true to read from a replica on this machine, false to read from the leader; default: true"),
 }
 
 
 def make_parser() -> argparse.ArgumentParser:
     parser = argparse.ArgumentParser(
         prog="dbaccessor",
-        description="Run and operate the members of a replicated SQLite cluster. Use it on a member's machine.",
+        description="Run and manage the members of a replicated SQLite cluster. Use it on a member's machine.",
     )
     parser.add_argument("--version", action="version", version=f"dbaccessor {__version__}")
     parser.add_argument("--state-dir", help=argparse.SUPPRESS)
@@ -63,24 +63,26 @@ def make_parser() -> argparse.ArgumentParser:
         "Show the cluster's health and its members. The exit status is 0 if the cluster is healthy, 3 if it is"
         " degraded, 4 if it has no quorum, and 5 if this member is not running or is still starting.",
     )
-    shell = add("sql", "Run SQL. Without a statement, read statements from the terminal or stdin.")
+    shell = add("sql", "Run SQL statements. If none are given, read them from the terminal or stdin.")
     shell.add_argument("statement", nargs="?", metavar="SQL", help="one or more statements")
-    shell.add_argument("--write", action="store_true", help="allow writes; by default, statements can only read")
+    shell.add_argument("--write", action="store_true", help="allow writes; statements are read-only by default")
     shell.add_argument("--yes", action="store_true", help=argparse.SUPPRESS)  # This shell never asks.
-    status.add_argument("--verbose", "-v", action="store_true", help="also show the ids of the cluster and the nodes")
-    status.add_argument("--watch", "-w", action="store_true", help="refresh the status every second, until Ctrl-C")
-    text = "the backup file, or with --keep a folder; - means stdout, or with --check stdin"
-    backup = add("backup", "Back up all databases into one verified file, while the cluster keeps running.", text)
+    status.add_argument("--verbose", "-v", action="store_true", help="also show the cluster and node ids")
+    status.add_argument(
+        "--watch", "-w", action="store_true", help="refresh the status every second until you press Ctrl-C"
+    )
+    text = "the backup file, or a directory with --keep; - means stdout, or stdin with --check"
+    backup = add("backup", "Back up all databases to a single verified file while the cluster keeps running.", text)
     either = backup.add_mutually_exclusive_group()
     either.add_argument(
-        "--check", action="store_true", help="verify an existing backup instead; this needs no DIRECTORY"
+        "--check", action="store_true", help="verify an existing backup instead; DIRECTORY is not required"
     )
-    text = "add the backup to a folder, and then keep only this cluster's newest N backups there"
+    text = "add the backup to a directory, and keep only this cluster's newest N backups there"
     either.add_argument("--keep", type=_positive, metavar="N", help=text)
     recover = _add_recover(add)
-    restore = add("restore", "Replace all data with a backup. Stop every member first.", "the backup; - for stdin")
-    text = "Write one database as a plain SQLite file. To read a backup, give it in place of DIRECTORY."
-    export = add("export", text, "a new file; - for stdout")
+    restore = add("restore", "Replace all data with a backup. Stop every member first.", "the backup file; - for stdin")
+    text = "Export one database as a plain SQLite file. To export from a backup, pass it in place of DIRECTORY."
+    export = add("export", text, "the file to create; - for stdout")
     load = add("import", "Replace all data with a SQLite file. Stop every member first.", "the SQLite file")
     _add_member_commands(add)
     load.add_argument("--cluster", help="for a new directory: the cluster's name, if it is not the default")
@@ -102,9 +104,9 @@ def make_parser() -> argparse.ArgumentParser:
             help="the database's name; default: %(default)s",
         )
     for command in (restore, load):
-        command.add_argument("--member", help="for a new directory: the id or the address of its member")
+        command.add_argument("--member", help="for a new directory: the id or address of its member")
         command.add_argument(
-            "--put-aside", action="store_true", help="if the directory has data, move that to its folder aside/"
+            "--put-aside", action="store_true", help="move any existing data to the aside/ subdirectory"
         )
         command.add_argument(
             "--force",
@@ -117,10 +119,10 @@ def make_parser() -> argparse.ArgumentParser:
 def _add_recover(add: Callable[[str, str], argparse.ArgumentParser]) -> argparse.ArgumentParser:
     recover = add(
         "recover",
-        "Recover a cluster that has lost its quorum for good. This finds the directory with the newest data, and"
-        " makes it a cluster of one member. It can lose writes. Stop every member first.",
+        "Recover a cluster that has permanently lost its quorum. The directory with the newest data becomes a"
+        " single-member cluster. Writes may be lost. Stop every member first.",
     )
-    text = "more data to compare: copies of other members' directories, or folders in aside/"
+    text = "more data to compare: copies of other members' directories, or subdirectories of aside/"
     recover.add_argument("more", nargs="*", metavar="DIRECTORY", help=text)
     text = "carry out the recovery; by default, only show what would be lost"
     recover.add_argument("--apply", "--yes", action="store_true", help=text)
@@ -128,7 +130,7 @@ def _add_recover(add: Callable[[str, str], argparse.ArgumentParser]) -> argparse
     recover.add_argument("--use", type=paths.directory, metavar="DIRECTORY", help=text)
     text = "the state directory that receives the data"
     recover.add_argument("--into", type=paths.directory, metavar="DIRECTORY", help=text)
-    recover.add_argument("--salvage", action="store_true", help="also use a damaged log, up to the damage")
+    recover.add_argument("--salvage", action="store_true", help="use a damaged log up to the point of damage")
     text = "recover even if another member has a leader or newer data"
     recover.add_argument("--force", action="store_true", help=text)
     return recover
@@ -139,30 +141,41 @@ def _add_member_commands(add: Callable[[str, str], argparse.ArgumentParser]) -> 
 
     `add` makes a command that has the directory as its first argument.
     """
-    new = "the new member's HOST[:PORT]; its id is the address, unless you give one"
+    new = "the new member's HOST[:PORT]; its id defaults to the address"
     old = "the member's id or address"
-    command = add("add-member", "Let a new member join. Start it before or afterwards, with an empty directory.")
+    command = add(
+        "add-member",
+        "Add a member to the cluster. Start it with an empty directory, either before or after this command.",
+    )
     command.add_argument("first", metavar="[ID=]ADDRESS", help=new)
-    command = add("remove-member", "Remove a member for good, if the others keep their quorum. Stop it afterwards.")
+    command = add(
+        "remove-member", "Remove a member permanently, provided that the others keep their quorum. Stop it afterwards."
+    )
     command.add_argument("first", metavar="MEMBER", help=old)
-    command = add("replace-member", "Remove a dead member, and let a new one join in its place.")
+    command = add("replace-member", "Replace a failed member with a new one.")
     command.add_argument("first", metavar="MEMBER", help=old)
     command.add_argument(
         "second", nargs="?", metavar="[NEW_ID=]ADDRESS", help=f"{new}; default: the old id and address"
     )
     command = add(
         "rebuild",
-        "Continue with only this running member, after the quorum is lost for good. Writes that only the other"
-        " members have are lost, so try to start those first.",
+        "Make this running member the only member after a permanent loss of quorum. Writes that only the other"
+        " members have will be lost, so try to start those members first.",
     )
-    command.add_argument("--force", action="store_true", help="confirm that the unreachable members are switched off")
+    command.add_argument("--force", action="store_true", help="confirm that the unreachable members are shut down")
 
 
 def _add_serve_and_ready(commands: Any) -> None:
-    what = "Run a member in the foreground. On SIGTERM, it transfers leadership, and exits with status 0."
-    variables = "Each argument is also an environment variable, such as DBACCESSOR_DIRECTORY or DBACCESSOR_MEMBERS."
+    what = "Run a member in the foreground. On SIGTERM, it transfers leadership and exits with status 0."
+    variables = (
+        "Each argument can also be set with an environment variable, such as DBACCESSOR_DIRECTORY or"
+        " DBACCESSOR_MEMBERS."
+    )
     serve = commands.add_parser("serve", help="Run a member in the foreground.", description=f"{what} {variables}")
-    what = "Exit with 0 if the member has a quorum and a working disk. Otherwise say why not, and exit with 1."
+    what = (
+        "Exit with status 0 if the member has a quorum and a working disk. Otherwise, print the reason and exit with"
+        " status 1."
+    )
     ready = commands.add_parser("ready", help="Check whether the member is ready for requests.", description=what)
     for command in (serve, ready):
         text = "the member's state directory; default: $DBACCESSOR_DIRECTORY"
@@ -175,12 +188,12 @@ def _add_serve_and_ready(commands: Any) -> None:
             serve.add_argument(option, type=_number if kind is int else kind, default=_variable(name), help=text)
     text = "the databases to create if they are missing, separated by commas; default: main"
     serve.add_argument("--database", default=_variable("database") or DEFAULT_DATABASE, help=text)
-    text = "serve /metrics and /livez over HTTP at this address (port 17667 unless you give one); default: off"
+    text = "serve /metrics and /livez over HTTP at this address (default port 17667); default: off"
     serve.add_argument("--metrics-listen", metavar="HOST[:PORT]", default=_variable("metrics_listen"), help=text)
-    text = "how often you make a backup, for the alert about an overdue one; default: no alert"
+    text = "the expected time between backups, used by the overdue backup alert; default: no alert"
     hours = _variable("backup_interval_hours")
     serve.add_argument("--backup-interval-hours", type=_positive, metavar="N", default=hours, help=text)
-    text = f"how much to log to stderr: {', '.join(_LEVELS)}; default: warning"
+    text = f"the level of logging to stderr: {', '.join(_LEVELS)}; default: warning"
     serve.add_argument("--log-level", type=_level, default=_variable("log_level") or "warning", help=text)
 
 
@@ -200,14 +213,14 @@ def _number(text: str) -> int:
 def _positive(text: str) -> int:
     number = spelling.clean(text)
     if not number.isdecimal() or int(number) < 1:
-        raise argparse.ArgumentTypeError(f"give a whole number of at least 1, not {text!r}")
+        raise argparse.ArgumentTypeError(f"expected a whole number of at least 1, not {text!r}")
     return int(number)
 
 
 def _level(text: str) -> str:
     text = spelling.clean(text)
     if text.lower() not in _LEVELS:
-        raise argparse.ArgumentTypeError(f"give one of {', '.join(_LEVELS)}")
+        raise argparse.ArgumentTypeError(f"expected one of {', '.join(_LEVELS)}")
     return text.upper()
 
 
@@ -225,7 +238,7 @@ def place_positionals(options: argparse.Namespace, rest: list[str]) -> str | Non
     Raises Refused for a path that was probably mistyped.
     """
     if "" in (options.state_dir, getattr(options, "named_directory", None)):
-        return "the state directory is empty: give its path"
+        return "the state directory argument is empty: specify a path"
     if "named_directory" not in options:
         options.directory = options.state_dir or options.directory
         hint = "; separate the members with commas" if getattr(options, "members", None) else ""
@@ -244,11 +257,11 @@ def place_positionals(options: argparse.Namespace, rest: list[str]) -> str | Non
     if leads and "statement" in options and len(words) == 1 and _is_sql(words[0]):
         leads = False
     if leads and named and "more" not in options:
-        return f"two directories are given, {named} and {words[0]}"
+        return f"two directories were given: {named} and {words[0]}"
     if not (directory := words.pop(0) if leads else default):
         if required and _is_directory(words[0]) and not getattr(options, "keep", None):
             return f"{options.command} needs another argument after the directory {words[0]}: see --help"
-        return f"give the member's state directory first, or set {DIRECTORY_VARIABLE}"
+        return f"specify the member's state directory first, or set {DIRECTORY_VARIABLE}"
     if words[len(names) :] and "more" not in options:
         return f"unrecognized arguments: {' '.join(words[len(names) :])}"
     vars(options).update(dict.fromkeys(names), **dict(zip(names, words, strict=False)))
@@ -263,12 +276,16 @@ def _place_file(options: argparse.Namespace) -> str | None:
     # A Path drops the dot, and - is a stream.
     options.file = Path(typed).absolute() if typed == "./-" else paths.file(typed, "the file")
     if getattr(options, "keep", None):
-        return None if options.file.is_dir() else f"--keep needs a folder, and {typed} is none: create or mount it"
+        return (
+            None
+            if options.file.is_dir()
+            else f"--keep requires a directory, but {typed} is not one: create or mount it"
+        )
     if options.file.is_dir() and options.directory.is_file():
-        return f"{options.directory} is a file: give the state directory first, and then the file"
+        return f"{options.directory} is a file: specify the state directory first, then the file"
     if options.file.is_dir() or typed.endswith("/"):
         can_keep = options.command == "backup" and not options.check
-        return f"{typed} is a directory: name the file too{', or add --keep N' if can_keep else ''}"
+        return f"{typed} is a directory: include a file name{', or add --keep N' if can_keep else ''}"
     return None
 
 

@@ -55,10 +55,10 @@ def watch(directory: Path, *, as_json: bool, verbose: bool) -> int:
 
 def why_no_answer(directory: Path, error: Exception) -> str:
     if isinstance(error, PermissionError):
-        return f"run this as the user that owns {directory}"
+        return f"run this command as the user that owns {directory}"
     if not directory.exists():
-        return f"no member answers in {directory}, which does not exist: give the member's state directory"
+        return f"no member is running in {directory}, which does not exist: specify the member's state directory"
     state = member_client.ask(directory)  # A member has no status document before it knows its cluster.
     if state is not None and state.waits_for:
-        return f"the member in {directory} runs, but has no status yet: {state.waits_for}"
-    return f"no member answers in {directory}: it does not run; start the service"
+        return f"the member in {directory} is running but has no status yet: {state.waits_for}"
+    return f"no member is running in {directory}: start the service"

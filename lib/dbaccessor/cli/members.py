@@ -25,7 +25,7 @@ def execute(options: argparse.Namespace) -> None:
     """Send the command to the member, and print its reply. Raises NoMember, Refused, NotReady and Indefinite."""
     directory: Path = options.directory
     request = _request(options)
-    interrupts.describe(lambda: "the member may continue with the command: see dbaccessor status")
+    interrupts.describe(lambda: "the member may still complete the command: see dbaccessor status")
     try:
         _check_writer(directory, request.command)
         text = command_socket.ask(directory, request)
@@ -47,7 +47,7 @@ def _request(options: argparse.Namespace) -> Request:
     if new is None:
         return Request(options.command, old)
     if not new.rpartition("=")[2].strip():
-        raise errors.Refused("give the new member as ADDRESS or ID=ADDRESS")
+        raise errors.Refused("specify the new member as ADDRESS or ID=ADDRESS")
     return Request(options.command, old, *member_names.entry(options.command, new))
 
 
@@ -56,4 +56,4 @@ def _check_writer(directory: Path, command: str) -> None:
     next(directory.iterdir(), None)  # Raises OSError for a wrong path or user.
     written = force_new_cluster.configuration_of(directory)
     if written is not None and (remedy := remedies.instead_of(command, written)):
-        raise errors.Refused(f"{directory} is no directory of connect or serve, from version 0.4.0 on: {remedy}")
+        raise errors.Refused(f"{directory} is not managed by connect or serve (version 0.4.0 or later): {remedy}")

@@ -36,19 +36,19 @@ def parse(listen: str | None, backup_interval_hours: int | None) -> Monitoring |
     interval = None
     if backup_interval_hours is not None:
         if not 1 <= backup_interval_hours <= _MAX_INTERVAL_HOURS:
-            raise errors.Refused(f"--backup-interval-hours takes a whole number from 1 to {_MAX_INTERVAL_HOURS}")
+            raise errors.Refused(f"--backup-interval-hours must be a whole number from 1 to {_MAX_INTERVAL_HOURS}")
         interval = datetime.timedelta(hours=backup_interval_hours)
     if not (listen := spelling.clean(listen or "")):
         if interval is not None:
             raise errors.Refused(
-                "--backup-interval-hours only sets a metric, and makes no backup: add --metrics-listen"
+                "--backup-interval-hours only sets a metric and does not make backups: add --metrics-listen"
             )
         return None
     is_only_port = listen.startswith(":") and listen[1:].isdigit()
     try:
         place = host_port.parse(f"0.0.0.0{listen}" if is_only_port else listen)
     except host_port.BadAddress as error:
-        raise errors.Refused(f"--metrics-listen takes HOST[:PORT], such as 127.0.0.1:17667: {error}") from None
+        raise errors.Refused(f"--metrics-listen must be HOST[:PORT], such as 127.0.0.1:17667: {error}") from None
     return Monitoring(None if is_only_port else place.host, place.port or _DEFAULT_PORT, interval)
 
 
@@ -64,8 +64,8 @@ async def serve(wanted: Monitoring, member: Member, directory: Path) -> None:
             await asyncio.Event().wait()
     except OSError as error:
         raise errors.Refused(
-            f"the metrics cannot be served on {wanted.host or 'every address'}, port {wanted.port}:"
-            f" {error.strerror or error}; give --metrics-listen an address of this machine, and a free port"
+            f"cannot serve metrics on {wanted.host or 'every address'}, port {wanted.port}: {error.strerror or error};"
+            " set --metrics-listen to an address of this machine and a free port"
         ) from error
 
 

@@ -28,7 +28,7 @@ def _state_from_status(directory: Path) -> State:
     try:
         status = decoding.from_json(status_socket.ask(directory), Status)
     except PermissionError:
-        return State(waits_for=f"run this as the user that owns {directory}")
+        return State(waits_for=f"run this command as the user that owns {directory}")
     except (OSError, msgspec.DecodeError):
-        return State(waits_for=f"no member answers in {directory}")
+        return State(waits_for=f"no member is responding in {directory}")
     return State.of(status)

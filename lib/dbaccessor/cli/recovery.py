@@ -51,7 +51,7 @@ def plan(request: Request, *, strict: bool = False, inquiry: Inquiry | None = No
     place = request.into or found.chosen.state_dir
     if place is None:
         raise force_new_cluster.CannotRecover(
-            f"{found.chosen.path} is not a member's own state directory: name one for the result with --into"
+            f"{found.chosen.path} is not a member's own state directory: specify the destination with --into"
         )
     where = force_new_cluster.target(place, found.chosen.identity)
     chosen = found.chosen
@@ -142,14 +142,16 @@ def lines(result: Result, next_step: Callable[[], str], on_loss: str = "") -> It
         yield from _found(candidate, candidate is plan.chosen)
     yield Line()
     if plan.chosen is None or where is None:
-        yield Line(f"nothing can be done yet: {plan.refusal}", style="bold red")
+        yield Line(f"cannot recover yet: {plan.refusal}", style="bold red")
         return
     place = where.store.state_dir
     verb = "recovered" if done is not None else "would recover"
     source = "" if plan.chosen.state_dir == place else f" into {place}"
     epoch = f"epoch {done.epoch}" if done is not None else f"an epoch numbered {plan.epoch_number} or above"
-    yield Line(f"{verb} {plan.chosen.path}{source}: member {where.controller_id} alone, in {epoch}", style="bold")
-    yield Line("  lost:" if plan.losses or plan.member_losses else "  lost: nothing that these directories show")
+    yield Line(
+        f"{verb} {plan.chosen.path}{source}: member {where.controller_id} as the only member, in {epoch}", style="bold"
+    )
+    yield Line("  lost:" if plan.losses or plan.member_losses else "  lost: nothing, as far as these directories show")
     for loss in plan.losses:
         yield Line(f"    {loss.path}: {loss.sentence}", style="yellow")
     for member, what in plan.member_losses:
@@ -158,15 +160,15 @@ def lines(result: Result, next_step: Callable[[], str], on_loss: str = "") -> It
         role = f", {known.role}" if known.role else ""
         yield Line(f"  not given, may be newer: member {known.controller_id} ({known.name}{role})", style="yellow")
     for warning in plan.warnings:
-        yield Line(f"  careful: {warning}", style="bold yellow")
+        yield Line(f"  warning: {warning}", style="bold yellow")
     if on_loss and (plan.losses or plan.member_losses or plan.absent):
         yield Line(f"  {on_loss}", style="yellow")
     yield Line()
     if done is not None:
-        yield Line(f"{next_step()}; each of the others puts its data aside and rejoins")
+        yield Line(f"{next_step()}; the others will put their data aside and rejoin")
         return
-    refused = "--apply is refused as long as the last warning holds"
-    yield Line(f"nothing was changed; {refused if plan.needs_force else 'do it with --apply'}")
+    refused = "--apply will be refused until the last warning is resolved"
+    yield Line(f"nothing was changed; {refused if plan.needs_force else 'add --apply to proceed'}")
 
 
 def _found(candidate: Candidate, chosen: bool) -> Iterator[Line]:

@@ -38,7 +38,7 @@ class Target:
 
 
 def restore(directory: Path, file: Path, target: Target) -> str:
-    with pipes.reading(file) as backup, progress.on_terminal("asking the other members") as shown:
+    with pipes.reading(file) as backup, progress.on_terminal("contacting the other members") as shown:
         _prepare(directory)
         interrupts.describe(force_new_cluster.outcome_in(directory))
         with force_new_cluster.owning([directory]):
@@ -58,7 +58,7 @@ def restore(directory: Path, file: Path, target: Target) -> str:
         for name, tables in done.rows.items()
         if name != namespaces.CONTROLLER
     ]
-    next_step = f"start member {done.identity.controller_id} in {directory}, and the others once it runs"
+    next_step = f"start member {done.identity.controller_id} in {directory}, then start the others once it is running"
     return "\n".join(filter(None, [*counts, *done.warnings, done.removal.warning, next_step]))
 
 
@@ -69,13 +69,15 @@ def import_file(directory: Path, file: Path, database: str, cluster: str | None,
             f"import cannot tell whether {pipes.input_name(file)} is complete: save it as a file first"
         )
     if not file.is_file():
-        raise errors.Refused(f"{file} cannot be imported: there is no such file")
+        raise errors.Refused(f"{file} cannot be imported: no such file")
     if problem := file_kinds.why_no_database(file):
         raise errors.Refused(f"{file} {problem}")
     known = force_new_cluster.configuration_of(directory)
     member = known.controller_id if known else target.member
     if member is None:
-        raise errors.Refused(f"no member has run in {directory}: add --member with the address of the one that will")
+        raise errors.Refused(
+            f"no member has run in {directory}: add --member with the address of the member that will use it"
+        )
     cluster = cluster or (known.cluster_uuid if known else settings.DEFAULT_CLUSTER)
     _prepare(directory)
     with tempfile.TemporaryDirectory(prefix=".import-", dir=directory) as folder:
@@ -91,7 +93,7 @@ def recover(request: recovery.Request, *, apply: bool, as_json: bool) -> bool:
     if as_json:
         print(json.dumps(recovery.document(result), indent=2))
     else:
-        lines = recovery.lines(result, lambda: "start this member first, and then the others")
+        lines = recovery.lines(result, lambda: "start this member first, then the others")
         table.print_lines(table.Line(line.plain) for line in lines)
     return not result.plan.refusal
 
@@ -146,4 +148,6 @@ def _check_user(directory: Path) -> None:
     if owner == user or (user != 0 and deciding != written):
         return
     other_way = "" if directory.exists() else f"; or first create {directory} as the service's user"
-    raise errors.Refused(f"run this as the user that owns {deciding}, or the service cannot read the files{other_way}")
+    raise errors.Refused(
+        f"run this command as the user that owns {deciding}, so that the service can read the files{other_way}"
+    )

@@ -24,13 +24,13 @@ def parse(options: argparse.Namespace) -> Settings:
     _refuse_misspelt_variables(options, is_new=is_new)
     given = {name: value for name in SERVE_OPTIONS if (value := getattr(options, name)) is not None}
     if "address" not in given:
-        raise errors.Refused("give this member's address with --address, or set DBACCESSOR_ADDRESS")
+        raise errors.Refused("specify this member's address with --address, or set DBACCESSOR_ADDRESS")
     *overridden, members = given.pop("members", [os.environ.get(PREFIX + "MEMBERS")])
     if is_new:
         _refuse_stray_word(options.directory)
         _refuse_joined_variables()
         if overridden:
-            raise errors.Refused("--members is given several times: give it once, with commas between the members")
+            raise errors.Refused("--members was given more than once: pass a single comma-separated list")
     parsed = settings.parse(options.directory, given.pop("address"), members, **given)
     settings.check_complete(parsed, members)
     return parsed
@@ -41,7 +41,7 @@ def _refuse_stray_word(directory: str) -> None:
     from_variable = os.environ.get(DIRECTORY_VARIABLE)
     if from_variable and directory != from_variable and "/" not in directory and not os.path.lexists(directory):
         raise errors.Refused(
-            f"the word {directory!r} would replace {DIRECTORY_VARIABLE}: put quotes around a value with spaces, or"
+            f"the argument {directory!r} would override {DIRECTORY_VARIABLE}: quote values that contain spaces, or"
             f" write ./{directory} if you mean that directory"
         )
 
@@ -50,7 +50,7 @@ def _refuse_joined_variables() -> None:
     """Raise Refused if one variable's value has the next variable, as after `Environment="A=1 B=2"` in a unit file."""
     for name, value in os.environ.items():
         if name.startswith(PREFIX) and (hidden := re.search(rf"\b({PREFIX}\w+)=", value)):
-            raise errors.Refused(f"the value of {name} contains {hidden[1]}: set each variable on a line of its own")
+            raise errors.Refused(f"the value of {name} contains {hidden[1]}: set each variable on its own line")
 
 
 def _refuse_misspelt_variables(options: argparse.Namespace, *, is_new: bool) -> None:

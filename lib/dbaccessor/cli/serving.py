@@ -71,14 +71,17 @@ def _take_directory(directory: Path, locks: contextlib.ExitStack) -> None:
     deadline = time.monotonic() + _REPLACE_SECONDS
     while not _take(directory, sockets.SERVE_LOCK, locks):
         if time.monotonic() > deadline:
-            raise errors.Refused(f"another `dbaccessor serve` runs in {directory}: stop it first")
+            raise errors.Refused(f"another `dbaccessor serve` is already running in {directory}: stop it first")
         time.sleep(_PAUSE_SECONDS)
     warn_at: float | None = time.monotonic() + 10 * _REPLACE_SECONDS
     while not _take(directory, sockets.LOCK, locks):
         for _ in member_client.tell(directory, Replace(), _REPLACE_SECONDS):
             pass
         if warn_at is not None and time.monotonic() > warn_at:
-            log.warning("a program runs the member in %s; this process takes over when that program exits", directory)
+            log.warning(
+                "another program is running the member in %s; this process will take over when that program exits",
+                directory,
+            )
             warn_at = None
         time.sleep(_PAUSE_SECONDS)
 
@@ -99,7 +102,7 @@ async def _run(
     monitored: monitoring.Monitoring | None,
 ) -> NoReturn:
     member = Member(parsed, directory, None)
-    member.also_waits_for = "the databases are not created yet"
+    member.also_waits_for = "the databases have not been created yet"
     member.creates = tuple(databases)
 
     async def companion() -> None:
@@ -129,7 +132,7 @@ async def _create(member: Member, parsed: Settings, names: list[str]) -> None:
                 names = names[1:]
                 member.creates = tuple(names)
             except errors.DbAccessorError as error:
-                member.also_waits_for = f"the database {names[0]} is not created yet: {error}"
+                member.also_waits_for = f"the database {names[0]} has not been created yet: {error}"
                 await asyncio.sleep(_PAUSE_SECONDS)
     member.also_waits_for = ""
 

@@ -21,12 +21,13 @@ _MAX_STATEMENT_CHARACTERS = 256 << 20
 _COMMANDS = (".tables", ".schema")
 _HACTL_COMMANDS = {".ddl": ".schema"}
 _OBJECTS = "SELECT type, name, sql FROM sqlite_schema WHERE sql IS NOT NULL AND tbl_name LIKE ? ORDER BY rowid"
-_HELP = """\
-End each statement with a semicolon. Without --write, statements can only read.
-Ctrl-C and Ctrl-D end the shell.
-.tables [NAME]  the tables and views; NAME may be a pattern of LIKE
-.schema [NAME]  the SQL statements that created them
-.quit"""
+_HELP = (
+    "End each statement with a semicolon. Statements are read-only without --write.\n"
+    "Press Ctrl-C or Ctrl-D to exit.\n"
+    ".tables [NAME]  list the tables and views; NAME may be a LIKE pattern\n"
+    ".schema [NAME]  show the SQL statements that created them\n"
+    ".quit"
+)
 
 
 class Shell:
@@ -49,7 +50,7 @@ class Shell:
                 next(directory.iterdir(), None)  # Raises PermissionError for the wrong user.
             if member_client.ask(directory) is None:
                 raise errors.Refused(
-                    f"no member has run in {directory}: give a member's state directory before the SQL"
+                    f"no member has run in {directory}: specify a member's state directory before the SQL"
                 )
         self._connection = dbapi.connect(directory, database=database, autocommit=True, foreign_keys=True)
         self._connection.text_factory = _text_or_bytes
@@ -65,10 +66,13 @@ class Shell:
                 if script is not None or not sys.stdin.isatty():
                     shell.run_script(self, script)
                 else:
-                    print(f"End each statement with a semicolon. There are also {', '.join(_COMMANDS)}, and Ctrl-D.")
+                    print(
+                        f"End each statement with a semicolon. Other commands: {', '.join(_COMMANDS)}. Press Ctrl-D to"
+                        " exit."
+                    )
                     shell.run_terminal(self)
             if self._connection.in_transaction:
-                raise errors.Refused("the last transaction had no COMMIT, and was rolled back")
+                raise errors.Refused("the last transaction was rolled back because it had no COMMIT")
 
     def prompt(self, *, is_continued: bool) -> str:
         return "… " if is_continued else f"{self._database}> "
@@ -86,23 +90,23 @@ class Shell:
         text, values = dumps.bind_long_literals(text)
         if not pragmas.parse(text) and (statement := statements.read(text)).kind is not statements.Kind.READ:
             if not self._may_write:
-                raise errors.Refused(f"{statement.verb} may change something: to allow that, add --write")
+                raise errors.Refused(f"{statement.verb} may modify the database: add --write to allow it")
             interrupts.defer()
         cursor = self._connection.execute(text, values)
         self._show([name for name, *_ in cursor.description or ()], cursor.fetchall(), cursor.rowcount)
         self._done += 1
         if self._may_write:
             undone = ", but the open transaction was rolled back" if self._connection.in_transaction else ""
-            outcome = f"the statements up to number {self._done} were carried out{undone}"
+            outcome = f"statements 1 to {self._done} were executed{undone}"
             interrupts.describe(lambda: outcome)
 
     def _run_command(self, word: str, pattern: str) -> None:
         if _HACTL_COMMANDS.get(word, word) not in _COMMANDS:
-            raise errors.Refused(f"there is no command {word}: use {', '.join(_COMMANDS)}, .help or .quit")
+            raise errors.Refused(f"unknown command {word}: use {', '.join(_COMMANDS)}, .help or .quit")
         found = self._connection.execute(_OBJECTS, (spelling.trim(pattern) or "%",))
         objects = [(kind, name, sql) for kind, name, sql in found if not _is_internal(str(name), str(sql))]
         if pattern and not objects:
-            raise errors.Refused(f"there is no table or view {pattern}: .tables lists them")
+            raise errors.Refused(f"no table or view matches {pattern}: use .tables to list them")
         if word == ".tables":
             self._show(["name"], sorted([name] for kind, name, _ in objects if kind in ("table", "view")))
         else:

@@ -72,7 +72,7 @@ def _answer(status: Status, local_name: str) -> Line:
     if is_out and (cluster is None or cluster.leader is None):
         return Line(f"{local_name} was removed from its cluster", "bold yellow")
     if cluster is None:
-        return Line(f"{local_name} is in no cluster", "bold yellow")
+        return Line(f"{local_name} is not in a cluster", "bold yellow")
     if cluster.health == "degraded" and cluster.leader is None:  # In any other case, it would be "no-quorum".
         if any(wait.for_ == "disk" for wait in status.waits):
             return Line(f"cluster degraded: {local_name} cannot use its disk", "bold yellow")
@@ -88,7 +88,7 @@ def _answer(status: Status, local_name: str) -> Line:
 
 def _margin(cluster: Cluster) -> str:
     if cluster.leader is None:
-        return ": writes wait for a leader"
+        return ": writes are waiting for a leader"
     voters = sum(member.role == "voter" for member in cluster.members)
     of = f"{voters} voter{'' if voters == 1 else 's'}"
     if cluster.ha:
@@ -120,16 +120,16 @@ def _problems(status: Status, now: datetime.datetime) -> Iterator[tuple[str, str
         yield remedies.nearly_full(status.nearly_full)
     yield workers.note or "", ""
     if conf.problem:
-        yield f"a newer controller.conf was refused: {conf.problem}", ""
+        yield f"a newer controller.conf was rejected: {conf.problem}", ""
     # An epoch that is not announced has dropped no member.
     is_tentative = any(wait.for_ == tentative_epoch.TOPIC for wait in status.waits)
     dropped = cluster.dropped if cluster is not None and not is_tentative else ()
     if listed := ", ".join(i for i in dropped if i in conf.db_bind_addresses):
-        yield f"dropped {listed}: each rejoins when it runs; start none that cannot reach this machine", ""
+        yield f"dropped {listed}: each rejoins when it starts; do not start one that cannot reach this machine", ""
     if gone := ", ".join(i for i in dropped if i not in conf.db_bind_addresses):
-        yield f"dropped {gone}: keep their machines off until this line is gone", ""
+        yield f"dropped {gone}: keep their machines off until this message disappears", ""
     if conf.db_unresolved:
-        yield f"without an address yet: controller {', '.join(natural_order.sort(conf.db_unresolved))}", ""
+        yield f"no address yet for controller {', '.join(natural_order.sort(conf.db_unresolved))}", ""
     for note in status.address_notes:
         yield note, ""
     if advisory := advisories.for_libdqlite(status.dqlite_version):
@@ -139,7 +139,7 @@ def _problems(status: Status, now: datetime.datetime) -> Iterator[tuple[str, str
     if status.dqlite_patched is False:
         yield UNPATCHED, ""
     if not status.dqlite_proven:
-        yield f"this project's tests were never run on libdqlite {status.dqlite_version}", ""
+        yield f"this release has not been tested with libdqlite {status.dqlite_version}", ""
 
 
 def _members(members: Iterable[Member], verbose: bool, words: Words) -> Iterator[Line]:
@@ -185,11 +185,11 @@ def _details(status: Status, now: datetime.datetime, verbose: bool, words: Words
         yield Line("reads are local" if reads.on else f"reads go to the leader: {reads.reason}")
     if status.free_pages:
         amounts = ", ".join(f"{size.free_bytes >> 20} MiB in {size.name}" for size in status.free_pages)
-        yield Line(f"free pages, which take memory until new rows reuse them: {amounts}")
+        yield Line(f"free pages, which use memory until new rows reuse them: {amounts}")
     if cluster is not None and verbose:
         yield Line(f"cluster {cluster.uuid}, epoch {cluster.epoch.number} ({cluster.epoch.tag})")
     if cluster is not None and cluster.log_ended_at:
-        yield Line(f"reconfigured by force to one member; its log ended at index {cluster.log_ended_at}")
+        yield Line(f"forcibly reconfigured to a single member; its log ended at index {cluster.log_ended_at}")
 
 
 def age(since: str, now: datetime.datetime) -> str:

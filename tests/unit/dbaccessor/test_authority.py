@@ -96,7 +96,7 @@ def test_certificate_of_another_authority_is_refused(own: Path, tmp_path: Path):
 def test_sign_is_refused_if_the_clock_is_behind(own: Path, monkeypatch: pytest.MonkeyPatch):
     monkeypatch.setattr(authority, "_now", lambda: datetime.datetime.now(datetime.UTC) - YEAR)
 
-    with pytest.raises(NotDone, match="before the authority was made"):
+    with pytest.raises(NotDone, match="before the authority was created"):
         authority.sign(own, "0", own.parent / "0")
     assert contents(own.parent / "0" / cert_files.DIRECTORY) == {}
 
@@ -108,7 +108,7 @@ def test_invalid_key_is_kept_and_not_quoted(own: Path, key: bytes):
     (folder := own.parent / "0" / cert_files.DIRECTORY).mkdir(parents=True)
     (folder / cert_files.KEY).write_bytes(key)
 
-    with pytest.raises(NotDone, match=with_facts("no key", "move it")) as refused:
+    with pytest.raises(NotDone, match=with_facts("does not contain a usable key", "move the file")) as refused:
         authority.sign(own, "0", own.parent / "0")
 
     assert contents(folder) == {cert_files.KEY: key}
@@ -122,10 +122,10 @@ def test_the_command_says_what_it_did_and_what_to_do_next(tmp_path: Path, capsys
 
     assert done == [0, 0, 0, 0]
     found, signed, rotated, retired = capsys.readouterr().out.splitlines()
-    assert "is the authority now" in found
+    assert "now contains the certificate authority" in found
     assert f"{state}/tls is valid for controller 0 until 20" in signed
     assert "then retire the old one" in rotated
-    assert "once more" in retired
+    assert "sign again" in retired
 
 
 @pytest.mark.parametrize(
@@ -133,8 +133,8 @@ def test_the_command_says_what_it_did_and_what_to_do_next(tmp_path: Path, capsys
     [
         (["found", "ca"], ["ca", "already"]),
         (["sign", "ca", "", "0"], ["id", "empty"]),
-        (["sign", "none", "0", "0"], ["none", "no authority", "`found`"]),
-        (["rotate", "none"], ["none", "no authority", "`found`"]),
+        (["sign", "none", "0", "0"], ["none", "not contain a certificate authority", "`found`"]),
+        (["rotate", "none"], ["none", "not contain a certificate authority", "`found`"]),
         (["retire", "damaged"], ["damaged/authority.json", "damaged", "restore"]),
         (["retire", "newer"], ["newer/authority.json", "schema 2", 1, "newer version"]),
         (["sign", "ca", "0", "a-file"], ["a-file", "File exists"]),

@@ -110,7 +110,7 @@ def _inspect(path: Path) -> Candidate:
     store = Store(path)
     data_dir = path if bare else store.data_dir
     if not path.is_dir():
-        return Candidate(path, data_dir, problem="it is no directory")
+        return Candidate(path, data_dir, problem="it is not a directory")
     problem = ""
     notes = []
     identity = None
@@ -132,9 +132,9 @@ def _inspect(path: Path) -> Candidate:
     if changed and not log.damage:
         log = dataclasses.replace(log, damage=changed, complete=False)
     if not problem and not log.index and not log.damage:
-        problem = "it holds no entries" if node_dir.has_data(data_dir) else "it holds no data"
+        problem = "it contains no log entries" if node_dir.has_data(data_dir) else "it contains no data"
     if identity is not None and identity.state == "left":
-        notes.append("its member left the cluster for good, so all later writes may be missing")
+        notes.append("its member left the cluster permanently, so any later writes may be missing")
     return Candidate(path, data_dir, None if bare else path, identity, log, members, problem, tuple(notes))
 
 
@@ -159,7 +159,7 @@ def compare(candidates: Sequence[Candidate], use: Path | None = None, *, salvage
     plan = Plan(candidates, epoch_number=max(numbers, default=0) + 1)
     try:
         if use is not None and use not in [c.path for c in candidates]:
-            raise Undecided(f"--use {use} names none of the given directories")
+            raise Undecided(f"--use {use} does not match any of the given directories")
         chosen = _newest(candidates) if use is None else next(c for c in candidates if c.path == use)
         _check(chosen, salvage)
     except Undecided as reason:
@@ -183,7 +183,7 @@ def replacing(plan: Plan, target: Candidate) -> Plan:
     loss = _loss(chosen, target)
     its = target.identity
     if loss is None and target.has_entries and its and chosen.identity and its.epoch != chosen.identity.epoch:
-        loss = Loss(target.path, f"any writes that only it received in epoch {its.epoch}")
+        loss = Loss(target.path, f"any writes that only this member received in epoch {its.epoch}")
     named = {k.name for k in plan.absent} | {c.identity.name for c in (*plan.candidates, target) if c.identity}
     return dataclasses.replace(
         plan,
@@ -198,11 +198,13 @@ def _check(chosen: Candidate, salvage: bool) -> None:
     damaged = f"{chosen.path} is damaged: {chosen.log.damage}"
     if chosen.log.damage and not chosen.has_entries:
         # Refuse even with `salvage`, because the cluster would begin with an empty database.
-        raise Undecided(f"{damaged}; no log entry can be read: give another member's directory, or restore a backup")
+        raise Undecided(
+            f"{damaged}; no log entries can be read: specify another member's directory, or restore a backup"
+        )
     if not chosen.log.complete and not salvage:
         raise Undecided(
-            f"{damaged}; its log can be read up to index {chosen.log.index}: give another member's directory, or "
-            "--salvage to continue from that index"
+            f"{damaged}; its log can be read up to index {chosen.log.index}: specify another member's directory, or"
+            " add --salvage to continue from that index"
         )
 
 
@@ -210,37 +212,42 @@ def _newest(candidates: tuple[Candidate, ...]) -> Candidate:
     """Return the newest directory. Raises Undecided if an operator has to name one."""
     usable = [c for c in candidates if not c.problem]
     if not usable:
-        raise Undecided("none of these directories holds data that can be used")
+        raise Undecided("none of these directories contains usable data")
     known = [(c, c.identity) for c in usable if c.identity is not None]
     if nameless := [c for c in usable if c.identity is None]:
         if len(candidates) == 1:
             return nameless[0]
         raise Undecided(
-            f"{nameless[0].path} has data and no identity.json, so its epoch is not known: name the directory that "
-            "counts with --use"
+            f"{nameless[0].path} has data but no identity.json, so its epoch is unknown: choose the directory to keep"
+            " with --use"
         )
     clusters = sorted({identity.cluster_uuid for _, identity in known})
     if len(clusters) > 1:
-        raise Undecided(f"these are of different clusters ({', '.join(clusters)}): name the one that counts with --use")
+        raise Undecided(
+            f"these directories belong to different clusters ({', '.join(clusters)}): choose the one to keep with --use"
+        )
     if not all(may_be_one_cluster(one, other) for _, one in known for _, other in known):
         ids = ", ".join(sorted({identity.epoch.cluster_id for _, identity in known}))
-        raise Undecided(f"these are of different clusters with one name ({ids}): name the one that counts with --use")
+        raise Undecided(
+            f"these directories belong to different clusters with the same name ({ids}): choose the one to keep with"
+            " --use"
+        )
     top = max((e for c in usable for e in c.epochs), key=lambda e: e.number)
     tags = sorted({e.tag for c in usable for e in c.epochs if e.number == top.number})
     at_top = [c for c, identity in known if identity.epoch.number == top.number]
     if not at_top:
         raise Undecided(
-            f"epoch {top} exists, but none of these directories is in it: give a directory of that epoch, or name "
-            "one of these with --use"
+            f"epoch {top} exists, but none of these directories belongs to it: add a directory from that epoch, or"
+            " choose one of these with --use"
         )
     if len(tags) > 1:
         raise Undecided(
-            f"epoch number {top.number} was begun {len(tags)} times, with the tags {', '.join(tags)}: these are "
-            "separate clusters now, and no rule says which of them to keep: name its directory with --use"
+            f"epoch number {top.number} was started {len(tags)} times, with the tags {', '.join(tags)}: these are now"
+            " separate clusters, so choose the directory to keep with --use"
         )
     newest = max(at_top, key=lambda c: (c.reach, not c.log.damage))
     if newest.withdrawal and any(top not in c.epochs for c in usable):
-        raise Undecided(f"{newest.withdrawal}: name the directory that counts with --use")
+        raise Undecided(f"{newest.withdrawal}: choose the directory to keep with --use")
     return newest
 
 
@@ -264,22 +271,22 @@ def _loss(chosen: Candidate, other: Candidate) -> Loss | None:
             return None
         return Loss(other.path, f"all entries after index {chosen.log.index}: {chosen.log.damage}")
     if not other.has_entries:
-        return Loss(other.path, f"any entries that it had: {other.log.damage}") if other.log.damage else None
+        return Loss(other.path, f"any entries that it contained: {other.log.damage}") if other.log.damage else None
     if its is None or mine is None:
-        return Loss(other.path, "its data cannot be compared, because its epoch is not known")
+        return Loss(other.path, "its data cannot be compared because its epoch is unknown")
     if (its.cluster_uuid, its.epoch) != (mine.cluster_uuid, mine.epoch):
         if may_be_one_cluster(its, mine) and its.epoch.number < mine.epoch.number and not chosen.withdrawal:
             return None  # `other` is of an earlier epoch. Any loss was reported when that epoch was superseded.
-        return Loss(other.path, f"all that was written to it in epoch {its.epoch} of cluster {its.cluster_uuid}")
+        return Loss(other.path, f"everything written to it in epoch {its.epoch} of cluster {its.cluster_uuid}")
     more = other.log.index - chosen.log.index
     if other.reach > chosen.reach:
         what = f"{more} entries, {chosen.log.index + 1} to {other.log.index}" if more > 0 else "its last entries"
-        return Loss(other.path, f"{what}, and maybe some before them: its log is newer", max(more, 0))
+        return Loss(other.path, f"{what}, and possibly earlier ones: its log is newer", max(more, 0))
     if more > 0:
         return Loss(
             other.path,
-            f"{more} entries after index {chosen.log.index}, of an older term: they were not acknowledged, if no disk "
-            "was set back to an old state",
+            f"{more} entries after index {chosen.log.index}, from an older term: they were never acknowledged, unless"
+            " a disk was rolled back to an earlier state",
             more,
         )
     if not other.log.complete:
@@ -304,27 +311,27 @@ def members_known(candidates: Iterable[Candidate]) -> tuple[Known, ...]:
 def _warnings(chosen: Candidate, candidates: tuple[Candidate, ...]) -> Iterable[str]:
     identity = chosen.identity
     if identity is None:
-        yield "the identity of the chosen data is not known, so its epoch could not be compared"
+        yield "the identity of the chosen data is unknown, so its epoch could not be compared"
         return
     if chosen.withdrawal:
         yield f"{chosen.withdrawal}: the other members may have newer writes"
     higher = [e for c in candidates for e in c.epochs if e.number > identity.epoch.number]
     for epoch in sorted({(e.number, e.tag) for e in higher}):
         yield (
-            f"epoch {epoch[0]} ({epoch[1]}) exists: its members will put their data aside when they reach this "
-            "member, and the cluster loses what they wrote in that epoch"
+            f"epoch {epoch[0]} ({epoch[1]}) exists: its members will put their data aside when they reach this member,"
+            " and their writes in that epoch will be lost"
         )
     voters = {k.name for k in members_known([chosen]) if k.role == "voter"}
     given = {c.identity.name for c in candidates if c.identity is not None and not c.problem and c.log.complete}
     missing = natural_order.sort(map(controller_of, voters - given))
     if missing and len(voters & given) < quorum(len(voters)):
         yield (
-            f"the complete data of {len(voters & given)} of {len(voters)} voters is no majority: acknowledged writes"
-            f" may be only on member {', '.join(missing)}"
+            f"complete data was found for only {len(voters & given)} of {len(voters)} voters, which is not a majority:"
+            f" some acknowledged writes may exist only on member {', '.join(missing)}"
         )
     if chosen.members.known and identity.name not in voters:
         role = next((k.role for k in chosen.members.known if k.name == identity.name), "") or "member of unknown role"
         yield (
-            f"{identity.name} was a {role}, not a voter, in the last list of members that it received:"
-            " its log may be old"
+            f"{identity.name} was a {role}, not a voter, in the last member list that it received: its log may be out"
+            " of date"
         )

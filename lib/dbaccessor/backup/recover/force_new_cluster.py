@@ -87,12 +87,12 @@ def target(into: Path, chosen: Identity | None, *, cluster_uuid: str | None = No
     wanted = cluster_uuid or (chosen.cluster_uuid if chosen is not None else "") or named
     if named and named != wanted:
         raise CannotRecover(
-            f"the configuration in {into} is of cluster {named}, but the data is of {wanted}: this member would put"
-            " the data aside"
+            f"the configuration in {into} is for cluster {named}, but the data belongs to {wanted}: this member would"
+            " put the data aside"
         )
     controller_id = next((c.controller_id for c in (configuration, here, chosen) if c is not None), "")
     if not controller_id or not wanted:
-        raise CannotRecover(f"{into} has no controller.conf, and the data does not name its member and cluster")
+        raise CannotRecover(f"{into} has no controller.conf, and the data does not identify its member and cluster")
     local = here if here is not None and here.cluster_uuid == wanted else None
     # The directory's id may descend from that of the data, and then the other members have it too.
     source = local if chosen is None or (local is not None and local.epoch.has_new_id) else chosen
@@ -160,7 +160,9 @@ def begin_anew(
     except (errors.DbAccessorError, OSError, sqlite3.Error) as error:
         current = where.store.identity()
         if current is not None and current.epoch == identity.epoch:
-            raise CannotRecover(f"stopped half way ({error}): this member's next start completes it") from error
+            raise CannotRecover(
+                f"stopped partway ({error}): the change will be completed when this member next starts"
+            ) from error
         raise CannotRecover(f"{failure}, and nothing was changed: {error}") from error
 
 
@@ -237,7 +239,9 @@ def ask_other_controllers(
         if asked and (problem := keyring.problem()) is not None:
             if force:
                 return where
-            raise CannotRecover(f"the others cannot be asked for their leader: {problem}; --force does not ask them")
+            raise CannotRecover(
+                f"cannot ask the other members whether they have a leader: {problem}; --force skips this check"
+            )
     book = dial.AddressBook(port=settings.dqlite_port)
     dialer = dial.Dialer(dial.Caller(), book, timing.for_latency(settings.network_latency_ms), keyring=keyring)
     findings = asyncio.run(ask_briefly(dialer, asked) if force else inquiry.ask_until_settled(dialer, asked))
@@ -245,15 +249,15 @@ def ask_other_controllers(
     answers = {answer.controller_id: answer for answer in sorted(found, key=lambda answer: answer.controller_id)}
     leaders = {i: controller_of(answer.leader) for i, answer in answers.items() if answer.leader}
     if leaders and not force:
-        followed = (f"member {i} is in touch with the leader, member {leader}" for i, leader in leaders.items())
+        followed = (f"member {i} is in contact with the leader, member {leader}" for i, leader in leaders.items())
         raise CannotRecover(
-            f"{'; '.join(followed)}: that cluster still runs, and would lose its data; start this member to let "
-            "it join, or stop the others first, or say --force"
+            f"{'; '.join(followed)}: that cluster is still running and would lose its data; start this member so that"
+            " it rejoins, stop the others first, or add --force"
         )
     listed = asked if configuration is None else configuration.others
     # The charm renews certificates by itself, so a unit with an outdated one must not block a recovery.
     if doubt := findings.doubt(listed if settings.has_rule(Rule.REFUSAL_BLOCKS_RECOVERY) else ()):
-        raise CannotRecover(f"{doubt}: repair that and try again; or, if it is off, say --force")
+        raise CannotRecover(f"{doubt}: fix that and try again, or add --force if that member is shut down")
     if chosen is not None and not force:
         _refuse_newer(chosen, answers)
     heard = [e.number for a in answers.values() for e in (a.epoch, a.superseded, a.tentative_epoch) if e is not None]
@@ -265,7 +269,7 @@ def member_loss(chosen: Candidate, answer: Answer) -> str | None:
     if not answer.holds_data or answer.epoch is None or answer.superseded is not None:
         return None
     if chosen.identity is None or answer.epoch != chosen.identity.epoch:
-        return f"all writes of epoch {answer.epoch} that the chosen data lacks"
+        return f"all writes from epoch {answer.epoch} that are missing from the chosen data"
     if answer.leader:
         return f"all writes after index {chosen.log.index}: its cluster is still serving"
     if disk_log.LastEntry(answer.last_term, answer.last_index) > chosen.reach:
@@ -280,6 +284,6 @@ def _refuse_newer(chosen: Candidate, answers: Mapping[str, Answer]) -> None:
         last = disk_log.LastEntry(answer.last_term, answer.last_index)
         if answer.epoch == epoch and answer.superseded is None and last > chosen.reach:
             raise CannotRecover(
-                f"member {controller_id} has a newer log: it ends at {last}, the one of {chosen.path} at"
-                f" {chosen.reach}: recover there, or say --force"
+                f"member {controller_id} has a newer log: it ends at {last}, while the log in {chosen.path} ends at"
+                f" {chosen.reach}: recover on that member, or add --force"
             )

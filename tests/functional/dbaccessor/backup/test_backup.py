@@ -222,7 +222,7 @@ def test_forced_restore_supersedes_the_epoch_of_a_live_cluster(cluster, tmp_path
     file = left_behind_with_a_backup(cluster, tmp_path)
     words = ("restore", file, "--into", cluster.state_dir(0), "--put-aside", "--format", "json")
     refused = hactl(*words)
-    assert (refused.returncode, "that cluster still runs" in refused.stderr) == (1, True), refused.stderr
+    assert (refused.returncode, "that cluster is still running" in refused.stderr) == (1, True), refused.stderr
 
     restored = json_output(hactl(*words, "--force"))
 
@@ -313,7 +313,7 @@ def test_database_missing_from_archive_list_is_usable_after_restore(cluster, tmp
     ran = hactl("restore", tmp_path / "b.tar", "--into", cluster.state_dir(0), "--put-aside", "--format", "json")
 
     assert json_output(ran)["rows"].keys() == set(wanted)
-    assert "acts: added to the list of databases" in ran.stderr
+    assert "acts: added to the database list" in ran.stderr
     cluster.start(0)
     cluster.wait(lambda: cluster.serving(0), "it serves")
     listed = json_output(hactl("--state-dir", cluster.state_dir(0), "sql", "--format", "json", ".namespaces"))

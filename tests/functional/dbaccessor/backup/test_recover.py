@@ -240,9 +240,9 @@ def _a_stopped_member_of_a_living_cluster(cluster: Cluster) -> None:
     refused = hactl("recover", cluster.state_dir(0), "--apply")
 
     assert refused.returncode == 1
-    assert "is in touch with the leader, member " in refused.stderr
-    assert "that cluster still runs" in refused.stderr
-    assert "--apply is refused" in hactl("recover", cluster.state_dir(0)).stdout
+    assert "is in contact with the leader, member " in refused.stderr
+    assert "that cluster is still running" in refused.stderr
+    assert "--apply will be refused" in hactl("recover", cluster.state_dir(0)).stdout
     cluster.start(0)
     cluster.wait(lambda: cluster.serving(0) and cluster.role_counts(1) == (3, 0, 0), "it comes back as itself", 40)
     assert cluster.epoch(0) == 1

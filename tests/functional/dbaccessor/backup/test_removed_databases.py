@@ -21,7 +21,7 @@ def test_restore_and_import_name_the_databases_that_the_file_lacks(tmp_path, cap
         made = hactl("--state-dir", here, "backup", backup, "--namespace", "controller", "--namespace", "leases")
         cluster.terminate(0)
         models = sorted(set(listed) - {"controller", "leases"})
-        assert models and f"does not keep them: {', '.join(models)}" in made.stdout
+        assert models and f"are not kept by a restore: {', '.join(models)}" in made.stdout
 
         restore = ("--state-dir", here, "restore", backup, "--put-aside", "--format", "json")
         assert json_output(hactl(*restore, "--dry-run"))["removed"] == models
@@ -31,7 +31,7 @@ def test_restore_and_import_name_the_databases_that_the_file_lacks(tmp_path, cap
     with closing(sqlite3.connect(tmp_path / "plain")) as plain:
         plain.execute("CREATE TABLE t (n)")
     assert entry_point.main(["import", str(here), str(tmp_path / "plain"), "--put-aside"]) == 0
-    assert "because the file lacks them: leases\n" in capsys.readouterr().out
+    assert "because the file does not contain them: leases\n" in capsys.readouterr().out
 
     data = Store(here).data_dir
     assert removed_databases.listed_in(data) == ("controller", "main")
@@ -70,7 +70,7 @@ def test_a_member_that_may_be_behind_names_the_databases_that_stay(tmp_path):
             hactl("--state-dir", here, "restore", backup, "--put-aside", "--dry-run", "--format", "json")
         )
 
-    assert "all are removed except controller" in planned["removal-warning"]
+    assert "all databases are removed except controller" in planned["removal-warning"]
 
 
 def test_applications_and_jobs_wait_after_a_restore_that_lacks_their_databases(tmp_path):

@@ -142,18 +142,18 @@ def test_stdout_has_only_the_backup_and_a_closed_pipe_is_no_backup(directory, tm
     with os.fdopen(writer, "wb"):
         assert run("backup", directory, f"/dev/fd/{writer}") == 1
 
-    assert b"its reader has closed it" in capfdbinary.readouterr().err
+    assert b"the reader closed the pipe" in capfdbinary.readouterr().err
     assert backup_times.read(directory) == before
 
 
 @pytest.mark.long
 def test_the_commands_for_files_folders_and_pipes_run_as_typed(shell, tmp_path):
-    assert "shop.tar is whole" in shell(block("Make a backup"))
+    assert "shop.tar is intact" in shell(block("Make a backup"))
     assert f"{tmp_path}/backup-" in shell(block("Keep recent backups in a directory"))
-    assert "stdin is whole" in shell(block("Use a pipe"))
+    assert "stdin is intact" in shell(block("Use a pipe"))
     assert "main.sqlite is a plain SQLite file" in shell(block("Export or import a SQLite file"))
     assert "schema_patch" in shell(block("Try a backup, or make a staging copy"))
-    assert "stdin is no backup, or its end" in shell("head -c 9000 shop.tar | dbaccessor restore cut -", 1)
+    assert "stdin is not a backup, or is truncated" in shell("head -c 9000 shop.tar | dbaccessor restore cut -", 1)
     assert "save it as a file" in shell("true | dbaccessor import cut - --member 127.0.0.1", 1)
     assert not (tmp_path / "cut").exists()
     assert "main: 0 rows" in shell("cat shop.tar.gz | dbaccessor restore new /dev/stdin --new-cluster")

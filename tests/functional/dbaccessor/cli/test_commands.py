@@ -58,7 +58,7 @@ def test_status_lists_members_or_reports_that_none_runs(run, alone, directory, t
     assert f"dbaccessor {dbaccessor.__version__}, Dqlite 1." in last
     assert "DQLITE ID" in run("--state-dir", directory, "status", "-v")
     assert json.loads(run("status", directory, "--format", "json"))["cluster"]["health"] == "healthy"
-    assert "no member answers in" in run("status", tmp_path, status=5)
+    assert "no member is running in" in run("status", tmp_path, status=5)
 
 
 def test_sql_writes_only_when_allowed_and_escapes_what_it_prints(run, directory):
@@ -134,9 +134,9 @@ def test_wrong_files_and_names_change_nothing(run, directory, tmp_path):
         plain.execute("CREATE TABLE t (n)")
 
     assert "add --member" in run(*new, tmp_path / "plain", status=1)
-    assert "is no SQLite file" in run(*new, tmp_path / "text", "--member", "127.0.0.1", status=1)
+    assert "is not a SQLite file" in run(*new, tmp_path / "text", "--member", "127.0.0.1", status=1)
     assert "cannot be imported" in run(*new, tmp_path / "missing", "--member", "127.0.0.1", status=1)
-    assert "exists: name a new file" in run("export", directory, tmp_path / "text", status=1)
+    assert "exists: choose a new file name" in run("export", directory, tmp_path / "text", status=1)
     assert "there is no database maim" in run("export", directory, tmp_path / "out", "--database", "maim", status=1)
     assert "stop it first" in run("restore", directory, tmp_path / "text", "--put-aside", status=1)
     assert sorted(path.name for path in tmp_path.rglob("*")) == ["plain", "text"]
@@ -150,7 +150,7 @@ def test_recover_goes_on_with_the_newest_data_and_refuses_beside_a_leader(run, t
         members.wait_for_status(0, lambda status: status["cluster"]["health"] == "healthy")
         members.kill(0)
         members.connect().executescript("INSERT INTO t VALUES ('new')")
-        assert "that cluster still runs" in run("recover", tmp_path / "0", "--apply", status=1)
+        assert "that cluster is still running" in run("recover", tmp_path / "0", "--apply", status=1)
         assert "stop it first" in run("recover", tmp_path / "1", "--apply", "--force", status=1)
         members.kill(1, 2)
         dbaccessor.close_all()
@@ -173,7 +173,7 @@ def test_a_file_with_a_custom_collation_is_imported_with_a_warning(run, tmp_path
     said = run("import", tmp_path / "0", source, "--member", "127.82.0.1")
 
     (warning,) = (line for line in said.splitlines() if "collation" in line)
-    assert warning.startswith("main: members lack the collation own,") and " fail on t, u: replace it" in warning
+    assert warning.startswith("main: members do not have the collation own,") and " fail on t, u: replace it" in warning
 
 
 def test_a_file_above_the_size_limit_is_imported_with_a_warning(run, tmp_path, monkeypatch):
@@ -209,7 +209,7 @@ def test_a_file_is_imported_backed_up_restored_and_exported_unchanged(run, tmp_p
         members.form()
         assert members.connect().execute("SELECT * FROM t").fetchall() == rows
         run("backup", tmp_path / "2", tmp_path / "backup.tar")
-        assert "is whole" in run("backup", "--check", tmp_path / "backup.tar")
+        assert "is intact" in run("backup", "--check", tmp_path / "backup.tar")
         members.connect().executescript("DELETE FROM t")
 
         members.kill(0, 1, 2)

@@ -78,7 +78,7 @@ def test_flipped_bit_is_refused_or_leaves_the_content_intact(tmp_path: Path, off
 def test_member_names_outside_the_archive_folder_are_refused(tmp_path: Path, name: str):
     (tmp_path / "a.tar").write_bytes(archive._header(name, 3) + b"abc" + archive.padding(3) + whole({}))
 
-    with pytest.raises(BadArchive, match="which no backup has"):
+    with pytest.raises(BadArchive, match="which does not belong in a backup"):
         archive.unpack(tmp_path / "a.tar", tmp_path)
 
 
@@ -95,7 +95,7 @@ def test_unreadable_manifest_raises_bad_archive(tmp_path: Path, monkeypatch: pyt
 def test_a_newer_schema_is_refused_with_the_remedy(tmp_path: Path):
     (tmp_path / "a.tar").write_bytes(whole({}, schema=2))
 
-    with pytest.raises(BadArchive, match="this version reads 1: use a newer one"):
+    with pytest.raises(BadArchive, match="this version supports schema 1: use a newer version"):
         archive.unpack(tmp_path / "a.tar", None)
 
 

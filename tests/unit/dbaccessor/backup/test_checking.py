@@ -76,7 +76,7 @@ def test_changed_value_fails_the_check_and_the_restore(tmp_path: Path):
 @pytest.mark.parametrize(
     ("name", "script", "reason"),
     [
-        ("main", "PRAGMA page_size = 1024; CREATE TABLE t (a)", "has pages of 1024 bytes"),
+        ("main", "PRAGMA page_size = 1024; CREATE TABLE t (a)", "has a page size of 1024 bytes"),
         ("controller", "CREATE TABLE controller_node (a)", "no such column"),
     ],
 )

@@ -101,7 +101,7 @@ def test_complete_raises_refused_if_a_row_cannot_be_inserted(tmp_path: Path):
     rows = "INSERT INTO namespace_list VALUES ('one', 'i1', 0)"
     files = {"controller": file(tmp_path, "controller", LIST, rows), "two": made_for(tmp_path, "two", "i1")}
 
-    with pytest.raises(errors.Refused, match="the list of databases cannot be completed.*UNIQUE"):
+    with pytest.raises(errors.Refused, match="cannot update the database list.*UNIQUE"):
         database_list.complete(files, tmp_path / "unused")
 
 

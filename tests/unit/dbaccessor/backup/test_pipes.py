@@ -52,7 +52,7 @@ def test_a_backup_passes_through_a_fifo(fifo):
 def test_a_cut_stream_is_refused_by_its_own_name(fifo, length):
     with ThreadPoolExecutor() as thread:
         thread.submit(send, fifo, BACKUP[:length])
-        with pytest.raises(archive.BadArchive, match=f"^{fifo} (.*missing|is empty)"), pipes.reading(fifo):
+        with pytest.raises(archive.BadArchive, match=f"^{fifo} (.*(missing|truncated)|is empty)"), pipes.reading(fifo):
             pass
 
 

@@ -201,7 +201,7 @@ def test_import_keeps_the_order_of_a_custom_collation_or_names_the_remedy(tmp_pa
         plain.executescript(f"PRAGMA page_size = {page_bytes}; CREATE TABLE t (a COLLATE backwards UNIQUE)")
         plain.execute("INSERT INTO t VALUES ('a'), ('c'), ('b')")
     if page_bytes != 4096:
-        with pytest.raises(errors.Refused, match="backwards; in its own program, send PRAGMA page_size = 4096"):
+        with pytest.raises(errors.Refused, match="backwards; run PRAGMA page_size = 4096"):
             sqlite_files.to_backup(tmp_path / "plain", "main", MANIFEST, tmp_path)
         return
 

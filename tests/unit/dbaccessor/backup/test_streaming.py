@@ -47,7 +47,7 @@ def test_leader_that_refuses_the_copy_raises_not_ready():
     async def play() -> None:
         async with FakeNode(healthy_leader) as node:
             dialer = SimpleNamespace(caller=SimpleNamespace(name="another"), open_stream=open_stream)
-            with pytest.raises(errors.NotReady, match="could not be copied: .* refuses"):
+            with pytest.raises(errors.NotReady, match="cannot copy the leader's data: .* refuses"):
                 await read(node, dialer)
 
     asyncio.run(play())

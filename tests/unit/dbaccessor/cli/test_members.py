@@ -38,8 +38,8 @@ def test_command_names_what_decides_about_these_members(
 
     assert under_the_charm in run("unit", 1)
     assert in_a_program in run("program", 1)
-    assert "no member answers" in run("stopped", 5)
-    assert "no member answers" in run("missing", 5)
+    assert "no member is running" in run("stopped", 5)
+    assert "no member is running" in run("missing", 5)
 
 
 @pytest.mark.skipif(os.geteuid() != 0, reason="needs root")
@@ -56,5 +56,5 @@ def test_root_makes_no_file_where_another_user_runs_the_service(tmp_path, capsys
 
     assert entry_point.main([words[0], str(tmp_path / directory), file, "--member", "127.0.0.1"]) == 1
 
-    assert "run this as the user that owns" in capsys.readouterr().err
+    assert "run this command as the user that owns" in capsys.readouterr().err
     assert set(tmp_path.rglob("*")) == before

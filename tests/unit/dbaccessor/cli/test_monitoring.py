@@ -22,7 +22,12 @@ def test_the_address_may_lack_its_host_or_its_port(typed, host, port):
 
 @pytest.mark.parametrize(
     ("typed", "hours", "said"),
-    [("9000", None, "takes HOST"), (":0", None, "takes HOST"), ("", 24, "makes no backup"), (":1", 10**30, "from 1")],
+    [
+        ("9000", None, "must be HOST"),
+        (":0", None, "must be HOST"),
+        ("", 24, "does not make backups"),
+        (":1", 10**30, "from 1"),
+    ],
 )
 def test_a_bad_option_is_refused(typed, hours, said):
     with pytest.raises(errors.Refused, match=said):

@@ -20,10 +20,10 @@ def parse(tmp_path, monkeypatch):
 @pytest.mark.parametrize(
     ("words", "variables", "cause"),
     [
-        ([], {"DBACCESSOR_MEMBERS": "", "DBACCESSOR_SECRET": __file__}, "empty or cut off"),
-        (["--members", "db1,"], {}, "empty or cut off"),
-        (["--members", "db1", "db2"], {}, "'db2' would replace DBACCESSOR_DIRECTORY"),
-        (["--members", "db2", "--members", "db1"], {}, "several times"),
+        ([], {"DBACCESSOR_MEMBERS": "", "DBACCESSOR_SECRET": __file__}, "empty or truncated"),
+        (["--members", "db1,"], {}, "empty or truncated"),
+        (["--members", "db1", "db2"], {}, "'db2' would override DBACCESSOR_DIRECTORY"),
+        (["--members", "db2", "--members", "db1"], {}, "more than once"),
         ([], {"\ufeffDBACCESSOR_MEMBERS": "db1,db2"}, "rename it to DBACCESSOR_MEMBERS"),
         ([], {"DBACCESSOR_CLUSTER": "shop DBACCESSOR_MEMBERS=db1,db2"}, "contains DBACCESSOR_MEMBERS"),
         ([], {"dbaccessor_members": "db1,db2"}, "rename it to DBACCESSOR_MEMBERS"),

@@ -99,10 +99,10 @@ def test_verbose_adds_the_ids_of_the_cluster_its_epoch_and_its_nodes():
 
 
 def test_messages_name_a_member_as_its_controller_unless_verbose():
-    changes = {"state": "waiting", "cluster": None, "reason": "controller-2-77 left the cluster for good"}
+    changes = {"state": "waiting", "cluster": None, "reason": "controller-2-77 has left the cluster permanently"}
 
-    assert "  controller 2 left the cluster for good" in text(**changes).splitlines()
-    assert "  controller-2-77 left the cluster for good" in text(verbose=True, **changes).splitlines()
+    assert "  controller 2 has left the cluster permanently" in text(**changes).splitlines()
+    assert "  controller-2-77 has left the cluster permanently" in text(verbose=True, **changes).splitlines()
 
 
 def test_every_member_has_one_line_in_order_of_controller_number():
@@ -137,7 +137,7 @@ def test_lost_quorum_is_shown_once_with_its_remedy():
 
     shown = text(state="waiting", reason=reason, waits=[wait], cluster=lost).splitlines()
 
-    assert shown[:4] == ["cluster no-quorum: writes wait for a leader", f"  {reason}", f"  to do: {remedy}", ""]
+    assert shown[:4] == ["cluster no-quorum: writes are waiting for a leader", f"  {reason}", f"  to do: {remedy}", ""]
     assert not [line for line in shown[4:] if "revive" in line or "quorum" in line]
 
 
@@ -159,10 +159,10 @@ def test_advice_without_a_problem_says_what_is_wrong():
 
 
 def test_the_first_line_says_so_if_only_this_controller_does_not_serve():
-    first, second = text(state="starting", reason="writes its row into the database").splitlines()[:2]
+    first, second = text(state="starting", reason="registering this member in the database").splitlines()[:2]
 
     assert has_facts(first, "healthy, HA", "1 of 3 voters", "controller 0", "starting")
-    assert second == "  writes its row into the database"
+    assert second == "  registering this member in the database"
 
 
 @pytest.mark.parametrize("changes", [{"health": "down"}, {"health": "no-quorum", "leader": None, "members": []}])
@@ -196,7 +196,7 @@ def test_waiting_for_an_address_shows_since_reason_and_remedy():
     shown = text(**changes)
 
     headline, problem, remedy = shown.splitlines()[:3]
-    assert has_facts(headline, "controller 0", "no cluster")
+    assert has_facts(headline, "controller 0", "not in a cluster")
     assert has_facts(problem, "controller.conf", "no address", "controller 0", "1 h")
     assert remedy == "  to do: juju bind controller db-cluster=<space>"
     assert "controller 0 has been waiting for 5 min" in shown
@@ -208,10 +208,10 @@ def test_refused_configuration_dropped_members_and_unproven_library_are_not_hidd
 
     shown = text(conf=conf, cluster=cluster(dropped=["1"]), **{"dqlite-proven": False})
 
-    assert has_facts(shown, "controller.conf", "refused", "line 3 is torn")
+    assert has_facts(shown, "controller.conf", "rejected", "line 3 is torn")
     assert "dropped 1: keep their machines off" in shown
-    assert "never run on libdqlite 1.18.7" in shown
-    assert "without an address yet: controller 2" in shown
+    assert "not been tested with libdqlite 1.18.7" in shown
+    assert "no address yet for controller 2" in shown
 
 
 def test_unpatched_library_is_named_only_if_the_member_says_so_and_status_stays_healthy():
@@ -294,7 +294,7 @@ def test_dropped_member_that_is_still_listed_may_be_started():
 
     shown = text(conf=conf, cluster=cluster(dropped=["1", "2"]))
 
-    assert "dropped 1: each rejoins when it runs" in shown
+    assert "dropped 1: each rejoins when it starts" in shown
     assert "dropped 2: keep their machines off" in shown
 
 

@@ -77,19 +77,19 @@ def test_rival_epochs_are_refused_until_use_names_one():
     assert "bb, cc" in plan.refusal
     assert "--use" in plan.refusal
     assert picked(*pair, use=1) == 1
-    assert has_facts(compare(pair, Path("/d/1")).losses[0].sentence, "all", "written", "epoch 2", "bb")
+    assert has_facts(compare(pair, Path("/d/1")).losses[0].sentence, "everything", "written", "epoch 2", "bb")
 
 
 def test_a_withdrawn_epoch_wins_over_data_that_has_served_only_by_name():
-    withdrawn = candidate(0, TWO, tentative=Tentative(objection="controller 1 still served"))
+    withdrawn = candidate(0, TWO, tentative=Tentative(objection="controller 1 was still serving"))
     pair = withdrawn, candidate(1, ONE, index=900)
 
     assert picked(*pair) is None
     assert "--use" in compare(pair).refusal
     assert picked(*pair, use=1) == 1
-    assert has_facts(compare(pair, withdrawn.path).losses[0].sentence, "all", "written", "epoch 1")
+    assert has_facts(compare(pair, withdrawn.path).losses[0].sentence, "everything", "written", "epoch 1")
     assert picked(withdrawn, candidate(1, ONE, superseded=TWO)) == 0
-    assert "controller 1 still served" in compare([withdrawn]).warnings[0]
+    assert "controller 1 was still serving" in compare([withdrawn]).warnings[0]
 
 
 def test_new_epoch_exceeds_every_known_epoch():
@@ -118,14 +118,14 @@ def test_longer_log_of_an_older_term_is_reported_as_unacknowledged():
     plan = compare([candidate(0, term=5, index=10), candidate(1, term=4, index=12)])
 
     assert plan.chosen is not None and plan.chosen.path.name == "0"
-    assert has_facts(plan.losses[0].sentence, "not acknowledged", "set back")
+    assert has_facts(plan.losses[0].sentence, "never acknowledged", "rolled back")
 
 
 def test_absent_members_are_named_with_a_warning():
     plan = compare([candidate(0, known=voters(0, 1, 2))])
 
     assert [k.controller_id for k in plan.absent] == ["1", "2"]
-    assert any("1 of 3 voters is no majority" in w for w in plan.warnings)
+    assert any("1 of 3 voters, which is not a majority" in w for w in plan.warnings)
 
 
 def test_a_majority_of_voters_needs_no_warning():
@@ -147,7 +147,7 @@ def test_data_without_an_identity_needs_use_beside_other_data():
     nameless = candidate(1, None)
     assert picked(nameless) == 1, "it is the only directory"
 
-    assert "epoch is not known" in compare([candidate(0), nameless]).refusal
+    assert "epoch is unknown" in compare([candidate(0), nameless]).refusal
     assert picked(candidate(0), nameless, use=1) == 1
 
 
@@ -177,7 +177,7 @@ def test_log_without_a_readable_entry_is_not_salvaged(use: int | None):
     for salvage in (False, True):
         plan = compare([nothing], None if use is None else Path("/d/0"), salvage=salvage)
         assert plan.chosen is None
-        assert has_facts(plan.refusal, "x is damaged", "no log entry")
+        assert has_facts(plan.refusal, "x is damaged", "no log entries")
         assert "backup" in plan.refusal and "--salvage" not in plan.refusal
     assert picked(nothing, candidate(1)) == 1
 
@@ -186,12 +186,12 @@ def test_two_clusters_are_not_compared():
     assert "different clusters" in compare([candidate(0), candidate(1, cluster="v")]).refusal
 
 
-@pytest.mark.parametrize("problem", ["it holds no data", "identity.json is damaged"])
+@pytest.mark.parametrize("problem", ["it contains no data", "identity.json is damaged"])
 def test_unusable_directory_is_reported_and_never_chosen(problem: str):
     bad = candidate(1, TWO, problem=problem)
 
     assert picked(candidate(0), bad, use=1) is None
-    assert "used" in compare([bad]).refusal
+    assert "usable" in compare([bad]).refusal
 
 
 epochs = st.builds(Epoch, st.integers(1, 4), st.sampled_from("xy"))
@@ -224,8 +224,8 @@ def test_automatic_choice_never_picks_older_data_or_a_rival_epoch(found: list[Ca
 
 
 def test_inspect_reports_a_missing_empty_or_newer_directory(tmp_path: Path):
-    assert comparison.inspect(tmp_path / "nowhere").problem == "it is no directory"
-    assert comparison.inspect(tmp_path).problem == "it holds no data"
+    assert comparison.inspect(tmp_path / "nowhere").problem == "it is not a directory"
+    assert comparison.inspect(tmp_path).problem == "it contains no data"
     (tmp_path / "identity.json").write_text('{"schema": 99}')
     assert "identity.json has schema 99" in comparison.inspect(tmp_path).problem
 
@@ -233,7 +233,7 @@ def test_inspect_reports_a_missing_empty_or_newer_directory(tmp_path: Path):
 def test_directories_of_two_clusters_with_one_name_need_use():
     ours, theirs = candidate(0), candidate(1, Epoch(5, "ff-ee"))
 
-    assert "different clusters with one name (aa, ff)" in compare([ours, theirs]).refusal
+    assert "different clusters with the same name (aa, ff)" in compare([ours, theirs]).refusal
     assert picked(ours, candidate(1, Epoch(5, "aa-ee"))) == 1
     assert comparison.of_one_cluster([ours, theirs], ours.identity) == [ours]
 
@@ -242,9 +242,9 @@ def test_directories_of_two_clusters_with_one_name_need_use():
     ("target", "facts"),
     [
         (candidate(1, TWO, index=25), ["15 entries"]),
-        (candidate(1, Epoch(3, "dd")), ["all", "epoch 3"]),
-        (candidate(1, ONE), ["only it", "epoch 1"]),
-        (candidate(1, TWO, cluster="other"), ["all", "cluster other"]),
+        (candidate(1, Epoch(3, "dd")), ["everything", "epoch 3"]),
+        (candidate(1, ONE), ["only this member", "epoch 1"]),
+        (candidate(1, TWO, cluster="other"), ["everything", "cluster other"]),
         (candidate(1, TWO, index=0, damage="open-1 is damaged"), ["open-1 is damaged"]),
     ],
 )

@@ -110,7 +110,7 @@ def test_a_failed_lookup_refuses_the_command_unless_it_is_forced(tmp_path: Path,
     write_conf(tmp_path, tls="off", **{"db-bind-addresses": {"0": "127.0.0.1", "1": "other.test"}})
     where = force_new_cluster.target(tmp_path, ME)
 
-    with pytest.raises(force_new_cluster.CannotRecover, match=r"member 1 cannot be asked .* say --force"):
+    with pytest.raises(force_new_cluster.CannotRecover, match=r"member 1 cannot be asked .* add --force"):
         force_new_cluster.ask_other_controllers(where, Inquiry(), force=False)
     assert force_new_cluster.ask_other_controllers(where, Inquiry(), force=True).is_forced
 
