@@ -199,7 +199,7 @@ class DbAccessor:
         """
         outcome = await self._running.commands.leave()
         if not outcome.done:
-            raise errors.NotReady(f"this node does not leave: {outcome.reason}")
+            raise errors.NotReady(f"this node cannot leave the cluster: {outcome.reason}")
 
     async def rebuild(self, *, force: bool = False) -> str:
         """Make this node the only member, and return what was done. Call this only if the quorum is lost for good.
@@ -243,7 +243,7 @@ class DbAccessor:
     @property
     def _running(self) -> Worker:
         if self._worker is None:
-            raise errors.NotReady("the accessor has not started: use `async with`")
+            raise errors.NotReady("the accessor has not been started: use `async with`")
         return self._worker
 
     async def _until_ready(self, worker: Worker) -> None:

@@ -210,7 +210,9 @@ def parse(text: str) -> ControllerConf:
     document = _load(text)
     schema = document.get("schema", SCHEMA)
     if isinstance(schema, int) and schema > SCHEMA:
-        raise BadConf(f"schema {schema} is newer than the {SCHEMA} this version reads: refresh this unit or program")
+        raise BadConf(
+            f"schema {schema} is newer than schema {SCHEMA}, which this version supports: refresh this unit or program"
+        )
     known = {k: v for k, v in document.items() if k in _KNOWN}
     extra = {k: v for k, v in document.items() if k not in _KNOWN}
     if known.get("tls") is False:  # YAML reads `off` without quotes as False.
@@ -228,7 +230,7 @@ def successor_problem(old: ControllerConf | None, new: ControllerConf) -> str | 
     if old is None:
         return None
     if new.controller_id != old.controller_id:
-        return f"controller-id changed from {old.controller_id} to {new.controller_id} under a running {old.noun}"
+        return f"controller-id changed from {old.controller_id} to {new.controller_id} on a running {old.noun}"
     if new.generation < old.generation:
         return f"generation went backwards, from {old.generation} to {new.generation}"
     if new.generation == old.generation and new.covered() != old.covered():
@@ -256,7 +258,9 @@ class ConfReader:
             text = reader.read(self.path)
         except FileNotFoundError:
             self._text = None
-            self.problem = None if self.conf is None else f"{self.path} is gone; its last good content stays in force"
+            self.problem = (
+                None if self.conf is None else f"{self.path} is missing; its last valid contents remain in effect"
+            )
         except (OSError, reader.Unreadable) as error:
             self._text = None
             self.problem = f"{self.path} cannot be read: {error}"
@@ -270,7 +274,7 @@ class ConfReader:
         try:
             new = parse(text)
         except BadConf as error:
-            self.problem = f"{self.path} is not valid ({error}); its last good content stays in force"
+            self.problem = f"{self.path} is not valid ({error}); its last valid contents remain in effect"
             return
         problem = successor_problem(self.conf, new)
         if new.generation < self._floor:
@@ -279,7 +283,7 @@ class ConfReader:
             self.conf = new
             self.problem = None
         else:
-            self.problem = f"{self.path} is refused: {problem}"
+            self.problem = f"{self.path} was rejected: {problem}"
 
 
 def written_conf(state_dir: Path) -> ControllerConf | None:
@@ -293,14 +297,16 @@ def space_problem(name: str) -> str | None:
     """Return a sentence that says why a space cannot have this name, None if it can."""
     if len(name) <= _MAX_SPACE_CHARACTERS and _SPACE.fullmatch(name):
         return None
-    form = f"up to {_MAX_SPACE_CHARACTERS} lower case letters, digits and single hyphens"
-    return f"{name[:80]!r} is not a valid name for a space: {form}"
+    form = f"use up to {_MAX_SPACE_CHARACTERS} lowercase letters, digits and single hyphens"
+    return f"{name[:80]!r} is not a valid space name: {form}"
 
 
 def own_space_problem(name: str) -> str | None:
     """Like `space_problem`, but also refuse Juju's default space, to which no subnets can be assigned."""
     if name == DEFAULT_SPACE:
-        return f"{name!r} has no subnets of its own, because Juju puts all other subnets there: choose another name"
+        return (
+            f"{name!r} cannot be assigned subnets, because Juju uses it for all unassigned subnets: choose another name"
+        )
     return space_problem(name)
 
 
@@ -325,7 +331,7 @@ def _load(text: str) -> Mapping[str, Any]:
         raise BadConf("not a mapping of keys to values")
     for key in document:
         if not isinstance(key, str):
-            raise BadConf(f"key {key!r} is not text")
+            raise BadConf(f"key {key!r} is not a string")
     return document
 
 
@@ -339,18 +345,18 @@ def _check(conf: ControllerConf) -> None:
         raise BadConf("controller-id is empty")
     for key, port in (("dqlite-port", conf.dqlite_port), ("api-port", conf.api_port)):
         if not 1 <= port <= 65535:
-            raise BadConf(f"{key} is {port}, which is not a port")
+            raise BadConf(f"{key} is {port}, which is not a valid port")
     if not 1 <= conf.network_latency_ms <= 10_000:
-        raise BadConf(f"network-latency-ms is {conf.network_latency_ms}, not between 1 and 10000")
+        raise BadConf(f"network-latency-ms is {conf.network_latency_ms}, but must be between 1 and 10000")
     if not 1 <= conf.lease_seconds <= 3600:
-        raise BadConf(f"lease-seconds is {conf.lease_seconds}, not between 1 and 3600")
+        raise BadConf(f"lease-seconds is {conf.lease_seconds}, but must be between 1 and 3600")
     if conf.max_value_mib is not None and not _is_value_limit(conf.max_value_mib):
-        raise BadConf(f"{MAX_VALUE_KEY} is not a whole number between {MIN_VALUE_MIB} and {MAX_VALUE_MIB}")
+        raise BadConf(f"{MAX_VALUE_KEY} must be a whole number between {MIN_VALUE_MIB} and {MAX_VALUE_MIB}")
     _check_addresses(conf)
     for key, ids in (("db-unresolved", conf.db_unresolved), ("departed", conf.departed)):
         both = natural_order.sort(set(ids) & set(conf.db_bind_addresses))
         if both:
-            raise BadConf(f"{conf.noun} {both[0]} is both in db-bind-addresses and in {key}")
+            raise BadConf(f"{conf.noun} {both[0]} is listed in both db-bind-addresses and {key}")
     if (space := conf.management_space) is None:
         return
     if problem := own_space_problem(space.name):
@@ -359,7 +365,7 @@ def _check(conf: ControllerConf) -> None:
         try:
             ipaddress.ip_network(subnet)
         except ValueError as error:
-            raise BadConf(f"management-space: {subnet!r} is no subnet: {error}") from error
+            raise BadConf(f"management-space: {subnet!r} is not a valid subnet: {error}") from error
 
 
 def _is_value_limit(given: object) -> bool:
@@ -372,16 +378,19 @@ def _check_addresses(conf: ControllerConf) -> None:
     for controller_id, address in {**conf.db_bind_addresses, **local}.items():
         place = _address(f"db-bind-addresses of {conf.noun} {controller_id}", address)
         if conf.has_rule(Rule.IP_ADDRESSES_ONLY) and (place.is_name or place.port is not None):
-            raise BadConf(f"db-bind-addresses: {address!r} of {conf.noun} {controller_id} is no IP address")
+            raise BadConf(f"db-bind-addresses: {address!r} of {conf.noun} {controller_id} is not an IP address")
         owner = owners.setdefault((place.host, place.port or conf.dqlite_port), controller_id)
         if owner != controller_id:
             raise BadConf(f"db-bind-addresses: {conf.noun}s {owner} and {controller_id} both have {place}")
         if conf.tls == "off" and place.is_remote:
             raise BadConf(
-                f"tls is off, and {address} of {conf.noun} {controller_id} is no loopback address: remove tls"
+                f"tls is off, but {address} of {conf.noun} {controller_id} is not a loopback address: remove the tls"
+                " setting"
             )
     if conf.listen is not None and _address("listen", conf.listen).is_remote and conf.tls == "off":
-        raise BadConf(f"tls is off, and listen is {conf.listen}, which is no loopback address: remove tls")
+        raise BadConf(
+            f"tls is off, but listen is {conf.listen}, which is not a loopback address: remove the tls setting"
+        )
 
 
 def _address(key: str, text: str) -> host_port.HostPort:

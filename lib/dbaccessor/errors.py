@@ -102,37 +102,38 @@ _RAFT_NOT_LEADER = 7
 _NO_SQLITE_ERROR = frozenset({"no more rows available", "not an error"})
 
 _TOO_LARGE = (
-    "the transaction was rolled back, because it is too large to replicate: the limit is 120 MiB of changed pages, and"
-    " 2 MiB more for each ms of network-latency-ms above 60, up to 480 MiB, or 2 GiB for a single member; write less"
-    " at a time"
+    "the transaction was rolled back because it is too large to replicate: the limit is 120 MiB of changed pages,"
+    " plus 2 MiB for each ms of network-latency-ms above 60, up to 480 MiB, or 2 GiB for a single member; split it"
+    " into smaller transactions"
 )
 INCONSISTENT: Final = {
-    CORRUPT_INDEX: "an index does not match its table, so run REINDEX, or drop the index",
-    CORRUPT_VTAB: "a virtual table does not match the tables that store it, so rebuild it; to load one, use the output"
-    " of sqlite3's .dump, or `dbaccessor import`",
+    CORRUPT_INDEX: "an index does not match its table; run REINDEX or drop the index",
+    CORRUPT_VTAB: "a virtual table does not match its underlying tables, so rebuild it; to load one, use the output of"
+    " sqlite3's .dump, or `dbaccessor import`",
 }
 _FULL = (
-    "a database has at most 5 GiB, or the charm's application-database-mib if it is a related application's: delete"
-    " rows, or move tables to another database; if it is smaller, make room in the leader's temporary directory"
+    "a database is limited to 5 GiB, or to the charm's application-database-mib if it belongs to a related"
+    " application: delete rows, or move tables to another database; if it is below the limit, free up space in the"
+    " leader's temporary directory"
 )
 _NO_TEMPORARY_FOLDER = (
-    "the transaction was rolled back, because SQLite has no folder for temporary files: set TMPDIR to a writable one,"
-    " for all members and for this program"
+    "the transaction was rolled back because SQLite has no directory for temporary files: set TMPDIR to a writable"
+    " directory for all members and for this program"
 )
 # libdqlite has this one text for all of raft's I/O errors.
 _RAFT_FAILURE = "leader exec failed"
-_NOT_STORED = "the leader could not write its raft log, probably because its disk is full or broken"
+_NOT_STORED = "the leader could not write its raft log, probably because its disk is full or faulty"
 _TOO_BIG = (
-    "the statement builds or reads a value or row above the limit: check its joins and aggregates, or raise"
-    " max-value-mib on all members (by default at least 128, at most 954)"
+    "the statement builds or reads a value or row that exceeds the size limit: check its joins and aggregates, or"
+    " raise max-value-mib on all members (by default at least 128, at most 954)"
 )
 _READER_ENDED = (
-    "the leader has ended this read, because other clients wrote 128 MiB meanwhile, and the write-ahead log cannot be"
-    " emptied during a read: split it into shorter reads, or run it when less is written"
+    "the leader aborted this read because other clients wrote 128 MiB while it ran, and the write-ahead log cannot be"
+    " emptied during a read: split it into shorter reads, or run it when there are fewer writes"
 )
 _NO_RETURNING = (
-    "the transaction was rolled back, because the leader's libdqlite cannot run RETURNING; install the wheel, which has"
-    " a newer libdqlite inside, or read the rows with a query"
+    "the transaction was rolled back because the leader's libdqlite does not support RETURNING; install the wheel,"
+    " which bundles a newer libdqlite, or read the rows with a query"
 )
 
 # With these primary codes, SQLite says that it did not execute the statement. After any other code, the statement may
@@ -161,7 +162,7 @@ def from_failure(code: int, text: str, *, changes: bool) -> DbAccessorError:
     if code == NOT_LEADER:
         return NotLeader(message, code=code)
     if code == _RAFT_NOT_LEADER and text in _NO_SQLITE_ERROR:
-        return NotLeader(f"the node is handing its leadership over (code {code})", code=NOT_LEADER)
+        return NotLeader(f"the node is transferring leadership (code {code})", code=NOT_LEADER)
     if code & 0xFF == BUSY or code in (NOT_FOUND, INTERRUPT):
         # NOT_FOUND: a change of leader closed the connection's database.
         # INTERRUPT: Dqlite cancelled the statement while it closed a connection. Even a BEGIN can get this error.
@@ -200,5 +201,5 @@ def from_library(operation: str, code: int, text: str, *, passes: bool = False) 
     reason = text or _C_CODES.get(code, "unknown error")
     message = f"{operation} failed: {reason} (code {code})"
     if "couldn't lock" in text:
-        return NotReady(f"{message}; another process uses this directory", code=code)
+        return NotReady(f"{message}; another process is using this directory", code=code)
     return (NotReady if passes else Refused)(message, code=code)

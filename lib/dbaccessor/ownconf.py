@@ -23,12 +23,12 @@ from dbaccessor.state.store import Store
 from dbaccessor.support import files, natural_order
 from dbaccessor.support.text import reader, yaml_text
 
-_NOT_A_CLONE = "start with this member's own directory, or with an empty one, but never with a copy of another's"
-_SAME_NAME = "give the id and the name that it has, or use another state directory"
-_LIST_IT = "add its address, or name it as departed"
+_NOT_A_CLONE = "use this member's own directory or an empty one, never a copy of another member's"
+_SAME_NAME = "use the existing id and cluster name, or use another state directory"
+_LIST_IT = "add its address, or list it as departed"
 _LIST_MEMBER = (
-    "add its address to `members`, as {0}=ADDRESS if it has moved; only if it is gone for good, name it in `departed`"
-    " (--departed, DBACCESSOR_DEPARTED)"
+    "add its address to `members`, as {0}=ADDRESS if it has moved; only if it is permanently lost, list it in"
+    " `departed` (--departed, DBACCESSOR_DEPARTED)"
 )
 
 
@@ -91,7 +91,7 @@ def write(
         is_other = old.controller_id != controller_id
         if (is_other or old.cluster_uuid != cluster) and not may_rename:
             raise BadConf(
-                f"{path} is of {mode.noun} {old.controller_id} of cluster {old.cluster_uuid}, not of {mode.noun}"
+                f"{path} is for {mode.noun} {old.controller_id} of cluster {old.cluster_uuid}, not for {mode.noun}"
                 f" {controller_id} of cluster {cluster}: {_NOT_A_CLONE if is_other else _SAME_NAME}"
             )
         if lost := natural_order.sort(listed.missing):
@@ -99,13 +99,13 @@ def write(
             raise BadConf(f"{path} still lists {mode.noun} {lost[0]}: {remedy}")
     elif identity is not None and identity.cluster_uuid != cluster:
         raise BadConf(
-            f"{state_dir} has the data of cluster {identity.cluster_uuid}, not of {cluster}: give that name, or use"
-            " another state directory"
+            f"{state_dir} contains the data of cluster {identity.cluster_uuid}, not {cluster}: use that cluster name,"
+            " or use another state directory"
         )
     if not cluster:
-        raise BadConf("the cluster has no name: give it one, the same for all its members")
+        raise BadConf("the cluster has no name: set the same name on all its members")
     if controller_id not in {*addresses, *listed.departed}:
-        raise BadConf(f"{mode.noun} {controller_id} is not among the members: name its own address as well")
+        raise BadConf(f"{mode.noun} {controller_id} is not among the members: include its own address")
     exists = (old is not None and old.bootstrapped) or identity is not None or cluster in members.held
     extra = {**(old.extra if old else {}), conf.MAX_VALUE_KEY: max_value_mib}
     if max_value_mib is None:

@@ -41,6 +41,6 @@ def ends_on_error() -> Iterator[None]:
     try:
         yield
     except Exception:
-        log.critical("this process ends, because of this error:", exc_info=True)
+        log.critical("this process is exiting because of the following error:", exc_info=True)
         logging.shutdown()
         os._exit(1)

@@ -20,8 +20,9 @@ NOT_HA = "not HA: may lose 0"  # How `Cluster.advice` begins if the cluster is h
 GROWING = f"{NOT_HA}; waiting for the new units to join"
 PROVIDER_ADVICE = "see `hactl machines`"
 UNPATCHED = (
-    "libdqlite is unpatched, so a statement or a full disk can crash a member:"
-    " docs/reference/unpatched-libdqlite.md in the project's source says what else is lost, and how to get the engine"
+    "libdqlite is unpatched, so a statement or a full disk can crash a member: see"
+    " docs/reference/unpatched-libdqlite.md in the project's source for the other limitations and how to get the"
+    " engine"
 )
 
 VOTERS = 3

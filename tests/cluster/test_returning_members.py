@@ -38,7 +38,7 @@ def rebooted(cluster: Cluster, away: list[int]) -> Callable[[], None]:
         cluster.reboot(*away)
         for n in away:
             cluster.wait(
-                lambda n=n: cluster.status(n).get("reason", "").endswith("or for an answer of controller 0"),
+                lambda n=n: cluster.status(n).get("reason", "").endswith("or for a response from controller 0"),
                 "it has an answer of the other one, and waits for the survivor",
             )
         cluster.signal(0, signal.SIGCONT)

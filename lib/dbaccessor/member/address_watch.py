@@ -34,8 +34,11 @@ from dbaccessor.support import ticks
 log = logging.getLogger(__name__)
 
 _PAUSE_SECONDS: Final = 0.25
-_FOLLOWS = "this member follows once that changes; or restart it with the new address among its members"
-_ONLY_ONE = "run each member only once: stop the process that is not wanted"
+_FOLLOWS = (
+    "this member will switch to the new address once that changes; or restart it with the new address in its member"
+    " list"
+)
+_ONLY_ONE = "run only one process for each member: stop the unwanted process"
 
 
 @dataclass(kw_only=True)
@@ -88,7 +91,7 @@ class AddressWatch:
         real = min(ids)
         address = conf.local_address
         reason = f"the cluster knows {address} as member {real}, not as {conf.controller_id}"
-        return Wait("id", reason, f"if this stays, restart this member with {real}={address} in `members`")
+        return Wait("id", reason, f"if this persists, restart this member with {real}={address} in `members`")
 
     def _ids_here(self, counts: Callable[[Answer], bool]) -> set[str]:
         conf = self._conf
@@ -113,14 +116,17 @@ class AddressWatch:
         self._barred_by = self._barred_by or next((i for i, answer in answers.items() if process in answer.barred), "")
         if self._barred_by:
             reason = f"{conf.noun} {self._barred_by} has accepted another process as {conf.noun} {me}"
-            return Wait("duplicate", reason, f"{_ONLY_ONE}; if this one is wanted, restart it afterwards")
+            return Wait("duplicate", reason, f"{_ONLY_ONE}; to keep this one, restart it afterwards")
         if self.proxy.facts.running:
             return None
         for witness, seen in _sightings(answers, me):
             # A process that had this very address has ended, because this one listens there.
             had_it = conf.listen is None and self.dialer.book.is_same(seen.address, conf.local_address or "")
             if seen.process != process and not had_it:
-                reason = f"{conf.noun} {witness} reaches another process of {conf.noun} {me}, at {seen.address}"
+                reason = (
+                    f"{conf.noun} {witness} is in contact with another process running as {conf.noun} {me}, at"
+                    f" {seen.address}"
+                )
                 return Wait("duplicate", reason, _ONLY_ONE)
         return None
 
@@ -129,7 +135,7 @@ class AddressWatch:
         if (conf := self._conf) is None:
             return ()
         found = {
-            i: (problem, "correct the name or the list of members; this member keeps trying")
+            i: (problem, "correct the name or the member list; this member will keep retrying")
             for i, problem in self.peers.address_problems().items()
         } | {i: (reason, _FOLLOWS) for i, reason in self._not_followed.items()}
         return self._loopback_waits(conf) + tuple(
@@ -228,7 +234,7 @@ class AddressWatch:
                 self.roster.remember_move(member, address)
                 self.peers.ask_now()
             else:
-                self._not_followed[member] = f"it answers at the new address {address}, but {obstacle}"
+                self._not_followed[member] = f"it responds at the new address {address}, but {obstacle}"
 
     async def _ask(self, member: str, address: str) -> Answer | None:
         try:

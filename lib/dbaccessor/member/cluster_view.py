@@ -20,11 +20,11 @@ from dbaccessor.network.handshake import Answer, RolesReport
 from dbaccessor.state.identity import Identity, controller_of
 
 _ROLES = {str(role): role for role in Role}
-_ASTRAY = "it does not follow the leader; if this stays, restart it"
+_ASTRAY = "it is not following the leader; if this persists, restart it"
 _UNSETTLED = "it has not heard from the leader yet"
-_OTHER_DATA = "it runs, but does not use its data, for example after a restore; its own status says what to do"
-_LAGGING = "it does not store new writes; if this stays, check its disk, and whether large packets reach it (MTU)"
-_REFUSING = "it refuses new writes, because it waits for a snapshot or for older entries; if this stays, see its log"
+_OTHER_DATA = "it is running but not using its data, for example after a restore; see its own status for what to do"
+_LAGGING = "it is not storing new writes; if this persists, check its disk and whether large packets reach it (MTU)"
+_REFUSING = "it is rejecting new writes while it waits for a snapshot or older entries; if this persists, see its log"
 
 
 @dataclass(frozen=True)

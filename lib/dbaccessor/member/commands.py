@@ -89,7 +89,7 @@ class Commands:
             self.monitor.publish()  # Until this node is `retiring`, the others would take its answers for its return.
             await self.peers.announce(absence)
         async with self.acting, AsyncExitStack() as draining:
-            self.status_record.set_state("stopped", "it was told to stop")
+            self.status_record.set_state("stopped", "it was asked to stop")
             if self.node.running:
                 await self.node.poll()  # Another member that stops may just have made this one the leader.
             if self.monitor.cluster_view().leading:
@@ -119,14 +119,14 @@ class Commands:
         identity = self.monitor.identity
         local = self.node.local
         if identity is not None and identity.state == "left":
-            return self._have_left(identity, Outcome(True, "left already"))
+            return self._have_left(identity, Outcome(True, "already left the cluster"))
         if identity is None or local is None:
-            return Outcome(False, "this node is no member, or does not run")
+            return Outcome(False, "this node is not a member, or is not running")
         if len(self.monitor.cluster_view().members) < 2:
             return Outcome(False, "this is the last member")
         self.departure.leaving = True
         self.monitor.publish()
-        outcome = Outcome(False, "it was not done")
+        outcome = Outcome(False, "the removal did not complete")
         try:
             self.status_record.set_state("leaving", "asking the leader to remove this node")
             outcome = await request_removal(self.dialer, self.monitor.cluster_view, identity, local, self.drain)
@@ -154,8 +154,8 @@ class Commands:
         except OSError as error:
             return Outcome(
                 False,
-                f"the leader has removed this node, but the node cannot save that ({error}), and would join again after"
-                " a restart: free space, and repeat the command",
+                f"the leader has removed this node, but the node cannot record that ({error}) and would rejoin after a"
+                " restart: free up disk space and repeat the command",
             )
         return outcome
 
@@ -169,9 +169,9 @@ class Commands:
                 told = remedies.of(self.roster.conf)
                 outcome = Outcome(
                     False,
-                    f"perhaps the others run, and only this {told.noun} cannot reach them: {problem} ({remedy});"
-                    " fix that first. If you know that the others are off, repeat the command with"
-                    f" {told.force} instead",
+                    f"the others may still be running, and only this {told.noun} cannot reach them: {problem}"
+                    f" ({remedy}); fix that first. If you are sure that the others are shut down, repeat the command"
+                    f" with {told.force} instead",
                 )
             else:
                 voters = frozenset(m.name for m in cluster_view.members if m.role == Role.VOTER)
@@ -187,24 +187,28 @@ class Commands:
     async def _become_single_member(self, planned: Reconfigure, connection_problem: str) -> Outcome:
         before = self.monitor.identity
         left_behind = ", ".join(natural_order.sort(planned.dropping)) or "none"
-        done = f"this node is the only member now, left behind: {left_behind}"
+        done = f"this node is now the only member; left behind: {left_behind}"
         if planned.gives_up:
             done += f"; {planned.gives_up}"
         if connection_problem:
             noun = remedies.of(self.roster.conf).noun
-            done += f"; perhaps they ran, and only this {noun} could not reach them: {connection_problem}"
+            done += (
+                f"; they may still have been running, and only this {noun} could not reach them: {connection_problem}"
+            )
         try:
             await self.executor.become_single_member(planned)
         except RuntimeError as error:
             self.failure = error
-            return Outcome(False, f"{error}; this process ends, and the next one goes on")
+            return Outcome(False, f"{error}; this process will exit, and the next one will continue")
         except (errors.DbAccessorError, OSError) as error:
             problem = f"{type(error).__name__}: {error}"
             current = self.monitor.identity
             if before is None or current is None or current.epoch == before.epoch:
                 return Outcome(False, problem)
             # Report success despite the error: the new epoch is saved for good, and the worker will start the node.
-            return Outcome(True, f"{done} (epoch {current.epoch}), but it does not run yet: {problem}; see its status")
+            return Outcome(
+                True, f"{done} (epoch {current.epoch}), but it is not running yet: {problem}; see its status"
+            )
         return Outcome(True, done)
 
     async def switch_over(self, target: str | None = None) -> Outcome:
@@ -219,7 +223,8 @@ class Commands:
         except (errors.DbAccessorError, OSError) as error:
             return Outcome(False, f"leadership was not handed over: {error}")
         return Outcome(
-            bool(successor), f"{successor} leads now" if successor else "no other voter could keep the leadership"
+            bool(successor),
+            f"{successor} is now the leader" if successor else "no other voter could take over as leader",
         )
 
     async def _switch_to(self, target: str) -> Outcome:
@@ -230,7 +235,7 @@ class Commands:
         if not view.leader:
             return Outcome(False, "the cluster has no leader: see `hactl status`")
         if successor is not None and successor.name == view.leader:
-            return Outcome(True, f"{successor.name} leads already")
+            return Outcome(True, f"{successor.name} is already the leader")
         healthy = view.alive - view.ailing.keys()
         fit = {i: m for i, m in members.items() if m.role is Role.VOTER and m.dqlite_id in healthy}
         if successor is None or successor not in fit.values():
@@ -239,9 +244,9 @@ class Commands:
         async with self.drain.drained() if view.leading else drain.drained_leader(self.dialer, view.leader):
             deadline = asyncio.get_running_loop().time() + _TIMEOUT_SECONDS
             with closing(await self.connector.to_member(view.leader, deadline=deadline)) as connection:
-                log.info("handing leadership to %s", successor.name)
+                log.info("transferring leadership to %s", successor.name)
                 await connection.transfer(successor.dqlite_id)
-        return Outcome(True, f"{successor.name} leads now")
+        return Outcome(True, f"{successor.name} is now the leader")
 
     async def transfer_leadership(self, *, is_urgent: bool = False) -> str | None:
         """Hand leadership over. Unless that is urgent, let the open transactions finish first.
@@ -271,7 +276,7 @@ class Commands:
             view = self.monitor.view(await self.monitor.poll(), self.executor.damage)
             problem = self.monitor.connection_problem()[0] or restart_problem(view)
             if problem:
-                raise errors.NotReady(f"the node would not be started again: {problem}")
+                raise errors.NotReady(f"the node would not be able to restart: {problem}")
             await self.executor.stop_node()
         self.wake.set()
 
@@ -327,7 +332,7 @@ async def request_removal(
         while True:
             view = cluster_view()
             if view.removed:
-                return Outcome(True, "removed; the answer to the request was lost")
+                return Outcome(True, "removed; the response to the request was lost")
             if [m.dqlite_id for m in view.members] == [identity.dqlite_id]:
                 return Outcome(False, "this is the last member")
             probe = await local.probe(_PAUSE_SECONDS * 3)
@@ -370,6 +375,6 @@ async def hand_leadership_over(identity: Identity, local: LocalNode, cluster_vie
         successor = random.choice(
             [m for m in fit if not cluster_view.running[m.dqlite_id].retiring] or fit or successors
         )
-        log.info("handing leadership to %s", successor.name)
+        log.info("transferring leadership to %s", successor.name)
         await connection.transfer(successor.dqlite_id)
         return successor.name

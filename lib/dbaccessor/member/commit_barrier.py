@@ -41,7 +41,7 @@ class CommitBarrier:
         """Raise NotReady unless the node `leader` commits a write now, or an operator has expelled this controller."""
         answer = next((a for a in self.peers.answers().values() if a.name == leader), None)
         if answer is None:
-            raise errors.NotReady(f"this node keeps its data, because {leader} does not answer")
+            raise errors.NotReady(f"this node is keeping its data because {leader} is not responding")
         # Call as a client of the leader's epoch, because this node's own identity may be missing or wrong.
         client = dataclasses.replace(self.dialer, caller=Caller(answer.cluster_uuid, answer.epoch))
         try:
@@ -72,7 +72,7 @@ class CommitBarrier:
         if unclear and await asyncio.to_thread(membership.voters, directory) == (identity.name,):
             # The node's log lists it as the only voter, so it would lead at once. But if its disk was rolled back, the
             # cluster may have other voters by now, and they may have a leader.
-            raise errors.NotReady(f"this node can lead alone, but member {', '.join(unclear)} has not answered yet")
+            raise errors.NotReady(f"this node can lead alone, but member {', '.join(unclear)} has not responded yet")
         return None
 
 
@@ -93,5 +93,5 @@ async def require(connector: Connector, leader: str, limit_seconds: float) -> No
         await retry.Retries(deadline).run(commit)
     except (errors.DbAccessorError, OSError) as error:
         raise errors.NotReady(
-            f"this node keeps its data, because {leader} has not committed a write without it: {error}"
+            f"this node is keeping its data because {leader} has not committed a write without it: {error}"
         ) from error

@@ -100,7 +100,7 @@ class DatabaseSizes:
                     sizes[name] = await self.measure(name)
                     self._measured_at[name] = index
                 except errors.DbAccessorError as error:
-                    log.debug("cannot measure the database %s: %s", name, error)
+                    log.debug("cannot measure the size of database %s: %s", name, error)
         limits = self._limits()  # A limit can change without a commit.
         self._keep(
             {

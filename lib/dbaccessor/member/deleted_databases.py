@@ -47,7 +47,7 @@ class DeletedDatabases:
                         await self.databases.database(CONTROLLER).execute(_FORGET, (name, token))
                 done_at = None if postponed else index
             except errors.DbAccessorError as error:
-                log.debug("cannot free the memory of deleted databases now: %s", error)
+                log.debug("cannot free the memory of deleted databases yet: %s", error)
 
     async def _list_postponed(self) -> dict[str, int]:
         """Use no pool, because a pool would keep the connection open, and count the query as one of the program's."""

@@ -25,7 +25,7 @@ async def ask(
 ) -> Verdict:
     """Return what becomes of the tentative epoch. Raises NotReady as soon as this member is told to stop."""
     if not conf.has_rule(Rule.TENTATIVE_RESTORE):
-        return tentative_epoch.Announce("under the charm, restored data replaces that of the other units")
+        return tentative_epoch.Announce("under the charm, restored data replaces the other units' data")
     advertisement.use_latency(conf.network_latency_ms)
     is_forced = identity.tentative is not None and identity.tentative.is_forced
     ask_all = inquiry.ask_briefly if is_forced else inquiry.Inquiry().ask_across_failover
@@ -34,7 +34,7 @@ async def ask(
         while not asking.done():
             await asyncio.wait({asking}, timeout=_STOP_CHECK_SECONDS)
             if departure.stopping:
-                raise errors.NotReady("this member was told to stop")
+                raise errors.NotReady("this member was asked to stop")
     finally:
         asking.cancel()
         await asyncio.wait({asking})

@@ -102,9 +102,10 @@ class Executor:
                 self.monitor.load()
         if clock.time() < self._ends_at:
             raise errors.NotReady(
-                f"{_INTERRUPTED}: {self._needs_new_process}; this process ends soon, and the next one tries again"
+                f"{_INTERRUPTED}: {self._needs_new_process}; this process will exit shortly, and the next one will"
+                " retry"
             )
-        raise RuntimeError(f"{_INTERRUPTED}: {self._needs_new_process}; a new process has to try again")
+        raise RuntimeError(f"{_INTERRUPTED}: {self._needs_new_process}; restart the process to retry")
 
     @property
     def _conf(self) -> ControllerConf:
@@ -153,7 +154,7 @@ class Executor:
         )
         match verdict:
             case tentative_epoch.Announce():
-                log.info("announces epoch %s: %s", identity.epoch, verdict.reason)
+                log.info("announcing epoch %s: %s", identity.epoch, verdict.reason)
                 announced = msgspec.structs.replace(identity, tentative=None)
                 self.store.save_identity(announced)
                 self.monitor.become(announced)
@@ -207,7 +208,7 @@ class Executor:
         )
         outcome = await self.dialer.membership(action.leader, request, self.dialer.timing.join_seconds)
         if not outcome.done:
-            raise errors.NotReady(f"{action.leader} says: {outcome.reason}")
+            raise errors.NotReady(f"{action.leader} reports: {outcome.reason}")
         log.info("joined: %s", outcome.reason)
         member = msgspec.structs.replace(identity, state="member")
         self.store.save_identity(member)
@@ -223,8 +224,8 @@ class Executor:
 
         def show(done: int, total: int) -> None:
             if self.departure.stopping:
-                raise errors.NotReady("this member was told to stop")
-            self.status_record.set_state("joining", f"copies {leader}'s data: {done >> 20} of {total >> 20} MiB")
+                raise errors.NotReady("this member was asked to stop")
+            self.status_record.set_state("joining", f"copying {leader}'s data: {done >> 20} of {total >> 20} MiB")
 
         staging = await _finish_in_thread(store.make_staging)
         try:
@@ -251,7 +252,7 @@ class Executor:
         answers = self.monitor.cluster_view().answers.values()
         epochs = [a.epoch for a in answers if a.leader == leader and a.epoch is not None]
         if not epochs:
-            raise errors.NotReady(f"no {conf.noun} follows {leader} any more")
+            raise errors.NotReady(f"no {conf.noun} is following {leader} any more")
         dqlite_id = dqlite_node.new_id()
         identity = Identity(
             cluster_uuid=conf.cluster_uuid,
@@ -281,7 +282,7 @@ class Executor:
         identity = self.monitor.identity
         assert identity is not None
         self.status_record.set_state("reconfiguring", action.reason)
-        log.warning("this node becomes the only member: %s", action.reason)
+        log.warning("this node is becoming the only member: %s", action.reason)
         await self.stop_node()
         await self.proxy.drop_connections()
         # Save the members in case an earlier save failed, because `disk_changes.become_single_member` reads them from
@@ -294,7 +295,7 @@ class Executor:
         except (errors.DbAccessorError, OSError) as error:
             if self.store.identity() != identity:
                 raise RuntimeError(
-                    f"the change to one member stopped halfway; a new process has to complete it: {error}"
+                    f"the change to a single member stopped partway; a new process must complete it: {error}"
                 ) from error
             if isinstance(error, errors.Refused):
                 self.damage = str(error)
@@ -308,7 +309,7 @@ class Executor:
         identity = self.monitor.identity
         assert identity is not None
         if self.store.journal() is not None:
-            raise errors.NotReady(f"{_INTERRUPTED}; the log says why")
+            raise errors.NotReady(f"{_INTERRUPTED}; see the log for the cause")
         if self.disk.failure is not None and not self.disk.is_retry_due:
             raise errors.NotReady(self.disk.problem or self.disk.failure)
         if self._refused_without_room:
@@ -371,7 +372,9 @@ class Executor:
             self.raft_dialer.go_on()
         self.monitor.publish()
         if self.node.stuck:
-            raise RuntimeError("the node did not stop, so its data must not be changed: a new process has to continue")
+            raise RuntimeError(
+                "the node did not stop, so its data cannot be changed safely: a new process must continue"
+            )
 
 
 async def _finish_in_thread(change: Callable[_P, _T], *args: _P.args, **options: _P.kwargs) -> _T:

@@ -54,7 +54,7 @@ class KnownMembers:
             self._unsaved = False
         except OSError as error:
             if not self._unsaved:
-                log.error("members.json cannot be written: %s; trying again", error)
+                log.error("cannot write members.json: %s; retrying", error)
             self._unsaved = True
 
 

@@ -67,7 +67,7 @@ class Monitor:
         """Return why the running node has to restart from its log now, or None."""
         if self.node.disk_failure is None:
             return self.node.restart_reason
-        return "a write of the node has failed, and the disk works again" if self.disk.is_retry_due else None
+        return "the disk has recovered after a failed write" if self.disk.is_retry_due else None
 
     def load(self) -> None:
         """Read the identity and the members from the disk."""
@@ -101,7 +101,7 @@ class Monitor:
             last_index=end.last.index,
             empty=end.empty,
             ailing=self.disk.problem
-            or (f"{fault}; it restarts by itself; if this stays, see its log" if fault else ""),
+            or (f"{fault}; it will restart automatically; if this persists, see its log" if fault else ""),
             retiring=self.departure.stopping or self.departure.leaving,
             roles=RolesReport(health.lagging, self.roles.pending, health.left_behind, health.lags, health.refusing),
             version=__version__,

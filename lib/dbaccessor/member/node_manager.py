@@ -122,7 +122,7 @@ class NodeManager:
         self._latency_ms = latency_ms
         self.local = LocalNode(identity.dqlite_id)
         self._silent_since = math.inf
-        log.info("node %s runs", identity.name)
+        log.info("node %s is running", identity.name)
 
     async def ask(self) -> Probe | None:
         """Return how the node sees the cluster. None if it does not run, or does not answer at once."""
@@ -169,7 +169,9 @@ class NodeManager:
         call = self._call(node, node.stop)
         await asyncio.wait({call}, timeout=limit_seconds)
         if not call.done():
-            log.error("the node did not stop within %g s: it waits for a request that does not end", limit_seconds)
+            log.error(
+                "the node did not stop within %g s: it is waiting for a request that has not finished", limit_seconds
+            )
             return
         self._came_back()
         call.result()
@@ -182,7 +184,7 @@ class NodeManager:
             return
         await asyncio.wait({call}, timeout=limit_seconds)
         if not call.done():
-            log.error("the node does not stop; it ends with this process")
+            log.error("the node did not stop; it will exit with this process")
             _ABANDONED.append(node)
             return
         self._came_back()

@@ -255,7 +255,9 @@ class PeerWatch:
             # Another controller has this address, or had it when the connection was opened. So connect again next time.
             record.conversation.look_elsewhere()
             record.occupant = answer
-            self._silent(record, asked_at, f"{address} is member {answer.controller_id or '(unknown)'} now")
+            self._silent(
+                record, asked_at, f"{address} is now used by member {answer.controller_id or '(unknown)'} instead"
+            )
             return
         if record.problem or not _is_steady(record.answer, answer):
             record.steady_since = time.monotonic()

@@ -77,7 +77,7 @@ class LogEnd:
                 found = await asyncio.to_thread(disk_log.read, self._directory, closed)
             except OSError as error:
                 if str(error) != self._trouble:
-                    log.warning("cannot find the end of the log: %s; trying again", error)
+                    log.warning("cannot find the end of the log: %s; retrying", error)
                 self._trouble = str(error)
                 self._since = self._loop.time()
                 return

@@ -29,7 +29,7 @@ from dbaccessor.timing import Timing
 
 STOPPED: Final = "Raft has stopped in its node"
 NOT_INSTALLED: Final = "its node could not install the leader's snapshot"
-REFUSING: Final = "its node refuses all of the leader's entries"
+REFUSING: Final = "its node rejects all of the leader's entries"
 
 # A healthy node follows a leader as soon as it has received the leader's first message. That may take seconds if the
 # message is large. So a node counts as ignoring its leader only after this time and this many messages.

@@ -117,7 +117,7 @@ class MemberRecords:
         except (errors.DbAccessorError, OSError) as error:
             since = self._failing_since = began if self._failing_since is None else self._failing_since
             if _is_final(error) or loop.time() - since >= _QUIET_SECONDS:
-                self.problem = f"its row cannot be written into the database: {error}"
+                self.problem = f"cannot register this member in the database: {error}"
             raise
         self.problem = ""
         self._failing_since = None

@@ -85,7 +85,7 @@ class StatusRecord:
             elif announced:
                 self.set_state("serving", action.reason)
             else:
-                writes = problems.registry or "writes its row into the database"
+                writes = problems.registry or "registering this member in the database"
                 self.set_state("starting", writes if leader else action.reason)
 
     def record_leader(self, leader: str) -> None:
@@ -100,7 +100,7 @@ class StatusRecord:
         try:
             files.replace(self._handover_file, msgspec.json.encode(self._handover) + b"\n")
         except OSError as error:
-            log.warning("cannot save how the handover ended: %s", error)
+            log.warning("cannot save the result of the handover: %s", error)
 
     def _load_handover(self) -> Handover | None:
         try:
@@ -108,7 +108,7 @@ class StatusRecord:
         except FileNotFoundError:
             return None
         except (OSError, msgspec.DecodeError) as error:
-            log.warning("%s cannot be read: %s", self._handover_file, error)
+            log.warning("cannot read %s: %s", self._handover_file, error)
             return None
 
     def show(self, waits: Iterable[tuple[str, str, str]]) -> None:
@@ -170,15 +170,17 @@ class Problems:
         if self.certificate is not None:
             waits.append(("certificate", str(self.certificate), self.certificate.remedy))
         if self.unparsed:
-            remedy = "give all members a version of libdqlite that this release was tested with, and restart this one"
+            remedy = (
+                "install a libdqlite version that this release was tested with on all members, then restart this one"
+            )
             waits.append(("raft", self.unparsed, remedy))
         if self.restart:
-            waits.append(("restart", self.restart, "remove that cause; the node then restarts by itself"))
+            waits.append(("restart", self.restart, "fix the cause; the node will then restart automatically"))
         for controller_id, problem in self.distrusted.items():
             waits.append((f"{_DISTRUST} {controller_id}", f"member {controller_id}: {problem}", self.trust_remedy))
         waits += self.addresses
         if self.registry:
-            remedy = "the member retries by itself, and serves once the row is written"
+            remedy = "the member retries automatically and will serve once it is registered"
             waits.append(("registry", self.registry, remedy))
         return waits
 

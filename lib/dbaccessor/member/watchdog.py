@@ -35,8 +35,8 @@ _ANSWER_SECONDS: Final = 24 * 3600.0
 # Older libraries may run statements in their loop, and a statement may take minutes.
 _STATEMENTS_IN_THREADS: Final = (1, 18, 4)
 _STUCK_EVENT_LOOP: Final = (
-    "the watchdog ends this member, because it burns CPU time without a turn of its event loop; the stacks above show"
-    " the call that does not return"
+    "the watchdog is killing this member because it is using CPU time while its event loop is blocked; the stacks"
+    " above show the blocking call"
 )
 
 _timer: CpuTimer | None = None
@@ -48,7 +48,7 @@ def enable() -> None:
     try:
         _timer = _timer or CpuTimer(_STUCK_EVENT_LOOP)
     except OSError as error:
-        log.warning("this member runs without a watchdog, because it gets no CPU timer: %s", error)
+        log.warning("this member is running without a watchdog because no CPU timer is available: %s", error)
 
 
 def rest() -> None:
@@ -131,8 +131,9 @@ def _resident_gib() -> float:
 def _end(used_seconds: float) -> NoReturn:
     """Write to stderr, because the log of a member of `connect` reaches its programs only in a later turn."""
     message = (
-        f"the watchdog ends this member, because libdqlite has burnt {used_seconds:.0f} s of CPU time without a turn"
-        " of its loop; look for a statement that takes that long to compile, such as one on deeply nested views\n"
+        f"the watchdog is killing this member because libdqlite has used {used_seconds:.0f} s of CPU time without"
+        " returning to its loop; look for a statement that takes that long to compile, such as one on deeply nested"
+        " views\n"
     )
     with contextlib.suppress(OSError):
         os.write(2, message.encode())

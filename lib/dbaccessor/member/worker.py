@@ -119,7 +119,7 @@ class Worker:
             record = self.parts.status_record
             sentence = f"{record.state}: {str(error) or type(error).__name__}"
             # Show the known problems too: one of them, such as a full disk, may be the cause.
-            retry = ("retry", sentence, f"it is tried again every {_RETRY_SECONDS:g} s")
+            retry = ("retry", sentence, f"retrying every {_RETRY_SECONDS:g} s")
             record.show([*self._problems().waits(), retry])
 
     async def _step(self) -> None:
@@ -172,13 +172,13 @@ class Worker:
     async def _keep_node_stopped(self, wait: actions.Wait) -> None:
         """Run no node, because this process has the wrong id, or because another process is this member."""
         if self.parts.node.running:
-            log.error("%s; the node stops", wait.reason)
+            log.error("%s; stopping the node", wait.reason)
             await self.parts.executor.stop_node()
         self.parts.status_record.decided(wait, self._problems(), leader=False, running=False, announced=False)
 
     async def _begin_restart(self, why: str) -> None:
         """Stop the node. The next step starts it again."""
-        reason = f"{why}; the node restarts from its log"
+        reason = f"{why}; restarting the node from its log"
         log.warning("%s", reason)
         self.parts.status_record.set_state("starting", reason)
         await self.parts.executor.stop_node()
@@ -223,7 +223,7 @@ class Worker:
         """Stream an archive of the `wanted` databases. `listed` names all the cluster's databases. Raises NotReady."""
         identity = self.identity
         if identity is None:
-            raise errors.NotReady("this member is in no cluster")
+            raise errors.NotReady("this member is not in a cluster")
         manifest = Manifest(
             made=datetime.datetime.now(datetime.UTC).isoformat(timespec="seconds"),
             version=version,

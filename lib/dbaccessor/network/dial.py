@@ -210,9 +210,9 @@ class Dialer:
             async with asyncio.timeout(deadline_seconds):
                 return handshake.decode(Outcome, await _read_frame(reader))
         except TimeoutError as error:
-            raise DialError(f"{name} did not finish within {deadline_seconds:g} s; the outcome is not known") from error
+            raise DialError(f"{name} did not finish within {deadline_seconds:g} s; the outcome is unknown") from error
         except (OSError, EOFError) as error:
-            raise DialError(f"{name}: {describe(error)}; the outcome is not known") from error
+            raise DialError(f"{name}: {describe(error)}; the outcome is unknown") from error
         finally:
             transports.abort(writer.transport)
 
@@ -259,7 +259,7 @@ class Dialer:
                     opened = await self._open(address, controller_of(name))
                     answer = await self._greet(opened, hello)
                 if not answer.accepted:
-                    raise RefusedByPeer(f"{name} refuses: {answer.reason}", answer)
+                    raise RefusedByPeer(f"{name} refused the connection: {answer.reason}", answer)
         except BaseException as error:
             if opened is not None:
                 opened.endpoint.avoid()
@@ -295,8 +295,8 @@ class Dialer:
         await writer.drain()
         answer = handshake.decode(Answer, await _read_frame(reader))
         if peer is not None and answer.controller_id not in ("", peer.controller_id):
-            claim = f"it says that it is member {answer.controller_id}"
-            raise handshake.WrongPeer(f"{claim}, but shows the certificate of {peer}")
+            claim = f"it claims to be member {answer.controller_id}"
+            raise handshake.WrongPeer(f"{claim}, but presented the certificate of {peer}")
         self.check_user(writer.get_extra_info("socket"), answer)
         self.note(answer, peer)
         return answer
@@ -308,16 +308,18 @@ class Dialer:
         """
         is_exempt = self.keyring is not None or (os.geteuid() == 0 and not self.caller.dqlite_id)
         if answer.accepted and not is_exempt and not peer_user.is_trusted(stream):
-            raise ConnectionError("it has closed the connection, or is another user's program")
+            raise ConnectionError("it closed the connection, or is running as another user")
 
     def note(self, answer: Answer, peer: tls_contexts.Peer | None = None) -> None:
         """Pass the answer to `on_answer`. Raises DialError if the answer must not be believed."""
         # A newer epoch would make this node give up its data. A removed controller must not be able to cause that.
         if peer is not None and peer.retired and newer_epoch(self.caller.epoch, answer.superseded or answer.epoch):
-            raise DialError(f"{peer} announces a newer epoch, but the authority of its certificate was replaced")
+            raise DialError(
+                f"{peer} announced a newer epoch, but the authority that signed its certificate has been replaced"
+            )
         self.on_answer(msgspec.structs.replace(answer, changes=None) if peer is not None and peer.retired else answer)
         if answer.process in self.barred:
-            raise Barred(f"a second process of member {answer.controller_id} answers there")
+            raise Barred(f"a second process of member {answer.controller_id} is responding there")
 
 
 async def _connect(endpoint: Endpoint, limit_seconds: float | None) -> socket.socket:
@@ -346,7 +348,7 @@ async def _open_tls(stream: socket.socket, context: ssl.SSLContext) -> Streams:
         plain.abort()
         raise
     if transport is None:
-        raise ConnectionResetError("the connection ended as soon as it was open")
+        raise ConnectionResetError("the connection was closed as soon as it was opened")
     protocol.connection_made(transport)
     return reader, asyncio.StreamWriter(transport, protocol, reader, loop)
 
@@ -381,10 +383,10 @@ class Conversation:
         except (ssl.SSLError, handshake.WrongPeer) as error:
             raise Distrusted(f"{dialer.book.describe(self.address)}: {describe(error)}") from error
         except (OSError, EOFError, BadCredentials) as error:
-            raise DialError(f"{dialer.book.describe(self.address)} does not answer: {describe(error)}") from error
+            raise DialError(f"{dialer.book.describe(self.address)} is not responding: {describe(error)}") from error
         if not answer.accepted:
             self.look_elsewhere()
-            raise RefusedByPeer(f"{dialer.book.describe(self.address)} refuses: {answer.reason}", answer)
+            raise RefusedByPeer(f"{dialer.book.describe(self.address)} refused the connection: {answer.reason}", answer)
         if answer.controller_id:
             dialer.saw(answer.controller_id)
         return answer
@@ -454,7 +456,7 @@ def prepare(stream: socket.socket) -> None:
 def describe(error: BaseException) -> str:
     """Return what went wrong, worded to follow the peer's name, as in "<peer>: no answer in time"."""
     if isinstance(error, TimeoutError):
-        return "no answer in time"
+        return "no response in time"
     if isinstance(error, asyncio.IncompleteReadError):
         return "it closed the connection during the preamble"
     if isinstance(error, OSError | EOFError):

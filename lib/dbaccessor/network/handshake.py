@@ -215,9 +215,9 @@ def body_length(header: bytes) -> int:
     """Return the length of the body that follows this header. Raises BadFrame."""
     magic, length = HEADER.unpack(header)
     if magic[:1] == HANDSHAKE:
-        raise BadFrame("the other side speaks TLS, but TLS is off here")
+        raise BadFrame("the peer uses TLS, but TLS is off here")
     if magic != MAGIC:
-        raise BadFrame("the other side does not speak the preamble of this program")
+        raise BadFrame("the peer did not send a valid preamble")
     if length > MAX_FRAME:
         raise BadFrame(f"a preamble of {length} bytes is too long")
     return int(length)
@@ -228,12 +228,12 @@ def decode(kind: type[_T], body: bytes) -> _T:
     try:
         return decoding.from_json(body, kind)
     except msgspec.DecodeError as error:
-        raise BadFrame(f"the preamble cannot be read: {error}") from error
+        raise BadFrame(f"cannot read the preamble: {error}") from error
 
 
 def check_peer(peer: Peer, controller_id: str) -> None:
     if peer.controller_id != controller_id:
-        raise WrongPeer(f"it shows the certificate of {peer}, but member {controller_id} was expected")
+        raise WrongPeer(f"it presented the certificate of {peer}, but member {controller_id} was expected")
 
 
 def newer_epoch(own: Epoch | None, other: Epoch | None) -> bool:

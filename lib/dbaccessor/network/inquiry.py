@@ -40,10 +40,10 @@ class Findings:
         Only the refusal of a `listed` member counts, because a former member's address may belong to a stranger now.
         """
         for member, problem in self.unresolved.items():
-            return f"member {member} cannot be asked whether it serves ({problem})"
+            return f"member {member} cannot be asked whether it is serving ({problem})"
         for member, problem in self.refusals.items():
             if member in listed:
-                return f"member {member} runs, but does not tell this machine whether it serves ({problem})"
+                return f"member {member} is running, but will not tell this machine whether it is serving ({problem})"
         return None
 
 

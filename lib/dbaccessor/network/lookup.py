@@ -47,7 +47,7 @@ class _Name:
     done: futures.Future[None] = field(default_factory=futures.Future)
     began_at: float = -math.inf
     ips: tuple[str, ...] = ()
-    problem: str = "DNS has not answered"
+    problem: str = "DNS has not responded"
     is_certain: bool = False  # Whether the last finished lookup has found the name, or that it does not exist.
     # When each IP address and port last led to no member, or to the wrong one.
     failed_at: dict[tuple[str, int], float] = field(default_factory=dict)
@@ -111,9 +111,9 @@ async def resolve_anew(address: str, common_port: int, seconds: float, *, local_
             async with asyncio.timeout(seconds):
                 await asyncio.wrap_future(name.done)
         except TimeoutError:
-            raise Unfinished(f"DNS has not answered for {place.host} within {seconds:g} s") from None
+            raise Unfinished(f"DNS did not respond for {place.host} within {seconds:g} s") from None
         if not name.is_certain:
-            raise Unfinished(f"the lookup of {place.host} has failed: {name.problem}")
+            raise Unfinished(f"the lookup of {place.host} failed: {name.problem}")
     return _endpoints(place, local_only)
 
 
@@ -160,7 +160,7 @@ def _endpoints(place: HostPort, local_only: bool) -> list[Endpoint]:
     usable = [Endpoint(host, ip, port) for ip in ips if not local_only or HostPort(ip).is_loopback]
     if not usable:
         which = f"{host} resolves to {ips[0]}, which" if place.is_name else host
-        raise NeedsTls(f"{which} is not a loopback address, and without TLS no data may leave this machine")
+        raise NeedsTls(f"{which} is not a loopback address, and data may not leave this machine without TLS")
     return sorted(usable, key=lambda endpoint: failed_at.get(endpoint.pair, -math.inf))
 
 
@@ -185,7 +185,7 @@ def _look_up(host: str, max_age_seconds: float) -> _Name:
 def _ask_resolver(host: str, name: _Name, done: futures.Future[None]) -> None:
     try:
         found = dict.fromkeys(str(entry[4][0]) for entry in socket.getaddrinfo(host, None, type=socket.SOCK_STREAM))
-        name.problem = "its address names no machine"
+        name.problem = "its address does not identify a machine"
         name.ips = tuple(ip for ip in found if not HostPort(ip).is_wildcard)
         name.is_certain = True
     except OSError as error:

@@ -12,8 +12,8 @@ from pathlib import Path
 from typing import Final
 
 REFUSAL: Final = (
-    "without a secret, only the member's own user and root get in; to share the database, give the members a secret,"
-    " and the other user a client's certificate"
+    "without a secret, only the member's own user and root can connect; to share the database, give the members a"
+    " secret and give the other user a client certificate"
 )
 
 _NETLINK_SOCK_DIAG: Final = 4

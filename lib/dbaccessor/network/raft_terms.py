@@ -91,7 +91,10 @@ class Terms:
                 self._heard = self._heard._replace(newest=max(stored, self._heard.newest))
             self._publish()
         if stored is None:
-            log.warning("the node's files do not show its raft term; reads that ask this node need three round trips")
+            log.warning(
+                "cannot read the raft term from the node's files; reads confirmed by this node will need three round"
+                " trips"
+            )
 
     def end(self) -> None:
         """Make `report` None for good."""
@@ -105,7 +108,7 @@ class Terms:
         return self._unparsed if time.monotonic() - self._unparsed_at < _UNPARSED_SECONDS else None
 
     def record_unparsed(self, error: UnknownMessage) -> None:
-        problem = f"this member cannot parse raft messages, and ends their connections: {error}"
+        problem = f"this member is closing raft connections because it cannot parse their messages: {error}"
         if self.unparsed is None:  # The sender connects again at once, so most of these errors are repeats.
             log.error("%s", problem)
         self._unparsed = problem
@@ -135,7 +138,7 @@ class Terms:
     def _record_follower(self, term: int) -> None:
         if term > self._followed_in:
             self._followed_in = term
-            log.info("others follow this node in term %d", term)
+            log.info("other nodes are following this node in term %d", term)
 
     def _record_candidate(self, term: int) -> None:
         self.asked_in = max(self.asked_in, term)

@@ -26,7 +26,7 @@ def joined(argument: str, given: object) -> str:
     if given is None or isinstance(given, str):
         return given or ""
     if not isinstance(given, Iterable) or isinstance(given, bytes | bytearray):
-        raise errors.Refused(f"`{argument}` takes a list, or text with commas, not {type(given).__name__}")
+        raise errors.Refused(f"`{argument}` must be a list or a comma-separated string, not {type(given).__name__}")
     entries = (text_of(argument, entry) for entry in given)
     # The line break keeps an entry's comment from hiding the following entries.
     return ",".join(f"{entry}\n" if "#" in entry else entry for entry in entries)
@@ -34,7 +34,7 @@ def joined(argument: str, given: object) -> str:
 
 def text_of(argument: str, given: object) -> str:
     if given is not None and not isinstance(given, str | int | IPv4Address | IPv6Address):
-        raise errors.Refused(f"`{argument}` takes text, not {type(given).__name__}")
+        raise errors.Refused(f"`{argument}` must be a string, not {type(given).__name__}")
     return "" if given is None else str(given)
 
 
@@ -43,7 +43,7 @@ def number(argument: str, given: object, *, default: int, lowest: int = 1, highe
         return default
     is_number = text.isascii() and text.isdigit() and len(text) <= _MAX_DIGITS
     if not is_number or not lowest <= int(text) <= highest:
-        raise errors.Refused(f"`{argument}` is {repr(given)[:60]}: give a whole number from {lowest} to {highest}")
+        raise errors.Refused(f"`{argument}` is {repr(given)[:60]}: expected a whole number from {lowest} to {highest}")
     return int(text)
 
 
@@ -54,19 +54,19 @@ def switch(argument: str, given: object, *, default: bool) -> bool:
         return True
     if text.lower() in _FALSE_WORDS:
         return False
-    raise errors.Refused(f"`{argument}` is {repr(given)[:60]}: give true or false")
+    raise errors.Refused(f"`{argument}` is {repr(given)[:60]}: expected true or false")
 
 
 def directory(given: str | os.PathLike[str] | None) -> Path | None:
     if isinstance(given, str) and re.match(r"dbaccessor(\+\w+)?://", given):
         raise errors.Refused(
-            "`directory` takes a folder, not SQLAlchemy's URL: for dbaccessor:///NAME?tls=FOLDER, call"
+            "`directory` must be a path, not a SQLAlchemy URL: for dbaccessor:///NAME?tls=FOLDER, call"
             ' dbaccessor.connect(tls="FOLDER", database="NAME")'
         )
     try:
         return None if given is None else paths.directory(os.fspath(given)).resolve()
     except (OSError, ValueError, TypeError, RuntimeError):
-        raise errors.Refused(f"`directory` is {repr(given)[:60]}: give the path of a folder for the data") from None
+        raise errors.Refused(f"`directory` is {repr(given)[:60]}: expected the path of a data directory") from None
 
 
 def private_path(
@@ -81,18 +81,18 @@ def private_path(
         text = spelling.clean(os.fspath(given))
         path = _path(text)
         if not path.exists() and spelling.unexpanded(text):
-            raise errors.Refused(f"the path in `{argument}` has an unexpanded variable: write its value instead")
+            raise errors.Refused(f"the path in `{argument}` contains an unexpanded variable: use its value instead")
         may_be_missing = not must_exist and not pem.may_be_key(text)
         if path.exists() or may_be_missing:
             return path
     except PermissionError:
-        raise errors.Refused(f"this user may not read the path in `{argument}`") from None
+        raise errors.Refused(f"this user cannot read the path in `{argument}`") from None
     except (OSError, ValueError, TypeError, RuntimeError):
         pass
-    raise errors.Refused(f"`{argument}` takes a path, not a file's content, and this path does not exist: {remedy}")
+    raise errors.Refused(f"`{argument}` must be a path, not a file's contents, and this path does not exist: {remedy}")
 
 
 def _path(given: str | os.PathLike[str]) -> Path:
     if given == "":
-        raise ValueError("an empty path would mean the current folder")
+        raise ValueError("an empty path would mean the current directory")
     return Path(given).expanduser().resolve()

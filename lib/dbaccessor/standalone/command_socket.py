@@ -58,7 +58,9 @@ async def _reply(line: bytes, execute: Callable[[Request], Awaitable[str]]) -> _
         # Unlike `decode_line`, this refuses strings that are not UTF-8, which the member list could not store.
         return _Reply(await execute(decoding.from_json(line, Request)))
     except msgspec.DecodeError as error:
-        return _Reply(f"the member does not know this command, and may have another version: {error}", "Refused")
+        return _Reply(
+            f"the member does not recognize this command and may be running a different version: {error}", "Refused"
+        )
     except errors.NotReady as error:
         return _Reply(str(error), "NotReady")
     except errors.Indefinite as error:
@@ -75,7 +77,9 @@ def ask(state_dir: Path, request: Request) -> str:
             socket_codec.send_line(stream, request)
             reply = decoding.from_json(socket_codec.receive_reply(stream), _Reply)
         except (OSError, msgspec.DecodeError) as error:
-            unknown = "the member has not answered, so the outcome is unknown: see dbaccessor status, or repeat this"
+            unknown = (
+                "the member did not respond, so the outcome is unknown: see dbaccessor status, or repeat the command"
+            )
             raise errors.Indefinite(unknown) from error
     if reply.error:
         raise errors.class_named(reply.error)(without_node_ids(reply.text, "member"))

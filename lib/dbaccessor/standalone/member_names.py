@@ -18,7 +18,7 @@ def parse(text: str, port: int) -> dict[str, str]:
     """Return the address for each id in a list. An entry without an id has its address as its id. Raises Refused."""
     _refuse_variable("members", spelling.clean(text))
     if any(len(re.findall(r"\s#\s", line)) > 1 for line in text.splitlines()):
-        raise errors.Refused("`members` has several comments in one line, which may hide members: remove them")
+        raise errors.Refused("`members` has several comments on one line, which may hide members: remove them")
     # An id may have spaces where they cannot be separators: the list has commas, and each entry has one id.
     matches = [_WITH_WORDS_AS_ID.fullmatch(part) for part in spelling.clean(text).split(",") if part.strip()]
     if len(matches) > 1 and all(matches):
@@ -27,7 +27,8 @@ def parse(text: str, port: int) -> dict[str, str]:
     for group in spelling.groups(text):
         if len({"=" in word for word in group}) > 1:
             raise errors.Refused(
-                f"`members` has the entry {' '.join(group)[:80]!r}: put commas between members, and no space in an id"
+                f"`members` has the invalid entry {' '.join(group)[:80]!r}: separate members with commas, and do not"
+                " use spaces in an id"
             )
         pairs += [entry("members", word) for word in group]
     return by_id(pairs, port)
@@ -39,7 +40,9 @@ def entry(argument: str, text: str) -> tuple[str, str]:
     member = spelling.trim(member)
     _refuse_variable(argument, member)
     if not is_plain_id(member):
-        raise errors.Refused(f"`{argument}` has the entry {text[:80]!r}: write each member as ADDRESS or ID=ADDRESS")
+        raise errors.Refused(
+            f"`{argument}` has the invalid entry {text[:80]!r}: write each member as ADDRESS or ID=ADDRESS"
+        )
     return member, address(argument, given)
 
 
@@ -56,7 +59,7 @@ def by_id(pairs: Iterable[tuple[str, str]], port: int) -> dict[str, str]:
         found = address("members", given)
         member = given_id or found
         if addresses.setdefault(member, found) != found:
-            raise errors.Refused(f"`members` has two addresses for {member}: give each member an id of its own")
+            raise errors.Refused(f"`members` has two addresses for {member}: give each member a unique id")
         if (owner := owners.setdefault(host_port.split(found, port), member)) != member:
             raise errors.Refused(f"members {owner} and {member} both have {found}: give each its own host or port")
     return addresses
@@ -78,8 +81,8 @@ def address(argument: str, given: str) -> str:
     found = host_and_port(argument, given)
     if found.is_wildcard:
         raise errors.Refused(
-            f"{found.host} names no machine: give the address at which the other members reach this one, and"
-            f" {found.host} as `listen`"
+            f"{found.host} does not identify a machine: specify the address at which the other members reach this one,"
+            f" and pass {found.host} as `listen`"
         )
     return str(found)
 
@@ -92,10 +95,10 @@ def host_and_port(argument: str, given: str) -> host_port.HostPort:
     except host_port.BadAddress as error:
         _refuse_variable(argument, text)
         if "://" in text:  # The message does not quote it, because a URL may have a password.
-            raise errors.Refused(f"`{argument}` has a URL: give only HOST or HOST:PORT") from None
+            raise errors.Refused(f"`{argument}` contains a URL: specify only HOST or HOST:PORT") from None
         raise errors.Refused(f"`{argument}`: {error}") from None
 
 
 def _refuse_variable(argument: str, text: str) -> None:
     if variable := spelling.unexpanded(text):
-        raise errors.Refused(f"`{argument}` has the unexpanded variable {variable}: write its value instead")
+        raise errors.Refused(f"`{argument}` contains the unexpanded variable {variable}: use its value instead")

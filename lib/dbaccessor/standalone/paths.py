@@ -39,14 +39,15 @@ def file(given: str, argument: str) -> Path:
 
 def _checked(given: str, argument: str) -> Path:
     if not (text := spelling.trim(given)):
-        raise errors.Refused(f"{argument} is {given!r}: give the path")
+        raise errors.Refused(f"{argument} is {given!r}: specify a path")
     path = _expand(text, argument)
     for part in (path, *path.parents):
         if os.path.lexists(part):
             break
         if problem := _problem(part.name):
             raise errors.Refused(
-                f"{argument} is {given[:200]!r}, which {problem}: correct the path, or create it first if you mean it"
+                f"{argument} is {given[:200]!r}, which {problem}: correct the path, or create it first if it is"
+                " intended"
             )
     return path
 
@@ -55,23 +56,25 @@ def _expand(text: str, argument: str) -> Path:
     try:
         return Path(text).expanduser()
     except RuntimeError:
-        raise errors.Refused(f"{argument} is {text[:200]!r}, but that home is unknown: give the full path") from None
+        raise errors.Refused(
+            f"{argument} is {text[:200]!r}, but that home directory is unknown: specify the full path"
+        ) from None
 
 
 def _problem(name: str) -> str | None:
     """Return why a new file or folder was probably not meant to have this name."""
     if variable := spelling.unexpanded(name):
-        return f"has the unexpanded variable {variable}"
+        return f"contains the unexpanded variable {variable}"
     if name == "~":
-        return "has an unexpanded ~"
+        return "contains an unexpanded ~"
     if spelling.has_comment(name):
-        return "has a comment"
+        return "contains a comment"
     if re.fullmatch(r"[A-Za-z][\w+]+:", name):
         return "is a URL"
     if not name.isprintable() or name != name.strip():
-        return "has an invisible character"
+        return "contains an invisible character"
     if name != name.strip(spelling.QUOTES + "=") or name.count("[") != name.count("]"):
-        return "has a stray quote, bracket or equals sign"
+        return "contains a stray quote, bracket or equals sign"
     if name.endswith((",", ";", "\\")) or re.search(r"\s--\w", name):
-        return "has a part of the command line"
+        return "contains part of a command line"
     return None

@@ -35,8 +35,8 @@ Members = str | Iterable[str] | Mapping[str, str] | None
 DEFAULT_CLUSTER = "embedded"
 # In the folder `tls` of a client that was given no `members`. It is read again for each search for the leader.
 MEMBERS_FILE = "members"
-_MAKE_SECRET = "make one with `python -m dbaccessor.authority found DIR`, and copy DIR/authority.json to every member"
-_MAKE_CLIENT = "make a client's files with `python -m dbaccessor.authority client`"
+_MAKE_SECRET = "create one with `python -m dbaccessor.authority found DIR` and copy DIR/authority.json to every member"
+_MAKE_CLIENT = "create a client's files with `python -m dbaccessor.authority client`"
 
 
 class Options(TypedDict, total=False):
@@ -167,7 +167,7 @@ def parse(directory: Location | None, address: str | None, members: Members, **o
     value_mib = argument_values.number(
         "max_value_mib", options.get("max_value_mib"), default=0, lowest=conf.MIN_VALUE_MIB, highest=conf.MAX_VALUE_MIB
     )
-    secret_remedy = f"correct it; only for a new cluster, {_MAKE_SECRET}"
+    secret_remedy = f"correct the path or, for a new cluster only, {_MAKE_SECRET}"
     settings = Settings(
         directory=state_dir,
         address=own,
@@ -202,8 +202,9 @@ def check_complete(settings: Settings, members: Members) -> None:
             return  # This is the usual way to run alone during development.
         if not spelling.words(text) or text != text.strip(",;") or spelling.has_comment(text):
             raise errors.Refused(
-                f"`members` is {text[:80]!r}, which is empty or cut off, so this member would start a cluster of its"
-                f" own: list all members, with commas and without spaces; to run alone, list only {settings.address}"
+                f"`members` is {text[:80]!r}, which is empty or truncated, so this member would start its own cluster:"
+                " list all members, separated by commas and without spaces; to run alone, list only"
+                f" {settings.address}"
             )
 
 
@@ -219,7 +220,8 @@ def check_database(given: object) -> None:
     """Raise Refused unless the argument `database` is text. sqlite3 takes a path there."""
     if not isinstance(given, str):
         raise errors.Refused(
-            f'`database` takes a name such as "main", not {type(given).__name__}: the data\'s path goes in `directory`'
+            f'`database` must be a name such as "main", not {type(given).__name__}: the data\'s path goes in'
+            " `directory`"
         )
 
 
@@ -229,7 +231,7 @@ def _connector_of_local_client(directory: Path) -> OutsideConnector:
     reader.read()
     if (first := reader.conf) is None:
         if not reader.problem and (state := member_client.ask(directory)) is not None:
-            raise errors.NotReady(f"the member in {directory} is in no cluster yet: {state.waits_for}")
+            raise errors.NotReady(f"the member in {directory} is not in a cluster yet: {state.waits_for}")
         raise errors.Refused(reader.problem or _no_member(directory))
 
     store = StateReader(directory)
@@ -258,11 +260,11 @@ def _follow_file(path: Path, port: int) -> Callable[[], Mapping[str, str]]:
                 return found
             problem = "it is empty"
         except PermissionError:
-            remedy = "run as the owner of the folder `tls`; a charm names the owner with write(folder, user=...)"
+            remedy = "run as the owner of the `tls` directory; a charm sets the owner with write(folder, user=...)"
             raise errors.Refused(f"this user cannot read {path}: {remedy}") from None
         except (OSError, text_reader.Unreadable, errors.Refused) as error:
             problem = str(error)
-        raise errors.Refused(f"give `members`, or write their addresses with commas into {path}: {problem}")
+        raise errors.Refused(f"pass `members`, or write a comma-separated list of their addresses to {path}: {problem}")
 
     known = read()
 
@@ -278,8 +280,8 @@ def _follow_file(path: Path, port: int) -> Callable[[], Mapping[str, str]]:
 def _no_member(directory: Path) -> str:
     call = f"dbaccessor.connect({str(directory)!r}, address='127.0.0.1')"
     return (
-        f"no member has run in {directory}: check the path, or start that member first."
-        f" For a new cluster of one, call {call}; for several members, add `members`"
+        f"no member has run in {directory}: check the path, or start that member first. For a new single-member"
+        f" cluster, call {call}; for several members, add `members`"
     )
 
 
@@ -292,7 +294,10 @@ def from_here(listen_address: str) -> str:
 def _problem(settings: Settings) -> str | None:
     """Return why the arguments do not fit together, or None."""
     if settings.directory is not None and os.path.isfile(settings.directory):  # noqa: PTH113  # It never raises.
-        return f"`directory` takes a folder, but {settings.directory} is a file: `dbaccessor import` loads SQLite files"
+        return (
+            f"`directory` must be a directory, but {settings.directory} is a file: use `dbaccessor import` to load a"
+            " SQLite file"
+        )
     return _client_problem(settings) if settings.address is None else _member_problem(settings)
 
 
@@ -300,13 +305,13 @@ def _client_problem(settings: Settings) -> str | None:
     has_directory = settings.directory is not None
     has_members = bool(settings.members) or (not has_directory and settings.tls is not None)  # `tls` may list them.
     if has_directory == has_members:
-        return "give directory, address and members for a member; for a client, only directory or only members"
+        return "for a member, pass directory, address and members; for a client, pass either directory or members"
     if settings.listen is not None:
-        return "only a member listens: give directory and address too, or no `listen`"
+        return "only a member can listen: also pass directory and address, or omit `listen`"
     if settings.secret is not None:
         return f"only a member takes the secret: {_MAKE_CLIENT}"
     if (remote := _remote_address(settings)) and not settings.tls:
-        return f"{remote} is on another machine, so give tls, the folder of a client"
+        return f"{remote} is on another machine, so pass tls, the directory with the client's certificate"
     return None
 
 
@@ -317,7 +322,7 @@ def _member_problem(settings: Settings) -> str | None:
     if settings.address not in addresses:
         return f"this member's address {settings.address} is not among the members ({', '.join(addresses)})"
     if settings.tls is not None:
-        return "a member takes secret, not tls: it makes its own certificate"
+        return "a member takes secret, not tls: it creates its own certificate"
     if (remote := _remote_address(settings)) and settings.secret is None:
         return f"{remote} is not a loopback address, so the members need TLS and a secret: {_MAKE_SECRET}"
     return None
@@ -392,5 +397,5 @@ def _is_new(directory: Path | None) -> bool:
 def _failure_domain(given: object, directory: Path | None) -> str:
     text = spelling.clean(argument_values.text_of("failure_domain", given))
     if (variable := spelling.unexpanded(text)) and _is_new(directory):
-        raise errors.Refused(f"`failure_domain` has the unexpanded variable {variable}: write its value instead")
+        raise errors.Refused(f"`failure_domain` contains the unexpanded variable {variable}: use its value instead")
     return text

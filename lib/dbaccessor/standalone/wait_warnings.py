@@ -26,7 +26,7 @@ class WaitWarnings:
         """Record what the subject waits for at this moment, "" for nothing."""
         if not reason:
             if self._warned_at:
-                log.warning("%s no longer waits", self._subject)
+                log.warning("%s is no longer waiting", self._subject)
             self._since = None
             self._warned_at = {}
         elif self._since is None:
@@ -36,6 +36,6 @@ class WaitWarnings:
             self._warned_at = {told: at for told, at in self._warned_at.items() if now - at < _REPEAT_SECONDS}
             without_durations = re.sub(r"[\d.]+ s\b", "", reason)
             if without_durations not in self._warned_at:
-                log.warning("%s has waited for %.0f s: %s", self._subject, now - self._since, reason)
+                log.warning("%s has been waiting for %.0f s: %s", self._subject, now - self._since, reason)
                 self._warned_at[without_durations] = now
                 self._quiet_until = now + QUIET_SECONDS

@@ -116,7 +116,7 @@ def finish(store: Store) -> str | None:
     operation = journal.operation
     identity = store.identity()
     if operation not in ("reconfigure", *_REPLACING):
-        raise RuntimeError(f"journal.json names the unknown operation {operation!r}: refresh this unit or program")
+        raise RuntimeError(f"journal.json contains the unknown operation {operation!r}: refresh this unit or program")
     done = identity is not None and identity.epoch == journal.epoch
     if identity is None or not done:
         if operation == "bootstrap" and identity is None:

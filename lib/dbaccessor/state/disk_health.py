@@ -94,9 +94,13 @@ class Disk:
         if self.failure is not None:
             if fault is not None:  # The checks see the cause, so they will also see its end.
                 self._retry_at = self._clock()
-            fault = fault or Fault(f"the disk of {self._directory} has failed a write: {self.failure}", _repair())
+            fault = fault or Fault(
+                f"a write to the disk that holds {self._directory} failed: {self.failure}", _repair()
+            )
         if fault != self.fault:
-            log.log(logging.ERROR if fault else logging.INFO, "%s", fault.problem if fault else "the disk works again")
+            log.log(
+                logging.ERROR if fault else logging.INFO, "%s", fault.problem if fault else "the disk has recovered"
+            )
         self.fault = fault
 
     def _check_room(self) -> Fault | None:
@@ -104,7 +108,7 @@ class Disk:
         try:
             found = os.statvfs(self._directory)
         except OSError as error:
-            return Fault(f"{self._directory} cannot be asked for its free space: {error.strerror or error}", _repair())
+            return Fault(f"{self._directory} cannot be checked for free space: {error.strerror or error}", _repair())
         self.free_bytes = found.f_bavail * found.f_frsize
         return None if free_space.has_room(found) else Fault(free_space.full(self._directory), free_space.REMEDY)
 
@@ -124,7 +128,8 @@ class Disk:
                 self._passed_at = self._began
         elif seconds >= _HANG_SECONDS:
             return Fault(
-                f"the disk of {self._directory} hangs: a write takes over {_HANG_SECONDS:g} s", "check the disk"
+                f"the disk that holds {self._directory} is hanging: a write is taking over {_HANG_SECONDS:g} s",
+                "check the disk",
             )
         return self._write_fault
 
@@ -136,11 +141,13 @@ class Disk:
                 os.fdatasync(file.fileno())
         except OSError as error:
             if error.errno not in _OUT_OF_RESOURCES:
-                fault = Fault(f"the disk of {self._directory} takes no writes: {error.strerror or error}", _repair())
+                fault = Fault(
+                    f"the disk that holds {self._directory} rejects writes: {error.strerror or error}", _repair()
+                )
         outcome.set_result(fault)
 
 
 def _repair() -> str:
     """A distribution's libdqlite may accept no more entries after a failed write, even if the disk recovers."""
-    then = "this member continues" if native.load().pinned else "then restart this member"
+    then = "this member will resume" if native.load().pinned else "then restart this member"
     return f"repair the disk, and {then}"

@@ -10,12 +10,12 @@ from typing import Final
 
 # Raft creates its log in segments of 8 MiB: the one that it writes, and two more in advance.
 _NEEDED_BYTES = 24 << 20
-REMEDY: Final = "free some space there, and this member continues"
+REMEDY: Final = "free up space on it, and this member will resume"
 
 
 def full(folder: object) -> str:
     """Return the sentence for a full disk. It does not say how much is free, because that changes all the time."""
-    return f"the disk of {folder} is full: it needs {_NEEDED_BYTES >> 20} MiB and free inodes"
+    return f"the disk that holds {folder} is full: it needs {_NEEDED_BYTES >> 20} MiB and free inodes"
 
 
 def has_room(found: os.statvfs_result) -> bool:

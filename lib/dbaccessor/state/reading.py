@@ -83,11 +83,12 @@ class StateReader:
             document = decoding.from_json(raw, dict[str, Any])
             if document.get("schema", SCHEMA) > SCHEMA:
                 raise NewerFile(
-                    f"{path} has schema {document['schema']}, this version knows {SCHEMA}: refresh this unit or program"
+                    f"{path} has schema {document['schema']}, but this version supports schema {SCHEMA}: refresh this"
+                    " unit or program"
                 )
             return decoding.convert(document, kind)
         except (msgspec.DecodeError, TypeError) as error:
             if name not in self._reported:
-                log.error("%s is damaged (%s), and counts as missing", path, error)
+                log.error("%s is damaged (%s) and is treated as missing", path, error)
                 self._reported.add(name)
             return None

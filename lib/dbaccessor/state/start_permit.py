@@ -37,7 +37,9 @@ class StartPermit:
                 self._file.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
                 self._file.touch(mode=0o600)
             except OSError as error:
-                log.warning("%s not created, so the next process must ask all members again: %s", self._file, error)
+                log.warning(
+                    "could not create %s, so the next process must ask all members again: %s", self._file, error
+                )
         elif self._file.exists():
             self.given = True
         elif identity != self._read_for:

@@ -24,7 +24,7 @@ CORRUPTING_LIBDQLITE: Final = Advisory(
     " (see docs/reference/unpatched-libdqlite.md in the project's source)",
 )
 FALLBACK_SQLITE: Final = Advisory(
-    f"the engine has the fallback SQLite {FALLBACK_SQLITE_VERSION}, which lacks security fixes",
+    f"the engine was built with the fallback SQLite {FALLBACK_SQLITE_VERSION}, which lacks security fixes",
     "reinstall from a wheel or with HA_CONTROLLER_SQLITE_SOURCE, and restart this member"
     " (see docs/reference/libdqlite.md in the project's source)",
 )

@@ -102,13 +102,13 @@ def test_an_embedded_member_leaves_for_good_and_the_others_go_on(cluster: Cluste
         async with DbAccessor(cluster.state_dir(2), ready_seconds=1):
             raise AssertionError("a node that left serves again")
 
-    with pytest.raises(errors.NotReady, match="left the cluster for good"):
+    with pytest.raises(errors.NotReady, match="left the cluster permanently"):
         asyncio.run(play())
 
 
 def test_the_last_member_does_not_leave(cluster: Cluster):
     async def play(accessor: DbAccessor) -> None:
-        with pytest.raises(errors.NotReady, match=with_facts("not leave", "last member")):
+        with pytest.raises(errors.NotReady, match=with_facts("cannot leave", "last member")):
             await accessor.leave()
         assert accessor.status()["state"] == "serving"
 
@@ -132,7 +132,7 @@ def test_embedded_member_without_quorum_rebuilds_on_request(cluster: Cluster):
                         break
                     except errors.Refused:  # It has not been silent for long enough yet.
                         await asyncio.sleep(0.2)
-            assert "this node is the only member now" in said
+            assert "this node is now the only member" in said
             await insert(accessor, "m0", 2)
             assert (await accessor.database("m0").read("SELECT count(*) FROM parent")).rows == ((2,),)
 

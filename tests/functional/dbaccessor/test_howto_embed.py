@@ -198,7 +198,7 @@ def test_inventory_founds_once_grows_and_survives_restarts_and_losses(inventory:
     wiped = inventory.running.pop(0)
     assert wiped.stdout is not None
     assert (wiped.wait(SECONDS), wiped.stdout.read()) == (1, "")
-    assert "no member of cluster inventory-1 answers yet" in inventory.errors(0).read_text()
+    assert "no member of cluster inventory-1 has responded yet" in inventory.errors(0).read_text()
 
     inventory.start(four, four)
     assert inventory.counts(four) == [4, 4, 4, 4]

@@ -191,7 +191,7 @@ def test_endless_write_does_not_block_the_stop(cluster):
     # The node does not interrupt this writer, as if its client were of an earlier version.
     # Its process ends all the same, and says why it did so in this way.
     assert cluster.terminate(0) == 1
-    assert has_facts((cluster.root / "0.log").read_text(), "waits", "request", "not end")
+    assert has_facts((cluster.root / "0.log").read_text(), "waiting", "request", "not finished")
     cluster.start(0)
     cluster.wait(lambda: cluster.serving(0), "the controller to serve again")
     assert rows(cluster, [0]) == [1]

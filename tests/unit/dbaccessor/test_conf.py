@@ -41,27 +41,27 @@ def test_a_good_file_is_read_and_unknown_keys_pass_through():
         ('"0": "10.6.6.6"', '0: "10.6.6.6"', "str"),
         ('controller-id: "0"', "controller-id: 0", "str"),
         ('controller-id: "0"', 'controller-id: ""', "controller-id is empty"),
-        ('"10.6.6.7"', '"host 7"', "of controller 1: 'host 7' is no address"),
+        ('"10.6.6.7"', '"host 7"', "of controller 1: 'host 7' is not a valid address"),
         ('"10.6.6.7"', '"10.6.6.6:17666"', "both have 10.6.6.6"),
-        ("schema: 1", "listen: a b", "listen: 'a b' is no address"),
+        ("schema: 1", "listen: a b", "listen: 'a b' is not a valid address"),
         ('"10.6.6.7"', '"10.6.6.6"', "both have 10.6.6.6"),
-        ("dqlite-port: 17666", "dqlite-port: 0", "not a port"),
+        ("dqlite-port: 17666", "dqlite-port: 0", "not a valid port"),
         ("generation: 4", "generation: -1", "negative"),
         ("generation: 4", "generation: many", "int"),
         ("generation: 4", f"generation: {2**63}", "generation.* larger than"),
         ("generation: 4", f"generation: {2**64}", "generation.* larger than"),
         *(("schema: 1", f"{k}: {2**63}", f"{k}.* larger than") for k in ("db-last-index", "db-last-term", "db-epoch")),
         ("schema: 1", "schema: 2", "newer"),
-        ('departed: ["3"]', 'departed: ["1"]', "both in db-bind-addresses and in departed"),
-        ('db-unresolved: ["2"]', 'db-unresolved: ["1"]', "both in db-bind-addresses and in db-unresolved"),
-        ("schema: 1", "schema: [", "not YAML"),
+        ('departed: ["3"]', 'departed: ["1"]', "both db-bind-addresses and departed"),
+        ('db-unresolved: ["2"]', 'db-unresolved: ["1"]', "both db-bind-addresses and db-unresolved"),
+        ("schema: 1", "schema: [", "not valid YAML"),
         ("schema: 1", "tls: maybe", "tls"),
         ("schema: 1", "tls: true", "tls"),
-        ("schema: 1", "tls: off", "10.6.6.6 of controller 0 is no loopback address"),
-        ("schema: 1", "management-space: {name: Mgmt}", with_facts("management-space", "Mgmt", "valid name")),
-        ("schema: 1", f"management-space: {{name: {'m' * 251}}}", with_facts("valid name", 250)),
-        ("schema: 1", "management-space: {name: alpha}", "'alpha' has no subnets of its own"),
-        ("schema: 1", "management-space: {name: m, subnets: [10.1.0.1/24]}", "'10.1.0.1/24' is no subnet"),
+        ("schema: 1", "tls: off", "10.6.6.6 of controller 0 is not a loopback address"),
+        ("schema: 1", "management-space: {name: Mgmt}", with_facts("management-space", "Mgmt", "valid space name")),
+        ("schema: 1", f"management-space: {{name: {'m' * 251}}}", with_facts("valid space name", 250)),
+        ("schema: 1", "management-space: {name: alpha}", "'alpha' cannot be assigned subnets"),
+        ("schema: 1", "management-space: {name: m, subnets: [10.1.0.1/24]}", "'10.1.0.1/24' is not a valid subnet"),
         ("schema: 1", "management-space: mgmt", "object"),
     ],
 )
@@ -137,7 +137,7 @@ class TestReader:
         path.unlink()
         assert reader.read()
         assert reader.conf is not None
-        assert "is gone" in (reader.problem or "")
+        assert "is missing" in (reader.problem or "")
 
     @pytest.mark.parametrize("bad", [GOOD[:100], "", "\x00\xff", GOOD.replace("generation: 4", "generation: 3")])
     def test_bad_file_keeps_the_last_good_configuration_and_is_reported(self, path, bad):

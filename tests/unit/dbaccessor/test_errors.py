@@ -154,7 +154,7 @@ def test_rafts_code_for_not_leader_is_told_from_sqlites_for_no_memory(changes):
 def test_a_full_database_names_both_limits_before_the_remedy():
     text = str(errors.from_failure(errors.FULL, "database or disk is full", changes=True))
 
-    assert text.index("at most 5 GiB") < text.index("application-database-mib") < text.index("delete rows")
+    assert text.index("limited to 5 GiB") < text.index("application-database-mib") < text.index("delete rows")
 
 
 def test_a_failed_write_of_the_raft_log_names_the_disk_and_stays_indefinite():

@@ -131,11 +131,13 @@ def refused(state_dir: Path, sentence: str, *arguments, **more) -> None:
 def test_inconsistent_arguments_raise_bad_conf_and_keep_the_file(tmp_path: Path):
     write(tmp_path, THREE)
 
-    refused(tmp_path, "still lists controller 2: add its address, or name it as departed", "0", TWO)
-    refused(tmp_path, "is of controller 0 of cluster c, not of controller 1 of cluster c", "1", THREE)
-    refused(tmp_path, "not of controller 0 of cluster d: give the id and the name", "0", THREE, cluster="d")
+    refused(tmp_path, "still lists controller 2: add its address, or list it as departed", "0", TWO)
+    refused(tmp_path, "is for controller 0 of cluster c, not for controller 1 of cluster c", "1", THREE)
+    refused(
+        tmp_path, "not for controller 0 of cluster d: use the existing id and cluster name", "0", THREE, cluster="d"
+    )
     refused(tmp_path, "both have 127.0.0.1", "0", {**THREE, "3": "127.0.0.1"})
-    refused(tmp_path, "10.0.0.1 of controller 3 is no loopback address", "0", {**THREE, "3": "10.0.0.1"}, tls="off")
+    refused(tmp_path, "10.0.0.1 of controller 3 is not a loopback address", "0", {**THREE, "3": "10.0.0.1"}, tls="off")
 
 
 @pytest.mark.parametrize(

@@ -79,12 +79,12 @@ class ChangeGate:
             self._proving = False
         await asyncio.wait({answer}, timeout=_ANSWER_SECONDS)
         if not answer.done():
-            raise errors.Indefinite(f"the change of members was not committed within {_ANSWER_SECONDS:g} s")
+            raise errors.Indefinite(f"the membership change was not committed within {_ANSWER_SECONDS:g} s")
         answer.result()
 
     def _require_no_change(self) -> None:
         if self.is_changing():
-            raise errors.NotReady("an earlier change of members is not committed yet")
+            raise errors.NotReady("an earlier membership change has not been committed yet")
 
     async def _await_commit_in_term(self) -> None:
         with closing(await self._connect()) as connection:
@@ -92,4 +92,4 @@ class ChangeGate:
                 await connection.open_database(CONTROLLER)
                 await connection.still_leads()
             except (errors.NotReady, errors.Refused) as error:  # 1.18.1 gives a failed barrier the code of a refusal.
-                raise errors.NotReady(f"the leader has not committed an entry of its term yet: {error}") from error
+                raise errors.NotReady(f"the leader has not yet committed an entry in its term: {error}") from error

@@ -51,7 +51,7 @@ class LeaderDuties:
                 await self.membership.remove_departed()
                 await self._take_leadership_over()
             except (errors.DbAccessorError, OSError, TimeoutError) as error:
-                log.log(logging.DEBUG if self.disk.problem else logging.WARNING, "duties: %s", error)
+                log.log(logging.DEBUG if self.disk.problem else logging.WARNING, "leader duties failed: %s", error)
 
     async def _take_leadership_over(self) -> None:
         """Take leadership from a leader that refuses new nodes, because its controller.conf is no longer updated.
@@ -72,7 +72,7 @@ class LeaderDuties:
         keeps_out = behind and any(i in conf.others and a.dqlite_id in waiting for i, a in view.answers.items())
         self._kept_out_since = min(self._kept_out_since, clock) if keeps_out else math.inf
         if controller_of(view.leader) in conf.departed:
-            why = "it has departed for good"
+            why = "it has been permanently removed"
         elif clock - self._kept_out_since >= _OUTDATED_SECONDS:
             why = "its configuration is too old to let a new node join"
         else:

@@ -49,7 +49,7 @@ class Membership:
             async with asyncio.timeout_at(until), self.roles.lock:
                 outcome = await self._execute(request, until - _CHANGE_SECONDS)
         except TimeoutError:
-            outcome = Outcome(False, f"this and earlier changes took more than {limit:g} s in total; ask again")
+            outcome = Outcome(False, f"this and earlier changes took more than {limit:g} s in total; try again")
         except (errors.DbAccessorError, OSError) as error:
             outcome = Outcome(False, f"{type(error).__name__}: {error}")
         level = logging.INFO if outcome.done else logging.WARNING
@@ -71,7 +71,7 @@ class Membership:
                 if (problem := await self._remove(leading, member)) is None:
                     log.info("removed departed member %s", member.name)
                     return
-                log.warning("departed member %s stays for now: %s", member.name, problem)
+                log.warning("cannot remove departed member %s yet: %s", member.name, problem)
 
     async def _execute(self, request: MembershipRequest, settled_by: float) -> Outcome:
         if request.operation == "leave":
@@ -89,7 +89,7 @@ class Membership:
         """Return the current state, or the reason why the request cannot be carried out now."""
         leading = self.leader.leading()
         if leading is None:
-            return Outcome(False, "this node does not lead now")
+            return Outcome(False, "this node is not the leader")
         conf = leading.conf
         controller_id = request.controller_id
         if request.operation == "join" and controller_id in conf.departed:
@@ -98,7 +98,7 @@ class Membership:
         # cannot list the unit if the leader's own unit is leaving, or if its agent is down.
         is_unit = conf.has_rule(Rule.CERTIFICATE_PERMITS_JOIN) and conf.tls == "required" and request.address
         if request.operation == "join" and controller_id not in conf.db_bind_addresses and not is_unit:
-            missing = f"has no address of {conf.noun} {controller_id} yet"
+            missing = f"has no address for {conf.noun} {controller_id} yet"
             if conf.mode is Mode.STANDALONE:
                 missing += "; run dbaccessor add-member or replace-member on a member of the cluster"
             return Outcome(False, f"the leader's configuration (generation {conf.generation}) {missing}")
@@ -106,12 +106,12 @@ class Membership:
 
     async def _join(self, leading: Leading, request: MembershipRequest) -> Outcome:
         if any(m.dqlite_id == request.dqlite_id for m in leading.members):
-            return Outcome(True, "is a member already")
+            return Outcome(True, "is already a member")
         for old in leading.members:
             # A controller has only one node. So remove its earlier node, whose data is lost or was put aside.
             if controller_of(old.name) == request.controller_id:
                 await self.gate.remove(old.dqlite_id)
-                log.info("removed %s, which %s replaces", old.name, request.name)
+                log.info("removed %s, which is replaced by %s", old.name, request.name)
         generation = max(leading.conf.generation, request.generation)
         await node_rows.record_joining(self.database, request, generation)
         if request.controller_id not in leading.conf.db_bind_addresses:
@@ -127,13 +127,13 @@ class Membership:
 
     async def _leave(self, leading: Leading, request: MembershipRequest) -> Outcome:
         if request.dqlite_id == leading.dqlite_id:
-            return Outcome(False, "a leader cannot remove itself: it first has to hand over leadership")
+            return Outcome(False, "a leader cannot remove itself: it must transfer leadership first")
         member = next((m for m in leading.members if m.dqlite_id == request.dqlite_id), None)
         if member is None:
             # The node was removed already. Delete its row, in case the leader that removed it was interrupted.
             if all(m.name != request.name for m in leading.members):
                 await self._delete_row(request.name)
-            return Outcome(True, "is no member")
+            return Outcome(True, "is not a member")
         problem = await self._remove(leading, member)
         return Outcome(True, "removed") if problem is None else Outcome(False, problem)
 
@@ -145,7 +145,7 @@ class Membership:
             await self.leader.poll()
             present = self.leader.leading()
             if present is None:
-                return "this node does not lead now"
+                return "this node is not the leader"
             problem = removal_problem(leading.members, leaving, present.alive)
         if problem is None:
             await self.gate.remove(leaving.dqlite_id)
@@ -158,7 +158,7 @@ class Membership:
         try:
             await node_rows.delete(self.database, name)
         except errors.DbAccessorError as error:
-            log.warning("the row of removed member %s stays for now: %s", name, error)
+            log.warning("cannot delete the row of removed member %s yet: %s", name, error)
 
 
 def _departed(leading: Leading | None) -> list[Member]:

@@ -26,10 +26,10 @@ def wait(view: View, identity: Identity) -> Wait | None:
         return None
     strange = {p.controller_id for p in view.peers if p.answers}
     silent = view.named(*(i for i in missing if i not in strange))
-    others = (f"{view.named(i)} (answers without data of this epoch)" for i in missing if i in strange)
+    others = (f"{view.named(i)} (responding, but without data from this epoch)" for i in missing if i in strange)
     named = ", ".join(filter(None, (silent, *others)))
     return Wait(
         "start",
-        f"after the reboot, this node waits for Juju's start hook, or for an answer of {named}",
-        f"start the machines of these controllers; if they are gone for good, use {remedies.of(view.conf).recover}",
+        f"after the reboot, this node is waiting for Juju's start hook or for a response from {named}",
+        f"start these controllers' machines; if they are permanently lost, use {remedies.of(view.conf).recover}",
     )

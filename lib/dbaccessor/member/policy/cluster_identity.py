@@ -19,8 +19,8 @@ from dbaccessor.support import natural_order
 from dbaccessor.support.majority import quorum
 
 _REMEDY = (
-    "correct the list of members; if it is right, stop the member whose data you do not want, move its state directory"
-    " away, and start it again"
+    "correct the member list; if it is already correct, stop the member whose data you do not want, move its state"
+    " directory away, and start it again"
 )
 
 
@@ -81,7 +81,7 @@ def start_problem(view: View, conf: ControllerConf, identity: Identity) -> Wait 
     if view.foreign or not (unheard := view.unheard & conf.others.keys()):
         return notice(view)
     named = ", ".join(natural_order.sort(unheard))
-    reason = f"this node has run alone, and starts with a longer list only after {view.noun} {named} has answered"
+    reason = f"this node has run alone, and will not start with a longer member list until {view.noun} {named} responds"
     return Wait("cluster", reason, "start the new members, or list them as departed until they are ready")
 
 

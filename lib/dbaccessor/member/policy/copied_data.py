@@ -22,7 +22,7 @@ from dbaccessor.modes import Rule
 from dbaccessor.state.identity import Identity, controller_of
 from dbaccessor.support import natural_order
 
-COPY: Final = "the data directory is a copy or incomplete, and may lack the newest writes"
+COPY: Final = "the data directory is a copy or is incomplete, and may lack the newest writes"
 
 
 def decide(view: View, conf: ControllerConf, identity: Identity) -> PutAside | Reconfigure | Wait:
@@ -31,21 +31,23 @@ def decide(view: View, conf: ControllerConf, identity: Identity) -> PutAside | R
     logs = [p for p in view.peers if p.holds_data and p.epoch == identity.epoch and not p.empty]
     for peer in logs:
         if peer.running and peer.last >= local_end > NO_ENTRY:
-            return PutAside(f"{COPY}; {view.noun} {peer.controller_id} has all that is in the copy")
+            return PutAside(f"{COPY}; {view.noun} {peer.controller_id} has everything that is in the copy")
     others = tuple(name for name in view.members if controller_of(name) != identity.controller_id)
     wanted = {*map(controller_of, others), *conf.others, *conf.db_unresolved}
     if strangers := view.strangers - wanted - set(conf.departed):
-        reason = f"{COPY}; the configuration may be old too, because it does not name {view.noun} {_list(strangers)}"
+        reason = (
+            f"{COPY}; the configuration may also be outdated, because it does not list {view.noun} {_list(strangers)}"
+        )
         return Wait("data", reason, remedies.of(conf).newer_conf)
     if silent := wanted - {p.controller_id for p in view.peers if p.answers}:
-        remedy = f"start {view.noun} {_list(silent)}; if that is impossible, use {recover}"
-        return Wait("data", f"{COPY}; no answer from {view.noun} {_list(silent)}", remedy)
+        remedy = f"start {view.noun} {_list(silent)}; if that is not possible, use {recover}"
+        return Wait("data", f"{COPY}; no response from {view.noun} {_list(silent)}", remedy)
     if doubt := witnesses.doubt(view, wanted):
-        remedy = f"mount its disk or put its data back, and restart it; if that is impossible, use {recover}"
+        remedy = f"mount its disk or put its data back, then restart it; if that is not possible, use {recover}"
         return cluster_identity.notice(view) or Wait("data", f"{COPY}; {doubt}", remedy)
     if not local_end.index or not all(p.last.index for p in logs):
-        remedy = f"if this stays, use {recover}"
-        return Wait("data", f"{COPY}; the members are finding out which of them has the newest log", remedy)
+        remedy = f"if this persists, use {recover}"
+        return Wait("data", f"{COPY}; the members are determining which of them has the newest log", remedy)
     originals = [p.controller_id for p in logs if not p.copied]
     _, newest = max([(local_end, identity.controller_id), *((p.last, p.controller_id) for p in logs)])
     see_status = f"see {remedies.of(conf).status} there"
@@ -53,12 +55,12 @@ def decide(view: View, conf: ControllerConf, identity: Identity) -> PutAside | R
         reason = f"{COPY}; {view.noun}s {_list(originals)} have their original directories, but no leader"
         return Wait("data", reason, see_status)
     if newest != identity.controller_id:
-        return Wait("data", f"{COPY}; {view.noun} {newest} goes on first", see_status)
+        return Wait("data", f"{COPY}; {view.noun} {newest} must start first", see_status)
     reported = LastEntry(conf.db_last_term, conf.db_last_index)
     if conf.db_epoch == identity.epoch.number and reported > local_end:
-        reason = f"{COPY}; the newest log ends at {local_end}, and the charm was told of {reported}"
+        reason = f"{COPY}; the newest log ends at {local_end}, but the charm has recorded {reported}"
         return Wait("data", reason, f"find a newer copy; if there is none, use {recover}")
-    reason = f"the data directory is a copy or incomplete, and no member has a newer log ({local_end})"
+    reason = f"the data directory is a copy or is incomplete, and no member has a newer log ({local_end})"
     # The copy of a single member has no witness. Its original may have grown into a cluster since, and must survive.
     return Reconfigure(others, reason, new_id=not others and not conf.has_rule(Rule.NAME_IDENTIFIES_CLUSTER))
 

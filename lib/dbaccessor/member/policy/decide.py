@@ -53,14 +53,18 @@ def decide(view: View) -> Action:
     conf = view.conf
     if conf is None:
         if view.running is not None:
-            return Serve("keeps serving; there is no readable controller configuration file")
+            return Serve("still serving; there is no readable controller configuration file")
         reason = view.conf_problem or "there is no controller configuration file yet"
-        return Wait("bind-address", reason, "the charm writes it, see juju status; without a charm, ownconf.write does")
+        return Wait(
+            "bind-address",
+            reason,
+            "wait for the charm to write it (see juju status); without a charm, call ownconf.write",
+        )
     identity = view.disk.identity
     if identity is not None:
         if identity.state == "left" and identity.controller_id == conf.controller_id and _same_cluster(identity, conf):
             # Check this first: the checks below could discard the "left" identity, and the controller would rejoin.
-            return Wait("left", f"{identity.name} left the cluster for good", remedies.of(conf).after_leaving)
+            return Wait("left", f"{identity.name} has left the cluster permanently", remedies.of(conf).after_leaving)
         verdict = _whose_data(view, conf, identity)
         if verdict is not None:
             return verdict
@@ -87,7 +91,7 @@ def restart_problem(view: View) -> str | None:
     later = epochs.later_epoch(conf, identity)
     if later and len(_led_by_another(view, identity)) < quorum.quorum(len(view.members)):
         # This node's epoch is outdated, so it may start again only if the others keep a leader while it is stopped.
-        return f"{later}, and the others may have no leader without this one's vote"
+        return f"{later}, and the others may be unable to elect a leader without this node's vote"
     return None
 
 
@@ -95,7 +99,7 @@ def _whose_data(view: View, conf: ControllerConf, identity: Identity) -> Action 
     """Return what to do if the data on disk is not of this controller, cluster and epoch (rule 3), else None."""
     disk = view.disk
     if identity.superseded is None and (newer := epochs.newer_epoch(view, identity)):
-        reason = f"epoch {newer} exists; this node's data is of epoch {identity.epoch} and must not be used any more"
+        reason = f"epoch {newer} exists; this node's data is from epoch {identity.epoch} and must no longer be used"
         return Supersede(newer, reason)
     if identity.superseded is not None:
         return PutAside(f"data of epoch {identity.epoch} was superseded by epoch {identity.superseded}")
@@ -105,16 +109,17 @@ def _whose_data(view: View, conf: ControllerConf, identity: Identity) -> Action 
             # decision can be based on it.
             return Wait(
                 "configuration",
-                f"the configuration is {view.noun} {conf.controller_id}'s, this node is {view.noun}"
+                f"the configuration is {view.noun} {conf.controller_id}'s, but this node is {view.noun}"
                 f" {identity.controller_id}'s",
-                f"write {view.noun} {identity.controller_id}'s; {remedies.of(conf).conf}",
+                f"write the configuration for {view.noun} {identity.controller_id}; {remedies.of(conf).conf}",
             )
         if not _same_cluster(identity, conf):
             return Wait(
                 "configuration",
-                f"the configuration names cluster {conf.cluster_uuid}, but this node is a member of"
+                f"the configuration is for cluster {conf.cluster_uuid}, but this node is a member of"
                 f" {identity.cluster_uuid}",
-                f"if the configuration is right, restart {remedies.of(conf).process}: it then moves its data to aside/",
+                f"if the configuration is correct, restart {remedies.of(conf).process}: it will move its data to"
+                " aside/",
             )
         return None
     if not _same_cluster(identity, conf):
@@ -125,7 +130,10 @@ def _whose_data(view: View, conf: ControllerConf, identity: Identity) -> Action 
         reason = f"data of {view.noun} {identity.controller_id}; this is {view.noun} {conf.controller_id}"
         return PutAside(reason) if identity.state == "left" else _put_aside_once_led(view, reason, identity)
     if disk.marked_id not in (None, identity.dqlite_id):
-        reason = f"the data directory belongs to Dqlite id {disk.marked_id}, the identity says {identity.dqlite_id}"
+        reason = (
+            f"the data directory belongs to Dqlite id {disk.marked_id}, but the identity file specifies"
+            f" {identity.dqlite_id}"
+        )
         return _put_aside_once_led(view, reason, identity)
     return None
 
@@ -135,15 +143,15 @@ def _put_aside_once_led(view: View, reason: str, identity: Identity | None) -> P
     for peer in _leaders(view):
         if identity is None or peer.epoch == identity.epoch:
             return PutAside(reason, peer.name)
-    remedy = f"start the other members, or put the right files back; if both are impossible, use {_recover(view)}"
+    remedy = f"start the other members, or put the correct files back; if neither is possible, use {_recover(view)}"
     return Wait("data", f"{reason}; it stays in place until the others have a leader", remedy)
 
 
 def _data_is_gone(view: View, conf: ControllerConf, identity: Identity) -> Forget | Wait:
     """Keep the identity until the cluster works without it: the data may return, as when a disk is mounted late."""
-    gone = f"the data of {identity.name} is gone"
+    gone = f"the data of {identity.name} is missing"
     if leaders := _leaders(view):
-        return Forget(f"{gone}; this {view.noun} joins under a new id", leaders[0].name)
+        return Forget(f"{gone}; this {view.noun} is joining under a new id", leaders[0].name)
     if not conf.others:
         return _last_one_without_data(conf, held=True)
     remedy = f"put the data back, or start one of the others; if all have put their data aside, use {_recover(view)}"
@@ -161,7 +169,7 @@ def _leaders(view: View) -> list[Peer]:
 def _last_one_without_data(conf: ControllerConf, *, held: bool) -> Wait:
     return Wait(
         "data",
-        f"cluster {conf.cluster_uuid} exists, but its data is not on this {conf.noun}, the last one",
+        f"cluster {conf.cluster_uuid} exists, but its data is missing from this {conf.noun}, which is the last one",
         f"put the data back, or use {remedies.of(conf).recover}{'' if held else remedies.of(conf).bootstrap}",
     )
 
@@ -187,21 +195,19 @@ def _stopped(view: View, conf: ControllerConf, identity: Identity) -> Action:
     if (damaged or view.disk.copied) and (led := _led_by_another(view, identity)):
         return PutAside(f"{damaged or copied_data.COPY}; the others have a leader", led[0].leader)
     if damaged:
-        return Wait("data", damaged, f"start the other members; if they are gone, use {_recover(view)} --salvage")
+        return Wait("data", damaged, f"start the other members; if they are lost, use {_recover(view)} --salvage")
     if identity.state == "joining":
         joining = _join(view, conf, resuming=True)
         if isinstance(joining, Join):
             return joining
         # Start anyway: this node may be a voter already, and the others may need its vote to elect a leader.
-        reason = f"starts, to complete its joining later: {joining.reason}"
+        reason = f"starting, and will finish joining later: {joining.reason}"
     else:
-        reason = f"starts on the data of {identity.name}, epoch {identity.epoch}"
+        reason = f"starting with the data of {identity.name}, epoch {identity.epoch}"
     # Do not start if a later epoch exists: this node's vote could help the old epoch's voters to elect a leader on
     # abandoned data. If they have a leader already, the vote changes nothing, so this node may start.
     if (later := epochs.later_epoch(conf, identity)) and not _led_by_another(view, identity):
-        return Wait(
-            "epoch", later, f"start a {view.noun} of that epoch; if none is left, continue with {_recover(view)}"
-        )
+        return Wait("epoch", later, f"start a {view.noun} from that epoch; if none is left, use {_recover(view)}")
     wait = after_reboot.wait(view, identity)
     if wait is None and view.disk.copied:
         return epochs.rival_notice(view, identity) or copied_data.decide(view, conf, identity)
@@ -223,19 +229,20 @@ def _nothing_here(view: View, conf: ControllerConf) -> Action:
         return Wait("bind-address", *remedies.no_address(conf))
     if not conf.cluster_uuid or not conf.bootstrap_controller:
         return Wait(
-            "cluster-uuid", "the charm's leader has not committed yet which cluster this is and who bootstraps it"
+            "cluster-uuid",
+            "the leader unit has not yet published the cluster's identity and which controller bootstraps it",
         )
     if not view.peers_asked:
         return Wait("peers", f"asking the other {view.noun}s whether the cluster exists")
     held = conf.cluster_uuid in view.disk.held
     if conf.bootstrap_controller == me and not conf.bootstrapped and not held and not view.holders:
-        return Bootstrap(f"the configuration names {view.noun} {me} to bootstrap cluster {conf.cluster_uuid}")
+        return Bootstrap(f"the configuration designates {view.noun} {me} to bootstrap cluster {conf.cluster_uuid}")
     if not conf.others:
         if conf.bootstrapped or held:
             return _last_one_without_data(conf, held=held)
         if conf.bootstrap_controller != me:
             return Wait(
-                "join", f"{view.noun} {conf.bootstrap_controller} will bootstrap the cluster and has no address yet"
+                "join", f"{view.noun} {conf.bootstrap_controller} will bootstrap the cluster but has no address yet"
             )
     return _join(view, conf, resuming=False)
 
@@ -249,34 +256,35 @@ def _join(view: View, conf: ControllerConf, *, resuming: bool) -> Join | Wait:
         if mixed := cluster_identity.notice(view):
             return mixed
         if distrusted := view.named(*(p.controller_id for p in view.peers if p.distrusted)):
-            reason = f"this {view.noun} reaches {distrusted}, but a certificate is refused"
+            reason = f"this {view.noun} can reach {distrusted}, but a certificate was rejected"
             return Wait("join", reason, remedies.of(conf).trust)
         strangers = ", ".join(p.controller_id for p in view.peers if p.name and not p.same_cluster)
         if strangers and conf.mode is Mode.STANDALONE:
-            reason = f"the cluster of member {strangers} is not named {conf.cluster_uuid!r}"
+            reason = f"member {strangers} belongs to a cluster that is not named {conf.cluster_uuid!r}"
             return Wait("join", reason, "give all members the same `cluster`, or correct `members`")
         silent = view.named(*(p.controller_id for p in view.peers if not p.answers))
         if conf.cluster_uuid in view.disk.held and not resuming:
             remedy = (
-                f"start one of the others; if all have put their data aside, use {_recover(view)} with those folders"
+                f"start one of the others; if all have put their data aside, use {_recover(view)} with those"
+                " directories"
             )
         elif conf.bootstrapped and conf.mode is Mode.STANDALONE and not resuming:
-            remedy = f"the other members must start too{remedies.of(conf).bootstrap}"
+            remedy = f"the other members must also be started{remedies.of(conf).bootstrap}"
         elif any(remedies.may_be_rebooting(conf, peer.unchanged_seconds) for peer in view.peers):
             remedy = ""
         elif conf.bootstrapped:
             remedy = f"start one of the others{'' if resuming else remedies.of(conf).bootstrap}"
         else:
-            remedy = f"the {view.noun} that bootstraps the cluster must run; see its status"
-        told = f" (no answer from {silent})" if silent else ""
-        return Wait("join", f"no member of cluster {conf.cluster_uuid} answers yet{told}", remedy)
+            remedy = f"the {view.noun} that bootstraps the cluster must be running; see its status"
+        told = f" (no response from {silent})" if silent else ""
+        return Wait("join", f"no member of cluster {conf.cluster_uuid} has responded yet{told}", remedy)
     newest = max((p.epoch for p in members if p.epoch is not None), key=lambda e: e.number, default=None)
     rivals = [p for p in members if epochs.rival_of(newest, p.epoch)]
     if rivals:
         return Wait(
             "epoch",
             f"the members are in rival epochs, {newest} and {rivals[0].epoch}",
-            f"decide which data counts, with {_recover(view)}",
+            f"choose which data to keep with {_recover(view)}",
         )
     # A new member that took the epoch of a cluster which is stopping for good would wait for that cluster for ever.
     avoids_stopping = conf.has_rule(Rule.AVOID_STOPPING_MEMBERS) and not resuming
@@ -291,8 +299,8 @@ def _join(view: View, conf: ControllerConf, *, resuming: bool) -> Join | Wait:
     if not conf.has_rule(Rule.TRUST_EMPTY_MEMBERS):
         remedy += "; if this member had data, mount its disk"
         if all(p.empty for p in members) and all(p.answers for p in view.peers):
-            remedy += "; if their cluster is gone for good, stop all members, and move their state directories away"
-    return Wait("join", f"no leader among the members that answer: {names}", remedy)
+            remedy += "; if their cluster is permanently lost, stop all members and move their state directories away"
+    return Wait("join", f"no leader among the responding members: {names}", remedy)
 
 
 def _running(view: View, conf: ControllerConf, identity: Identity, running: Running) -> Action:
@@ -301,27 +309,30 @@ def _running(view: View, conf: ControllerConf, identity: Identity, running: Runn
     if running.removed_by:
         if conf.controller_id in conf.departed or conf.local_address is None:
             return Wait("removed", f"{identity.name} was removed from the cluster", remedies.of(conf).after_removal)
-        named = f"the configuration still names {view.noun} {conf.controller_id}"
+        named = f"the configuration still lists {view.noun} {conf.controller_id}"
         return PutAside(f"{identity.name} was removed from the cluster; {named}", running.removed_by)
     if running.out_of_reach and (led := _led_by_another(view, identity)):
         leader = led[0].leader
-        return Join(leader, f"{identity.name} is so far behind that it copies the data of {leader}", anew=True)
+        return Join(leader, f"{identity.name} is too far behind, so it is copying the data from {leader}", anew=True)
     if (running.leader or running.silent_seconds < view.hold_seconds) and (split := _split(view, conf, identity)):
         return Serve(split.reason, split, is_split=True)
     if running.leader:
         notice = epochs.rival_notice(view, identity) or cluster_identity.notice(view)
         if notice is None and (later := epochs.later_epoch(conf, identity)):
-            remedy = f"before all {view.noun}s are stopped at one time, decide which data counts, with {_recover(view)}"
+            remedy = (
+                f"before all {view.noun}s are next stopped at the same time, choose which data to keep with"
+                f" {_recover(view)}"
+            )
             notice = Wait("epoch", later, remedy)
         return Serve(f"{identity.name} is a member; the leader is {running.leader}", notice)
     if running.silent_seconds < view.hold_seconds:
         # A node that does not answer may just be busy: a snapshot of 1,000 databases blocks libdqlite for two seconds.
         return Serve(
-            single_member.ELECTION if running.answers else f"this {view.noun}'s node is busy, and answers later"
+            single_member.ELECTION if running.answers else f"this {view.noun}'s node is busy and has not responded yet"
         )
     if not running.answers:
-        remedy = f"if this stays, see the log and restart {remedies.of(conf).process}"
-        return Wait("node", f"this {view.noun}'s node does not answer", remedy)
+        remedy = f"if this persists, check the log and restart {remedies.of(conf).process}"
+        return Wait("node", f"this {view.noun}'s node is not responding", remedy)
     return single_member.decide(view, conf, identity, running)
 
 

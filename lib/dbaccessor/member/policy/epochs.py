@@ -22,7 +22,7 @@ def later_epoch(conf: ControllerConf, identity: Identity) -> str | None:
     """Return a sentence that names both epochs if controller.conf has a later epoch than this node, else None."""
     if conf.db_epoch <= identity.epoch.number:
         return None
-    return f"epoch {conf.db_epoch} was begun elsewhere, this node's data is of epoch {identity.epoch.number}"
+    return f"epoch {conf.db_epoch} was started elsewhere, but this node's data is from epoch {identity.epoch.number}"
 
 
 def rival_of(one: Epoch | None, other: Epoch | None) -> bool:
@@ -37,7 +37,7 @@ def rival_notice(view: View, identity: Identity) -> Wait | None:
             return Wait(
                 "epoch",
                 f"{view.named(peer.controller_id)} and this one are in rival epochs {peer.epoch} and {identity.epoch}",
-                f"decide which data counts, with {remedies.of(view.conf).recover}",
+                f"choose which data to keep with {remedies.of(view.conf).recover}",
             )
     return None
 

@@ -25,13 +25,18 @@ def plan(view: View, voters: frozenset[str], *, force: bool) -> Reconfigure | st
     running = view.running
     told = remedies.of(view.conf)
     if identity is None or identity.state != "member" or identity.superseded is not None:
-        return "this node is no member of a cluster: choose one that is"
+        return "this node is not a member of a cluster: choose one that is"
     if running is None or not running.answers:
-        return f"the node of this {view.noun} does not run; {told.status} says why, {told.recover} works without it"
+        return (
+            f"this {view.noun}'s node is not running; {told.status} shows why, and {told.recover} works on a stopped"
+            " node"
+        )
     if running.leader:
         return f"the cluster has a quorum: the leader is {running.leader}"
     if running.silent_seconds < view.hold_seconds:
-        return f"no leader for {running.silent_seconds:.1f} s only; ask again after {view.hold_seconds:g} s"
+        return (
+            f"there has been no leader for only {running.silent_seconds:.1f} s; try again after {view.hold_seconds:g} s"
+        )
     later = "" if view.conf is None else later_epoch(view.conf, identity)
     refusal = (
         _other_epoch_or_leader(view, identity)
@@ -41,29 +46,31 @@ def plan(view: View, voters: frozenset[str], *, force: bool) -> Reconfigure | st
     )
     if not refusal and later and not force:
         refusal = (
-            f"{later}: what was written there would be given up. Start a {view.noun} of that epoch, or compare the"
-            f" members' data with {told.recover}; if you know that none is left, do it with {told.force}"
+            f"{later}: the writes made there would be lost. Start a {view.noun} from that epoch, or compare the"
+            f" members' data with {told.recover}; if you are sure that none is left, repeat with {told.force}"
         )
     if refusal := refusal or ("" if force else _silent_majority(view, identity, voters)):
         return refusal
     others = tuple(n for n in view.members if controller_of(n) != identity.controller_id)
     word = (
-        f"by force, on the operator's word that the silent {view.noun}s are off" if force else "on the operator's word"
+        f"forced by the operator, who confirmed that the unreachable {view.noun}s are shut down"
+        if force
+        else "requested by the operator"
     )
-    gives_up = f"{later}, and what was written there is given up" if later else ""
+    gives_up = f"{later}, and the writes made there are discarded" if later else ""
     return Reconfigure(others, f"rebuild-cluster {word}", gives_up)
 
 
 def _other_epoch_or_leader(view: View, identity: Identity) -> str | None:
     for peer in view.holders:
         if peer.leader:
-            follows = f"{view.named(peer.controller_id)} follows {peer.leader}"
+            follows = f"{view.named(peer.controller_id)} is following {peer.leader}"
             return f"the cluster has a quorum: {follows}; fix the connection to it"
     if newer := newer_epoch(view, identity):
         # Refuse, because a rebuild here could begin an epoch with the same number as `newer`. The worker is about to
         # put this node's data aside anyway.
-        data = f"this node's data, of epoch {identity.epoch}"
-        return f"epoch {newer} exists: {data}, is put aside now, and the node joins it"
+        data = f"this node's data, from epoch {identity.epoch}"
+        return f"epoch {newer} exists: {data}, is being put aside, and the node will join that epoch"
     rival = rival_notice(view, identity)
     return None if rival is None else f"{rival.reason}: {rival.remedy}"
 
@@ -72,7 +79,11 @@ def _no_voter(role: str, identity: Identity, voters: frozenset[str]) -> str | No
     if role != "voter":
         return f"this node is a {role or 'node of unknown role'}: choose one that was a voter"
     # Check the log as well as `role`: if the log does not list this node as a voter, its list of voters may be stale.
-    return None if identity.name in voters else "this node's own log names it no voter: choose one that was a voter"
+    return (
+        None
+        if identity.name in voters
+        else "this node's own log does not list it as a voter: choose one that was a voter"
+    )
 
 
 def _is_behind(view: View, identity: Identity, running: Running) -> str | None:
@@ -84,23 +95,23 @@ def _is_behind(view: View, identity: Identity, running: Running) -> str | None:
             continue
         if peer.running:
             return (
-                f"{view.named(peer.controller_id)} has not reported yet where its log ends; ask again in a few seconds"
+                f"{view.named(peer.controller_id)} has not yet reported where its log ends; try again in a few seconds"
             )
         return (
-            f"{view.named(peer.controller_id)} has data of this cluster, its node does not run, and it has not told"
-            f" where its log ends: ask again in a few seconds; if this stays, get that node to run ({told.status} there"
-            " says why not), or, to give up the writes that only it has, stop"
-            f" {told.process} there and do it with {told.force}"
+            f"{view.named(peer.controller_id)} has data from this cluster, but its node is not running and it has not"
+            " reported where its log ends: try again in a few seconds; if this persists, get that node running"
+            f" ({told.status} there shows why it is not), or, to discard the writes that only it has, stop"
+            f" {told.process} there and repeat with {told.force}"
         )
     newest = max(same_epoch, key=lambda p: (p.last, p.running), default=None)
     if newest is None or newest.last <= running.last:
         return None
     sentence = f"{view.named(newest.controller_id)} has a newer log ({newest.last}; here {running.last})"
     if newest.running:
-        return f"{sentence}: run it on {view.named(newest.controller_id)}"
+        return f"{sentence}: run the command on {view.named(newest.controller_id)}"
     return (
-        f"{sentence}, and its node does not run: get that node to run ({told.status} there says why not), or use"
-        f" {told.recover} with its directory"
+        f"{sentence}, but its node is not running: get that node running ({told.status} there shows why it is not), or"
+        f" use {told.recover} with its directory"
     )
 
 
@@ -110,7 +121,10 @@ def _voters_suffice(view: View, identity: Identity, voters: frozenset[str]) -> s
     answering = [v for v in voters if v == identity.name or controller_of(v) in alive]
     if len(answering) < quorum.quorum(len(voters)):
         return None
-    return f"{len(answering)} of {len(voters)} voters answer, which is a quorum: they elect a leader by themselves"
+    return (
+        f"{len(answering)} of {len(voters)} voters are responding, which is a quorum: they will elect a leader"
+        " automatically"
+    )
 
 
 def _silent_majority(view: View, identity: Identity, voters: frozenset[str]) -> str | None:
@@ -128,10 +142,10 @@ def _silent_majority(view: View, identity: Identity, voters: frozenset[str]) -> 
     told = remedies.of(view.conf)
     if len(silent) == 1:
         return (
-            f"{view.named(silent[0])} does not answer, and may have continued alone: revive it, or, if you know that"
-            f" it is off, do it with {told.force}"
+            f"{view.named(silent[0])} is not responding and may have continued alone: revive it or, if you are sure"
+            f" that it is shut down, repeat with {told.force}"
         )
     return (
-        f"{view.named(*silent)} do not answer, and together they would be a quorum: revive one of them, or,"
-        f" if you know that all of them are off, do it with {told.force}"
+        f"{view.named(*silent)} are not responding, and together they could form a quorum: revive one of them or, if"
+        f" you are sure that they are all shut down, repeat with {told.force}"
     )

@@ -35,12 +35,12 @@ class Evidence:
 def obstacle(member: str, evidence: Evidence, *, is_long_silent: bool) -> str | None:
     """Return why this node must not follow `member` to the address at which it answers now, None if it may."""
     if others := evidence.reached_by.get(member):
-        return f"member {_list(others)} still reaches another process of it"
+        return f"member {_list(others)} is still in contact with another process running as that member"
     if member not in evidence.ended and not is_long_silent:
         return "its old address has not been silent for long enough"
     unseen = {i for i in evidence.voters if i not in evidence.ended and (i == member or i not in evidence.witnesses)}
     if len(unseen) >= _MIN_QUORUM:
-        return f"member {_list(unseen)} may still be a quorum at their old addresses"
+        return f"member {_list(unseen)} may still form a quorum at their old addresses"
     return None
 
 

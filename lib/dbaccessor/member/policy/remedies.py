@@ -21,16 +21,16 @@ from dbaccessor.support import natural_order
 _ABSENT: Final = {
     "restart": "is restarting",
     "hold": "is stopped on purpose",
-    "stop": "does not answer: it was shut down, and may be restarting",
+    "stop": "is not responding: it was shut down and may be restarting",
 }
 
-_COMPARE_AUTHORITIES: Final = "on both machines, compare the clock, and the authorities in ca.pem"
+_COMPARE_AUTHORITIES: Final = "compare the clocks and the authorities in ca.pem on both machines"
 
 # What replaces each command of `dbaccessor` under the charm.
 JUJU_COMMANDS: Final = {
     "add-member": "juju add-unit",
     "remove-member": "juju remove-unit",
-    "replace-member": "juju remove-unit --force, and then juju add-unit",
+    "replace-member": "juju remove-unit --force, then juju add-unit",
     "rebuild": "juju run UNIT rebuild-cluster",
 }
 
@@ -63,13 +63,13 @@ CHARM: Final = Remedies(
     process="controllerd",
     status="hactl status",
     conf="see juju status",
-    address="see the unit's status: if it is blocked, it names the binding to give",
+    address="see the unit's status: if it is blocked, it shows which binding to set",
     newer_conf="wait for the charm to publish a newer one",
     after_leaving="remove this unit",
     after_removal="remove this unit's service",
-    gone="remove the units that are gone for good",
-    gone_with_quorum="remove the units that are gone for good",
-    rebuild="choose the unit to continue with and use its action rebuild-cluster",
+    gone="remove the units that are permanently lost",
+    gone_with_quorum="remove the units that are permanently lost",
+    rebuild="run the rebuild-cluster action on the unit to continue with",
     force="force=true",
     recover="hactl recover",
     grow="add units until there are three",
@@ -82,20 +82,20 @@ IN_PROCESS: Final = Remedies(
     process="the process",
     status="DbAccessor.status()",
     conf="see ownconf.write",
-    address="name its address: ownconf.write",
+    address="set its address with ownconf.write",
     newer_conf="if no other controller is left, call DbAccessor.rebuild, or use dbaccessor recover",
-    after_leaving="end this process; with an empty state directory it may join again",
-    after_removal="end this process for good",
+    after_leaving="stop this process; it can rejoin with an empty state directory",
+    after_removal="stop this process permanently",
     gone="list the lost controllers as departed",
     gone_with_quorum="list the lost controllers as departed",
-    rebuild="choose the controller to continue with and call DbAccessor.rebuild there",
+    rebuild="call DbAccessor.rebuild on the controller to continue with",
     force="force=True",
     recover="dbaccessor recover",
     grow="add members until there are three",
     spread="use three failure domains",
     trust=_COMPARE_AUTHORITIES,
-    bootstrap="; if this cluster has never existed, delete the founder's controller.conf and start it again, with"
-    " found=True if it calls ownconf.write",
+    bootstrap="; if this cluster has never existed, delete the bootstrap member's controller.conf and start it"
+    " again, with found=True if it calls ownconf.write",
 )
 STANDALONE: Final = Remedies(
     noun=Mode.STANDALONE.noun,
@@ -104,20 +104,20 @@ STANDALONE: Final = Remedies(
     conf="start the member with its own address and directory",
     address="list its address in `members`",
     newer_conf="start the other members; if none is left, use dbaccessor rebuild or dbaccessor recover",
-    after_leaving="stop this member; with an empty state directory it may join again",
-    after_removal="stop it for good; or run dbaccessor add-member on another member, and take it out of `departed`",
-    gone="repair the network; the last resort, which can lose writes, is only for machines that are gone for good:"
-    " dbaccessor rebuild",
-    gone_with_quorum="use dbaccessor replace-member or remove-member for a machine that is gone for good",
-    rebuild="see dbaccessor status on the other members, and repair what it names; the last resort, which can lose"
-    " writes, is dbaccessor rebuild on the member to continue with",
+    after_leaving="stop this member; it can rejoin with an empty state directory",
+    after_removal="stop it permanently; or run dbaccessor add-member on another member and remove it from `departed`",
+    gone="repair the network; as a last resort for permanently lost machines, run dbaccessor rebuild, which"
+    " can lose writes",
+    gone_with_quorum="use dbaccessor replace-member or remove-member if a machine is permanently lost",
+    rebuild="run dbaccessor status on the other members and fix what it reports; as a last resort, which can"
+    " lose writes, run dbaccessor rebuild on the member to continue with",
     force="--force",
     recover="dbaccessor recover",
     grow="add members until there are three: dbaccessor add-member",
     spread="use three failure domains",
     trust="give both members the same authority.json as `secret`, and compare their clocks",
-    bootstrap="; a new cluster begins when all members run with the same `members`, `cluster` and `secret`, and the one"
-    " with the lowest id was started with an empty directory",
+    bootstrap="; a new cluster is bootstrapped once all members are running with the same `members`, `cluster` and"
+    " `secret`, and the one with the lowest id was started with an empty directory",
 )
 _BY_MODE: Final = {Mode.CHARM: CHARM, Mode.IN_PROCESS: IN_PROCESS, Mode.STANDALONE: STANDALONE}
 
@@ -153,7 +153,7 @@ def silence(
     leaving = (*conf.departed, *conf.leaving, *conf.removed) if conf is not None else ()
     staying = natural_order.sort(i for i in silent if i not in leaving)
     if missing := [i for i in staying if not absences.get(i)]:
-        problem = f"{named(conf, missing)} {'does' if len(missing) == 1 else 'do'} not answer"
+        problem = f"{named(conf, missing)} {'is' if len(missing) == 1 else 'are'} not responding"
         if failed := [i for i in missing if i not in rebooting]:
             gone = of(conf).gone_with_quorum if has_quorum else of(conf).gone
             return problem, f"revive {named(conf, failed)}, or {gone}"
@@ -178,7 +178,7 @@ def no_quorum(
     A silent controller that is not in `members` has not joined yet, so it is reported as starting, not as failed.
     """
     if not silent:
-        return f"no quorum, though every {of(conf).noun} that was not removed answers", of(conf).rebuild
+        return f"no quorum, although every remaining {of(conf).noun} is responding", of(conf).rebuild
     lost = [i for i in silent if i in members]
     if not lost:
         return f"no quorum until {named(conf, silent)} {'has' if len(silent) == 1 else 'have'} started", ""
@@ -196,7 +196,7 @@ def split(conf: ControllerConf | None, rivals: Sequence[str]) -> tuple[str, str]
     """Return the problem and the remedy if these controllers are in a rival epoch."""
     verb = "is" if len(rivals) == 1 else "are"
     problem = f"the cluster has split: {named(conf, rivals)} {verb} in a rival epoch"
-    return problem, f"stop the writers, and decide which data counts, with {of(conf).recover}"
+    return problem, f"stop the writers, then choose which data to keep with {of(conf).recover}"
 
 
 def too_few_members(conf: ControllerConf | None) -> str:
@@ -217,10 +217,12 @@ def awaited(conf: ControllerConf | None, members: Collection[str]) -> str | None
         return None
     ids = ", ".join(natural_order.sort(missing))
     if len(missing) > 1:
-        problem = f"members {ids} are listed, but have not joined"
-        return f"{problem}: if they run, see their status; otherwise start them, or use dbaccessor remove-member"
-    problem = f"member {ids} is listed, but has not joined"
-    return f"{problem}: if it runs, see its status; otherwise start it, or use dbaccessor remove-member"
+        problem = f"members {ids} are listed but have not joined"
+        return (
+            f"{problem}: if they are running, see their status; otherwise start them, or use dbaccessor remove-member"
+        )
+    problem = f"member {ids} is listed but has not joined"
+    return f"{problem}: if it is running, see its status; otherwise start it, or use dbaccessor remove-member"
 
 
 def instead_of(command: str, conf: ControllerConf) -> str | None:
@@ -238,7 +240,10 @@ def no_address(conf: ControllerConf) -> tuple[str, str]:
     me = conf.controller_id
     if me in conf.departed:
         return f"{of(conf).noun} {me} was removed from the cluster", of(conf).after_removal
-    return f"the configuration (generation {conf.generation}) gives {of(conf).noun} {me} no address", of(conf).address
+    return (
+        f"the configuration (generation {conf.generation}) does not assign {of(conf).noun} {me} an address",
+        of(conf).address,
+    )
 
 
 def of(conf: ControllerConf | None) -> Remedies:

@@ -13,7 +13,7 @@ from dbaccessor.modes import Rule
 from dbaccessor.state.identity import Identity, controller_of
 from dbaccessor.support import natural_order
 
-ELECTION: Final = "no leader; an election may be under way"
+ELECTION: Final = "no leader; an election may be in progress"
 # Wait this many times `hold_seconds` for an election before raft counts as stuck. After a partition, several can fail.
 _ELECTION_HOLDS = 4
 
@@ -37,9 +37,9 @@ def decide(view: View, conf: ControllerConf, identity: Identity, running: Runnin
     if missing is not None:
         return missing
     if not others:
-        remedy = f"see the log and restart {remedies.of(conf).process}"
-        return Wait("leader", "no leader, though this node is the only member", remedy)
-    reason = f"generation {conf.generation} names only this {view.noun}; {', '.join(others)} silent for the hold time"
+        remedy = f"check the log and restart {remedies.of(conf).process}"
+        return Wait("leader", "no leader, although this node is the only member", remedy)
+    reason = f"generation {conf.generation} lists only this {view.noun}; {', '.join(others)} silent for the hold time"
     return Reconfigure(others, f"no leader; {reason}")
 
 
@@ -85,7 +85,7 @@ def _leader_or_rival(view: View, identity: Identity) -> Wait | None:
     """Return a Wait if any peer follows a leader, or is in a rival epoch."""
     for peer in view.holders:
         if peer.leader:
-            return Wait("leader", f"no leader here, but {view.named(peer.controller_id)} follows {peer.leader}")
+            return Wait("leader", f"no leader here, but {view.named(peer.controller_id)} is following {peer.leader}")
     return epochs.rival_notice(view, identity)
 
 
@@ -104,7 +104,7 @@ def _configuration_names_others(view: View, conf: ControllerConf) -> Wait | None
     """
     if conf.local_address is None:
         remedy = remedies.no_address(conf)[1]
-        return Wait("leader", f"no leader, and the configuration gives this {view.noun} no address", remedy)
+        return Wait("leader", f"no leader, and the configuration does not assign this {view.noun} an address", remedy)
     named = {*conf.others, *conf.db_unresolved, *_not_known_to_have_left(view, conf)} - {conf.controller_id}
     if not all(witnesses.has_no_entries(view.peer(i), view) for i in named):
         if mixed := cluster_identity.notice(view):
@@ -149,8 +149,8 @@ def _replaced_data(view: View, conf: ControllerConf) -> Wait | None:
         return None
     return Wait(
         "leader",
-        f"no quorum: the data of {view.named(*replaced)} is from before a rejoin under a new identity",
-        f"put the newer data back; if it is lost, stop {view.named(*replaced)}, and rebuild the cluster on"
+        f"no quorum: the data on {view.named(*replaced)} predates a rejoin under a new identity",
+        f"put the newer data back; if it is lost, stop {view.named(*replaced)} and rebuild the cluster on"
         f" {view.named(newest.controller_id)} with {remedies.of(conf).force}, which can lose writes",
     )
 
@@ -175,12 +175,13 @@ def _members_not_silent(view: View, others: tuple[str, ...]) -> Wait | None:
         if peer.answers and not witnesses.shows_no_entries(peer) and peer.superseded is None:
             return Wait(
                 "leader",
-                f"no leader; {view.named(peer.controller_id)} is removed but still answers with data of this cluster",
+                f"no leader; {view.named(peer.controller_id)} was removed but is still responding with this cluster's"
+                " data",
                 f"stop {remedies.of(view.conf).process} on {view.named(peer.controller_id)}",
             )
         if not peer.answers and peer.silent_seconds is None:
-            remedy = f"if this stays, use {remedies.of(view.conf).recover}"
-            return Wait("leader", f"no leader; member {name} could not be asked yet", remedy)
+            remedy = f"if this persists, use {remedies.of(view.conf).recover}"
+            return Wait("leader", f"no leader; member {name} could not be contacted yet", remedy)
         if not peer.answers and (peer.silent_seconds or 0.0) < view.hold_seconds:
             return Wait("leader", f"no leader; member {name} has not been silent for long enough")
     return None
@@ -196,7 +197,7 @@ def _log_may_be_old(conf: ControllerConf, identity: Identity, running: Running) 
 def _behind(conf: ControllerConf, identity: Identity, running: Running) -> str | None:
     """Return a reason to doubt that this node's log is the newest, or None if there is none."""
     if running.role != "voter":
-        return f"this node is a {running.role or 'node of unknown role'}, whose log may be old or empty"
+        return f"this node is a {running.role or 'node of unknown role'}, so its log may be outdated or empty"
     if 0 < conf.db_epoch < identity.epoch.number:
         return None  # `conf` describes the log of an earlier epoch, which cannot be ahead of this epoch's log.
     if later := epochs.later_epoch(conf, identity):
@@ -205,10 +206,14 @@ def _behind(conf: ControllerConf, identity: Identity, running: Running) -> str |
     newest = LastEntry(conf.db_last_term, conf.db_last_index)
     # This node must be in `db_voters`, unless its log is newer than that report: then it was promoted afterwards.
     if conf.db_voters and conf.controller_id not in conf.db_voters and not (newest.term and local_end > newest):
-        return f"the newest known voters were {', '.join(natural_order.sort(conf.db_voters))}, not this {conf.noun}"
+        return f"the last known voters were {', '.join(natural_order.sort(conf.db_voters))}, not this {conf.noun}"
     # Every voter has entries, so NO_ENTRY means here that a newer libdqlite wrote the log in an unknown format.
     if local_end == NO_ENTRY:
-        return "the end of this node's log is not known"
+        return "the end of this node's log is unknown"
     if conf.db_voters and not newest.term:
-        return "the end of the newest log is not known"
-    return f"this node's log ends at {local_end}, the newest known one at {newest}" if local_end < newest else None
+        return "the end of the newest log is unknown"
+    return (
+        f"this node's log ends at {local_end}, but the newest known log ends at {newest}"
+        if local_end < newest
+        else None
+    )

@@ -19,7 +19,7 @@ from dbaccessor.state.identity import KEEP_OTHERS, Epoch, Identity, withdrawal
 from dbaccessor.support import natural_order
 
 TOPIC = "restore"
-ASKING = "asks the other members whether they still serve, before the restored data replaces theirs"
+ASKING = "asking the other members whether they are still serving, before the restored data replaces theirs"
 
 
 @dataclass(frozen=True)
@@ -62,15 +62,15 @@ def judge(identity: Identity, others: Sequence[Other], doubt: str | None) -> Ver
         return Withdraw(objection)
     for other in others:
         if other.is_tentative:
-            reason = f"member {other.controller_id} was restored too, and has not given way yet"
-            return Wait(TOPIC, reason, "if this stays, see its status")
+            reason = f"member {other.controller_id} was also restored and has not yielded yet"
+            return Wait(TOPIC, reason, "if this persists, see its status")
         if other.is_foreign and other.has_leader:
-            reason = f"member {other.controller_id} already serves another cluster with the same name"
-            return Wait("cluster", reason, f"{KEEP_OTHERS}; or correct the list of members")
+            reason = f"member {other.controller_id} is already serving another cluster with the same name"
+            return Wait("cluster", reason, f"{KEEP_OTHERS}; or correct the member list")
         if other.is_foreign:
             return cluster_identity.beside_foreign([other.controller_id])
     if doubt is not None:
-        return Wait(TOPIC, doubt, "repair that, or repeat the restore or recovery with --force")
+        return Wait(TOPIC, doubt, "fix that, or repeat the restore or recovery with --force")
     return Announce()
 
 
@@ -88,19 +88,19 @@ def wait_for_restored(view: View, identity: Identity) -> Wait | None:
     for peer in view.holders:
         epoch = peer.tentative_epoch
         if epoch is not None and epoch.cluster_id == identity.epoch.cluster_id and epoch.number > identity.epoch.number:
-            reason = f"{view.noun} {peer.controller_id} has restored data, and still asks the other members"
-            return Wait(TOPIC, reason, "if this stays, see its status; to keep this member's data, stop that one")
+            reason = f"{view.noun} {peer.controller_id} has restored data and is still checking with the other members"
+            return Wait(TOPIC, reason, "if this persists, see its status; to keep this member's data, stop that one")
     return None
 
 
 def _give_way(identity: Identity, others: Sequence[Other]) -> PutAside | Supersede | None:
     for other in others:
         if not (other.is_tentative or other.is_foreign) and other.epoch.number > identity.epoch.number:
-            return Supersede(other.epoch, f"epoch {other.epoch} exists; the restored data is of {identity.epoch}")
+            return Supersede(other.epoch, f"epoch {other.epoch} exists; the restored data is from {identity.epoch}")
         # This loses no write: the node has never run on its data, and the other member began with the same.
         is_same_backup = bool(identity.backup) and other.backup == identity.backup
         if is_same_backup and (_goes_first(other, identity) or _serves_since_first_restore(other, identity)):
-            return PutAside(f"member {other.controller_id} was restored from the same backup, and goes first")
+            return PutAside(f"member {other.controller_id} was restored from the same backup and takes precedence")
     return None
 
 
@@ -116,9 +116,9 @@ def _objection(identity: Identity, others: Sequence[Other]) -> str | None:
         if other.is_foreign and not other.is_tentative:
             continue
         if _goes_first(other, identity):
-            return f"member {other.controller_id} has begun epoch {other.epoch} with other data"
+            return f"member {other.controller_id} has started epoch {other.epoch} with different data"
         if other.has_leader and not is_forced:
-            return f"member {other.controller_id} still served in epoch {other.epoch} when this member started"
+            return f"member {other.controller_id} was still serving in epoch {other.epoch} when this member started"
     return None
 
 

@@ -14,8 +14,8 @@ from dbaccessor.modes import Rule
 from dbaccessor.support import natural_order
 
 REMEDY = (
-    "mount its disk or put its data back, and restart it; if the data is lost for good, restart this member with the"
-    " lost ones as departed, and then list them again"
+    "mount its disk or put its data back, then restart it; if the data is permanently lost, restart this member with"
+    " the lost members marked as departed, then list them again"
 )
 
 
@@ -41,4 +41,4 @@ def doubt(view: View, controller_ids: Iterable[str]) -> str | None:
     if not doubtful:
         return None
     who = view.noun if len(doubtful) == 1 else f"each of {view.noun}s"
-    return f"{who} {', '.join(doubtful)} answers without its data, which may be newer"
+    return f"{who} {', '.join(doubtful)} is responding without its data, which may be newer"

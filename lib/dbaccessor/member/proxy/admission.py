@@ -25,9 +25,7 @@ class Refusal(NamedTuple):
 
 
 # This is no fault, so it is neither counted nor logged.
-NO_EXTRA: Final = Refusal(
-    "crowded", "half of the permitted connections are in use, and the caller can do without this one"
-)
+NO_EXTRA: Final = Refusal("crowded", "half of the permitted connections are in use, and this connection is optional")
 
 
 def crowding(hello: Hello, count: int, limit: int, reason: str) -> Refusal | None:
@@ -47,21 +45,21 @@ def refusal(hello: Hello, own: Answer, peer: Peer | None = None, departed: Colle
     if peer is not None and (reason := _false_claim(hello, peer)) is not None:
         return Refusal("identity", reason)
     if hello.purpose not in PURPOSES:
-        return Refusal("purpose", "this version does not serve that purpose")
+        return Refusal("purpose", "this version does not support that connection purpose")
     if hello.purpose == "identity":
         return None
     if hello.process in own.barred:
-        return Refusal("identity", f"another process runs member {hello.controller_id}")
+        return Refusal("identity", f"another process is already running as member {hello.controller_id}")
     if hello.purpose == "raft" and not 0 < hello.dqlite_id < 1 << 64:
-        return Refusal("identity", "only nodes may use raft, and the caller does not say which node it is")
+        return Refusal("identity", "only nodes may use raft, and the caller did not identify its node")
     if not own.cluster_uuid or hello.cluster_uuid != own.cluster_uuid:
         ours = own.cluster_uuid or "(none)"
         theirs = hello.cluster_uuid or "(none)"
-        return Refusal("cluster", f"this is a node of cluster {ours}, not of {theirs}")
+        return Refusal("cluster", f"this node belongs to cluster {ours}, not {theirs}")
     if own.superseded is not None:
         return Refusal("superseded", f"this node's data was superseded by epoch {own.superseded}")
     if hello.epoch is None or own.epoch is None or hello.epoch != own.epoch:
-        return Refusal("epoch", f"this node is in epoch {own.epoch}, the caller in {hello.epoch}")
+        return Refusal("epoch", f"this node is in epoch {own.epoch}, but the caller is in {hello.epoch}")
     if hello.target and hello.target != own.name:
         return Refusal("name", f"this node is {own.name}, not {hello.target}")
     if not own.running:
@@ -104,9 +102,11 @@ def is_credible(hello: Hello, own: Answer, peer: Peer) -> bool:
 
 def _false_claim(hello: Hello, peer: Peer) -> str | None:
     if hello.controller_id and hello.controller_id != peer.controller_id:
-        return f"the caller says that it is member {hello.controller_id}, but its certificate is that of {peer}"
+        return f"the caller claims to be member {hello.controller_id}, but its certificate belongs to {peer}"
     if hello.purpose in ("raft", "copy", "membership", "drain", "program") and not hello.controller_id:
-        return f"only members may use {hello.purpose}, and the caller does not say which member it is"
+        return f"only members may use {hello.purpose}, and the caller did not identify its member"
     if hello.request is not None and hello.request.controller_id != peer.controller_id:
-        return f"the caller asks for member {hello.request.controller_id}, but its certificate is that of {peer}"
+        return (
+            f"the caller made a request for member {hello.request.controller_id}, but its certificate belongs to {peer}"
+        )
     return None

@@ -29,7 +29,7 @@ from dbaccessor.support import ticks
 
 # To find the leader, to send it statements, and to confirm a read with the voters.
 PURPOSES: Final = ("identity", "client", "terms")
-_REVOKED: Final = Refusal("lost", "the access of this credential has ended or changed")
+_REVOKED: Final = Refusal("lost", "this credential's access has been revoked or changed")
 
 
 @dataclass(eq=False)
@@ -146,5 +146,5 @@ class Applications:
 
 def _refusal(hello: Hello, own: Answer, peer: Peer) -> Refusal | None:
     if hello.purpose not in PURPOSES:
-        return Refusal("purpose", "an application's credential opens only its database")
+        return Refusal("purpose", "an application's credential only grants access to its own database")
     return admission.refusal(hello, own, peer)

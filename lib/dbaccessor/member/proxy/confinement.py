@@ -31,7 +31,9 @@ _MAX_OPEN_BYTES: Final = 256
 _FAILURE: Final = 0  # The type of a response.
 _SQLITE_AUTH: Final = 23
 _IS_LISTED: Final = "SELECT count(*) FROM namespace_list WHERE namespace = ?"
-_NO_ENGINE: Final = "the leader's libdqlite cannot serve applications: refresh to a charm that is built with the engine"
+_NO_ENGINE: Final = (
+    "the leader's libdqlite cannot serve applications: refresh to a charm that was built with the engine"
+)
 
 
 class Forbidden(ConnectionError):
@@ -45,7 +47,7 @@ async def open_database(application: Stream, node: Stream, grant: Grant, dqlite_
     """
     async with asyncio.timeout(IDLE_CLIENT_SECONDS):
         if await application.read_exactly(len(wire.HELLO)) != wire.HELLO:
-            raise Forbidden("it does not speak version 1 of Dqlite's protocol")
+            raise Forbidden("it does not use version 1 of the Dqlite protocol")
         await node.write(wire.HELLO)
     while True:
         async with asyncio.timeout(IDLE_CLIENT_SECONDS):
@@ -60,7 +62,7 @@ async def open_database(application: Stream, node: Stream, grant: Grant, dqlite_
 
 async def _open(application: Stream, node: Stream, grant: Grant, body: bytes, dqlite_id: int) -> bool:
     if not body.startswith(grant.database.encode() + b"\0"):
-        reason = f"this credential opens only the database {grant.database}"
+        reason = f"this credential only grants access to the database {grant.database}"
         await application.write(_encode_failure(wire.Failure(_SQLITE_AUTH, reason)))
         raise Forbidden(reason)
     if (failure := await _check_listed(grant.database, dqlite_id)) is not None:
@@ -99,7 +101,7 @@ def _check_header(header: bytes | memoryview, allowed: frozenset[tuple[int, int]
     if (kind, schema) not in allowed:
         raise Forbidden(f"a request of type {kind} is not permitted here")
     if not 0 < words * WORD <= max_bytes:
-        raise Forbidden(f"a request is empty, or larger than {max_bytes} bytes")
+        raise Forbidden(f"a request is empty or larger than {max_bytes} bytes")
     return kind, words * WORD
 
 
@@ -121,7 +123,7 @@ async def _check_listed(database: str, dqlite_id: int) -> wire.Failure | None:
         case wire.Failure(code=errors.NOT_LEADER):
             return response
         case wire.Failure():
-            return wire.Failure(errors.NOT_FOUND, f"the list of databases cannot be read now: {response.message}")
+            return wire.Failure(errors.NOT_FOUND, f"cannot read the database list right now: {response.message}")
         case _:
             return wire.Failure(
                 errors.NOT_FOUND, f"the cluster has no database {database}: see the controllers' status"
@@ -140,7 +142,7 @@ async def _confine(node: Stream, grant: Grant) -> wire.Failure | None:
         case wire.Failure() as failure:
             return failure
         case _:
-            raise Forbidden("the node has not confirmed the limits of the connection")
+            raise Forbidden("the node did not confirm the connection's limits")
 
 
 async def _exchange(node: Stream, request: bytes) -> bytes:

@@ -168,5 +168,5 @@ async def drained_leader(dialer: Dialer, leader: str) -> AsyncIterator[None]:
             stack.callback(transports.abort, writer.transport)
             await asyncio.wait_for(reader.readexactly(len(_DRAINED)), DRAIN_SECONDS + dialer.timing.ask_seconds)
         except (OSError, EOFError) as error:
-            log.info("%s does not wait for its open transactions: %r", leader, error)
+            log.info("%s did not wait for its open transactions: %r", leader, error)
         yield

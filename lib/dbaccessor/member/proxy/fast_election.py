@@ -48,7 +48,7 @@ def of_proven_library(dialer: Dialer, library: native.Library) -> FastElection |
     if library.proven:
         return FastElection(dialer)
     log.warning(
-        "libdqlite %s is untested: a killed leader is replaced only after raft's election timeout", library.version
+        "libdqlite %s is untested: a killed leader is only replaced after raft's election timeout", library.version
     )
     return None
 
@@ -170,14 +170,14 @@ class FastElection:
                 if settled is None:
                     return
                 old, other = settled
-                log.warning("leader %s has ended or is silent; this node starts an election", old.name)
+                log.warning("leader %s has exited or is not responding; starting an election", old.name)
                 await self._ask_for_votes(node, old, requests.lead_now(report.led, end))
                 if not await self._is_led(node, timing.election_seconds):
-                    log.warning("this node did not get a majority; it stops asking for votes")
+                    log.warning("this node did not win a majority; no longer requesting votes")
                     # A lone candidate raises its term for ever, and would depose the others' leader on reconnecting.
                     await node.send_as(other, requests.losing_vote_request(other.dqlite_id, report.led + _TERMS))
         except (OSError, TimeoutError) as error:
-            log.debug("the election is left to raft: %r", error)
+            log.debug("leaving the election to raft: %r", error)
 
     async def _settle(
         self, node: LocalNode, old_id: int, end: LastEntry, *, silent: bool
@@ -265,4 +265,4 @@ async def _probe_connections(node: LocalNode, others: Sequence[MemberFact]) -> N
         for other in others:
             await node.send_as(other, requests.connection_probe(other.dqlite_id))
     except OSError as error:
-        log.debug("connections to the other voters were not tested: %r", error)
+        log.debug("cannot test the connections to the other voters: %r", error)

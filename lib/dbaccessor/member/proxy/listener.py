@@ -15,7 +15,7 @@ from dbaccessor.support.text import host_port
 
 # A member notices within this time that its own name has another IP address.
 _OWN_NAME_SECONDS = 1.0
-_USE_LISTEN = "the member retries by itself; correct the name, or set `listen` to 0.0.0.0"
+_USE_LISTEN = "correct the name, or set `listen` to 0.0.0.0; the member retries automatically"
 
 
 class CannotListen(OSError):
@@ -25,10 +25,14 @@ class CannotListen(OSError):
         self.cause = error.strerror or str(error)
         if error.errno == errno.EADDRNOTAVAIL:
             super().__init__(f"the address {ip} is not on this machine")
-            self.remedy = "give this machine the address again; a new address is used once the configuration names it"
+            self.remedy = (
+                "reassign the address to this machine; a new address is only used once it is in the configuration"
+            )
         else:
             super().__init__(f"cannot listen on {ip} port {port}: {self.cause}")
-            self.remedy = "check this machine's addresses, and what uses this port; the member retries by itself"
+            self.remedy = (
+                "check this machine's addresses and what else is using this port; the member retries automatically"
+            )
 
 
 class UnusableName(CannotListen):

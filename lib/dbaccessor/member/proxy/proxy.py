@@ -181,12 +181,14 @@ class Proxy:
                 connection, (ip, *_) = await accept(opened)
             except OSError as error:
                 # The caller has closed the connection, or this process has no free file descriptor. Try again.
-                self._count_and_log("unknown caller", "not-accepted", f"a connection could not be accepted: {error}")
+                self._count_and_log("unknown caller", "not-accepted", f"cannot accept a connection: {error}")
                 await asyncio.sleep(0.05)
                 continue
             if self._count_connections() >= _MAX_CONNECTIONS:
                 connection.close()
-                self._count_and_log(ip, "full", f"more than {_MAX_CONNECTIONS} connections; one more was refused")
+                self._count_and_log(
+                    ip, "full", f"refused a connection: the limit of {_MAX_CONNECTIONS} connections has been reached"
+                )
                 continue
             if len(self._strangers) >= _MAX_STRANGERS:
                 longest = next(iter(self._strangers))
@@ -203,15 +205,15 @@ class Proxy:
         try:
             await self._serve(stream, ip)
         except BadCredentials as error:
-            self._count_and_log(ip, "no-certificate", f"this member has no certificate to show: {error}")
+            self._count_and_log(ip, "no-certificate", f"this member has no certificate to present: {error}")
         except TimeoutError:
-            self._count_and_log(ip, "silent", f"sent no complete preamble within {_PREAMBLE_SECONDS:g} s")
+            self._count_and_log(ip, "silent", f"did not send a complete preamble within {_PREAMBLE_SECONDS:g} s")
         except (OSError, EOFError) as error:
             log.debug("a connection from %s ended: %r", ip, error)
         except asyncio.CancelledError:
             pass  # Closed on purpose. The proxy owns this task, so the cancellation need not propagate.
         except Exception:
-            log.exception("a connection from %s failed in an unexpected way", ip)
+            log.exception("a connection from %s failed unexpectedly", ip)
 
     async def _serve(self, stream: Stream, ip: str) -> None:
         prepare(stream.socket)
@@ -331,7 +333,7 @@ class Proxy:
         try:
             if await stream.first_byte() not in (handshake.HANDSHAKE, b""):
                 await stream.write(handshake.encode(Answer(accepted=False, reason="this member requires TLS")))
-                raise ConnectionRefusedError("it does not speak TLS")
+                raise ConnectionRefusedError("it does not use TLS")
             await stream.secure(contexts.server, server_side=True)
         except OSError as error:
             self._count_and_log(ip, "tls", f"refused: {tls_contexts.explain(error)}")
@@ -344,7 +346,7 @@ class Proxy:
             self._count_and_log(ip, "user", f"refused user {user}: {peer_user.REFUSAL}")
         await stream.write(handshake.encode(Answer(accepted=False, reason=peer_user.REFUSAL)))
         await stream.close_gracefully()
-        raise ConnectionRefusedError("it is another user")
+        raise ConnectionRefusedError("it is running as another user")
 
     async def _next_hello(self, stream: Stream, ip: str) -> Hello:
         try:
@@ -363,7 +365,7 @@ class Proxy:
         own = msgspec.structs.replace(own, barred=self.facts.barred)  # A process may have been barred meanwhile.
         refusal = admission.refusal(hello, own, peer, self.departed)
         if refusal is None and hello.purpose in CLIENT_PURPOSES:
-            full = f"this node has {_MAX_CLIENTS} clients, and takes no more of them"
+            full = f"this node has reached its limit of {_MAX_CLIENTS} clients"
             refusal = admission.crowding(hello, self.admitted.count_clients(), _MAX_CLIENTS, full)
         if refusal is None and hello.purpose not in ("identity", "membership"):
             self.admitted.add(_this_task(), guest)

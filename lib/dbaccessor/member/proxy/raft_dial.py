@@ -130,7 +130,9 @@ class RaftDialer:
             dialer.check_user(stream.socket, answer)
             dialer.note(answer, peer)
             if not answer.accepted:
-                raise RefusedByPeer(f"{name} at {dialer.book.describe(address)} refuses: {answer.reason}", answer)
+                raise RefusedByPeer(
+                    f"{name} at {dialer.book.describe(address)} refused the connection: {answer.reason}", answer
+                )
         except BaseException:
             endpoint.avoid()
             stream.close()

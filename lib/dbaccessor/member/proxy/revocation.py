@@ -104,9 +104,9 @@ class Admitted:
                 if guest.hello.purpose != "client" or guest.pump is None:
                     continue
                 if guest.pump.stuck_seconds >= STUCK_SECONDS:
-                    self._end(task, guest, "stuck", f"it has read nothing of a response for {STUCK_SECONDS:g} s")
+                    self._end(task, guest, "stuck", f"it has not read any of a response for {STUCK_SECONDS:g} s")
                 elif guest.pump.idle_seconds() >= IDLE_CLIENT_SECONDS and not self._is_busy(guest):
-                    reason = f"no request was pending, and none came for {IDLE_CLIENT_SECONDS:g} s"
+                    reason = f"no request was pending, and none arrived for {IDLE_CLIENT_SECONDS:g} s"
                     self._end(task, guest, "idle", reason)
             peers = [guest.peer for guest in self.guests.values() if guest.peer is not None]
             if any(peer.retired or peer.controller_id in self.departed() for peer in peers):
@@ -139,17 +139,23 @@ class Admitted:
             for task, guest, pump, owed in clients:
                 is_silent = max(pump.stuck_seconds, owed.idle_seconds) >= limit_seconds and not pump.is_held
                 if owed.holds_lock and is_silent and not self._is_busy(guest):
-                    reason = f"others wait to write, and it was silent for {limit_seconds:g} s in its transaction"
+                    reason = (
+                        f"others are waiting to write, and it was silent for {limit_seconds:g} s in its transaction"
+                    )
                     if guest.hello.program is not None and owed.idle_seconds >= owed.busy_limit_seconds:
-                        reason = f"others wait to write, and its transaction was idle for {owed.busy_limit_seconds} s"
+                        reason = (
+                            f"others are waiting to write, and its transaction was idle for {owed.busy_limit_seconds} s"
+                        )
                     self._end(task, guest, "frozen", reason)
         # End this process's writer only if a client waits. Our other writers share its blocked event loop anyway.
         if others_wait:
             for writer in own:
                 if writer.descriptor is not None and writer.silent_seconds >= limit_seconds:
                     writer.end()
-                    reason = f"its event loop was blocked for {limit_seconds:g} s in a transaction, and others wait"
-                    self.count_and_log("this process", "frozen", f"ended a transaction: {reason} to write")
+                    reason = (
+                        f"its event loop was blocked for {limit_seconds:g} s in a transaction, and others are waiting"
+                    )
+                    self.count_and_log("this process", "frozen", f"aborted a transaction: {reason} to write")
 
     async def _close_departed(self) -> None:
         own = await self.facts()
@@ -164,5 +170,5 @@ class Admitted:
 
     def _end(self, task: asyncio.Task[None], guest: Accepted, label: str, reason: str) -> None:
         who = guest.peer if guest.peer is not None else f"member {guest.hello.controller_id or '?'}"
-        self.count_and_log(guest.ip, label, f"ended a connection of {who} ({guest.hello.purpose}): {reason}")
+        self.count_and_log(guest.ip, label, f"closed a connection from {who} ({guest.hello.purpose}): {reason}")
         task.cancel()

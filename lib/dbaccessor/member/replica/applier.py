@@ -164,7 +164,7 @@ class Applier:
         spare_bytes = shutil.disk_usage(self._raft_dir).free - needed_bytes
         self._allowance_bytes = min(spare_bytes, _UNCHECKED_BYTES)
         if spare_bytes < 0:
-            raise _Obstacle(f"the disk of {self._home.parent} has less than {needed_bytes >> 20} MiB free")
+            raise _Obstacle(f"the disk that holds {self._home.parent} has less than {needed_bytes >> 20} MiB free")
 
     def _serve_until_members_change(self, replica: Replica) -> None:
         """Offer the replica, and answer the programs' requests. An Offer names the voters, so it ends with a change."""

@@ -90,7 +90,7 @@ class Replica:
         merged_pages = 0
         for entry in self._log_tail.read(term, last_index):
             if not log_content.is_understood(entry.kind, entry.data, wal_file.PAGE_BYTES):
-                raise ValueError(f"the log's entry {entry.log_index} has an unknown format: install a tested libdqlite")
+                raise ValueError(f"log entry {entry.log_index} has an unknown format: install a tested libdqlite")
             if entry.kind == file_format.CHANGE:
                 self.voters = membership.voters_in(bytes(entry.data))
                 self.members_index = entry.log_index
@@ -151,13 +151,13 @@ class Replica:
     def _reopen(self, database: str, pages: Pages) -> None:
         path = shared_state.file_of(self.folder, database)
         if shared_state.stamp_of(path) != self._closed.pop(database):
-            raise OSError(f"another program has changed {path}")
+            raise OSError(f"another program has modified {path}")
         self.files[database] = WalFile(path)
         self.files[database].commit(pages)
 
     def _create(self, database: str, pages: Pages) -> None:
         if wal_file.FIRST_PAGE not in pages:
-            raise ValueError(f"the log lacks the first page of the database {database}")
+            raise ValueError(f"the log is missing the first page of database {database}")
         path = shared_state.file_of(self.folder, database)
         wal_file.create(path, pages)
         self.files[database] = WalFile(path)

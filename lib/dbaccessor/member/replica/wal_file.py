@@ -213,7 +213,7 @@ class WalFile:
             self._expected_stamps[path] = stamp_of(path)
 
     def _foreign_write_error(self) -> OSError:
-        return OSError(f"another program has changed {self._path}")
+        return OSError(f"another program has modified {self._path}")
 
 
 def _read_page_count(first_page: bytes | memoryview) -> int:

@@ -152,7 +152,7 @@ class CharmHooks:
         if conf is None or not (cluster_view.leader or conf.bootstrapped):
             why = ""  # The first controller is still bootstrapping the cluster.
         elif silent := set(conf.others) - set(cluster_view.answers):
-            why = f"no answer from controller {', '.join(natural_order.sort(silent))}"
+            why = f"no response from controller {', '.join(natural_order.sort(silent))}"
         if not why:
             self._pause = _FIRST_PAUSE_SECONDS
             self._due = None

@@ -34,12 +34,12 @@ _ACTIONS = ("bootstrap", "start", "join", "reconfigure", "put-aside", "supersede
 
 # The metrics that have one number for each namespace. The last column is the attribute of Namespace with that number.
 _DATABASE_NUMBERS: tuple[tuple[type[GaugeMetricFamily | CounterMetricFamily], str, str, str], ...] = (
-    (GaugeMetricFamily, "juju_db_requests_total", "Requests that are under way.", "active"),
-    (CounterMetricFamily, "juju_db_success", "Requests that ended well.", "success"),
-    (CounterMetricFamily, "juju_db_txn_requests", "Attempts at transactions and reads, retries included.", "attempts"),
-    (CounterMetricFamily, "juju_db_txn_retries", "Attempts that were not the first.", "retries"),
-    (GaugeMetricFamily, "ha_controller_db_queue_length", "Transactions that wait for their turn here.", "queue"),
-    (CounterMetricFamily, "ha_controller_db_connections", "Connections to a leader that were opened.", "connections"),
+    (GaugeMetricFamily, "juju_db_requests_total", "Requests in progress.", "active"),
+    (CounterMetricFamily, "juju_db_success", "Requests that succeeded.", "success"),
+    (CounterMetricFamily, "juju_db_txn_requests", "Transaction and read attempts, including retries.", "attempts"),
+    (CounterMetricFamily, "juju_db_txn_retries", "Retried attempts.", "retries"),
+    (GaugeMetricFamily, "ha_controller_db_queue_length", "Transactions queued on this member.", "queue"),
+    (CounterMetricFamily, "ha_controller_db_connections", "Connections opened to a leader.", "connections"),
 )
 
 # A metric's values by label (such as "voter") or by tuple of labels. A metric without labels has a plain number.
@@ -84,13 +84,13 @@ class Metrics:
     def text(self, status: Status, more: Iterable[Metric] = ()) -> bytes:
         """Return the page for Prometheus: the counts, the state that `status` describes, and `more`."""
         refused = dict(self._refused)  # A copy, because the proxy's thread may add a reason.
-        relieved = "What was done when a write-ahead log had become too long."
+        relieved = "Actions taken because a write-ahead log grew too long."
         confirmed = "Rounds in which other voters were asked to confirm reads."
-        committed = "Transactions that this node has committed as the leader, by where their statements ran."
+        committed = "Transactions committed by this node as the leader, by where their statements ran."
         counted = (
             *_database_families(dict(self.databases)),
             *_sizes(self._database_sizes()),
-            counter("db_actions", "What the worker did to its node.", self._actions, "action", "result"),
+            counter("db_actions", "Actions that the worker performed on its node.", self._actions, "action", "result"),
             counter("db_connections_refused", "Connections that were refused or closed.", refused, "reason"),
             counter("db_log_relieved", relieved, self._relieved, "how"),
             counter("db_confirm_rounds", confirmed, self._confirms, "result"),
@@ -108,37 +108,39 @@ def state_of(status: Status) -> Iterator[Metric]:
     }
     yield InfoMetricFamily("ha_controller", "This controller's id and versions.", version)
     proven = int(status.dqlite_proven)
-    yield gauge("dqlite_proven", "Whether the functional tests passed on this library.", proven)
-    yield _one_of("state", "1 for the state that controllerd is in.", "state", _STATES, status.state)
+    yield gauge("dqlite_proven", "Whether the functional tests have passed with this library.", proven)
+    yield _one_of("state", "1 for the current state of controllerd.", "state", _STATES, status.state)
     waits = {wait.for_: 1.0 for wait in status.waits}
-    yield gauge("waiting", "1 for each thing that controllerd waits for.", waits, "topic")
+    yield gauge("waiting", "1 for each condition that controllerd is waiting for.", waits, "topic")
     conf = status.conf
-    yield gauge("conf_generation", "Generation of the configuration in use; 0: none yet.", conf.generation)
+    yield gauge(
+        "conf_generation", "Generation of the configuration in use, or 0 if there is none yet.", conf.generation
+    )
     problem = int(conf.problem is not None)
-    yield gauge("conf_problem", "1 while a newer configuration is refused.", problem)
+    yield gauge("conf_problem", "1 while a newer configuration is being rejected.", problem)
     if (free := status.disk_free_bytes) is not None:
-        yield gauge("disk_free_bytes", "Free space on the disk of the database.", free)
+        yield gauge("disk_free_bytes", "Free space on the database disk.", free)
     if (expiry := status.certificate_expiry) is not None:
         ends = datetime.datetime.fromisoformat(expiry).timestamp()
-        yield gauge("certificate_expiry_timestamp_seconds", "When the certificate expires.", ends)
+        yield gauge("certificate_expiry_timestamp_seconds", "Expiry time of the certificate.", ends)
     yield from _cluster(status.cluster)
-    yield counter("db_leader_changes", "How often another node became the leader.", status.leader_changes)
+    yield counter("db_leader_changes", "Number of leader changes.", status.leader_changes)
     if (ready := status.ready_seconds) is not None:
-        yield gauge("db_ready_seconds", "How long this controller last needed until it served.", ready)
+        yield gauge("db_ready_seconds", "Time that this controller last took to start serving.", ready)
     if (frames := status.log_frames) is not None:
-        yield gauge("db_log_frames", "Frames in the longest write-ahead log, while this node leads.", frames)
+        yield gauge("db_log_frames", "Frames in the longest write-ahead log, while this node is the leader.", frames)
     if (handover := status.last_handover) is not None:
         took = {handover.result: handover.seconds}
-        yield gauge("db_last_handover_seconds", "How long the last handover took.", took, "result")
+        yield gauge("db_last_handover_seconds", "Duration of the last leadership handover.", took, "result")
 
 
 def of_backups(times: BackupTimes) -> Iterator[Metric]:
     """Yield the times of this machine's last backup and of the next scheduled one, each only if it is known."""
     if times.last is not None:
-        what = "When this machine last made a good backup."
+        what = "Time of this machine's last successful backup."
         yield gauge("backup_last_timestamp_seconds", what, times.last.timestamp())
     if times.due is not None:
-        what = "When the next backup is due, by the schedule."
+        what = "Time at which the next scheduled backup is due."
         yield gauge("backup_due_timestamp_seconds", what, times.due.timestamp())
 
 
@@ -146,9 +148,9 @@ def _sizes(databases: Collection[DatabaseSize]) -> Iterator[Metric]:
     sizes = {database.name: database.size_bytes for database in databases}
     limits = {database.name: database.limit_bytes for database in databases}
     free = {database.name: database.free_bytes for database in databases}
-    yield gauge("db_size_bytes", "The part of a database that is in use.", sizes, "namespace")
-    yield gauge("db_free_bytes", "The free pages of a database, which take memory too.", free, "namespace")
-    yield gauge("db_size_limit_bytes", "The size at which writes to a database fail.", limits, "namespace")
+    yield gauge("db_size_bytes", "Space in use in a database.", sizes, "namespace")
+    yield gauge("db_free_bytes", "Free pages in a database, which also use memory.", free, "namespace")
+    yield gauge("db_size_limit_bytes", "Database size at which writes fail.", limits, "namespace")
 
 
 def _cluster(cluster: Cluster | None) -> Iterator[Metric]:
@@ -161,18 +163,22 @@ def _cluster(cluster: Cluster | None) -> Iterator[Metric]:
     margin = cluster.may_lose if cluster is not None and leader is not None else -1
     epoch = cluster.epoch.number if cluster is not None else 0
     dropped = len(cluster.dropped) if cluster is not None else 0
-    yield _one_of("db_role", "1 for the role of this node.", "role", _ROLES, local_role)
-    yield gauge("db_members", "Members of the cluster, by role.", count, "role")
-    yield gauge("db_members_answering", "Members that answer this controller.", answering)
+    yield _one_of("db_role", "1 for this node's current role.", "role", _ROLES, local_role)
+    yield gauge("db_members", "Cluster members, by role.", count, "role")
+    yield gauge("db_members_answering", "Members that are responding to this controller.", answering)
     if leading:
         answers = {m.controller_id: float(m.answers) for m in members}
-        what = "Whether each member answers the leader. Only the leader has this metric."
+        what = "Whether each member is responding to the leader. Only the leader reports this metric."
         yield gauge("db_member_answers", what, answers, "controller_id")
-    yield gauge("db_has_leader", "1 while this node is in touch with a leader.", int(leader is not None))
-    yield gauge("db_leading", "1 while this node leads.", int(leading))
-    yield gauge("db_quorum_margin", "Voters that may still fail; -1: the quorum is lost.", margin)
-    yield gauge("db_epoch", "How many forced reconfigurations the cluster has been through.", epoch)
-    yield gauge("db_dropped", "Members left behind by force that the cluster has not refused yet.", dropped)
+    yield gauge("db_has_leader", "1 while this node is in contact with a leader.", int(leader is not None))
+    yield gauge("db_leading", "1 while this node is the leader.", int(leading))
+    yield gauge(
+        "db_quorum_margin", "Number of voters that can fail without losing the quorum, or -1 if it is lost.", margin
+    )
+    yield gauge("db_epoch", "Number of forced reconfigurations of the cluster.", epoch)
+    yield gauge(
+        "db_dropped", "Members dropped by a forced reconfiguration that the cluster has not yet refused.", dropped
+    )
 
 
 class _Page:
@@ -219,9 +225,9 @@ def _database_families(namespaces: Mapping[str, Namespace]) -> Iterator[Metric]:
             family.add_metric([namespace], getattr(space, field))
         yield family
     durations = HistogramMetricFamily(
-        "juju_db_duration_seconds", "How long requests took, retries included.", labels=["namespace", "result"]
+        "juju_db_duration_seconds", "Request duration, including retries.", labels=["namespace", "result"]
     )
-    ended = CounterMetricFamily("juju_db_errors", "Requests that ended in an error.", labels=["namespace", "error"])
+    ended = CounterMetricFamily("juju_db_errors", "Requests that failed.", labels=["namespace", "error"])
     for namespace, space in namespaces.items():
         for result, taken in (("success", space.succeeded), ("error", space.failed)):
             durations.add_metric([namespace, result], taken.buckets(), taken.seconds)

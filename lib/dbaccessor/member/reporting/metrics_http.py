@@ -72,7 +72,7 @@ async def _answer(reader: asyncio.StreamReader, writer: asyncio.StreamWriter, pa
             writer.close()
             await writer.wait_closed()
     except (OSError, EOFError, asyncio.LimitOverrunError) as error:
-        log.debug("%s got no metrics: %r", writer.get_extra_info("peername"), error)
+        log.debug("could not send metrics to %s: %r", writer.get_extra_info("peername"), error)
 
 
 async def _respond(method: str, path: str, page: Page) -> tuple[HTTPStatus, str, bytes]:
@@ -85,5 +85,5 @@ async def _respond(method: str, path: str, page: Page) -> tuple[HTTPStatus, str,
     try:
         return HTTPStatus.OK, *await page()
     except Exception:
-        log.exception("the metrics cannot be collected")
+        log.exception("cannot collect the metrics")
         return HTTPStatus.INTERNAL_SERVER_ERROR, _TEXT, b"the metrics cannot be collected: see the log\n"

@@ -108,7 +108,7 @@ def _verdict(
         return remedies.named(conf, [controller_of(member.name)])
 
     if not running:
-        return "down", "", f"the database node of this {noun} does not run"
+        return "down", "", f"this {noun}'s database node is not running"
     if identity.state == "joining":
         return "degraded", "", ""
     if not view.leader:
@@ -139,7 +139,7 @@ def _verdict(
         return (
             "degraded",
             "",
-            f"the roles are still changing: {without_node_ids(view.roles.pending, noun) or off_target}",
+            f"roles are still changing: {without_node_ids(view.roles.pending, noun) or off_target}",
         )
     for member in members:
         if problem := view.running[member.dqlite_id].workers.job_problem or "":

@@ -77,20 +77,22 @@ class Credentials:
         """Raise BadCredentials if the certificate is not valid at `moment`, which must have a time zone."""
         if moment < self.begins:
             problem = f"{CERTIFICATE} is not valid before {self.begins:%Y-%m-%d %H:%M} UTC"
-            raise BadCredentials(problem, "set this machine's clock")
+            raise BadCredentials(problem, "correct this machine's clock")
         if moment > self.ends:
             # Only the clock's date: each change of this text is logged, and restarts the wait in the status.
-            clock = f"the clock here shows {moment:%Y-%m-%d}"
+            clock = f"the local clock shows {moment:%Y-%m-%d}"
             problem = f"{CERTIFICATE} expired at {self.ends:%Y-%m-%d %H:%M} UTC, and {clock}"
-            raise BadCredentials(problem, f"if that date is wrong, set this machine's clock; otherwise {_ASK_AGAIN}")
+            raise BadCredentials(
+                problem, f"if that date is wrong, correct this machine's clock; otherwise {_ASK_AGAIN}"
+            )
 
     def holds(self, moment: datetime.datetime) -> bool:
         return self.begins <= moment <= self.ends
 
 
 _ASK_AGAIN = (
-    "a new certificate is needed: the charm's leader signs one in its next hook; without a charm,"
-    " python -m dbaccessor.authority does"
+    "a new certificate is needed: the leader unit signs one in its next hook; without a charm, run python -m"
+    " dbaccessor.authority"
 )
 
 
@@ -117,19 +119,19 @@ def check(files: Mapping[str, bytes], controller_id: str | None) -> Credentials:
     """
     for name in (CERTIFICATE, CA, KEY):
         if not files.get(name, b"").strip():
-            when = " when its leader has signed" if name != KEY else ""
-            remedy = f"the charm writes it{when}; without a charm, python -m dbaccessor.authority does"
-            raise BadCredentials(f"{name} is not there yet", remedy)
+            when = " once the leader unit has signed the certificate" if name != KEY else ""
+            remedy = f"the charm writes it{when}; without a charm, run python -m dbaccessor.authority"
+            raise BadCredentials(f"{name} does not exist yet", remedy)
     authorities = _read(files, CA)
     retired = _read(files, RETIRED)
     own, *chain = _read(files, CERTIFICATE) or (None,)
     if own is None or not authorities:
-        raise BadCredentials(f"{CA if own else CERTIFICATE} holds no certificate", _ASK_AGAIN)
+        raise BadCredentials(f"{CA if own else CERTIFICATE} does not contain a certificate", _ASK_AGAIN)
     fields = _describe(own, files[KEY], authorities)
     named = controller_of(fields)
     if controller_id is not None and named != controller_id:
-        whose = f"of member {named}" if named else "of no member"
-        raise BadCredentials(f"{CERTIFICATE} is {whose}, and this is member {controller_id}", _ASK_AGAIN)
+        whose = f"for member {named}" if named else "not for a member"
+        raise BadCredentials(f"{CERTIFICATE} is {whose}, but this is member {controller_id}", _ASK_AGAIN)
     shown = "".join((own, *chain)).encode() + files[KEY]
     begins = _moment(fields["notBefore"])
     ends = _moment(fields["notAfter"])
@@ -147,13 +149,13 @@ def _describe(certificate: str, key: bytes, authorities: Iterable[str]) -> dict[
             problem = f"{CERTIFICATE} cannot be used: {error.verify_message}"
     except ssl.SSLError as error:
         if error.reason in ("KEY_VALUES_MISMATCH", "KEY_TYPE_MISMATCH", "NO_CERTIFICATE_ASSIGNED"):
-            problem = f"{CERTIFICATE} is for another key than {KEY}"
+            problem = f"{CERTIFICATE} does not match the key in {KEY}"
         elif "PEM" in str(error):  # The certificate has passed `_read`, so the unreadable block is the key.
-            problem = f"{KEY} holds no private key"
+            problem = f"{KEY} does not contain a private key"
         else:
             problem = f"{CERTIFICATE} cannot be used: {error.reason}"
     except ValueError:
-        problem = f"{CERTIFICATE} has a name that cannot be read"
+        problem = f"{CERTIFICATE} contains an unreadable name"
     raise BadCredentials(problem, _ASK_AGAIN)
 
 
@@ -171,5 +173,7 @@ def _read(files: Mapping[str, bytes], name: str) -> tuple[str, ...]:
             openssl.check_syntax(block)
             ssl.PEM_cert_to_DER_cert(block)
         except (ssl.SSLError, ValueError) as error:
-            raise BadCredentials(f"{name} cannot be read: its certificate {number} is damaged", _ASK_AGAIN) from error
+            raise BadCredentials(
+                f"{name} cannot be read: certificate {number} in the file is damaged", _ASK_AGAIN
+            ) from error
     return blocks

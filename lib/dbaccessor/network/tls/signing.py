@@ -69,7 +69,7 @@ class Authority:
         chain = certificates(content["chain"].encode())
         own = certificates(content["certificate"].encode())
         if len(own) != 1 or not content["key"]:
-            raise ValueError("a key and one certificate are expected")
+            raise ValueError("expected a key and one certificate")
         return cls(content["key"], pem(own[0]), tuple(map(pem, chain)))
 
 
@@ -139,15 +139,18 @@ def sign(authority: Authority, request_text: str, controller_id: str, now: datet
     """
     issuer = x509.load_pem_x509_certificate(authority.certificate.encode())
     if now < issuer.not_valid_before_utc:
-        raise BadClock(f"the clock here shows {now:%Y-%m-%d %H:%M} UTC, before the authority was made: set the clock")
+        raise BadClock(
+            f"the local clock shows {now:%Y-%m-%d %H:%M} UTC, which is before the authority was created: correct the"
+            " clock"
+        )
     try:
         asked = x509.load_pem_x509_csr(request_text.encode())
         key = asked.public_key()
         good = asked.is_signature_valid
     except (ValueError, TypeError, exceptions.UnsupportedAlgorithm) as error:
-        raise BadRequest(f"the certificate request of controller {controller_id} cannot be read") from error
+        raise BadRequest(f"the certificate request from controller {controller_id} cannot be read") from error
     if not good or not isinstance(key, ec.EllipticCurvePublicKey) or not isinstance(key.curve, ec.SECP256R1):
-        raise BadRequest(f"the certificate request of controller {controller_id} is not signed by a key of P-256")
+        raise BadRequest(f"the certificate request from controller {controller_id} is not signed with a P-256 key")
     purposes = x509.ExtendedKeyUsage([ExtendedKeyUsageOID.SERVER_AUTH, ExtendedKeyUsageOID.CLIENT_AUTH])
     # Controllers identify each other by the URI. Juju's own clients know no controller ids, and expect this host name.
     owner = [x509.UniformResourceIdentifier(cert_files.uri(controller_id)), x509.DNSName(cert_files.API_SERVER)]
@@ -278,7 +281,7 @@ def _builder(
 def _load_key(pem: str) -> ec.EllipticCurvePrivateKey:
     key = serialization.load_pem_private_key(pem.encode(), None)
     if not isinstance(key, ec.EllipticCurvePrivateKey):
-        raise ValueError("not a key of an elliptic curve")
+        raise ValueError("not an elliptic curve key")
     return key
 
 

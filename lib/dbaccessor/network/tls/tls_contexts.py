@@ -36,12 +36,12 @@ UNKNOWN_AUTHORITY = "it does not trust the authority of this member's certificat
 # OpenSSL's names for the alerts that the other side sends before it disconnects, and their meaning.
 _ALERTS = {
     "TLSV1_ALERT_UNKNOWN_CA": UNKNOWN_AUTHORITY,
-    "SSLV3_ALERT_CERTIFICATE_EXPIRED": "it says that this member's certificate has expired: compare the clocks",
+    "SSLV3_ALERT_CERTIFICATE_EXPIRED": "it reports that this member's certificate has expired: compare the clocks",
     "SSLV3_ALERT_BAD_CERTIFICATE": "it does not accept this member's certificate",
     "SSLV3_ALERT_CERTIFICATE_UNKNOWN": "it does not accept this member's certificate",
     "TLSV13_ALERT_CERTIFICATE_REQUIRED": "it requires a certificate",
-    "TLSV1_ALERT_PROTOCOL_VERSION": "it speaks another version of TLS",
-    "PEER_DID_NOT_RETURN_A_CERTIFICATE": "it shows no certificate",
+    "TLSV1_ALERT_PROTOCOL_VERSION": "it uses a different TLS version",
+    "PEER_DID_NOT_RETURN_A_CERTIFICATE": "it did not present a certificate",
 }
 # OpenSSL's numbers for errors in the other side's certificate.
 _FAULTS = {9: "its certificate is not valid yet: compare the clocks", 10: "its certificate has expired"}
@@ -61,7 +61,7 @@ class Peer:
 
     def __str__(self) -> str:
         if self.grant is not None:
-            return f"the application of {self.grant.database}"
+            return f"the application using {self.grant.database}"
         return f"member {self.controller_id}" if self.controller_id else "a client"
 
 
@@ -190,7 +190,7 @@ class Keyring:
             try:
                 with path.open("rb") as file:
                     if name == cert_files.KEY and stat.S_IMODE(os.fstat(file.fileno()).st_mode) & 0o077:
-                        raise BadCredentials(f"{path} may be read by others than its owner", f"chmod 600 {path}")
+                        raise BadCredentials(f"{path} is accessible to users other than its owner", f"chmod 600 {path}")
                     found[name] = pem.clean(reader.decode(file.read(reader.MAX_BYTES + 1), str(path))).encode()
             except FileNotFoundError:
                 continue
@@ -198,7 +198,7 @@ class Keyring:
                 raise BadCredentials(str(error), "replace the file") from None
             except OSError as error:
                 problem = f"{path} cannot be read: {error.strerror}"
-                raise BadCredentials(problem, "see the folder's owner and modes") from error
+                raise BadCredentials(problem, "check the directory's owner and permissions") from error
         return found
 
 
@@ -210,7 +210,9 @@ def _paths(directory: Path) -> tuple[Path, ...]:
 def explain(error: OSError | EOFError) -> str:
     """Say in a few words why a handshake, or the first exchange after it, failed."""
     if isinstance(error, ssl.SSLCertVerificationError):
-        return _FAULTS.get(error.verify_code, f"its certificate is not of a trusted authority ({error.verify_message})")
+        return _FAULTS.get(
+            error.verify_code, f"its certificate is not signed by a trusted authority ({error.verify_message})"
+        )
     gone = isinstance(error, ssl.SSLEOFError | EOFError | ConnectionResetError | BrokenPipeError)
     # Which error a cut handshake gives depends on its step, and on the versions of Python and OpenSSL.
     gone |= isinstance(error, ssl.SSLZeroReturnError | ssl.SSLSyscallError)
@@ -221,8 +223,8 @@ def explain(error: OSError | EOFError) -> str:
     if isinstance(error, ssl.SSLError):
         reason = getattr(error, "reason", None) or ""
         if not reason:
-            return f"the TLS handshake has failed ({error})"
-        return _ALERTS.get(reason, f"it does not speak TLS 1.3 ({reason.replace('_', ' ').lower() or error})")
+            return f"the TLS handshake failed ({error})"
+        return _ALERTS.get(reason, f"it does not support TLS 1.3 ({reason.replace('_', ' ').lower() or error})")
     return str(error) or type(error).__name__
 
 

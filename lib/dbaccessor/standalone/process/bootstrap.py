@@ -30,9 +30,9 @@ _PAUSE_SECONDS = 0.1
 # A running member calls each listed address once in a round.
 _LISTEN_ROUNDS = 2
 _CALLED = (
-    "member {} of an existing cluster calls this address, so this member bootstraps no second one. To join, start it"
-    " with that cluster's `members` and `cluster`. For a new cluster, use another port, or stop the existing one;"
-    " then start this member again"
+    "member {} of an existing cluster is connecting to this address, so this member will not bootstrap a second"
+    " cluster. To join, start it with that cluster's `members` and `cluster`. For a new cluster, use another port or"
+    " stop the existing cluster, then start this member again"
 )
 
 
@@ -53,8 +53,8 @@ async def may_bootstrap(settings: Settings, state_dir: Path, on_wait: Callable[[
         if not (problems := [answer for answer in answers if isinstance(answer, str)]):
             return True
         on_wait(
-            f"the other members must start too ({', '.join(members)}). This member has no data, and bootstraps the"
-            f" cluster only when all others answer: {'; '.join(problems)}"
+            f"the other members must also be started ({', '.join(members)}). This member has no data, and will only"
+            f" bootstrap the cluster once all the others respond: {'; '.join(problems)}"
         )
         await asyncio.sleep(_PAUSE_SECONDS)
 
@@ -92,7 +92,7 @@ async def hear_cluster(settings: Settings, on_wait: Callable[[str], None]) -> Ch
     proxy.start()
     try:
         await _listen(proxy, settings, on_wait)
-        on_wait("this member has no data, and listens for an existing cluster before it bootstraps one")
+        on_wait("this member has no data, and is listening for an existing cluster before it bootstraps one")
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(_LISTEN_ROUNDS * (times.watch_seconds + times.ask_seconds)) as limit:
                 while True:
@@ -129,7 +129,7 @@ async def _listen(proxy: Proxy, settings: Settings, on_wait: Callable[[str], Non
 
 
 async def _refuse(_: MembershipRequest) -> Outcome:
-    return Outcome(False, "this member is in no cluster")
+    return Outcome(False, "this member is not in a cluster")
 
 
 async def _ask(dialer: Dialer, member: str, address: str) -> Answer | str:
@@ -145,5 +145,5 @@ async def _ask(dialer: Dialer, member: str, address: str) -> Answer | str:
     if answer.controller_id == member or (member == address and dialer.book.is_same(answer.address, address)):
         return answer
     conversation.look_elsewhere()
-    problem = f"{address} does not answer as member {member}, but as {answer.controller_id or 'none'}"
+    problem = f"{address} should be member {member}, but responded as {answer.controller_id or 'none'}"
     return f"{problem} (give every machine the same `members`)"

@@ -37,7 +37,7 @@ async def run(worker: Worker, state_dir: Path) -> None:
             async with socket_server.serving(state_dir, hint_socket.FILE_NAME, service.serve):
                 await asyncio.Event().wait()
         except OSError as error:  # A full disk must not keep the member from starting.
-            log.warning("each program in %s will search for the leader by itself: %s", state_dir, error)
+            log.warning("each program using %s will have to find the leader itself: %s", state_dir, error)
 
 
 class Service:

@@ -48,11 +48,11 @@ _WAITING_SECONDS = 1.0
 _IDLE_SECONDS = 4.0
 # A killed process may release its lock a moment before its port.
 _PORT_SECONDS = 2.0
-_PORT_REMEDY = "give an address of this machine, and a `port` that no other cluster or program uses there"
+_PORT_REMEDY = "specify an address of this machine and a `port` that no other cluster or program is using"
 # A secret suggests several machines. But a variable that a shell has dropped looks like one that was never set.
 _ALONE = (
-    "this member bootstraps a new cluster alone, because `members` lists no other member. If it should join others,"
-    " stop it, move %s away, and start it with all members in `members`"
+    "this member is bootstrapping a new cluster alone because `members` lists no other member. If it should join an"
+    " existing cluster, stop it, move %s away, and start it with all members in `members`"
 )
 _RENEWAL_SECONDS = 24 * 3600.0
 _STOP_SECONDS = 40.0
@@ -92,7 +92,7 @@ class Member:
         self._settings = settings
         self._state_dir = state_dir
         self._is_for_clients = first_hello is not None
-        self._wait = "the member starts"
+        self._wait = "the member is starting"
         self._listens = False
         self.has_served = False
         self._accessor: DbAccessor | None = None
@@ -108,13 +108,13 @@ class Member:
 
     def _readiness(self) -> State:
         if self.clients.must_stop.is_set():
-            return State(self._listens, waits_for="the member stops")
+            return State(self._listens, waits_for="the member is stopping")
         try:
             status = self._accessor.describe() if self._accessor else None
         except errors.NotReady:
             status = None
         if status is None:
-            return State(self._listens, waits_for=self._wait or "the member starts")
+            return State(self._listens, waits_for=self._wait or "the member is starting")
         state = State.of(status)
         return State(listens=True, waits_for=self.also_waits_for) if state.is_ready and self.also_waits_for else state
 
@@ -164,7 +164,7 @@ class Member:
     def _report(self, error: BaseException) -> Ending:
         is_foreseen = isinstance(error, errors.DbAccessorError | BadConf | authority.NotDone | OSError)
         if self.has_served or not is_foreseen:
-            log.critical("the member in %s fails", self._state_dir, exc_info=error)
+            log.critical("the member in %s has failed", self._state_dir, exc_info=error)
             ending = Ending("NotReady" if self.has_served else "Refused", f"the member has failed: {error!r}")
         elif isinstance(error, errors.DbAccessorError):
             ending = Ending(type(error).__name__, str(error))

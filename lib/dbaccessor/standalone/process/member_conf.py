@@ -63,7 +63,7 @@ def _cluster_name(settings: Settings, stored: conf.ControllerConf | Identity | N
         return stored.cluster_uuid
     # A member may still join a cluster that has got such a name from an earlier version.
     if found and (variable := spelling.unexpanded(settings.cluster_name)):
-        raise conf.BadConf(f"`cluster` has the unexpanded variable {variable}: write its value instead")
+        raise conf.BadConf(f"`cluster` contains the unexpanded variable {variable}: use its value instead")
     return settings.cluster_name
 
 
@@ -87,6 +87,6 @@ def _check_secret(
     others = {a for i, a in written.others.items() if i not in departed}
     if others and not (settings.address == written.local_address and others <= {a for _, a in settings.members}):
         raise conf.BadConf(
-            f"{state_dir} belongs to the member at {written.local_address} of a cluster with TLS, and these settings"
-            " have no `secret`: give that member's settings; or start it, and give only `directory`"
+            f"{state_dir} belongs to the member at {written.local_address} in a cluster that uses TLS, but these"
+            " settings have no `secret`: pass that member's settings, or start it and pass only `directory`"
         )

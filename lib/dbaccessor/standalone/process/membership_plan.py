@@ -79,7 +79,7 @@ def plan(request: Request, facts: Facts) -> Plan:
     goes = "" if request.command == "add-member" else _find(request.member, facts)
     if earlier := natural_order.sort(facts.earlier - {goes}):
         raise errors.Refused(
-            f"member {', '.join(earlier)} would not learn of the change: upgrade it to version 0.4.0 or later, and run"
+            f"member {', '.join(earlier)} would not learn of the change: upgrade it to version 0.4.0 or later and run"
             " it with connect or serve; or change `members` and `departed`, and restart the members one at a time"
         )
     if request.command == "add-member":
@@ -109,7 +109,7 @@ def _find(word: str, facts: Facts) -> str:
     for addresses in (listed, removed):
         if word and (member := member_names.find(word, addresses, facts.conf.dqlite_port)):
             return member
-    raise errors.Refused(f"there is no member {word}; there are {', '.join(natural_order.sort(listed))}")
+    raise errors.Refused(f"unknown member {word}; the members are {', '.join(natural_order.sort(listed))}")
 
 
 def _id_at(address: str, facts: Facts) -> str:
@@ -124,7 +124,7 @@ def _id_at(address: str, facts: Facts) -> str:
         # A removed member does not answer. If it is started again, it can join only under its own id.
         member = natural_order.sort(former)[-1]
         raise errors.Refused(
-            f"{address} was the address of the removed member {member}: give {member}={address} if the member there"
+            f"{address} was the address of the removed member {member}: specify {member}={address} if the member there"
             f" has that id, or {address}={address} if it has none"
         )
     return address
@@ -132,10 +132,12 @@ def _id_at(address: str, facts: Facts) -> str:
 
 def _replace(goes: str, request: Request, facts: Facts) -> Plan:
     if goes in facts.answering:
-        raise errors.Refused(f"member {goes} still runs: first use add-member for the new one, and then remove-member")
+        raise errors.Refused(
+            f"member {goes} is still running: use add-member for the new member first, then remove-member"
+        )
     address = request.address or _last_address(goes, facts)
     if not address:
-        raise errors.Refused(f"member {goes} was removed: give the new machine's address")
+        raise errors.Refused(f"member {goes} was removed: specify the new machine's address")
     comes = request.new_id or (_id_at(address, facts) if request.address else goes)
     if comes == goes:  # The leader removes the old node when the new one joins.
         return Plan("", comes, _add(comes, address, facts))
@@ -150,18 +152,23 @@ def _add(member: str, address: str, facts: Facts, instead_of: str = "") -> dict[
     if not _ID.fullmatch(member):
         raise errors.Refused(f"{member[:60]!r} is not a valid id: use letters, digits, dots and hyphens")
     if member not in facts.changes.members and len(facts.changes.members) >= MAX_IDS:
-        raise errors.Refused(f"commands have named {MAX_IDS} ids: reuse a removed member's, or extend `members`")
+        raise errors.Refused(
+            f"membership commands have reached the limit of {MAX_IDS} ids: reuse a removed member's id, or extend"
+            " `members`"
+        )
     if owner not in (None, instead_of):
-        raise errors.Refused(f"{address} is the address of member {owner}: give another one, or remove that member")
+        raise errors.Refused(
+            f"{address} is the address of member {owner}: choose another address, or remove that member"
+        )
     if conf.tls == "off" and host_port.parse(address).is_remote:
         raise errors.Refused(f"{address} is on another machine: first restart all members with a `secret`")
     if member in facts.departed:
-        raise errors.Refused(f"{member} is in `departed`: give another id, or restart all members without that entry")
+        raise errors.Refused(f"{member} is in `departed`: choose another id, or restart all members without that entry")
     before = _last_address(member, facts)
     moves = before and host_port.comparable(before, conf.dqlite_port) != host_port.comparable(address, conf.dqlite_port)
     if moves and not (member in conf.db_bind_addresses and facts.is_only_invited(member)):
         # If the old machine returned, each of the two would take the other's place again and again.
-        raise errors.Refused(f"the id {member} belongs to the machine at {before}: give the new machine another id")
+        raise errors.Refused(f"the id {member} belongs to the machine at {before}: give the new machine a different id")
     return {member: _next(member, address, facts, removed=False)}
 
 
@@ -179,16 +186,18 @@ def _remove(member: str, facts: Facts) -> dict[str, Change]:
 def _check_quorum(member: str, facts: Facts) -> None:
     # Otherwise one member's list could lack a majority of the voters, and that member could go on alone beside them.
     if leaving := natural_order.sort(facts.nodes & set(facts.conf.departed)):
-        raise NotYet(f"member {', '.join(leaving)} is still being removed: see dbaccessor status, and repeat this")
+        raise NotYet(
+            f"member {', '.join(leaving)} is still being removed: see dbaccessor status, then repeat the command"
+        )
     if facts.nodes == {member}:
-        raise errors.Refused(f"{member} is the last member, and has the only copy of the data: add another one first")
+        raise errors.Refused(f"{member} is the last member and has the only copy of the data: add another member first")
     if not (staying := facts.voters - {member}):
-        raise NotYet(f"member {member} is the only voter: repeat this when another member has caught up")
+        raise NotYet(f"member {member} is the only voter: repeat the command once another member has caught up")
     if len(staying & facts.healthy) < quorum.quorum(len(staying)):
         down = ", ".join(natural_order.sort(staying - facts.healthy))
         raise errors.Refused(
-            f"without member {member}, writes would stop, because member {down} is down or stores nothing: first"
-            " revive, replace or remove that one"
+            f"without member {member}, writes would stop, because member {down} is down or not storing writes: revive,"
+            " replace or remove that member first"
         )
 
 

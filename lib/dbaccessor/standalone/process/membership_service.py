@@ -45,7 +45,7 @@ _LEADER_SECONDS: Final = 5.0
 _DECIDE_SECONDS: Final = 20.0
 _EFFECT_SECONDS: Final = 30.0
 _AFTER_REBUILD: Final = (
-    "the others rejoin when they reach this member; for one that is gone, use replace-member or remove-member"
+    "the others will rejoin when they reach this member; use replace-member or remove-member for any that are lost"
 )
 _READ: Final = "SELECT value FROM controller_config WHERE \"key\" = 'member-changes'"
 _WRITE: Final = (
@@ -99,7 +99,7 @@ class _Service:
             try:
                 await stack.enter_async_context(command_socket.serving(self._state_dir, self._execute))
             except OSError as error:  # A full disk must not keep the member from starting.
-                log.warning("the commands for members will not work in %s: %s", self._state_dir, error)
+                log.warning("membership commands will not work in %s: %s", self._state_dir, error)
             group.create_task(self._watch_row())
             while True:
                 self._learn()
@@ -148,7 +148,7 @@ class _Service:
             self._problem = ""
         except (BadConf, NewerFile, OSError) as error:
             if str(error) != self._problem:
-                log.error("a change of members cannot be saved: %s", error)
+                log.error("cannot save a membership change: %s", error)
             self._problem = str(error)
         return is_in_force
 
@@ -171,9 +171,11 @@ class _Service:
             request = await self._check_newcomer(request)
             listening = self._proxy.listening
             if problem := listener.loopback_problem(self._conf, listening, [request.address]):
-                raise errors.Refused(f"{request.address} could not join, because {problem.cause}: {problem.remedy}")
+                raise errors.Refused(
+                    f"{request.address} would be unable to join, because {problem.cause}: {problem.remedy}"
+                )
         plan = await self._decide_in_turn(request)
-        log.info("%s: %s", request.command, dict(plan.changes) or "nothing changes")
+        log.info("%s: %s", request.command, dict(plan.changes) or "no changes")
         return await self._await_effect(plan)
 
     async def _decide_in_turn(self, request: Request) -> Plan:
@@ -193,7 +195,9 @@ class _Service:
         except host_port.BadAddress as error:
             raise errors.Refused(str(error)) from error
         if place.is_wildcard:
-            raise errors.Refused(f"{place} names no machine: give the address at which the others reach the new one")
+            raise errors.Refused(
+                f"{place} does not identify a machine: specify the address at which the other members reach the new one"
+            )
         request = msgspec.structs.replace(request, address=str(place))
         if self._dialer.keyring is None and place.is_remote:
             return request  # Send nothing unencrypted. `membership_plan` refuses this.
@@ -204,7 +208,7 @@ class _Service:
         except DialError:
             return request
         if request.new_id not in ("", answer.controller_id):
-            raise errors.Refused(f"{place} answers as member {answer.controller_id}: correct the id or the address")
+            raise errors.Refused(f"{place} responded as member {answer.controller_id}: correct the id or the address")
         if answer.holds_data and not self._advertisement.cluster.includes(
             answer.cluster_uuid, answer.epoch, answer.name
         ):
@@ -213,7 +217,10 @@ class _Service:
                 " directory and this cluster's `members`"
             )
         if answer.changes is None:
-            raise errors.Refused(f"{place} would not learn of changes: run connect or serve of 0.4.0 or later there")
+            raise errors.Refused(
+                f"{place} would not learn of membership changes: run connect or serve there, with version 0.4.0 or"
+                " later"
+            )
         return msgspec.structs.replace(request, new_id=answer.controller_id)
 
     async def _decide(self, request: Request) -> Plan:
@@ -222,7 +229,7 @@ class _Service:
 
         async def decide(tx: Transaction) -> tuple[Plan, Changes]:
             if not self._learn(self._from_row((await tx.query(_READ)).rows)):
-                raise membership_plan.NotYet(self._problem or "another change of members is under way: repeat this")
+                raise membership_plan.NotYet(self._problem or "another membership change is in progress: try again")
             facts = self._facts(view)
             plan = membership_plan.plan(request, facts)
             if not plan.changes or view.identity is None:
@@ -242,7 +249,7 @@ class _Service:
             if self._loop.time() >= deadline:
                 waits = (f"{w.reason} ({w.remedy})" for w in self._worker.status().waits if w.remedy)
                 reason = "; ".join(waits) or "see dbaccessor status"
-                raise errors.NotReady(f"nothing was changed, because this member has no leader: {reason}")
+                raise errors.NotReady(f"nothing was changed because this member has no leader: {reason}")
             await asyncio.sleep(_PAUSE_SECONDS)
         return view
 
@@ -282,21 +289,24 @@ class _Service:
             if self._loop.time() >= deadline:
                 keep = f"keep member {plan.goes} running until dbaccessor status no longer lists it"
                 remedy = keep if plan.goes in nodes else f"see the log of member {', '.join(behind) or 'here'}"
-                raise errors.Indefinite(f"the change is recorded, but is still in progress: {remedy}")
+                raise errors.Indefinite(f"the change has been recorded but is still in progress: {remedy}")
             await asyncio.sleep(_PAUSE_SECONDS)
 
 
 def _report(plan: Plan, conf: ControllerConf, view: ClusterView) -> list[str]:
-    lines = [f"member {plan.goes} is removed: stop it for good"] if plan.goes else []
+    lines = [f"member {plan.goes} has been removed: stop it permanently"] if plan.goes else []
     running = {controller_of(member.name) for member in view.members if member.dqlite_id in view.alive}
     if plan.comes in running:
         lines.append(f"{plan.comes} is a member")
     elif plan.comes in view.answers:
-        lines.append(f"member {plan.comes} joins now: dbaccessor status shows when it has caught up")
+        lines.append(f"member {plan.comes} is joining: dbaccessor status shows when it has caught up")
     elif plan.comes:
         listed = conf.db_bind_addresses
         members = ",".join(i if i == listed[i] else f"{i}={listed[i]}" for i in natural_order.sort(listed))
-        lines.append(f"member {plan.comes} may join: start it with an empty directory, and with the members {members}")
+        lines.append(f"member {plan.comes} can now join: start it with an empty directory and the members {members}")
     elif len(view.members) < 3:
-        lines.append("the cluster has fewer than three members, so the loss of one stops writes")
-    return [*lines, "correct `members` on every machine, without a restart: a member that has lost its disk needs it"]
+        lines.append("the cluster has fewer than three members, so losing one stops writes")
+    return [
+        *lines,
+        "update `members` on every machine (no restart is needed): a member that loses its disk relies on it",
+    ]

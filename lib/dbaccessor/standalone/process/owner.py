@@ -39,7 +39,7 @@ def become(state_dir: Path, needed: Iterable[str | Path] = ()) -> None:
             return
     except OSError as error:  # In a container, root may lack the capability.
         if deciding.name == _CONF:
-            raise PermissionError(f"run this as the user that owns {state_dir}: {error.strerror}") from error
+            raise PermissionError(f"run this command as the user that owns {state_dir}: {error.strerror}") from error
     with contextlib.suppress(OSError):
         os.setresuid(0, 0, 0)
         os.setresgid(*before[0])

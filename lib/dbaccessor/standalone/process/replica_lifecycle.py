@@ -33,7 +33,7 @@ def find_obstacle(is_wanted: bool, members: Sequence[Member], local_id: int | No
     if not is_wanted:
         return LocalReads(False, OFF, lasting=True)
     if platform.machine() != "x86_64":
-        return LocalReads(False, f"they are not tested on the processor {platform.machine()}", lasting=True)
+        return LocalReads(False, f"local reads have not been tested on {platform.machine()}", lasting=True)
     roles = [member.role for member in members]
     if 0 < (voters := roles.count(Role.VOTER)) < MIN_VOTERS:
         return LocalReads(False, f"{shared_state.TOO_FEW_VOTERS}, and the cluster has {voters}", lasting=True)
@@ -89,11 +89,11 @@ class AccessorWithReplica(DbAccessor):
         if obstacle := self._obstacle():
             return obstacle
         if self._running.running_node() is None:
-            return LocalReads(False, "the node does not run")
+            return LocalReads(False, "the node is not running")
         if cluster is None or cluster.leader is None:
             return LocalReads(False, "no leader is known")
         if any(member.leader and member.version.startswith(_WITHOUT_READ_INDEX) for member in cluster.members):
-            return LocalReads(False, "the leader runs a version before 0.4.0")
+            return LocalReads(False, "the leader is running a version older than 0.4.0")
         reason = BUILDING if self._applier is None else self._applier.reason
         return LocalReads(not reason, reason)
 

@@ -53,7 +53,7 @@ class Cluster:
         check_database(database)
         deadline = time.monotonic() + wait_seconds
         warnings = WaitWarnings("dbaccessor.connect")
-        warnings.observe("the member starts", time.monotonic())
+        warnings.observe("the member is starting", time.monotonic())
         while (supervisor := self.supervisor) is not None:
             is_prepared = supervisor.is_prepared()
             if database in self._created and not supervisor.lacks_functions():
@@ -64,12 +64,12 @@ class Cluster:
             try:
                 self.client.require_open()
                 if not is_prepared:
-                    raise errors.NotReady("the member does not listen yet")
+                    raise errors.NotReady("the member is not listening yet")
                 self._create(database, deadline)
             except creation.PASSING as error:
                 reason = supervisor.waits_for() or without_node_ids(str(error), "member")
                 if time.monotonic() + _PAUSE_SECONDS >= deadline:
-                    raise errors.NotReady(f"the cluster does not serve after {wait_seconds:g} s: {reason}") from error
+                    raise errors.NotReady(f"the cluster is not serving after {wait_seconds:g} s: {reason}") from error
                 warnings.observe(reason, time.monotonic())
                 time.sleep(_PAUSE_SECONDS)
             else:
@@ -128,8 +128,8 @@ def refuse_during_shutdown() -> None:
     """Raise Refused if the interpreter can no longer import modules or run the client's threads."""
     if sys.is_finalizing():
         raise errors.Refused(
-            "cannot connect while the interpreter is ending: connect before the program exits, or store your last rows"
-            " in an `atexit` function"
+            "cannot connect during interpreter shutdown: connect before the program exits, or store your last rows in"
+            " an `atexit` function"
         )
 
 
@@ -141,7 +141,7 @@ def get(settings: Settings) -> Cluster:
         if settings not in process.clusters:
             if settings.address and any(s.address and s.directory == settings.directory for s in process.clusters):
                 raise errors.Refused(
-                    f"this process runs a member in {settings.directory} already, with other arguments"
+                    f"this process is already running a member in {settings.directory} with different arguments"
                 )
             process.clusters[settings] = Cluster(settings)
         return process.clusters[settings]

@@ -43,4 +43,4 @@ async def _finish(databases: Databases, name: str, deadline: float) -> None:
         if isinstance(error, PASSING):
             raise
         # For example, the database is full. Only a program that can open it is able to repair that.
-        log.warning("the creation of the database %s cannot be completed: %s", name, error)
+        log.warning("cannot finish creating the database %s: %s", name, error)

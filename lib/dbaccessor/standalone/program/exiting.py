@@ -28,7 +28,9 @@ _CONTAINERS: Final = (dict, list, tuple, set, collections.deque)
 _MAX_DISTANCE: Final = 12
 _MAX_ITEMS: Final = 1000
 _MAX_NESTING: Final = 3
-_IN_USE: Final = "dbaccessor: a thread still runs, so {} cannot store last writes: join the thread before the exit"
+_IN_USE: Final = (
+    "dbaccessor: a thread is still running, so {} cannot store its final writes: join the thread before exiting"
+)
 
 
 def call_last(work: Callable[[], None]) -> None:

@@ -67,7 +67,7 @@ def launch(
     try:
         return int(pid.split()[-1]) or None  # A .pth file may have printed something before.
     except (IndexError, ValueError):
-        reason = problem.decode(errors="replace").strip() or f"{command[0]} has ended with status {process.returncode}"
+        reason = problem.decode(errors="replace").strip() or f"{command[0]} exited with status {process.returncode}"
         raise errors.Refused(f"the member cannot start: {reason}") from None
 
 
@@ -90,7 +90,7 @@ def interpreter() -> str:
     for candidate in candidates:
         if os.access(candidate, os.X_OK):
             return str(candidate)
-    raise errors.Refused(f"the member cannot start: there is no {candidates[0]}; run `dbaccessor serve` instead")
+    raise errors.Refused(f"the member cannot start: {candidates[0]} does not exist; run `dbaccessor serve` instead")
 
 
 def _environment(settings: Settings) -> dict[str, str]:

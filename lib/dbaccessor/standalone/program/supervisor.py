@@ -169,11 +169,11 @@ class Supervisor:
         elif (words := launching.last_words(self._state_dir)) and not has_spoken and self._member_pid is not None:
             self._record_end(words, errors.Refused(f"the member cannot start: {words}"))
         elif has_spoken or self._member_pid is not None:
-            self._record_end(words or "it was killed, perhaps for lack of memory", None)
+            self._record_end(words or "it was killed, possibly because the system ran out of memory", None)
         self._reap()
 
     def _record_end(self, reason: str, failure: errors.DbAccessorError | None) -> None:
-        trouble = f"the member in {self._state_dir} has ended: {reason}"
+        trouble = f"the member in {self._state_dir} has exited: {reason}"
         if trouble != self.trouble:
             log.error("%s", trouble)
         self.trouble = trouble

@@ -66,7 +66,8 @@ def parse(text: str) -> HostPort:
             if name and not _NUMBER.fullmatch(name[1]):
                 return HostPort(name[0], port)
     raise BadAddress(
-        f"{text[:60]!r} is no address: give a host name or an IP address, as HOST, HOST:PORT or [IPV6]:PORT"
+        f"{text[:60]!r} is not a valid address: expected a host name or an IP address, as HOST, HOST:PORT or"
+        " [IPV6]:PORT"
     )
 
 

@@ -61,7 +61,7 @@ def is_text(text: str) -> bool:
 def _line(parts: list[str], number: int, name: str) -> str:
     line = "".join(parts)
     if not is_text(line):
-        raise Unreadable(f"line {number} of {name} is not text in UTF-8 or UTF-16: save it with the encoding UTF-8")
+        raise Unreadable(f"line {number} of {name} is not valid UTF-8 or UTF-16: save the file as UTF-8")
     return line.removeprefix("\ufeff")  # After `cat`, each of the files brings its own byte order mark.
 
 
@@ -75,7 +75,7 @@ def _chunks(stream: IO[bytes], name: str, exact: bool) -> Iterator[str]:
             content = read_some(_CHUNK_BYTES)
         yield decoder.decode(b"", final=True)
     except UnicodeDecodeError:
-        raise Unreadable(f"{name} begins as UTF-16, but is damaged: save it with the encoding UTF-8") from None
+        raise Unreadable(f"{name} starts as UTF-16 but is damaged: save the file as UTF-8") from None
 
 
 def _decoder(head: bytes) -> codecs.IncrementalDecoder:

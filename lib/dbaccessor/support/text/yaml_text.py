@@ -14,7 +14,7 @@ _QUOTED: Final = re.compile(r""" ?(?!'<[a-z ]+>'|'[:,\]}]')(?<!\S)['"].*""", re.
 
 
 class NotYaml(ValueError):
-    """The message begins with "not YAML", and names the line."""
+    """The message begins with "not valid YAML", and names the line."""
 
 
 def load(text: str) -> Any:
@@ -32,13 +32,15 @@ def safe_errors() -> Iterator[None]:
     try:
         yield
     except yaml.MarkedYAMLError as error:
-        line = f" in line {error.problem_mark.line + 1}" if error.problem_mark else ""
+        line = f" on line {error.problem_mark.line + 1}" if error.problem_mark else ""
         if (error.problem or "").startswith(r"found character '\t'"):
-            raise NotYaml(f"not YAML{line}: it has a tab; use spaces instead") from None
-        raise NotYaml(f"not YAML{line}: {_QUOTED.sub('', error.problem or 'unreadable')}") from None
+            raise NotYaml(f"not valid YAML{line}: it contains a tab; use spaces instead") from None
+        raise NotYaml(f"not valid YAML{line}: {_QUOTED.sub('', error.problem or 'unreadable')}") from None
     except yaml.YAMLError:
-        raise NotYaml("not YAML: it has characters that YAML does not allow") from None
+        raise NotYaml("not valid YAML: it contains characters that are not allowed") from None
     except RecursionError:
-        raise NotYaml("not YAML: it is nested too deeply") from None
+        raise NotYaml("not valid YAML: it is nested too deeply") from None
     except (ValueError, TypeError, AttributeError, LookupError, OverflowError):
-        raise NotYaml("not YAML: a value looks like a date or a number, but is none; put it in quotes") from None
+        raise NotYaml(
+            "not valid YAML: a value looks like a date or a number but is not one; put it in quotes"
+        ) from None

@@ -271,7 +271,7 @@ def test_another_database_is_not_opened(shop, name):
 
     failure = link.ask(RequestType.OPEN, (name.format(shop.database), 0, ""))
 
-    assert failure.message == f"this credential opens only the database {shop.database}"
+    assert failure.message == f"this credential only grants access to the database {shop.database}"
     assert link.stream.recv(1) == b""
 
 
@@ -467,7 +467,7 @@ def test_without_its_grant_a_credential_loses_its_connections_and_the_data_stays
 
 
 def test_the_client_names_the_only_database(shop):
-    with pytest.raises(dbapi.DatabaseError, match=f"opens only the database {shop.database}"):
+    with pytest.raises(dbapi.DatabaseError, match=f"only grants access to the database {shop.database}"):
         dbaccessor.connect(tls=shop.folder, database="controller").execute("SELECT * FROM controller_node")
 
 

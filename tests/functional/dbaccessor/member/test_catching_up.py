@@ -119,7 +119,7 @@ def test_member_whose_raft_has_stopped_says_so_and_restarts(cluster: Cluster, ro
 
     lead(cluster, heir)
 
-    cause = "has failed a write: persist metadata" if native.load().pinned else raft_watch.STOPPED
+    cause = "failed: persist metadata" if native.load().pinned else raft_watch.STOPPED
     cluster.wait(lambda: cause in shown(cluster, n)["problem"], "the cause is named")
     cluster.freeze(n)
     for file in files:
@@ -150,7 +150,7 @@ def test_member_that_cannot_install_a_snapshot_says_so_and_gets_the_data_later(c
 
     cluster.configure([0, 1])
 
-    cause = "has failed a write: install snapshot" if native.load().pinned else raft_watch.NOT_INSTALLED
+    cause = "failed: install snapshot" if native.load().pinned else raft_watch.NOT_INSTALLED
     cluster.wait(lambda: cause in (cluster.root / "1.log").read_text(), "the cause is named")
     resource.prlimit(cluster.pid(1), resource.RLIMIT_FSIZE, (resource.RLIM_INFINITY,) * 2)
     cluster.wait(lambda: cluster.role_counts(0)[0] == 2 and is_current(cluster, 1), "it has caught up", 90)

@@ -83,7 +83,7 @@ def test_new_leader_changes_nothing_before_it_has_committed_an_entry(nodes: Rela
                 lambda: gate.assign(nodes.ids[2], Role.STANDBY),
                 lambda: gate.remove(nodes.ids[2]),
             ):
-                with pytest.raises(errors.NotReady, match=with_facts("not committed", "term")):
+                with pytest.raises(errors.NotReady, match=with_facts("not yet committed", "term")):
                     await change()
                 assert await new.cluster() == before
                 assert not gate.is_changing()
@@ -146,7 +146,7 @@ def test_waiting_promotion_outlasts_its_caller_but_not_its_term(nodes: Relayed, 
         with pytest.raises(errors.Indefinite):
             await gate.assign(9, Role.VOTER)
         assert gate.is_changing()
-        with pytest.raises(errors.NotReady, match="an earlier change"):
+        with pytest.raises(errors.NotReady, match="an earlier membership change"):
             await gate.remove(9)
 
         async def has_ended() -> bool:

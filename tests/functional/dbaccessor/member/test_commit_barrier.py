@@ -24,11 +24,11 @@ def test_leader_proof_needs_a_leader_with_a_quorum(three: Processes):
         three.kill(asking)
         await commit_barrier.require(three, three.name(leader), DEADLINE_SECONDS)
 
-        with pytest.raises(errors.NotReady, match="keeps its data"):
+        with pytest.raises(errors.NotReady, match="is keeping its data"):
             await commit_barrier.require(three, three.name(other), 0.1)
         three.kill(other)
         assert await three.leader() == leader
-        with pytest.raises(errors.NotReady, match="keeps its data"):
+        with pytest.raises(errors.NotReady, match="is keeping its data"):
             await commit_barrier.require(three, three.name(leader), 0.3)
 
     asyncio.run(play())

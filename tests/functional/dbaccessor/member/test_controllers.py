@@ -45,7 +45,9 @@ def test_controller_without_bind_address_waits_until_one_is_configured(cluster):
     assert wait["since"]
 
     cluster.configure([], told=[0])
-    cluster.wait(lambda: "no address" in cluster.status(0)["reason"], "the reason follows the file")
+    cluster.wait(
+        lambda: "does not assign controller 0 an address" in cluster.status(0)["reason"], "the reason follows the file"
+    )
 
     cluster.configure([0], bootstrapped=False)
     cluster.wait(lambda: cluster.serving(0), "it serves")
@@ -290,7 +292,7 @@ def test_a_planned_stop_hands_leadership_over(cluster):
         leader = cluster.leader(0)
         assert leader is not None
         assert cluster.terminate(leader) == 0
-        if "handing leadership to" in (cluster.root / f"{leader}.log").read_text():
+        if "transferring leadership to" in (cluster.root / f"{leader}.log").read_text():
             return leader
         cluster.start(leader)
         return None
@@ -333,7 +335,7 @@ def test_a_data_directory_that_is_missing_at_the_start_can_be_put_back(cluster):
     data, away = cluster.state_dir(0) / "dqlite", cluster.state_dir(0) / "not-mounted"
     data.rename(away)
     cluster.start(0)
-    cluster.wait(lambda: "its data is not on this controller" in cluster.status(0).get("reason", ""), "it waits")
+    cluster.wait(lambda: "its data is missing from this controller" in cluster.status(0).get("reason", ""), "it waits")
 
     away.rename(data)
 

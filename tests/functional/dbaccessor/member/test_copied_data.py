@@ -97,7 +97,7 @@ def test_old_copy_does_not_end_the_cluster_grown_from_it(cluster):
 
     cluster.start(0)
 
-    cluster.wait(lambda: "does not name controller 1, 2" in wait_reason(cluster, 0), "its configuration is old too")
+    cluster.wait(lambda: "does not list controller 1, 2" in wait_reason(cluster, 0), "its configuration is old too")
     cluster.configure(range(3))
     cluster.wait(lambda: cluster.serving(0, 1, 2) and cluster.role_counts(1) == (3, 0, 0), "it is a member again")
     assert rows(cluster, range(3)) == [1, 2]
@@ -130,7 +130,7 @@ def test_copies_without_third_member_wait_for_hactl_recover(cluster):
     move(cluster, 0, 1)
     cluster.start(0, 1)
     for n in (0, 1):
-        cluster.wait(lambda n=n: "no answer from controller 2" in wait_reason(cluster, n), "it names the missing one")
+        cluster.wait(lambda n=n: "no response from controller 2" in wait_reason(cluster, n), "it names the missing one")
         assert "hactl recover" in wait_reason(cluster, n)
     for n in (0, 1):
         assert cluster.terminate(n) == 0

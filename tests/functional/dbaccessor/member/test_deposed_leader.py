@@ -103,5 +103,5 @@ def test_deposed_leader_has_no_uncommitted_rows_after_reelection(cluster: Cluste
 
     cluster.wait(leads, "it leads again", 30)
     assert asyncio.run(count(cluster)) == (str(leader), thousands * 1000)
-    restarted = "restarts from its log" in (cluster.state_dir(leader).parent / f"{leader}.log").read_text()
+    restarted = "restarting the node from its log" in (cluster.state_dir(leader).parent / f"{leader}.log").read_text()
     assert library_version.IS_OLD or not restarted  # Without the hooks, only a restart repairs the node.

@@ -100,8 +100,8 @@ def test_leader_outlives_the_failed_write_of_a_committed_entry(members: Members)
     assert members.write(0)
 
     problem = members.wait(lambda: members.disk_problem(leader), "the leader names its disk")
-    assert f"the disk of {members.directory(leader)} " in problem
-    assert problem.endswith("repair the disk, and this member continues")
+    assert f"the disk that holds {members.directory(leader)} " in problem
+    assert problem.endswith("repair the disk, and this member will resume")
     members.disks[leader].repair()
     members.check()
 
@@ -132,7 +132,7 @@ def test_single_member_without_room_for_a_segment_goes_on_reading(tmp_path: Path
             members.wait(lambda: not members.write(), "a write fails")
 
         assert members.acknowledged == members.rows()
-        assert "restarts" not in members.log(0)
+        assert "restarting" not in members.log(0)
         members.disks[0].repair()
         members.check()
 

@@ -58,7 +58,9 @@ def test_rebuild_restores_quorum_of_five_and_survivors_rejoin(cluster: Cluster):
 
     cluster.kill(*gone)
     cluster.wait(lambda: cluster.state(survivor) == "waiting", "no quorum")
-    cluster.wait(lambda: "do it with force" in rebuild(cluster, survivor)[1], "every living one has told its log's end")
+    cluster.wait(
+        lambda: "repeat with force" in rebuild(cluster, survivor)[1], "every living one has told its log's end"
+    )
     done, reason = rebuild(cluster, standbys[0], force=True)
     assert not done
     assert "choose one that was a voter" in reason
@@ -111,7 +113,7 @@ def test_rebuild_is_refused_if_stopped_nodes_hold_newer_data(cluster: Cluster):
         for force in (False, True):
             done, reason = rebuild(cluster, 0, force=force)
             assert not done
-            assert has_facts(reason, "node does not run")
+            assert has_facts(reason, "node is not running")
         cluster.kill(1, 2)
     assert cluster.epoch(0) == 1
     cluster.start(1, 2)

@@ -97,7 +97,7 @@ def test_voters_spread_over_zones_and_failed_voters_are_replaced(cluster: Cluste
 
     resource.prlimit(cluster.pid(4), resource.RLIMIT_FSIZE, (0, resource.RLIM_INFINITY))
     cluster.wait(lambda: voters(cluster, 3) == {0, 1, 2, 3} - {dead}, "the voter that cannot write is replaced")
-    cluster.wait(lambda: "takes no writes" in section(cluster, 3)["members"][4]["problem"], "the cause is named")
+    cluster.wait(lambda: "rejects writes" in section(cluster, 3)["members"][4]["problem"], "the cause is named")
     insert(cluster, range(5), [1])
 
 

@@ -122,7 +122,7 @@ def test_status_names_the_members_that_got_their_replaced_disks_back_and_its_rem
 
         def is_named(n: int) -> bool:
             shown = cluster.status(n).get("cluster") or {}
-            return "data of controller 1, 2" in shown.get("problem", "") and "on controller 0" in shown["advice"]
+            return "data on controller 1, 2" in shown.get("problem", "") and "on controller 0" in shown["advice"]
 
         cluster.wait(lambda: all(map(is_named, range(3))), "every status names them")
         cluster.kill(1, 2)

@@ -107,7 +107,7 @@ def test_surviving_spare_waits_and_names_hactl_recover(cluster):
     cluster.configure([spare], departed=[str(n) for n in gone])
 
     # On 1.18.1 it does not even know that it is a spare.
-    stays_out(cluster, spare, "whose log may be old or empty")
+    stays_out(cluster, spare, "so its log may be outdated or empty")
 
 
 def told(cluster: Cluster, n: int, *, voters: int) -> dict[str, Any]:
@@ -162,7 +162,9 @@ def test_survivor_with_outdated_log_waits_and_names_hactl_recover(cluster):
     cluster.configure([behind], departed=[str(leader), str(third)], **advice(newest, [0, 1, 2]))
     cluster.start(behind)
 
-    stays_out(cluster, behind, f"the newest known one at index {newest['last-index']} of term {newest['last-term']}")
+    stays_out(
+        cluster, behind, f"the newest known log ends at index {newest['last-index']} of term {newest['last-term']}"
+    )
     assert "this node's log ends at" in cluster.status(behind)["reason"]
 
 

@@ -48,7 +48,7 @@ def slow_dns_story(hosts, _):
         hosts.set({"db": []})
         began = time.monotonic()
         (reason,) = asyncio.run(dial_often())
-        assert has_facts(reason, "name new", "DNS", "not answered")
+        assert has_facts(reason, "name new", "DNS", "not responded")
         assert ips("db") == ["127.0.0.4"]
         assert time.monotonic() - began < 10
         assert sum(thread.name == "dbaccessor-lookup" for thread in threading.enumerate()) == 2
@@ -103,7 +103,7 @@ def debian_story(hosts, folder):
     hosts.set({"db1": "127.0.1.1", "db2": "10.99.0.2"})
     authority.found(folder / "secret")
     db = dbaccessor.connect(folder / "a", "db1", secret=folder / "secret")
-    with pytest.raises(errors.Refused, match=r"db2 could not join.*/etc/hosts"):
+    with pytest.raises(errors.Refused, match=r"db2 would be unable to join.*/etc/hosts"):
         command_socket.ask(folder / "a", command_socket.Request("add-member", address="db2"))
 
     command_socket.ask(folder / "a", command_socket.Request("add-member", address="later"))

@@ -69,7 +69,7 @@ async def write(cluster: Cluster, *numbers: int, rows: int = 20, value: str = "x
 def followed(cluster: Cluster, term: int) -> list[int]:
     """Return who has heard that others follow it in this term."""
     logs = [(cluster.root / f"{n}.log").read_text() for n in range(3)]
-    return [n for n, text in enumerate(logs) if f"others follow this node in term {term}\n" in text]
+    return [n for n, text in enumerate(logs) if f"other nodes are following this node in term {term}\n" in text]
 
 
 @pytest.mark.long

@@ -111,7 +111,7 @@ def test_controller_waits_until_its_certificate_arrives(cluster: Cluster):
     cluster.start(0)
     cluster.wait(lambda: cluster.state(0) == "waiting", "it waits")
 
-    assert certificate_wait(cluster, 0).startswith("cert.pem is not there yet; ")
+    assert certificate_wait(cluster, 0).startswith("cert.pem does not exist yet; ")
     assert cluster.status(0)["cluster"] is None
     with pytest.raises(ConnectionRefusedError):
         socket.create_connection((cluster.address(0), PORT), timeout=5)
@@ -161,7 +161,7 @@ def test_plaintext_peer_gets_only_a_requires_tls_error(cluster: Cluster):
     assert b"requires TLS" in answer
     for secret in ("loopback", "controller-0", str(cluster.status(0)["cluster"]["members"][0]["dqlite-id"])):
         assert secret.encode() not in answer
-    cluster.wait(lambda: "refused: it does not speak TLS" in log(cluster, 0), "it is logged")
+    cluster.wait(lambda: "refused: it does not use TLS" in log(cluster, 0), "it is logged")
 
 
 def test_certificates_are_replaced_under_load_without_a_lost_write(cluster: Cluster):

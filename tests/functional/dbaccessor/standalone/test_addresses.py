@@ -72,7 +72,7 @@ def names_story(hosts, folder, rolls):
         options = [{}, {}, {"listen": "0.0.0.0"}]
         for n in range(3):
             members.start(n, **options[n])
-        wait_for_reason(members, 1, "member db-2:9002: db-2 port 9002 does not answer: the name db-2 does not")
+        wait_for_reason(members, 1, "member db-2:9002: db-2 port 9002 is not responding: the name db-2 does not")
         hosts.set({"db-2": "127.0.1.3"})
         wait_for_reason(members, 0, "this member cannot listen: the name db-0 does not resolve")
         hosts.set({"db-0": "127.0.1.1"})
@@ -109,7 +109,7 @@ def swapped_names_story(hosts, folder):
         members.form()
         stop(members, 2)
         hosts.set({"db-2": "127.0.1.2"})
-        wait_for_reason(members, 0, "member db-2: db-2 is member db-1 now")
+        wait_for_reason(members, 0, "member db-2: db-2 is now used by member db-1 instead")
         write(members.connect(), "meanwhile")
 
         hosts.set({"db-2": ["127.0.1.2", "127.0.2.3"]})

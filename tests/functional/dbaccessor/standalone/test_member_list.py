@@ -101,19 +101,19 @@ def one(tmp_path, capsys):
 @pytest.mark.long
 def test_one_member_survives_mistakes_and_hands_everything_to_a_new_one(one):
     assert "is the last member" in one.run("remove-member", 0, 0, status=1)
-    assert "is no address" in one.run("add-member", 0, "10.0.0.1.", status=1)
+    assert "is not a valid address" in one.run("add-member", 0, "10.0.0.1.", status=1)
     assert "the cluster has a quorum" in one.run("rebuild", 0, "--force", status=1)
-    assert "may join: start it" in one.run("add-member", 0, f"never={one.addresses[4]}")
+    assert "can now join: start it" in one.run("add-member", 0, f"never={one.addresses[4]}")
     one.kill(0)
     one.boot(0)
-    one.wait_for_status(0, lambda status: "never is listed, but has not joined" in status["cluster"]["advice"])
+    one.wait_for_status(0, lambda status: "never is listed but has not joined" in status["cluster"]["advice"])
     one.run("remove-member", 0, "never")
 
     with one.writing():
         one.run("add-member", 0, 1)
         one.boot(1)
         one.settle(1, 0, 1)
-        assert "is removed" in one.run("remove-member", 0, 0)
+        assert "has been removed" in one.run("remove-member", 0, 0)
         one.settle(1, 1)
 
     one.kill(0, 1)
@@ -133,7 +133,7 @@ def test_new_machine_on_a_new_address_needs_no_restart_of_the_survivors(tmp_path
 
         with cluster.writing():
             cluster.kill(2)
-            (members,) = re.findall(r"with the members (\S+)", cluster.run("replace-member", 1, 2, 3))
+            (members,) = re.findall(r"and the members (\S+)", cluster.run("replace-member", 1, 2, 3))
             cluster.serve(3, members)
             cluster.settle(3, 0, 1, 3)
             assert [cluster.processes[n].poll() for n in (0, 1)] == [None, None]
@@ -147,7 +147,7 @@ def test_member_with_another_secret_is_told_so(one):
 
     one.start(1, members=one.addresses[:2], secret=str(one.root / "other"))
 
-    status = one.wait_for_status(1, lambda status: "but a certificate is refused" in status["reason"])
+    status = one.wait_for_status(1, lambda status: "but a certificate was rejected" in status["reason"])
     assert all("the same authority.json" in wait["remedy"] for wait in status["waits"])
 
 
@@ -191,7 +191,7 @@ def test_moved_member_rejoins_without_its_disk_under_its_first_id(three):
 @pytest.mark.long
 def test_dead_machine_is_replaced_and_stays_out_when_it_returns(three):
     with three.writing():
-        assert "still runs" in three.run("replace-member", 0, 2, 3, status=1)
+        assert "is still running" in three.run("replace-member", 0, 2, 3, status=1)
         three.kill(2)
         assert "writes would stop" in three.run("remove-member", 0, 1, status=1)
         three.run("replace-member", 1, 2, 3)
@@ -228,7 +228,7 @@ def test_member_that_was_down_finds_a_cluster_of_members_that_it_has_never_known
         three.settle(2, 2, 3, 4)
         three.kill(2)
         shutil.rmtree(three.root / "2")
-        assert "may join" in three.run("replace-member", 3, 2)
+        assert "can now join" in three.run("replace-member", 3, 2)
         three.start(2, members=three.addresses[1:4])
         three.settle(2, 2, 3, 4)
 
@@ -255,8 +255,8 @@ def test_rebuild_needs_force_and_the_lost_members_are_then_removed(three):
     three.wait_for_status(survivor, lambda status: "dbaccessor rebuild" in status["cluster"]["advice"])
 
     assert "dbaccessor rebuild" in three.run("remove-member", survivor, lost[0], status=4)
-    assert "do it with --force" in three.run("rebuild", survivor, status=1)
-    assert "the only member now" in three.run("rebuild", survivor, "--force")
+    assert "repeat with --force" in three.run("rebuild", survivor, status=1)
+    assert "now the only member" in three.run("rebuild", survivor, "--force")
     for n in lost:
         three.run("remove-member", survivor, n)
 
@@ -290,7 +290,7 @@ def test_machine_with_other_data_or_another_id_is_not_added(one):
     one.wait_for_status(2, lambda status: status["waits"])
 
     assert "the data of another cluster" in one.run("add-member", 0, 1, status=1)
-    assert "answers as member c" in one.run("add-member", 0, f"d={one.addresses[2]}", status=1)
+    assert "responded as member c" in one.run("add-member", 0, f"d={one.addresses[2]}", status=1)
     one.run("add-member", 0, 2)
 
     assert one.said(2) == "ready"

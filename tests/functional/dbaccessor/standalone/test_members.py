@@ -32,8 +32,10 @@ def keys(members):
 
 def test_founding_needs_all_members_and_a_lost_disk_founds_nothing(members):
     members.start(0, 1, start_seconds=1)
-    members.wait_until_it_says(0, f"bootstraps the cluster only when all others answer: {members.addresses[2]} port")
-    members.wait_until_it_says(1, "no member of cluster embedded answers yet")
+    members.wait_until_it_says(
+        0, f"will only bootstrap the cluster once all the others respond: {members.addresses[2]} port"
+    )
+    members.wait_until_it_says(1, "no member of cluster embedded has responded yet")
     members.start(2)
     assert members.said(2) == "ready"
     members.connect().executescript("CREATE TABLE t (key); INSERT INTO t VALUES ('kept')")
@@ -41,7 +43,7 @@ def test_founding_needs_all_members_and_a_lost_disk_founds_nothing(members):
     members.kill(0, 1, 2)
     shutil.rmtree(members.root / "0")
     members.start(0, start_seconds=1)
-    members.wait_until_it_says(0, "only when all others answer")
+    members.wait_until_it_says(0, "once all the others respond")
     members.start(1, 2)
 
     assert [members.said(n) for n in (1, 2)] == ["ready", "ready"]
@@ -168,16 +170,19 @@ def test_a_leader_without_its_voters_answers_no_read(members, monkeypatch):
     ("changes", "reason"),
     [
         ({"address": "127.0.0.99"}, "address 127.0.0.99 is not among the members"),
-        ({"address": "tcp://db1"}, "`address` has a URL"),
-        ({"address": "0.0.0.0"}, "names no machine"),
+        ({"address": "tcp://db1"}, "`address` contains a URL"),
+        ({"address": "0.0.0.0"}, "does not identify a machine"),
         ({"directory": None}, "needs a directory"),
         ({"secret": "/nonexistent"}, with_facts("does not exist", "new cluster")),
         ({"secret": __file__}, "is damaged"),
         ({"secret": None, "address": "10.0.0.1", "members": "10.0.0.1, 10.0.0.2"}, "need TLS and a secret"),
-        ({"address": None}, with_facts("client", "only directory", "only members")),
-        ({"address": None, "members": (), "secret": None}, with_facts("no member has run in", "path", "new cluster")),
-        ({"port": 0}, "`port` is 0: give a whole number"),
-        ({"database": Path("shop.db")}, "`database` takes a name"),
+        ({"address": None}, with_facts("client", "either directory or members")),
+        (
+            {"address": None, "members": (), "secret": None},
+            with_facts("no member has run in", "path", "new single-member cluster"),
+        ),
+        ({"port": 0}, "`port` is 0: expected a whole number"),
+        ({"database": Path("shop.db")}, "`database` must be a name"),
     ],
 )
 def test_wrong_arguments_name_the_remedy(members, changes, reason):
@@ -194,4 +199,4 @@ def test_no_error_quotes_a_key_that_was_given_instead_of_its_path(members, argum
         dbaccessor.connect(**{**members.arguments(0), argument: value})
 
     assert str(value)[60:80] not in "".join(traceback.format_exception(refused.value))
-    assert "takes a path" in str(refused.value)
+    assert "must be a path" in str(refused.value)

@@ -90,7 +90,7 @@ def test_a_machine_that_ran_alone_replaces_no_cluster(members):
     members.kill(0, 1)
 
     members.start(1, start_seconds=1)
-    members.wait_until_it_says(1, "starts with a longer list only after")
+    members.wait_until_it_says(1, "will not start with a longer member list until")
     run_alone(members, 0)
     members.wait_for_status(1, waits_for(FOREIGN))
     members.kill(0, 1)
@@ -120,7 +120,7 @@ def test_a_stale_member_waits_for_the_disks_of_the_others_or_the_operator(member
     for n in (0, 1):
         members.start(n, directory=str(members.root / f"mount-point-{n}"))
     members.start(2)
-    members.wait_for_status(2, waits_for("answers without its data"))
+    members.wait_for_status(2, waits_for("is responding without its data"))
     members.kill(0, 1)
     members.start(0, 1)
     assert keys(members, 2) == {"old", "new"}
@@ -248,8 +248,8 @@ def test_serving_members_say_that_a_member_with_a_withdrawn_restore_runs(members
     members.start(0)
     assert is_withdrawn(members, 0)
 
-    status = members.wait_for_status(1, lambda status: "does not use its data" in status["cluster"]["advice"])
-    assert "does not answer" not in status["cluster"]["problem"]
+    status = members.wait_for_status(1, lambda status: "not using its data" in status["cluster"]["advice"])
+    assert "not responding" not in status["cluster"]["problem"]
 
 
 @pytest.mark.long

@@ -188,7 +188,7 @@ def test_a_crashed_member_starts_again_and_the_program_learns_why(directory, cap
     db.execute("CREATE TABLE t AS SELECT 7")
 
     os.kill(first := member_processes.only(directory), signal.SIGABRT)
-    until(lambda: "has ended: Fatal Python error: Aborted" in caplog.text)
+    until(lambda: "has exited: Fatal Python error: Aborted" in caplog.text)
     assert db.execute("SELECT * FROM t").scalar() == 7
 
     (directory / "controller.conf").write_text("[")
@@ -414,4 +414,4 @@ def test_leadership_is_handed_over_before_a_container_ends(start, members, capfd
 
     finish(program)
 
-    assert members.leader() != 0 and "starts an election" not in capfd.readouterr().err
+    assert members.leader() != 0 and "starting an election" not in capfd.readouterr().err

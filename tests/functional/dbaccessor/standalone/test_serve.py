@@ -55,7 +55,7 @@ def is_healthy(directory):
 
 
 def has_warned_of(folder, cause):
-    return any("has waited for" in line and cause in line for line in (folder / "said").read_text().splitlines())
+    return any("has been waiting for" in line and cause in line for line in (folder / "said").read_text().splitlines())
 
 
 def test_a_member_from_variables_tells_systemd_serves_clients_and_stops_quietly(serve, tmp_path):
@@ -96,8 +96,10 @@ def test_ready_needs_a_quorum_and_sigterm_hands_leadership_over(serve, tmp_path,
         return not is_ready(tmp_path / str(n)) and text in capsys.readouterr().err
 
     members = [start(0)]
-    until(lambda: says(0, "bootstraps the cluster only when all others answer"))
-    assert entry_point.main(["status", str(tmp_path / "0")]) == 5 and "all others answer" in capsys.readouterr().err
+    until(lambda: says(0, "will only bootstrap the cluster once all the others respond"))
+    assert (
+        entry_point.main(["status", str(tmp_path / "0")]) == 5 and "all the others respond" in capsys.readouterr().err
+    )
     members += [start(1), start(2)]
     until(lambda: all(is_ready(tmp_path / str(n)) for n in range(3)))
     dbaccessor.connect(tmp_path / "1").executescript("CREATE TABLE t AS SELECT 7")
@@ -105,7 +107,7 @@ def test_ready_needs_a_quorum_and_sigterm_hands_leadership_over(serve, tmp_path,
     members[0].terminate()
     assert members[0].wait(60) == 0
     assert dbaccessor.connect(tmp_path / "1").execute("SELECT * FROM t").scalar() == 7
-    assert "starts an election" not in (tmp_path / "said").read_text()
+    assert "starting an election" not in (tmp_path / "said").read_text()
     members[1].kill()
     until(lambda: says(2, "not ready"))
 
@@ -120,7 +122,7 @@ def test_serve_replaces_the_member_of_a_program_and_outlives_that_program(serve,
 
     assert db.execute("SELECT * FROM t").scalar() == 7
     assert serve(place[0], "--address", place[1]).wait(60) == 1
-    assert "another `dbaccessor serve` runs in" in (tmp_path / "said").read_text()
+    assert "another `dbaccessor serve` is already running in" in (tmp_path / "said").read_text()
     dbaccessor.close_all()
     assert dbaccessor.connect(*place).execute("SELECT * FROM t").scalar() == 7
     assert member.poll() is None and member_processes.below(tmp_path) == []
@@ -171,7 +173,7 @@ def test_serve_logs_why_it_cannot_join(serve, tmp_path):
     serve(tmp_path / "a", "--address", NETWORK + "1", "--cluster", "shop")
     serve(tmp_path / "b", "--address", NETWORK + "2", "--cluster", "Shop", "--members", f"{NETWORK}1,{NETWORK}2")
 
-    until(lambda: f"the cluster of member {NETWORK}1 is not named 'Shop'" in (tmp_path / "said").read_text())
+    until(lambda: f"member {NETWORK}1 belongs to a cluster that is not named 'Shop'" in (tmp_path / "said").read_text())
 
     assert "controller" not in (tmp_path / "said").read_text()
 
@@ -199,7 +201,7 @@ def test_serve_founds_no_second_cluster_after_it_has_lost_its_disk_and_its_list(
     first.wait(60)
 
     replaced = serve(tmp_path / "new", "--address", NETWORK + "1")
-    until(lambda: has_warned_of(tmp_path, "an existing cluster calls"))
+    until(lambda: has_warned_of(tmp_path, "an existing cluster is connecting to"))
     assert not is_ready(tmp_path / "new")
     replaced.terminate()
     replaced.wait(60)
@@ -244,7 +246,7 @@ def test_serve_with_a_secret_warns_once_that_it_bootstraps_alone(serve, tmp_path
         member.terminate()
         member.wait()
 
-    assert (tmp_path / "said").read_text().count("bootstraps a new cluster alone") == 1
+    assert (tmp_path / "said").read_text().count("is bootstrapping a new cluster alone") == 1
 
 
 @pytest.mark.long
@@ -266,14 +268,14 @@ def test_connect_warns_while_it_waits_and_a_client_gets_the_cause(serve, tmp_pat
     def has_warned():
         with pytest.raises(dbapi.Unavailable):
             dbaccessor.connect(tmp_path / "a", NETWORK + "1", f"{NETWORK}1,{NETWORK}2", start_seconds=3)
-        return any("connect has waited" in text and f"{NETWORK}2 port 17666" in text for text in caplog.messages)
+        return any("connect has been waiting" in text and f"{NETWORK}2 port 17666" in text for text in caplog.messages)
 
     until(has_warned)
 
-    with pytest.raises(dbapi.Unavailable, match=with_facts("no cluster yet", "all others")):
+    with pytest.raises(dbapi.Unavailable, match=with_facts("not in a cluster yet", "all the others")):
         dbaccessor.connect(tmp_path / "a")
     assert entry_point.main(["status", str(tmp_path / "a")]) == 5
-    assert "runs, but has no status yet" in capsys.readouterr().err
+    assert "is running but has no status yet" in capsys.readouterr().err
 
 
 def test_a_client_waits_for_the_database_that_serve_creates(serve, tmp_path):
@@ -297,8 +299,8 @@ def test_sql_shows_the_users_tables_and_status_shows_old_data(serve, tmp_path, c
 
     assert run("sql", ".tables") == "name\nt\nu\n"
     assert run("sql", ".schema U") == "sql\nCREATE TABLE u (b)\n"
-    assert "there is no table or view v" in run("sql", ".schema v")
-    assert "there is no command .dump" in run("sql", ".dump")
+    assert "no table or view matches v" in run("sql", ".schema v")
+    assert "unknown command .dump" in run("sql", ".dump")
     assert f"old data, not in use: {old} (1.0 MiB)" in run("status")
 
 

@@ -42,7 +42,7 @@ def test_a_call_that_keeps_the_gil_ends_the_member(tmp_path, capfd, prefix):
 
     said = capfd.readouterr().err
     assert "stuck_member.py" in said
-    assert "without a turn of its event loop" in said
+    assert "while its event loop is blocked" in said
 
 
 def test_a_stuck_loop_of_libdqlite_ends_the_member(tmp_path, capfd):
@@ -56,7 +56,7 @@ def test_a_stuck_loop_of_libdqlite_ends_the_member(tmp_path, capfd):
         assert process.wait(30) == 1
 
     said = capfd.readouterr().err
-    assert "because libdqlite has burnt" in said
+    assert "because libdqlite has used" in said
 
 
 @pytest.mark.long

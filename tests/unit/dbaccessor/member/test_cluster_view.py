@@ -32,7 +32,7 @@ def test_member_that_claims_to_lead_alone_is_ailing_and_ignored():
         assert [m.name for m in cluster_view.members] == NAMES
         assert cluster_view.leader == NAMES[2]
         assert list(cluster_view.ailing) == [101]
-        assert "does not follow the leader" in cluster_view.ailing[101]
+        assert "is not following the leader" in cluster_view.ailing[101]
 
 
 def test_voter_whose_raft_has_stopped_is_ailing():
@@ -72,7 +72,7 @@ def test_a_member_whose_restore_was_withdrawn_is_said_to_run():
     cluster_view = ClusterView(ME, Probe(NAMES[2], MEMBERS), {"1": withdrawn, "2": answer(2, leader=2)})
 
     assert 101 not in cluster_view.alive
-    assert has_facts(cluster_view.ailing[101], "runs", "not use", "data")
+    assert has_facts(cluster_view.ailing[101], "running", "not using", "data")
 
 
 def test_no_node_counts_as_alive_for_a_controller_without_an_identity():

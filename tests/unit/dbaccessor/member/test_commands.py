@@ -72,19 +72,19 @@ def test_rebuild_that_fails_halfway_answers_and_records_a_fatal_failure(
 
     outcome, failure = asyncio.run(play())
     assert not outcome.done
-    assert has_facts(outcome.reason, STUCK, "process ends")
+    assert has_facts(outcome.reason, STUCK, "process will exit")
     assert str(failure) == STUCK
 
 
 def test_rebuild_outcome_names_the_epoch_that_it_gives_up(tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
-    planned = Reconfigure(("controller-1-2",), "on a word", "epoch 2 was begun elsewhere")
+    planned = Reconfigure(("controller-1-2",), "on a word", "epoch 2 was started elsewhere")
     monkeypatch.setattr(forced_rebuild, "plan", lambda *_, force: planned)
     made = commands(Store(tmp_path))
     made.executor.become_single_member = lambda _: asyncio.sleep(0)
 
     outcome = asyncio.run(made.rebuild(force=True))
 
-    said = "this node is the only member now, left behind: controller-1-2; epoch 2 was begun elsewhere"
+    said = "this node is now the only member; left behind: controller-1-2; epoch 2 was started elsewhere"
     assert outcome == Outcome(True, said)
 
 
@@ -253,7 +253,7 @@ def test_a_stopped_node_neither_leaves_nor_transfers_leadership(tmp_path: Path):
 
     outcome = asyncio.run(made.leave())
 
-    assert not outcome.done and "does not run" in outcome.reason
+    assert not outcome.done and "is not running" in outcome.reason
     assert asyncio.run(made.transfer_leadership()) is None
 
 
@@ -272,7 +272,7 @@ def test_restart_node_does_nothing_during_a_leave_or_a_stop(tmp_path: Path, depa
     ("leader", "target", "done", "fact"),
     [
         ("", "2", False, "no leader"),
-        ("controller-1-2", "1", True, "leads already"),
+        ("controller-1-2", "1", True, "is already the leader"),
         ("controller-1-2", "3", False, "one of 0, 1, 2"),
         ("controller-1-2", "9", False, "one of 0, 1, 2"),
     ],

@@ -50,5 +50,5 @@ def test_only_the_comparison_after_the_proof_counts(monkeypatch: pytest.MonkeyPa
 def test_a_silent_leader_gives_no_proof():
     peers = SimpleNamespace(answers=lambda: {"2": Answer(accepted=True, name="controller-2-8")})
 
-    with pytest.raises(errors.NotReady, match=with_facts("keeps its data", "controller-1-7")):
+    with pytest.raises(errors.NotReady, match=with_facts("is keeping its data", "controller-1-7")):
         asyncio.run(commit_barrier.CommitBarrier(None, peers, None, Path()).require("controller-1-7"))

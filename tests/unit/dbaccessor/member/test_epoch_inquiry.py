@@ -55,5 +55,5 @@ def test_under_the_charm_no_member_can_object(monkeypatch):
 
 
 def test_a_stop_ends_the_inquiry_without_a_verdict(monkeypatch):
-    with pytest.raises(errors.NotReady, match="told to stop"):
+    with pytest.raises(errors.NotReady, match="asked to stop"):
         verdict(monkeypatch, SERVING, stopping=True)

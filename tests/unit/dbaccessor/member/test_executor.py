@@ -281,7 +281,7 @@ def test_a_join_creates_no_identity_if_the_leader_has_lost_its_followers(executo
     executor.monitor.identity = None
     executor.roster.conf.noun = "member"
 
-    with pytest.raises(errors.NotReady, match="follows controller-1-7"):
+    with pytest.raises(errors.NotReady, match="is following controller-1-7"):
         asyncio.run(executor.execute(actions.Join("controller-1-7", "new")))
 
     assert executor.store.identity() is None
@@ -296,14 +296,14 @@ def test_a_stop_ends_the_copy_of_the_leaders_data_and_keeps_the_old_data(stopped
     stopped.dialer.open_stream = AsyncMock(return_value=(None, Mock()))
     before = set(stopped.store.state_dir.rglob("*"))
 
-    with pytest.raises(errors.NotReady, match="told to stop"):
+    with pytest.raises(errors.NotReady, match="asked to stop"):
         asyncio.run(stopped.execute(actions.Join("controller-1-7", "behind", anew=True)))
 
     assert (stopped.store.identity(), set(stopped.store.state_dir.rglob("*"))) == (ME, before)
 
 
 def test_an_undecided_inquiry_is_shown_until_the_next_verdict_is_carried_out(stopped, monkeypatch):
-    wait = actions.Wait("restore", "DNS is silent", "repair that")
+    wait = actions.Wait("restore", "DNS is silent", "fix that")
     later = Epoch(3, "cc")
     monkeypatch.setattr(epoch_inquiry, "ask", AsyncMock(side_effect=[wait, actions.Supersede(later, "it exists")]))
 

@@ -40,8 +40,8 @@ def test_node_that_never_stops_is_stuck_at_the_limit(tmp_path, caplog):
 
     asyncio.run(story())
 
-    assert has_facts(caplog.text, "waits", "request", "not end")
-    assert "it ends with this process" in caplog.text
+    assert has_facts(caplog.text, "waiting", "request", "not finished")
+    assert "it will exit with this process" in caplog.text
     let_go.set()
 
 

@@ -94,7 +94,7 @@ def test_problems_are_listed_among_the_waits_in_order(tmp_path: Path):
     status_record = StatusRecord(tmp_path)
     problems = Problems(
         listen=CannotListen("10.6.6.1", 17666, OSError(errno.EADDRINUSE, "in use")),
-        disk=Fault("the disk is full", "free some space"),
+        disk=Fault("the disk is full", "free up space"),
         certificate=None,
         distrusted={"2": "its clock is wrong"},
         registry="its row is refused",
@@ -112,7 +112,7 @@ def test_problems_are_listed_among_the_waits_in_order(tmp_path: Path):
 def test_unreachable_controller_reports_its_address_instead_of_lost_quorum(tmp_path: Path, unreachable: bool):
     status_record = StatusRecord(tmp_path)
     listen = CannotListen("10.6.6.1", 17666, OSError(errno.EADDRNOTAVAIL, "…")) if unreachable else None
-    wait = actions.Wait("leader", "no quorum: controller 1, 2 do not answer", "revive controller 1, 2")
+    wait = actions.Wait("leader", "no quorum: controller 1, 2 are not responding", "revive controller 1, 2")
 
     status_record.decided(
         wait, Problems(listen, None, None, {}, unreachable=unreachable), leader=False, running=True, announced=True

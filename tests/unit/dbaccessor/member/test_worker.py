@@ -165,7 +165,7 @@ IN_USE = CannotListen("10.0.0.1", 17666, OSError(errno.EADDRINUSE, "in use"))
 RESTARTS = [
     (NAMED, [actions.Start], ""),
     (NAMED | {"generation": 6, "cluster-uuid": "another"}, [], "data of cluster u"),
-    (NAMED | {"db-bind-addresses": {"1": "127.0.0.2"}}, [], "gives controller 0 no address"),
+    (NAMED | {"db-bind-addresses": {"1": "127.0.0.2"}}, [], "does not assign controller 0 an address"),
     (None, [], "no controller configuration file"),
 ]
 
@@ -234,7 +234,7 @@ def test_restart_node_stops_only_if_the_node_would_start_again(
         worker.parts.listening.problem = listen_problem
         worker._read_conf()
         if kept_by:
-            with pytest.raises(errors.NotReady, match=f"would not be started again: .*{kept_by}"):
+            with pytest.raises(errors.NotReady, match=f"would not be able to restart: .*{kept_by}"):
                 await worker.commands.restart_node()
         else:
             await worker.commands.restart_node()
@@ -263,13 +263,13 @@ def test_refused_recovery_shows_its_reason_then_ends_the_process(tmp_path: Path,
             (wait,) = worker.parts.status_record.section().waits
             said.append(wait.reason)
         worker._retry_at = worker.parts.executor._ends_at = 0.0
-        with pytest.raises(RuntimeError, match=with_facts("no space left on device", "new process")):
+        with pytest.raises(RuntimeError, match=with_facts("no space left on device", "restart the process")):
             await worker._step_guarded()
 
     monkeypatch.setattr(node, "recover", recover)
     play(tmp_path, lambda _: None, steps)
 
-    assert all(has_facts(reason, "no space left on device", "process ends") for reason in said)
+    assert all(has_facts(reason, "no space left on device", "process will exit") for reason in said)
     assert (len(said), len(asked)) == (2, 1)
     assert store.journal() is not None
 
@@ -288,7 +288,7 @@ def test_connection_problem_names_listen_failure_and_missing_certificate(tmp_pat
 
     assert said[0] == ("", "")
     assert said[1][0] == str(IN_USE)
-    assert said[2][0] == f"{IN_USE}; cert.pem is not there yet"
+    assert said[2][0] == f"{IN_USE}; cert.pem does not exist yet"
     assert "the charm writes it" in said[2][1]
 
 
@@ -308,7 +308,7 @@ def test_a_second_process_of_a_member_stops_its_node_and_says_why(tmp_path: Path
 
 def test_backup_outside_a_cluster_raises_not_ready(tmp_path: Path):
     async def steps(worker: Worker) -> None:
-        with pytest.raises(errors.NotReady, match="no cluster"):
+        with pytest.raises(errors.NotReady, match="not in a cluster"):
             worker.backup([], [], "", "")
 
     play(tmp_path, lambda _: None, steps)

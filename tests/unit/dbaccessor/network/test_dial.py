@@ -32,7 +32,7 @@ def dialer(port: int) -> Dialer:
 def test_frames_are_bounded_and_typed():
     with pytest.raises(handshake.BadFrame, match="too long"):
         handshake.body_length(handshake.HEADER.pack(handshake.MAGIC, handshake.MAX_FRAME + 1))
-    with pytest.raises(handshake.BadFrame, match="cannot be read"):
+    with pytest.raises(handshake.BadFrame, match="cannot read the preamble"):
         handshake.decode(handshake.Answer, b'{"accepted": 5}')
     assert dial.Caller().name == ""
 
@@ -45,7 +45,7 @@ TOO_DEEP = b'{"accepted":true,"purpose":"identity","done":true,"reason":"","late
 @pytest.mark.parametrize("body", [NO_TEXT, TOO_DEEP], ids=["no text", "too deep"])
 @pytest.mark.parametrize("kind", [handshake.Hello, handshake.Answer, handshake.Outcome])
 def test_non_utf8_or_too_deep_frame_raises_bad_frame(kind: type, body: bytes):
-    with pytest.raises(handshake.BadFrame, match="cannot be read"):
+    with pytest.raises(handshake.BadFrame, match="cannot read the preamble"):
         handshake.decode(kind, body)
 
 
@@ -64,7 +64,7 @@ def test_bad_frame_in_an_answer_raises_dial_error(body: bytes):
 
         async with await asyncio.start_server(answer, "127.0.0.1", 0) as server:
             conversation = dial.Conversation(dialer(server.sockets[0].getsockname()[1]), "127.0.0.1")
-            with pytest.raises(DialError, match=with_facts("not answer", "preamble")):
+            with pytest.raises(DialError, match=with_facts("not responding", "preamble")):
                 await conversation.ask()
             await left.wait()
 

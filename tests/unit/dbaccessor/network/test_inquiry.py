@@ -56,7 +56,7 @@ def test_a_lookup_that_hangs_is_not_absent(monkeypatch):
     findings = ask(hasty(free_port()), "db.test")
     released.set()
 
-    assert "DNS has not answered for db.test" in findings.doubt(())
+    assert "DNS did not respond for db.test" in findings.doubt(())
 
 
 def test_a_refused_connection_is_absent_without_a_wait(monkeypatch):

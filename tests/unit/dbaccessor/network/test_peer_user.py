@@ -70,5 +70,5 @@ def test_a_member_does_not_believe_another_users_listener():
                 await asyncio.gather(*asyncio.all_tasks() - {asyncio.current_task()})
 
     assert asyncio.run(ask(Caller())).accepted, "root's client may call every member"
-    with pytest.raises(DialError, match="another user's program"):
+    with pytest.raises(DialError, match="running as another user"):
         asyncio.run(ask(Caller("u", E1, "0", 100)))

@@ -38,15 +38,15 @@ def test_parse_reads_a_list_as_people_type_it(form, entries):
 @pytest.mark.parametrize(
     ("text", "cause"),
     [
-        ("db1 c=db3", "put commas between members"),
-        ("a=10.0.0.1,10.0.0.2 c=10.0.0.3", "put commas between members"),
+        ("db1 c=db3", "separate members with commas"),
+        ("a=10.0.0.1,10.0.0.2 c=10.0.0.3", "separate members with commas"),
         ("a=db1|b=db2", "ADDRESS or ID=ADDRESS"),
         ('"a=db1,b=db2', "ADDRESS or ID=ADDRESS"),
         ("[a=db1,b=db2", "ADDRESS or ID=ADDRESS"),
         ("$ID=db1", r"unexpanded variable \$ID"),
         ("db1,$(POD).shop", r"unexpanded variable \$\(POD\)"),
         ("{{ members }}", "unexpanded variable"),
-        ("a=https://db1:2380", "has a URL"),
+        ("a=https://db1:2380", "contains a URL"),
         ("db1 db2 # old db3 # new", "several comments"),
     ],
 )

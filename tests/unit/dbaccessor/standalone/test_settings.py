@@ -53,13 +53,13 @@ def test_a_value_of_the_wrong_type_is_refused_by_name(tmp_path, argument, value)
 @pytest.mark.parametrize(
     ("changes", "reason"),
     [
-        ({"directory": ""}, "`directory` is '': give the path"),
-        ({"secret": ""}, "`secret` takes a path"),
+        ({"directory": ""}, "`directory` is '': specify a path"),
+        ({"secret": ""}, "`secret` must be a path"),
         ({"port": True}, "`port` is True"),
         ({"port": "http"}, with_facts("port", "http", 1, 65535)),
         ({"address": "0.0.0.0"}, "0.0.0.0 as `listen`"),
         ({"listen": "0.0.0.0"}, with_facts("0.0.0.0", "loopback", "TLS")),
-        ({"directory": None, "address": None, "members": A, "listen": A}, "only a member listens"),
+        ({"directory": None, "address": None, "members": A, "listen": A}, "only a member can listen"),
         ({"members": f"a={A},a={B}"}, "two addresses for a"),
         ({"members": f"a={A},b={A}:17666"}, "a and b both have"),
     ],
@@ -103,7 +103,7 @@ def test_the_id_can_change_until_the_directory_has_had_data(tmp_path):
 
     assert (renamed.controller_id, renamed.db_bind_addresses, renamed.departed) == ("a", {"a": A, B: B}, ())
     Store(tmp_path).save_members(Members(held=("embedded",)))
-    with pytest.raises(conf.BadConf, match="is of member a"):
+    with pytest.raises(conf.BadConf, match="is for member a"):
         written(tmp_path, A, [f"other={A}", B])
 
 
@@ -202,7 +202,7 @@ def test_an_address_that_stood_in_for_an_id_has_not_departed(tmp_path):
 def test_settings_from_before_the_secret_change_nothing(tmp_path, address, members):
     before = written(tmp_path, A, [A, B], secret=__file__)
 
-    with pytest.raises(conf.BadConf, match=with_facts(A, "with TLS", "only `directory`")):
+    with pytest.raises(conf.BadConf, match=with_facts(A, "that uses TLS", "only `directory`")):
         written(tmp_path, address, members)
 
     assert conf.parse((tmp_path / conf.FILE_NAME).read_text()) == before
@@ -218,7 +218,7 @@ def test_a_new_directory_alone_is_refused_with_the_call_for_one_member(tmp_path)
 
 def test_a_client_with_only_tls_follows_the_last_valid_members_file(tmp_path):
     parsed = settings.parse(None, None, (), tls=tmp_path)
-    with pytest.raises(errors.Refused, match="give `members`, or write their addresses"):
+    with pytest.raises(errors.Refused, match="pass `members`, or write a comma-separated list of their addresses"):
         parsed.connector()
     (tmp_path / "members").write_text("127.0.0.2")
     connector = parsed.connector()
@@ -253,7 +253,7 @@ def test_every_option_is_cleaned(tmp_path, form):
 
 @pytest.mark.parametrize("members", ["", '""', "[]", [""], "db1,", ",,db1", "db1 # first db2"])
 def test_an_empty_or_cut_list_founds_no_cluster_but_opens_an_existing_one(tmp_path, members):
-    with pytest.raises(errors.Refused, match="empty or cut off"):
+    with pytest.raises(errors.Refused, match="empty or truncated"):
         written(tmp_path, "db1", members, secret=__file__)
 
     before = written(tmp_path, "db1", secret=__file__)

@@ -43,7 +43,7 @@ def test_failed_write_is_a_fault_until_a_write_succeeds(tmp_path, monkeypatch):
     with monkeypatch.context() as broken:
         failing_with(broken, errno.EROFS)
         poll_until(disk, lambda: disk.fault)
-    assert has_facts(disk.problem, tmp_path, "no writes", "Read-only file system")
+    assert has_facts(disk.problem, tmp_path, "rejects writes", "Read-only file system")
 
     poll_until(disk, lambda: disk.fault is None)
     assert list(tmp_path.iterdir()) == []
@@ -78,7 +78,7 @@ def test_retry_after_a_failed_write_waits_until_the_disk_takes_writes(tmp_path, 
         failing_with(broken, errno.EIO)
         now = 3600.0
         assert not disk.is_retry_due
-        poll_until(disk, lambda: "takes no writes" in (disk.problem or ""))
+        poll_until(disk, lambda: "rejects writes" in (disk.problem or ""))
         assert not disk.is_retry_due
 
     poll_until(disk, lambda: disk.is_retry_due)

@@ -113,12 +113,12 @@ def test_failed_join_keeps_its_row_only_if_indefinite(rows: set[str], refusal: e
 def test_departed_or_unlisted_joiner_and_non_leader_are_refused():
     leader = Leader([named(0)])
     leader.conf = msgspec.structs.replace(CONF, departed=("1",), db_bind_addresses={"0": "10.0.0.10"})
-    for n, reason in ((1, "controller 1 departed"), (2, "has no address of controller 2 yet")):
+    for n, reason in ((1, "controller 1 departed"), (2, "has no address for controller 2 yet")):
         outcome = play(leader, lambda made, n=n: made.handle(request("join", n)))
         assert not outcome.done
         assert reason in outcome.reason
     leader.leads = False
-    assert "does not lead" in play(leader, lambda made: made.handle(request("leave", 1))).reason
+    assert "is not the leader" in play(leader, lambda made: made.handle(request("leave", 1))).reason
     assert leader.requests == []
 
 
@@ -165,7 +165,7 @@ def test_leave_is_refused_only_if_it_would_lose_the_quorum():
     assert has_facts(refused.reason, "2 voters", 1, "reached", 2, "needed")
     assert play(leader, lambda made: made.handle(request("leave", 2))).done
     assert play(leader, lambda made: made.handle(request("leave", 1))).done
-    assert play(leader, lambda made: made.handle(request("leave", 1))).reason == "is no member"
+    assert play(leader, lambda made: made.handle(request("leave", 1))).reason == "is not a member"
     assert not play(leader, lambda made: made.handle(request("leave", 0))).done, "not the leader itself"
     assert leader.requests == ["remove 102", "remove 101"]
 
@@ -220,7 +220,7 @@ def test_a_leader_that_is_deposed_while_the_roles_settle_changes_nothing():
 
     outcome = play(leader, lambda made: made.handle(request("leave", 1)))
 
-    assert outcome.reason == "this node does not lead now"
+    assert outcome.reason == "this node is not the leader"
     assert leader.requests == []
 
 
@@ -232,7 +232,7 @@ def test_repeated_leave_deletes_a_leftover_row(rows: set[str], monkeypatch: pyte
     async def work(made: Membership) -> None:
         assert (await made.handle(request("leave", 2))).done
         assert "controller-2-102" in rows
-        assert (await made.handle(request("leave", 2))).reason == "is no member"
+        assert (await made.handle(request("leave", 2))).reason == "is not a member"
 
     play(leader, work)
 
@@ -259,7 +259,7 @@ def test_a_request_behind_an_endless_change_times_out_and_changes_nothing():
     outcome = play(leader, work)
 
     assert (outcome.done, leader.requests) == (False, [])
-    assert "ask again" in outcome.reason
+    assert "try again" in outcome.reason
 
 
 @pytest.mark.parametrize("step", ["settle", "poll"])

@@ -26,8 +26,11 @@ BOOTED = View(conf=conf(), disk=GOOD, members=NAMES, may_start=False, last_membe
         ({"peers": (member("1"), silent("2"))}, "controller 2"),
         ({"peers": (silent("1"), silent("2"))}, "controller 1, 2"),
         ({"peers": (member("1"),)}, "controller 2"),
-        ({"peers": (member("1"), blank("2"))}, "controller 2 (answers without data of this epoch)"),
-        ({"peers": (member("1"), member("2", epoch=E1_OTHER))}, "controller 2 (answers without data of this epoch)"),
+        ({"peers": (member("1"), blank("2"))}, "controller 2 (responding, but without data from this epoch)"),
+        (
+            {"peers": (member("1"), member("2", epoch=E1_OTHER))},
+            "controller 2 (responding, but without data from this epoch)",
+        ),
         # A hook has run, or the service does not start at boot.
         ({"peers": (silent("1"), silent("2")), "may_start": True}, None),
         # It is the only member: it went on alone, or was recovered, and the others have not joined again.

@@ -78,7 +78,7 @@ def test_a_node_without_fellow_members_does_not_start_beside_another_cluster(mem
 def test_only_a_node_that_ran_alone_waits_for_the_members_that_are_new_to_it():
     alone, among_others = (dataclasses.replace(stopped(m, ""), unheard=frozenset("29")) for m in (NAMES[:1], NAMES[:2]))
 
-    assert "only after controller 2 has answered" in decide(alone).reason
+    assert "until controller 2 responds" in decide(alone).reason
     assert isinstance(decide(among_others), Start)
 
 

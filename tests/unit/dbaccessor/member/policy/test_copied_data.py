@@ -44,7 +44,7 @@ def test_newest_copy_reconfigures_and_the_others_wait():
     for newer in (LastEntry(LAST.term, LAST.index + 1), LAST):  # Of two equal ones, the last by name.
         waiting = told(COPIES[0], member("2", copied=True, last=newer))
         assert isinstance(waiting, Wait)
-        assert "controller 2 goes on first" in waiting.reason
+        assert "controller 2 must start first" in waiting.reason
 
 
 def test_copy_is_put_aside_if_an_original_has_all_its_entries():
@@ -59,7 +59,7 @@ def test_copy_is_put_aside_if_an_original_has_all_its_entries():
         ((COPIES[0], member("2", copied=True)), {}, ["hactl recover"]),
         ((member("1", last=BEHIND), member("2", last=BEHIND)), {}, ["controllers 1, 2", "no leader", "status"]),
         (COPIES, {"db_epoch": 1, "db_last_term": LAST.term, "db_last_index": LAST.index + 9}, ["hactl recover"]),
-        (COPIES, {"strangers": "7"}, ["not name", "controller 7"]),
+        (COPIES, {"strangers": "7"}, ["not list", "controller 7"]),
         (COPIES, {"disk": dataclasses.replace(COPY, damage="open-1 is empty")}, ["open-1 is empty"]),
     ],
 )

@@ -54,7 +54,7 @@ def test_configuration_without_an_own_address_waits_with_a_remedy():
     action = decide(View(conf=conf(db_bind_addresses={"1": "10.0.0.11"})))
     assert isinstance(action, Wait)
     assert action.topic == "bind-address"
-    assert "gives controller 0 no address" in action.reason
+    assert "does not assign controller 0 an address" in action.reason
     assert "binding" in action.remedy
 
 
@@ -173,7 +173,7 @@ def test_data_of_another_cluster_or_an_old_epoch_is_put_aside_at_once(disk, sent
         ({"identity": msgspec.structs.replace(ME, controller_id="7")}, PutAside, "data of controller 7; this is"),
         ({"marked_id": 99}, PutAside, "belongs to Dqlite id 99"),
         ({"identity": None}, PutAside, "without an identity file"),
-        ({"has_files": False, "marked_id": None}, Forget, "is gone"),
+        ({"has_files": False, "marked_id": None}, Forget, "is missing"),
     ],
 )
 def test_needed_data_or_id_is_given_up_only_with_a_leader(disk, kind, sentence):
@@ -385,7 +385,7 @@ def test_ended_epoch_with_a_leader_serves_with_a_notice():
     action = decide(View(conf=LATER, disk=GOOD, running=Running("voter", NAMES[1]), peers=led))
 
     assert isinstance(action, Serve)
-    assert action.notice is not None and "epoch 2 was begun elsewhere" in action.notice.reason
+    assert action.notice is not None and "epoch 2 was started elsewhere" in action.notice.reason
 
 
 def test_stopped_node_named_as_leader_counts_as_no_leader():
@@ -405,7 +405,7 @@ def test_restart_in_an_ended_epoch_needs_a_quorum_of_the_others(others):
 
     problem = restart_problem(view)
 
-    assert has_facts(problem, "no leader", "vote") is (others == 1)
+    assert has_facts(problem, "unable to elect a leader", "vote") is (others == 1)
     assert restart_problem(dataclasses.replace(view, conf=conf())) is None
 
 

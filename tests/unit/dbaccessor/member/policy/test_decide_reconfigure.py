@@ -20,7 +20,7 @@ def test_last_survivor_reconfigures_when_all_conditions_hold():
     action = decide(SURVIVOR)
     assert isinstance(action, Reconfigure)
     assert action.dropping == ("controller-1-101", "controller-2-102")
-    assert "names only this controller" in action.reason
+    assert "lists only this controller" in action.reason
 
 
 @pytest.mark.parametrize(("departed", "expected"), [((), Wait), (("1",), Wait), (("1", "2"), Reconfigure)])
@@ -135,9 +135,9 @@ def with_epoch_report(epoch, voters, term, index):
 
 
 MISSING_WITNESS = {
-    "this controller's node does not answer": (
+    "this controller's node is not responding": (
         {"running": dataclasses.replace(LONELY, answers=False)},
-        "this controller's node does not answer",
+        "this controller's node is not responding",
     ),
     "there is no other member at all": ({"members": NAMES[:1]}, "the only member"),
     "another member is still named": ({"conf": conf()}, "no quorum"),
@@ -146,17 +146,20 @@ MISSING_WITNESS = {
         "no quorum",
     ),
     "the configuration is as old as the last join": ({"recorded_generation": 5}, "not newer than the last join"),
-    "this controller has no address any more": ({"conf": conf(db_bind_addresses={})}, "no address"),
+    "this controller has no address any more": (
+        {"conf": conf(db_bind_addresses={})},
+        "does not assign this controller an address",
+    ),
     "a member fell silent a moment ago": (
         {"peers": (silent("1"), silent("2", 1.0))},
         "not been silent for long enough",
     ),
-    "a member was never asked": ({"peers": (silent("1"), silent("2", None))}, "could not be asked"),
-    "a member is not even known by address": ({"peers": (silent("1"),)}, "could not be asked"),
-    "a member answers with data": ({"peers": (silent("1"), member("2"))}, "still answers with data"),
+    "a member was never asked": ({"peers": (silent("1"), silent("2", None))}, "could not be contacted"),
+    "a member is not even known by address": ({"peers": (silent("1"),)}, "could not be contacted"),
+    "a member answers with data": ({"peers": (silent("1"), member("2"))}, "still responding with this cluster's data"),
     "a member follows a leader": (
         {"peers": (silent("1"), member("2", leader="controller-2-102"))},
-        "controller 2 follows controller-2-102",
+        "controller 2 is following controller-2-102",
     ),
     "a member of the same epoch number has another tag": (
         {"peers": (silent("1"), member("2", epoch=E1_OTHER))},
@@ -166,36 +169,36 @@ MISSING_WITNESS = {
     "this node's role is unknown": ({"running": dataclasses.replace(LONELY, role="")}, "unknown role"),
     "the newest voters did not include it": (
         {"conf": msgspec.structs.replace(ALONE, db_voters=("1", "2"))},
-        "newest known voters were 1, 2",
+        "last known voters were 1, 2",
     ),
     "the newest voters did not include it, and its log has nothing newer": (
         {"conf": with_report(("1", "2"), 3, 50)},
-        "newest known voters were 1, 2",
+        "last known voters were 1, 2",
     ),
     "the end of its log is not known": (
         {"running": dataclasses.replace(LONELY, last=LastEntry())},
-        "the end of this node's log is not known",
+        "the end of this node's log is unknown",
     ),
-    "the end of the newest log is not known": (
+    "the end of the newest log is unknown": (
         {"conf": with_report(("0", "1"), 0, 0)},
-        "the newest log is not known",
+        "the newest log is unknown",
     ),
     "its log is behind in the same term": ({"conf": with_report((), 3, 51)}, "log ends at index 50 of term 3"),
     "its log is longer, and of an older term": (
         {"conf": with_report((), 4, 40)},
-        "newest known one at index 40 of term 4",
+        "newest known log ends at index 40 of term 4",
     ),
     "a deposed leader's log is longer than that of those who followed another": (
         {"conf": with_report(("1", "2"), 4, 40)},
-        "newest known voters were 1, 2",
+        "last known voters were 1, 2",
     ),
     "a later epoch was begun elsewhere, whose terms began anew": (
         {"conf": with_epoch_report(2, ("1",), 1, 600)},
-        "epoch 2 was begun elsewhere, this node's data is of epoch 1",
+        "epoch 2 was started elsewhere, but this node's data is from epoch 1",
     ),
     "a later epoch was begun elsewhere, whose log is shorter": (
         {"conf": with_epoch_report(2, ("0", "1", "2"), 1, 4)},
-        "epoch 2 was begun elsewhere, this node's data is of epoch 1",
+        "epoch 2 was started elsewhere, but this node's data is from epoch 1",
     ),
 }
 

@@ -141,25 +141,25 @@ def joins(v: View) -> bool:
 
 # kind, topic of a Wait, the sentence, and what must be so where it is said.
 TABLE: tuple[tuple[type, str, str, Callable[[View], bool]], ...] = (
-    (Serve, "", "keeps serving; there is no readable.*", lambda v: v.conf is None and v.running is not None),
+    (Serve, "", "still serving; there is no readable.*", lambda v: v.conf is None and v.running is not None),
     (Wait, "bind-address", "there is no controller configuration file yet", lambda v: v.conf is None),
     (
         Wait,
         "bind-address",
-        r"the configuration \(generation 5\) gives controller 0 no address",
+        r"the configuration \(generation 5\) does not assign controller 0 an address",
         lambda v: own(v).local_address is None and v.running is None,
     ),
     (Wait, "bind-address", "controller 0 was removed from the cluster", lambda v: "0" in own(v).departed),
     (
         Wait,
         "cluster-uuid",
-        "the charm's leader has not committed yet.*",
+        "the leader unit has not yet published.*",
         lambda v: nothing(v) and not own(v).cluster_uuid,
     ),
     (
         Bootstrap,
         "",
-        "the configuration names controller 0 to bootstrap cluster (u|other)",
+        "the configuration designates controller 0 to bootstrap cluster (u|other)",
         lambda v: (
             nothing(v)
             and not own(v).bootstrapped
@@ -173,10 +173,10 @@ TABLE: tuple[tuple[type, str, str, Callable[[View], bool]], ...] = (
     (
         Wait,
         "data",
-        "cluster .* exists, but its data is not on this controller, the last one",
+        "cluster .* exists, but its data is missing from this controller, which is the last one",
         lambda v: not v.disk.has_files and not own(v).others,
     ),
-    (Wait, "data", "the data of .* is gone, and the others have no leader", lambda v: not v.disk.has_files),
+    (Wait, "data", "the data of .* is missing, and the others have no leader", lambda v: not v.disk.has_files),
     (
         Wait,
         "data",
@@ -186,7 +186,7 @@ TABLE: tuple[tuple[type, str, str, Callable[[View], bool]], ...] = (
     (
         Wait,
         "join",
-        "controller 1 will bootstrap the cluster and has no address yet",
+        "controller 1 will bootstrap the cluster but has no address yet",
         lambda v: nothing(v) and not own(v).others,
     ),
     (
@@ -201,13 +201,13 @@ TABLE: tuple[tuple[type, str, str, Callable[[View], bool]], ...] = (
     (
         Wait,
         "join",
-        r"no member of cluster .* answers yet( \(no answer from .*\))?",
+        r"no member of cluster .* has responded yet( \(no response from .*\))?",
         lambda v: joins(v) and not holders(v),
     ),
     (
         Wait,
         "join",
-        "no leader among the members that answer: controller .*",
+        "no leader among the responding members: controller .*",
         lambda v: joins(v) and bool(holders(v)),
     ),
     (
@@ -229,19 +229,22 @@ TABLE: tuple[tuple[type, str, str, Callable[[View], bool]], ...] = (
     (
         PutAside,
         "",
-        "the data directory is a copy or incomplete, .*; the others have a leader",
+        "the data directory is a copy or is incomplete, .*; the others have a leader",
         lambda v: v.disk.copied and any(p.leader and p.epoch == E1 for p in holders(v)),
     ),
     (
         Wait,
         "data",
-        "the data directory is a copy or incomplete, .*; (no answer from controller .*|the members are finding out .*)",
+        (
+            "the data directory is a copy or is incomplete, .*;"
+            " (no response from controller .*|the members are determining .*)"
+        ),
         lambda v: v.disk.copied and (v.disk.last != LAST or not v.peers or any(not p.last.index for p in v.peers)),
     ),
     (
         Reconfigure,
         "",
-        r"the data directory is a copy or incomplete, and no member has a newer log \(index 50 of term 3\)",
+        r"the data directory is a copy or is incomplete, and no member has a newer log \(index 50 of term 3\)",
         lambda v: v.disk.last == LAST and not any(p.leader for p in holders(v)),
     ),
     (
@@ -259,7 +262,7 @@ TABLE: tuple[tuple[type, str, str, Callable[[View], bool]], ...] = (
     (
         PutAside,
         "",
-        "controller-0-100 was removed from the cluster; the configuration still names controller 0",
+        "controller-0-100 was removed from the cluster; the configuration still lists controller 0",
         lambda v: v.running is not None and v.running.removed_by and own(v).local_address is not None,
     ),
     (
@@ -271,48 +274,48 @@ TABLE: tuple[tuple[type, str, str, Callable[[View], bool]], ...] = (
     (
         Forget,
         "",
-        "the data of controller-0-100 is gone; this controller joins under a new id",
+        "the data of controller-0-100 is missing; this controller is joining under a new id",
         lambda v: not v.disk.has_files,
     ),
     (
         Supersede,
         "",
-        r"epoch 2 \(cccc\) exists; this node's data is of epoch 1 \(aaaa\) and must not be used any more",
+        r"epoch 2 \(cccc\) exists; this node's data is from epoch 1 \(aaaa\) and must no longer be used",
         lambda v: any(p.epoch == E2 for p in v.peers) and ident(v).superseded is None,
     ),
     (
         Wait,
         "left",
-        "controller-0-100 left the cluster for good",
+        "controller-0-100 has left the cluster permanently",
         lambda v: ident(v).state == "left",
     ),
     (
         Wait,
         "configuration",
-        "the configuration names cluster other, but this node is a member of u",
+        "the configuration is for cluster other, but this node is a member of u",
         lambda v: v.running is not None and own(v).cluster_uuid == "other",
     ),
     (
         Wait,
         "configuration",
-        "the configuration is controller 0's, this node is controller 7's",
+        "the configuration is controller 0's, but this node is controller 7's",
         lambda v: v.running is not None and ident(v).controller_id == "7",
     ),
     (
         Start,
         "",
-        r"starts on the data of controller-0-100, epoch 1 \(aaaa\)",
+        r"starting with the data of controller-0-100, epoch 1 \(aaaa\)",
         lambda v: v.disk == GOOD and v.peers_asked,
     ),
-    (Start, "", "starts, to complete its joining later: .*", lambda v: ident(v).state == "joining" and v.peers_asked),
+    (Start, "", "starting, and will finish joining later: .*", lambda v: ident(v).state == "joining" and v.peers_asked),
     (Serve, "", "controller-0-100 is a member; the leader is controller-1-101", lambda v: v.running == RUNS[3]),
-    (Serve, "", "no leader; an election may be under way", lambda v: v.running == RUNS[1]),
-    (Serve, "", "this controller's node is busy, and answers later", lambda v: v.running == RUNS[4]),
-    (Wait, "node", "this controller's node does not answer", lambda v: v.running == RUNS[5]),
+    (Serve, "", "no leader; an election may be in progress", lambda v: v.running == RUNS[1]),
+    (Serve, "", "this controller's node is busy and has not responded yet", lambda v: v.running == RUNS[4]),
+    (Wait, "node", "this controller's node is not responding", lambda v: v.running == RUNS[5]),
     (
         Wait,
         "leader",
-        "no leader here, but controller [12] follows .*",
+        "no leader here, but controller [12] is following .*",
         lambda v: leaderless(v) and any(p.leader for p in holders(v)),
     ),
     (
@@ -324,13 +327,13 @@ TABLE: tuple[tuple[type, str, str, Callable[[View], bool]], ...] = (
     (
         Wait,
         "leader",
-        "no leader, and the configuration gives this controller no address",
+        "no leader, and the configuration does not assign this controller an address",
         lambda v: leaderless(v) and own(v).local_address is None,
     ),
     (
         Wait,
         "leader",
-        "no quorum(: controller [12, ]+ (does|do) not answer| until controller .* (has|have) started|, though .*)",
+        "no quorum(: controller [12, ]+ (is|are) not responding| until controller .* (has|have) started|, although .*)",
         lambda v: leaderless(v) and bool({*own(v).others, *own(v).db_unresolved}),
     ),
     (
@@ -342,13 +345,13 @@ TABLE: tuple[tuple[type, str, str, Callable[[View], bool]], ...] = (
     (
         Wait,
         "leader",
-        "no leader; member controller-1-101 could not be asked yet",
+        "no leader; member controller-1-101 could not be contacted yet",
         lambda v: leaderless(v) and v.peers[0] == ONE[2],
     ),
     (
         Wait,
         "leader",
-        "no leader; controller [12] is removed but still answers with data of this cluster",
+        "no leader; controller [12] was removed but is still responding with this cluster's data",
         lambda v: leaderless(v) and bool(holders(v)),
     ),
     (
@@ -360,37 +363,37 @@ TABLE: tuple[tuple[type, str, str, Callable[[View], bool]], ...] = (
     (
         Wait,
         "leader",
-        "no leader; this node is a spare, whose log may be old or empty",
+        "no leader; this node is a spare, so its log may be outdated or empty",
         lambda v: v.running == RUNS[2],
     ),
     (
         Wait,
         "leader",
-        "no leader; the newest known voters were 1, 2, not this controller",
+        "no leader; the last known voters were 1, 2, not this controller",
         lambda v: leaderless(v) and own(v).db_voters == ("1", "2"),
     ),
     (
         Wait,
         "leader",
-        "no leader; this node's log ends at index 50 of term 3, the newest known one at index 51 of term 3",
+        "no leader; this node's log ends at index 50 of term 3, but the newest known log ends at index 51 of term 3",
         lambda v: leaderless(v) and own(v).db_last_index == 51,
     ),
     (
         Wait,
         "leader",
-        "no leader, though this node is the only member",
+        "no leader, although this node is the only member",
         lambda v: leaderless(v) and v.members == NAMES[:1],
     ),
     (
         Wait,
         "leader",
-        "no leader; epoch 2 was begun elsewhere, this node's data is of epoch 1",
+        "no leader; epoch 2 was started elsewhere, but this node's data is from epoch 1",
         lambda v: leaderless(v) and own(v).db_epoch == 2,
     ),
     (
         Wait,
         "epoch",
-        "epoch 2 was begun elsewhere, this node's data is of epoch 1",
+        "epoch 2 was started elsewhere, but this node's data is from epoch 1",
         lambda v: (
             v.running is None
             and v.peers_asked
@@ -401,7 +404,7 @@ TABLE: tuple[tuple[type, str, str, Callable[[View], bool]], ...] = (
     (
         Reconfigure,
         "",
-        "no leader; generation 5 names only this controller; controller-1-101, controller-2-102 silent.*",
+        "no leader; generation 5 lists only this controller; controller-1-101, controller-2-102 silent.*",
         lambda v: (
             leaderless(v)
             and v.running in (RUNS[0], RUNS[-1])
@@ -478,7 +481,7 @@ def test_every_reason_is_used_and_only_where_it_holds():
             if "in rival epochs" in action.notice.reason:
                 assert any(p.epoch == E1_OTHER for p in view.peers)
             else:
-                assert "epoch 2 was begun elsewhere" in action.notice.reason
+                assert "epoch 2 was started elsewhere" in action.notice.reason
                 assert view.conf.db_epoch == 2
     assert [TABLE[n][2] for n in range(len(TABLE)) if n not in seen] == []
 

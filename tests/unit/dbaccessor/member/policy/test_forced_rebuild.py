@@ -47,28 +47,28 @@ LOST = View(
 BOTH_OFF = dataclasses.replace(LOST, conf=msgspec.structs.replace(NAMED, departed=("1", "2")))
 
 NEVER = {
-    "no identity": ({"disk": Disk()}, "no member of a cluster"),
+    "no identity": ({"disk": Disk()}, "not a member of a cluster"),
     "still joining": (
         {"disk": dataclasses.replace(LOST.disk, identity=msgspec.structs.replace(ME, state="joining"))},
-        "no member of a cluster",
+        "not a member of a cluster",
     ),
-    "not running": ({"running": None}, "does not run"),
+    "not running": ({"running": None}, "is not running"),
     "a leader here": ({"running": dataclasses.replace(LONELY, leader=NAMES[1])}, "the cluster has a quorum"),
-    "an election": ({"running": dataclasses.replace(LONELY, silent_seconds=1.0)}, "ask again after"),
+    "an election": ({"running": dataclasses.replace(LONELY, silent_seconds=1.0)}, "try again after"),
     "a leader there": (
         {"peers": (dataclasses.replace(stuck("1"), leader=NAMES[2]), silent("2"))},
-        "controller 1 follows controller-2-102",
+        "controller 1 is following controller-2-102",
     ),
     "another epoch": ({"peers": (dataclasses.replace(stuck("1"), epoch=E1_OTHER), silent("2"))}, "hactl recover"),
     "a newer epoch": ({"peers": (dataclasses.replace(stuck("1"), epoch=E2), silent("2"))}, "epoch 2 (cccc) exists"),
     "a newer epoch by hearsay": ({"heard_epoch": E2}, "epoch 2 (cccc) exists"),
     "a spare": ({"running": dataclasses.replace(LONELY, role="spare")}, "this node is a spare"),
-    "an older log": ({"peers": (stuck("1", term=4, index=2), silent("2"))}, "run it on controller 1"),
-    "an unknown log": ({"peers": (stuck("1", term=0, index=0), silent("2"))}, "has not reported yet"),
-    "a quorum": ({"peers": (stuck("1"), silent("2"))}, "2 of 3 voters answer"),
+    "an older log": ({"peers": (stuck("1", term=4, index=2), silent("2"))}, "run the command on controller 1"),
+    "an unknown log": ({"peers": (stuck("1", term=0, index=0), silent("2"))}, "has not yet reported"),
+    "a quorum": ({"peers": (stuck("1"), silent("2"))}, "2 of 3 voters are responding"),
     "a newer log at rest": (
         {"peers": (stopped("1", index=52), stopped("2", index=51))},
-        "controller 1 has a newer log (index 52 of term 3; here index 50 of term 3), and its node does not run",
+        "controller 1 has a newer log (index 52 of term 3; here index 50 of term 3), but its node is not running",
     ),
     "an unknown log at rest": ({"peers": (stopped("1"), stopped("2", 0, 0))}, "stop controllerd there"),
 }
@@ -93,17 +93,17 @@ def test_rebuild_is_refused_unless_the_own_log_names_a_voter(voters: frozenset[s
 
     answer = forced_rebuild.plan(view, voters, force=force)
 
-    assert has_facts(answer, "log", "no voter")
+    assert has_facts(answer, "log", "not list it as a voter")
 
 
 def test_rebuild_with_a_silent_majority_needs_force():
     answer = forced_rebuild.plan(LOST, VOTERS, force=False)
 
     assert isinstance(answer, str)
-    assert has_facts(answer, "controller 1, 2", "not answer", "quorum")
+    assert has_facts(answer, "controller 1, 2", "not responding", "quorum")
     forced = forced_rebuild.plan(LOST, VOTERS, force=True)
     assert forced == Reconfigure(NAMES[1:], forced.reason)
-    assert has_facts(forced.reason, "rebuild-cluster", "force")
+    assert has_facts(forced.reason, "rebuild-cluster", "forced")
 
 
 def test_giving_up_a_later_epoch_needs_force_and_is_reported():
@@ -116,10 +116,10 @@ def test_giving_up_a_later_epoch_needs_force_and_is_reported():
 
     assert isinstance(answer, str)
     assert has_facts(answer, "epoch 2", "elsewhere", "epoch 1")
-    assert "hactl recover" in answer and answer.endswith("do it with force=true")
+    assert "hactl recover" in answer and answer.endswith("repeat with force=true")
     forced = forced_rebuild.plan(view, voters, force=True)
     assert isinstance(forced, Reconfigure)
-    assert has_facts(forced.gives_up, "epoch 2", "elsewhere", "epoch 1", "given up")
+    assert has_facts(forced.gives_up, "epoch 2", "elsewhere", "epoch 1", "discarded")
 
 
 @pytest.mark.parametrize("force", [False, True])
@@ -129,7 +129,7 @@ def test_refusal_names_the_running_node_among_equally_new_logs(force: bool):
     answer = forced_rebuild.plan(dataclasses.replace(view, members=(*NAMES, "controller-3-103")), VOTERS, force=force)
 
     assert isinstance(answer, str)
-    assert "run it on controller 3" in answer
+    assert "run the command on controller 3" in answer
 
 
 def test_stopped_members_without_newer_logs_need_no_force():
@@ -137,7 +137,7 @@ def test_stopped_members_without_newer_logs_need_no_force():
         dataclasses.replace(LOST, peers=(stopped("1"), stopped("2", 2, 99))), VOTERS, force=False
     )
 
-    assert answer == Reconfigure(NAMES[1:], "rebuild-cluster on the operator's word")
+    assert answer == Reconfigure(NAMES[1:], "rebuild-cluster requested by the operator")
 
 
 def test_stopped_member_of_an_earlier_epoch_does_not_block_rebuild():
@@ -159,7 +159,7 @@ def test_one_of_two_voters_needs_force_unless_the_other_departed():
     answer = forced_rebuild.plan(view, voters, force=False)
 
     assert isinstance(answer, str)
-    assert has_facts(answer, "controller 1", "not answer", "alone")
+    assert has_facts(answer, "controller 1", "not responding", "alone")
     assert isinstance(forced_rebuild.plan(view, voters, force=True), Reconfigure)
     gone = msgspec.structs.replace(NAMED, departed=("1",))
     assert isinstance(forced_rebuild.plan(dataclasses.replace(view, conf=gone), voters, force=False), Reconfigure)

@@ -11,7 +11,7 @@ from dbaccessor.member.policy.headline import Headline, Line
 from message_facts import has_facts
 from samples.statuses import typed
 
-REVIVE = "revive controller 2, or remove the units that are gone for good"
+REVIVE = "revive controller 2, or remove the units that are permanently lost"
 UNANSWERED = "controller 2 does not answer"
 
 
@@ -22,9 +22,9 @@ def member(number: int, role: str = "voter", **changes: Any) -> dict[str, Any]:
 
 THREE = (member(0), member(1), member(2))
 TWO_OF_THREE = (member(0), member(1), member(2, answers=False))
-DISK = {"for": "disk", "reason": "the disk of /var is full", "remedy": "free space there"}
+DISK = {"for": "disk", "reason": "the disk of /var is full", "remedy": "free up space there"}
 LOST = {"for": "listen", "reason": "the address 10.0.0.5 is not on this machine", "remedy": "put it back there"}
-EPOCH = {"for": "epoch", "reason": "epoch 2 was begun elsewhere", "remedy": ""}
+EPOCH = {"for": "epoch", "reason": "epoch 2 was started elsewhere", "remedy": ""}
 
 
 def cluster(**changes: Any) -> dict[str, Any]:
@@ -66,7 +66,7 @@ def lines(state: str = "serving", **changes: Any) -> Headline:
             "voter, 3/3 nodes",
             "3 voters; may lose 1; dropped 2, 3: keep their machines off",
         ),
-        ({"waits": (EPOCH,)}, "voter, 3/3 nodes; epoch 2 was begun elsewhere", "3 voters; may lose 1"),
+        ({"waits": (EPOCH,)}, "voter, 3/3 nodes; epoch 2 was started elsewhere", "3 voters; may lose 1"),
     ],
 )
 def test_a_controller_that_serves_is_active(status: dict[str, Any], controller: str, of_cluster: str):
@@ -110,9 +110,9 @@ def test_unreachable_member_shows_its_own_problem_for_the_cluster():
             "no quorum: controller 2 is being removed",
         ),
         (
-            {"cluster": cluster(leader=None, health="no-quorum"), "reason": "an election may be under way"},
+            {"cluster": cluster(leader=None, health="no-quorum"), "reason": "an election may be in progress"},
             "waiting",
-            "an election may be under way",
+            "an election may be in progress",
         ),
         ({"state": "waiting", "waits": (LOST,)}, "blocked", f"{LOST['reason']}; {LOST['remedy']}"),
         ({"state": "waiting", "waits": (DISK,)}, "blocked", f"{DISK['reason']}; {DISK['remedy']}"),

@@ -33,7 +33,7 @@ ELSEWHERE = {
     ("cli/status_view.py", "see `hactl engine`"): "only controllerd has workers",
     (
         "member/policy/decide.py",
-        "the charm writes it, see juju status; without a charm, ownconf.write does",
+        "wait for the charm to write it (see juju status); without a charm, call ownconf.write",
     ): "it has a file",
 }
 
@@ -80,7 +80,9 @@ def test_no_remedy_without_the_charm_names_hactl():
 def test_member_without_a_quorum_is_not_sent_to_a_command_that_needs_one():
     served = msgspec.structs.replace(NAMED, application="", changes=conf.Changes())
 
-    assert remedies.no_quorum(served, ["1", "2"], ["0", "1", "2"])[1].endswith("dbaccessor rebuild")
+    assert remedies.no_quorum(served, ["1", "2"], ["0", "1", "2"])[1].endswith(
+        "dbaccessor rebuild, which can lose writes"
+    )
     assert "remove-member" in remedies.silence(served, ["1"])[1]
 
 
@@ -97,7 +99,7 @@ def test_a_silent_member_is_not_called_a_controller():
 
     problem, remedy = remedies.silence(served, ["1"])
 
-    assert problem == "member 1 does not answer"
+    assert problem == "member 1 is not responding"
     assert remedy.startswith("revive member 1, or")
 
 
@@ -107,7 +109,7 @@ def test_member_whose_peers_answer_without_a_node_is_not_told_to_rebuild_first()
 
     wait = decide(dataclasses.replace(SURVIVOR, conf=served, peers=peers))
 
-    assert wait.remedy.startswith("see dbaccessor status on the other members")
+    assert wait.remedy.startswith("run dbaccessor status on the other members")
 
 
 def test_controller_without_a_unit_is_named_by_its_id():
@@ -127,5 +129,5 @@ def test_new_unit_advises_no_repair_while_the_members_elect_a_leader():
 def test_new_unit_advises_a_repair_only_after_a_long_silence(seconds: float, advises_repair: bool):
     wait = decide(View(conf=NAMED, peers=tuple(Peer(i, unchanged_seconds=seconds) for i in "12")))
 
-    assert has_facts(wait.reason, "no member", "answers")
+    assert has_facts(wait.reason, "no member", "has responded")
     assert bool(wait.remedy) == advises_repair

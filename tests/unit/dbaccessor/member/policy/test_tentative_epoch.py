@@ -80,5 +80,5 @@ def test_an_import_on_every_member_names_the_member_that_serves():
 
     verdict = judge(restored("2", 1, ""), [waiting, serving], None)
 
-    assert verdict.reason.startswith("member 3 already serves")
+    assert verdict.reason.startswith("member 3 is already serving")
     assert "--force" not in verdict.remedy

@@ -27,7 +27,7 @@ def test_empty_disks_are_no_witnesses(view):
 
     assert isinstance(action, Wait)
     who = "controller 1" if view is TWO else "each of controllers 1, 2"
-    assert f"{who} answers without its data" in action.reason and "mount its disk" in action.remedy
+    assert f"{who} is responding without its data" in action.reason and "mount its disk" in action.remedy
 
 
 @VIEWS

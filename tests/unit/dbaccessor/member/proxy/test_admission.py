@@ -19,17 +19,17 @@ HELLO = Hello(purpose="raft", cluster_uuid="u", epoch=EPOCH, controller_id="1", 
 @pytest.mark.parametrize(
     ("own", "hello", "label", "sentence"),
     [
-        ({}, {"purpose": "batches"}, "purpose", "does not serve that purpose"),
-        ({}, {"dqlite_id": 0}, "identity", "which node"),
-        ({}, {"dqlite_id": 1 << 64}, "identity", "which node"),
-        ({}, {"cluster_uuid": "other"}, "cluster", "of cluster u"),
+        ({}, {"purpose": "batches"}, "purpose", "does not support that connection purpose"),
+        ({}, {"dqlite_id": 0}, "identity", "identify its node"),
+        ({}, {"dqlite_id": 1 << 64}, "identity", "identify its node"),
+        ({}, {"cluster_uuid": "other"}, "cluster", "to cluster u"),
         ({"cluster_uuid": ""}, {}, "cluster", "(none)"),
         ({"superseded": Epoch(number=3, tag="cd")}, {}, "superseded", "superseded"),
         ({}, {"epoch": Epoch(number=1, tag="ab")}, "epoch", "in epoch"),
         ({}, {"epoch": None}, "epoch", "in epoch"),
         ({}, {"target": "controller-0-8"}, "name", "not controller-0-8"),
         ({"running": False}, {}, "not-running", "not running"),
-        ({"barred": ("p",)}, {"process": "p"}, "identity", "another process runs member 1"),
+        ({"barred": ("p",)}, {"process": "p"}, "identity", "another process is already running as member 1"),
     ],
 )
 def test_each_refusal_has_a_keyword_and_a_matching_reason(

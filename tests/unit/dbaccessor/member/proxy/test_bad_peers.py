@@ -71,7 +71,7 @@ def test_caller_without_a_preamble_in_time_is_disconnected(pair, says, monkeypat
             while stream.recv(1000):
                 pass
     if says != b"HAC1":
-        wait_for_log(caplog, "sent no complete preamble within 0.3 s")
+        wait_for_log(caplog, "did not send a complete preamble within 0.3 s")
 
 
 def test_tls_handshake_without_a_hello_is_disconnected(pair, monkeypatch, caplog):
@@ -82,7 +82,7 @@ def test_tls_handshake_without_a_hello_is_disconnected(pair, monkeypatch, caplog
     with raw(one) as stream, zero.dialer.keyring.current().client.wrap_socket(stream) as secured:
         assert secured.version() == "TLSv1.3"
         assert secured.recv(100) == b""
-    wait_for_log(caplog, "sent no complete preamble within 0.5 s")
+    wait_for_log(caplog, "did not send a complete preamble within 0.5 s")
 
 
 def test_reset_during_the_handshake_is_counted_without_a_traceback(pair, caplog):
@@ -133,7 +133,7 @@ def test_silent_peer_raises_dial_error_within_the_connect_timeout(pair):
     with socket.create_server(("127.0.0.1", 0)) as silent:  # The kernel accepts, and no answer comes.
         zero.dialer.book = AddressBook(silent.getsockname()[1], {"1": "127.0.0.1"})
         started = time.monotonic()
-        with pytest.raises(DialError, match="no answer in time"):
+        with pytest.raises(DialError, match="no response in time"):
             zero.raft_dialer.connect(node_name("1", 1))
 
     assert time.monotonic() - started < 2 * zero.dialer.connect_seconds
@@ -159,4 +159,4 @@ def test_garbage_under_tls_is_refused(pair, caplog):
         secured.sendall(b"GET / HTTP/1.1\r\n\r\n")
         with contextlib.suppress(ssl.SSLError, ConnectionResetError):
             assert secured.recv(100) == b""
-    wait_for_log(caplog, "the other side does not speak the preamble of this program")
+    wait_for_log(caplog, "the peer did not send a valid preamble")

@@ -78,5 +78,5 @@ def test_an_unreadable_list_of_databases_fails_the_open_with_a_code_to_retry(mon
 
 
 def test_a_connection_ends_if_the_node_does_not_confirm_its_limits(monkeypatch):
-    with pytest.raises(confinement.Forbidden, match="not confirmed"):
+    with pytest.raises(confinement.Forbidden, match="not confirm"):
         answer_to_open(monkeypatch, OPENED + fake_node.rows(1), OPENED + fake_node.rows(0))

@@ -89,7 +89,7 @@ def test_more_connections_than_the_limit_are_refused_at_once(pair, monkeypatch, 
 
     with pytest.raises(DialError):
         ask(zero)
-    wait_for_log(caplog, "more than 1 connections; one more was refused")
+    wait_for_log(caplog, "refused a connection: the limit of 1 connections has been reached")
     near.close()
     far.close()
 
@@ -124,7 +124,7 @@ def test_client_limit_does_not_keep_raft_out(start, monkeypatch, caplog, tls):
     asyncio.run(asyncio.wait_for(flood(), 20))
 
     assert words == ["crowded"] * 6
-    wait_for_log(caplog, "refused member 0 (client): this node has 3 clients")
+    wait_for_log(caplog, "refused member 0 (client): this node has reached its limit of 3 clients")
 
 
 def test_leader_searches_over_the_limit_never_evict_a_controller(pair, monkeypatch):
@@ -166,7 +166,7 @@ def test_idle_conversation_is_closed_without_a_log_line(pair, monkeypatch, caplo
         await asyncio.sleep(0.05)
 
     asyncio.run(ask_once())
-    assert "no complete preamble" not in caplog.text
+    assert "did not send a complete preamble" not in caplog.text
 
 
 def test_refused_connections_are_evicted_like_strangers(pair, monkeypatch):

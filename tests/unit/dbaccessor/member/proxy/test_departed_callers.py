@@ -76,7 +76,7 @@ class TestGoneForGood:
             one.proxy.departed = frozenset({"0"})
             near.settimeout(5)
             assert near.recv(1) == b""
-            wait_for_log(caplog, "ended a connection of member 0 (raft): member 0 has departed for good")
+            wait_for_log(caplog, "closed a connection from member 0 (raft): member 0 has departed for good")
 
     def test_connections_of_a_departed_peer_close_with_its_membership(self, pair, start, caplog):
         zero, one = pair
@@ -94,7 +94,7 @@ class TestGoneForGood:
             one.proxy.facts = msgspec.structs.replace(one.proxy.facts, members=members(one, two))
             near.settimeout(5)
             assert near.recv(1) == b""
-            wait_for_log(caplog, "ended a connection of member 0 (raft): member 0 has departed for good")
+            wait_for_log(caplog, "closed a connection from member 0 (raft): member 0 has departed for good")
             kept.sendall(b"still here")
             assert kept_far.recv(100) == b"still here"
 
@@ -118,7 +118,7 @@ class TestGoneForGood:
         zero.proxy.facts = msgspec.structs.replace(zero.proxy.facts, epoch=newer)
         zero.dialer.caller = Caller("u", newer, "0", zero.dqlite_id)
 
-        with pytest.raises(DialError, match="announces a newer epoch, but the authority"):
+        with pytest.raises(DialError, match="announced a newer epoch, but the authority"):
             ask(one)
         ask(zero)
 

@@ -92,7 +92,7 @@ def test_client_that_reads_nothing_is_disconnected_and_the_node_drained(pair, mo
         with contextlib.suppress(TimeoutError):
             while True:
                 far.sendall(bytes(1 << 20))
-        wait_for_log(caplog, "it has read nothing of a response for 0.4 s")
+        wait_for_log(caplog, "it has not read any of a response for 0.4 s")
         # The node can say all that it has, and is told that nothing more is asked.
         far.settimeout(5)
         far.sendall(bytes(MEGABYTES))
@@ -108,7 +108,7 @@ def test_idle_client_is_disconnected(pair, monkeypatch, caplog):
         far.sendall(fake_node.result())
         assert client.recv(1 << 16)
         assert far.recv(1) == b""
-        wait_for_log(caplog, "no request was pending, and none came for 0.5 s")
+        wait_for_log(caplog, "no request was pending, and none arrived for 0.5 s")
 
 
 def test_silent_holder_of_the_write_lock_is_disconnected_for_a_waiter(pair, monkeypatch, caplog):
@@ -136,7 +136,7 @@ def test_silent_holder_of_the_write_lock_is_disconnected_for_a_waiter(pair, monk
         other, its_node = begin()
         with other, its_node:
             assert far.recv(1) == b""
-        wait_for_log(caplog, "others wait to write, and it was silent for 0.3 s in its transaction")
+        wait_for_log(caplog, "others are waiting to write, and it was silent for 0.3 s in its transaction")
 
 
 def test_both_directions_at_once_do_not_wait_for_each_other(pair):

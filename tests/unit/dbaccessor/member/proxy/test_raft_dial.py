@@ -104,7 +104,7 @@ def test_garbage_instead_of_the_preamble_raises_dial_error(dial_raft):
 
         thread = threading.Thread(target=serve)
         thread.start()
-        with pytest.raises(DialError, match="does not speak the preamble"):
+        with pytest.raises(DialError, match="did not send a valid preamble"):
             dial_raft(server.getsockname()[1]).connect(NAME)
         thread.join()
 

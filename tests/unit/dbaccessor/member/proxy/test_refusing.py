@@ -53,13 +53,13 @@ def test_untrusted_caller_that_trusts_the_server_gets_the_reason(pair, authority
 
     for words in every_way(zero, one):
         assert has_facts(words, "not trust", "this member's certificate")
-    wait_for_log(caplog, "127.0.0.1: refused: its certificate is not of a trusted authority")
+    wait_for_log(caplog, "127.0.0.1: refused: its certificate is not signed by a trusted authority")
 
 
 def test_a_caller_with_the_certificate_of_another_controller_is_refused(pair, authority, tmp_path, caplog):
     zero, one = pair
     zero.use(Keyring(authority.write(tmp_path / "seven", "7")))
-    words = "the caller says that it is member 0, but its certificate is that of member 7"
+    words = "the caller claims to be member 0, but its certificate belongs to member 7"
 
     for refusal in every_way(zero, one):
         assert words in refusal
@@ -83,8 +83,8 @@ def test_caller_without_tls_is_refused_with_a_reason_on_both_sides(start, caplog
     zero.meet(one)
 
     for words in every_way(zero, one):
-        assert "refuses: this member requires TLS" in words
-    wait_for_log(caplog, "127.0.0.1: refused: it does not speak TLS")
+        assert "refused the connection: this member requires TLS" in words
+    wait_for_log(caplog, "127.0.0.1: refused: it does not use TLS")
 
 
 def test_dialling_a_controller_without_tls_fails(start, caplog):
@@ -92,8 +92,8 @@ def test_dialling_a_controller_without_tls_fails(start, caplog):
     zero.meet(one)
 
     for words in every_way(zero, one):
-        assert "it closed the connection during the handshake" in words or "it does not speak TLS" in words
-    wait_for_log(caplog, "127.0.0.1: refused: the other side speaks TLS, but TLS is off here")
+        assert "it closed the connection during the handshake" in words or "it does not support TLS" in words
+    wait_for_log(caplog, "127.0.0.1: refused: the peer uses TLS, but TLS is off here")
 
 
 def test_dialling_without_a_certificate_names_the_missing_file(pair, tmp_path):
@@ -101,7 +101,7 @@ def test_dialling_without_a_certificate_names_the_missing_file(pair, tmp_path):
     zero.use(Keyring(tmp_path / "nothing", "0"))
 
     for words in every_way(zero, one):
-        assert "cert.pem is not there yet" in words
+        assert "cert.pem does not exist yet" in words
 
 
 def test_outsider_may_ask_and_be_a_client_but_not_join(pair, authority, tmp_path):
@@ -121,7 +121,7 @@ def test_outsider_may_ask_and_be_a_client_but_not_join(pair, authority, tmp_path
 def test_membership_request_for_another_controller_is_refused(pair):
     zero, one = pair
 
-    with pytest.raises(RefusedByPeer, match=with_facts("asks for", "member 1", "certificate")):
+    with pytest.raises(RefusedByPeer, match=with_facts("request for", "member 1", "certificate")):
         asyncio.run(zero.dialer.membership(one.name, joining(one, "leave"), 5))
 
 
@@ -131,7 +131,7 @@ def test_batches_purpose_of_the_previous_version_is_refused(start, caplog, tls):
     zero, one = start("0", tls=tls), start("1", tls=tls)
     zero.meet(one)
 
-    with pytest.raises(RefusedByPeer, match="this version does not serve that purpose") as refused:
+    with pytest.raises(RefusedByPeer, match="this version does not support that connection purpose") as refused:
         asyncio.run(zero.dialer.open_stream(one.name, "batches"))
 
     assert refused.value.answer == msgspec.structs.replace(one.proxy.facts, accepted=False, reason=ANY)
@@ -200,7 +200,7 @@ def test_a_proxy_without_its_certificate_serves_no_caller(pair, tmp_path, caplog
     with pytest.raises(DialError):
         ask(zero)
 
-    wait_for_log(caplog, "no certificate to show")
+    wait_for_log(caplog, "no certificate to present")
 
 
 def test_an_unexpected_error_is_logged_and_ends_only_its_connection(pair, monkeypatch, caplog):
@@ -210,7 +210,7 @@ def test_an_unexpected_error_is_logged_and_ends_only_its_connection(pair, monkey
         broken.setattr(one.proxy, "_on_hello", Mock(side_effect=KeyError("a bug")))
         ask(zero)
 
-    wait_for_log(caplog, "failed in an unexpected way")
+    wait_for_log(caplog, "failed unexpectedly")
     assert ask(zero).accepted
 
 

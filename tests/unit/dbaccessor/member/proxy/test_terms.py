@@ -81,7 +81,7 @@ def test_no_vote_request_passes_behind_an_unparsable_message(pair, caplog, monke
         near.sendall(longer_result + request_vote(3, pre=False, candidate=8))
 
         assert arriving.read(1) == b""
-    wait_for_log(caplog, "cannot parse raft messages")
+    wait_for_log(caplog, "closing raft connections because it cannot parse")
     assert "a header of 40 bytes" in (zero if guarding == "sender" else one).terms.unparsed
 
 

@@ -20,7 +20,7 @@ def replica(tmp_path):
 
 
 def test_no_database_is_created_without_its_first_page(replica):
-    with pytest.raises(ValueError, match="first page of the database shop"):
+    with pytest.raises(ValueError, match="first page of database shop"):
         replica._commit({"shop": {2: bytes(PAGE_BYTES)}})
 
     assert not list(replica.folder.iterdir())

@@ -146,7 +146,7 @@ def test_a_commit_that_gets_the_lock_during_a_checkpoint_is_noticed(source: Sour
     take = source.replica._index.take_write_lock
     monkeypatch.setattr(source.replica._index, "take_write_lock", lambda: (insert_from_outside(source.path), take()))
 
-    with pytest.raises(OSError, match="another program has changed"):
+    with pytest.raises(OSError, match="another program has modified"):
         source.replica.checkpoint_if_due()
 
 
@@ -156,7 +156,7 @@ def test_no_commit_goes_on_top_of_bytes_that_another_program_has_written(source:
     with Path(f"{source.path}{end}").open("r+b") as file:
         file.write(b"other")
 
-    with pytest.raises(OSError, match="another program has changed"):
+    with pytest.raises(OSError, match="another program has modified"):
         source.write("INSERT INTO t VALUES (2)")
 
 

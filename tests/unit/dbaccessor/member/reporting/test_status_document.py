@@ -127,7 +127,7 @@ def told(answering: set[int], leader: str = "", state: str = "member", **more: A
     return section.health, section.problem, section.advice
 
 
-REVIVE = "revive controller {}, or remove the units that are gone for good"
+REVIVE = "revive controller {}, or remove the units that are permanently lost"
 STOP = {"for": "listen", "reason": "another process listens there", "remedy": "stop the other process"}
 
 STARTING = {"for": "leader", "reason": "no quorum until controller 3 has started", "remedy": ""}
@@ -136,8 +136,8 @@ STARTING = {"for": "leader", "reason": "no quorum until controller 3 has started
 @pytest.mark.parametrize(
     ("answering", "more", "expected"),
     [
-        ({0, 1}, {"leader": LEADER}, ("degraded", "controller 2 does not answer", REVIVE.format("2"))),
-        ({0}, {}, ("no-quorum", "no quorum: controller 1, 2 do not answer", REVIVE.format("1, 2"))),
+        ({0, 1}, {"leader": LEADER}, ("degraded", "controller 2 is not responding", REVIVE.format("2"))),
+        ({0}, {}, ("no-quorum", "no quorum: controller 1, 2 are not responding", REVIVE.format("1, 2"))),
         # An election takes less than a second.
         ({0, 1}, {}, ("no-quorum", "", "")),
         ({0, 1, 2}, {"state": "joining"}, ("degraded", "", "")),
@@ -145,7 +145,7 @@ STARTING = {"for": "leader", "reason": "no quorum until controller 3 has started
         (
             {0},
             {"conf": conf(departed=("2",))},
-            ("no-quorum", "no quorum: controller 1 does not answer", REVIVE.format("1")),
+            ("no-quorum", "no quorum: controller 1 is not responding", REVIVE.format("1")),
         ),
         (
             {0},
@@ -167,10 +167,10 @@ def test_health_problem_and_advice_for_each_situation(
     ("answers", "cause"),
     [
         ({2: {"ailing": "its disk hangs"}}, "its disk hangs"),
-        ({2: {"ailing": "its disk takes no writes", "running": False}}, "its disk takes no writes"),
+        ({2: {"ailing": "its disk rejects writes", "running": False}}, "its disk rejects writes"),
         ({0: {"roles": RolesReport(frozenset({102}))}, 2: {"ailing": "its disk hangs"}}, "its disk hangs"),
-        ({0: {"roles": RolesReport(frozenset({102}))}, 2: {"leader": ""}}, "it does not store new writes"),
-        ({0: {"roles": RolesReport(frozenset({102}), refusing=frozenset({102}))}}, "it refuses new writes"),
+        ({0: {"roles": RolesReport(frozenset({102}))}, 2: {"leader": ""}}, "it is not storing new writes"),
+        ({0: {"roles": RolesReport(frozenset({102}), refusing=frozenset({102}))}}, "it is rejecting new writes"),
     ],
 )
 def test_voter_that_stores_nothing_is_named_and_leaves_no_margin(answers, cause):
@@ -223,12 +223,12 @@ def test_controllers_are_in_the_order_of_their_numbers():
     section = section_of(view, ids)
 
     assert list(section.dropped) == [m.controller_id for m in section.members] == ["0", "1", "2", "10"]
-    assert section.problem == "no quorum: controller 1, 2, 10 do not answer"
+    assert section.problem == "no quorum: controller 1, 2, 10 are not responding"
 
 
 @pytest.mark.parametrize(("others_have_a_leader", "health"), [(True, "degraded"), (False, "no-quorum")])
 def test_member_whose_disk_is_full_reports_a_lost_quorum_only_if_no_other_leads(others_have_a_leader, health):
-    disk = {"for": "disk", "reason": "the disk of /var is full", "remedy": "free space there"}
+    disk = {"for": "disk", "reason": "the disk of /var is full", "remedy": "free up space there"}
     facts = tuple(MemberFact(m.dqlite_id, m.name, "voter") for m in MEMBERS)
     answers = {1: {"leading": others_have_a_leader, "name": NAMES[1], "members": facts}}
 
@@ -236,7 +236,7 @@ def test_member_whose_disk_is_full_reports_a_lost_quorum_only_if_no_other_leads(
 
 
 def test_a_listed_member_of_another_cluster_degrades_the_health():
-    wait = {"for": "cluster", "since": "", "reason": "member 3 has other data", "remedy": "correct the list"}
+    wait = {"for": "cluster", "since": "", "reason": "member 3 has other data", "remedy": "correct the member list"}
 
     assert told({0, 1, 2}, LEADER, waits=[wait]) == ("degraded", wait["reason"], wait["remedy"])
 
@@ -262,7 +262,7 @@ def test_silent_controllers_are_named_by_their_units():
 def test_no_repair_is_advised_while_a_silent_unit_may_be_rebooting(answering: set[int], leader: str):
     _, problem, advice = told(answering, leader, conf=conf(units=UNITS), unchanged_seconds=30.0)
 
-    assert has_facts(problem, "ha/1", "not answer")
+    assert has_facts(problem, "ha/1", "not responding")
     assert "revive" not in advice and "remove" not in advice
     assert bool(advice) == (not leader), "the API fails fast only if the status has advice"
 

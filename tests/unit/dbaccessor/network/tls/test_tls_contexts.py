@@ -53,7 +53,7 @@ def test_a_certificate_of_another_authority_is_refused_by_either_side(authority:
     for pair in ((ours, theirs), (theirs, ours)):
         with pytest.raises(ssl.SSLCertVerificationError) as refused:
             run_handshake(*pair)
-        assert "not of a trusted authority" in tls_contexts.explain(refused.value)
+        assert "not signed by a trusted authority" in tls_contexts.explain(refused.value)
 
 
 def test_tls_1_2_is_refused(authority: TestAuthority, tmp_path: Path):
@@ -86,7 +86,7 @@ def test_a_caller_without_a_certificate_is_refused(authority: TestAuthority, tmp
                 except ssl.SSLWantReadError:
                     continue
 
-    assert tls_contexts.explain(refused.value) == "it shows no certificate"
+    assert tls_contexts.explain(refused.value) == "it did not present a certificate"
 
 
 class TestRotation:
@@ -144,22 +144,28 @@ def having(name: str, content: bytes) -> Callable[[dict[str, bytes]], dict[str, 
 @pytest.mark.parametrize(
     ("change", "sentence"),
     [
-        (without("cert.pem"), "cert.pem is not there yet"),
-        (without("ca.pem"), "ca.pem is not there yet"),
-        (without("key.pem"), "key.pem is not there yet"),
-        (having("cert.pem", b" \n"), "cert.pem is not there yet"),
-        (having("cert.pem", b"garbage"), "cert.pem holds no certificate"),
-        (having("ca.pem", b"\x00\xff"), "ca.pem holds no certificate"),
+        (without("cert.pem"), "cert.pem does not exist yet"),
+        (without("ca.pem"), "ca.pem does not exist yet"),
+        (without("key.pem"), "key.pem does not exist yet"),
+        (having("cert.pem", b" \n"), "cert.pem does not exist yet"),
+        (having("cert.pem", b"garbage"), "cert.pem does not contain a certificate"),
+        (having("ca.pem", b"\x00\xff"), "ca.pem does not contain a certificate"),
         (
             having("ca.pem", b"-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n"),
             "ca.pem cannot be read",
         ),
-        (lambda files: {**files, "ca.pem": files["ca.pem"] + files["ca.pem"][:-40]}, "its certificate 2 is damaged"),
-        (having("key.pem", other_key(serialization.BestAvailableEncryption(b"word"))), "key.pem holds no private key"),
-        (having("key.pem", other_key(serialization.NoEncryption())), "cert.pem is for another key than key.pem"),
+        (
+            lambda files: {**files, "ca.pem": files["ca.pem"] + files["ca.pem"][:-40]},
+            "certificate 2 in the file is damaged",
+        ),
+        (
+            having("key.pem", other_key(serialization.BestAvailableEncryption(b"word"))),
+            "key.pem does not contain a private key",
+        ),
+        (having("key.pem", other_key(serialization.NoEncryption())), "cert.pem does not match the key in key.pem"),
         (lambda files: {**files, "ca.pem": files["cert.pem"]}, with_facts("cert.pem", "not signed", "ca.pem")),
-        (having("key.pem", b"garbage"), "key.pem holds no private key"),
-        (having("key.pem", signing.new_key().encode()), "cert.pem is for another key than key.pem"),
+        (having("key.pem", b"garbage"), "key.pem does not contain a private key"),
+        (having("key.pem", signing.new_key().encode()), "cert.pem does not match the key in key.pem"),
         (
             having("ca.pem", TestAuthority().current.certificate.encode()),
             with_facts("cert.pem", "not signed", "ca.pem"),
@@ -192,10 +198,10 @@ def test_key_readable_by_others_is_refused_and_never_logged(authority, tmp_path,
     text = (folder / "key.pem").read_text()
     (folder / "key.pem").chmod(0o640)
 
-    with pytest.raises(BadCredentials, match=with_facts("key.pem", "read by others")) as bad:
+    with pytest.raises(BadCredentials, match=with_facts("key.pem", "accessible to users other than its owner")) as bad:
         Keyring(folder, "0").current()
     put(folder / "key.pem", text.replace("PRIVATE", "PRIVAT").encode())
-    with pytest.raises(BadCredentials, match=r"key.pem holds no private key"):
+    with pytest.raises(BadCredentials, match=r"key.pem does not contain a private key"):
         Keyring(folder, "0").current()
 
     assert text.splitlines()[1] not in caplog.text + str(bad.value) + bad.value.remedy
@@ -217,8 +223,8 @@ class TestTime:
 
         problem = ring.problem()
 
-        assert f"the clock here shows {NOW + 5 * YEAR:%Y-%m-%d}" in str(problem)
-        assert "set this machine's clock" in problem.remedy
+        assert f"the local clock shows {NOW + 5 * YEAR:%Y-%m-%d}" in str(problem)
+        assert "correct this machine's clock" in problem.remedy
 
     def test_expiry_and_renewal_are_noticed_without_a_restart(self, authority, tmp_path):
         now = [NOW]
@@ -299,13 +305,13 @@ class TestReload:
 
         monkeypatch.delattr(cert_files, "check")
 
-        assert "for another key" in str(ring.problem())
+        assert "does not match the key" in str(ring.problem())
 
     def test_late_files_are_loaded_once_all_are_present(self, authority, tmp_path):
         ring = Keyring(tmp_path, "0")
         files = authority.files("0")
         for name in ("key.pem", "ca.pem", "cert.pem"):
-            with pytest.raises(BadCredentials, match="is not there yet"):
+            with pytest.raises(BadCredentials, match="does not exist yet"):
                 ring.current()
             put(tmp_path / name, files[name])
 

@@ -27,9 +27,9 @@ def test_files_that_were_joined_lose_each_byte_order_mark():
 @pytest.mark.parametrize(
     ("content", "cause"),
     [
-        ("a\nsecrét\n".encode("latin-1"), "line 2 of pw is not text in UTF-8"),
-        (b"secr\0t", "line 1 of pw is not text"),
-        ("secret".encode("utf-16")[:-1], "pw begins as UTF-16"),
+        ("a\nsecrét\n".encode("latin-1"), "line 2 of pw is not valid UTF-8"),
+        (b"secr\0t", "line 1 of pw is not valid UTF-8"),
+        ("secret".encode("utf-16")[:-1], "pw starts as UTF-16"),
         (b"secret" * 200_000, "pw is larger than"),
     ],
     ids=["latin-1", "nul", "torn utf-16", "too large"],

@@ -20,17 +20,17 @@ VALUES = [
 
 @pytest.mark.parametrize("value", VALUES)
 def test_the_clients_store_quotes_no_password(value):
-    with pytest.raises(entries.BadStore, match="not YAML") as raised:
+    with pytest.raises(entries.BadStore, match="not valid YAML") as raised:
         entries.parse(f"controllers:\n  a:\n    password: {value}\n", entries.Account)
 
     assert "unter2" not in str(raised.value)
 
 
 def test_the_error_names_the_line():
-    with pytest.raises(yaml_text.NotYaml, match="in line 2: mapping values are not allowed"):
+    with pytest.raises(yaml_text.NotYaml, match="on line 2: mapping values are not allowed"):
         yaml_text.load("a: 1\nb: c: d\n")
 
 
 def test_a_tab_is_named():
-    with pytest.raises(yaml_text.NotYaml, match="line 2: it has a tab"):
+    with pytest.raises(yaml_text.NotYaml, match="line 2: it contains a tab"):
         yaml_text.load("a:\n\tb: 1")
