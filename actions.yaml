@@ -1,48 +1,47 @@
 get-cluster:
   description: |
-    Show the cluster as this unit's controllerd sees it: its health, leader and members, and how many voters it can
-    lose. For programs, the result `json` has the same document as `hactl status --format json`.
+    Show the cluster's health, leader and members, and how many voters it can lose, as seen by this unit's controllerd.
+    The `json` result contains the same document as `hactl status --format json`.
   params:
     json:
       type: boolean
       default: true
-      description: Whether to add the result `json`.
+      description: Include the `json` result.
   additionalProperties: false
 switchover:
   description: |
-    If this unit leads the database, hand the leadership to another unit. Do this before you work on this unit's
-    machine. Writes stop for a moment. The action is refused while a member does not answer, and while the cluster needs
-    this unit for its quorum. With `to`, you can run it on any unit.
+    Transfer the database leadership from this unit to another one, for example before maintenance on this unit's
+    machine. Writes pause briefly. The action is refused if a member is not responding, or if the cluster needs this
+    unit for its quorum. With `to`, you can run it on any unit.
   params:
     to:
       type: string
       default: ""
-      description: The unit that is to lead, such as controller/2. It must be a voter.
+      description: The unit to make the leader, such as controller/2. It must be a voter.
   additionalProperties: false
 pre-refresh-check:
   description: |
-    Check whether you can refresh all units now and the cluster keeps serving. If not, the action fails, and lists all
-    reasons. Otherwise it names the scheduled runs of jobs that a refresh would wait for. It changes nothing.
+    Check whether all units can be refreshed now while the cluster keeps serving. If not, the action fails and lists the
+    reasons. Otherwise it lists any scheduled job runs that the refresh would wait for. It makes no changes.
   additionalProperties: false
 resume-refresh:
   description: |
-    Let this unit restart with the new code. Use this when a refresh pauses before this unit, because the option
-    `pause-after-unit-refresh` is set. The unit's status then says that it waits.
+    Allow this unit to restart with the new code. Use this when `pause-after-unit-refresh` is set and the unit's status
+    shows that the refresh is paused.
   additionalProperties: false
 rotate-certificates:
   description: |
-    Make a new certificate authority, which signs new certificates for all units. The old certificates work until all
-    units have new ones. Run the action on the leader: controller/leader.
+    Create a new certificate authority and issue new certificates to all units. The old certificates remain valid until
+    every unit has a new one. Run this action on the leader unit (controller/leader).
   additionalProperties: false
 list-users:
   description: |
-    List the users who can log in to the controllers, with their access. For programs, the result `json` has the same
-    list.
+    List the users who can log in to the controllers, and their access levels. The `json` result contains the same list.
   additionalProperties: false
 add-user:
   description: |
-    Add a user who can log in to the controllers. With a secret string, the user then sets a password
-    (`hactl register`). The action writes this string to a file on this unit, as `get-client-config` does.
+    Add a user who can log in to the controllers. The user sets a password by passing a secret registration string to
+    `hactl register`. Like `get-client-config`, this action writes the string to a file on this unit.
   params:
     user:
       type: string
@@ -50,12 +49,12 @@ add-user:
     superuser:
       type: boolean
       default: false
-      description: Whether the user may also change settings and read metrics.
+      description: Also allow the user to change settings and read metrics.
   required: [user]
   additionalProperties: false
 disable-user:
   description: |
-    Do not let this user log in until you run `enable-user`. The user's open connections end within seconds.
+    Prevent a user from logging in until you run `enable-user`. The user's open connections are closed within seconds.
   params:
     user:
       type: string
@@ -64,7 +63,7 @@ disable-user:
   additionalProperties: false
 enable-user:
   description: |
-    Let a disabled user log in again, with the same password.
+    Allow a disabled user to log in again with the same password.
   params:
     user:
       type: string
@@ -73,7 +72,7 @@ enable-user:
   additionalProperties: false
 remove-user:
   description: |
-    Remove a user for good. The user's open connections end within seconds.
+    Remove a user permanently. The user's open connections are closed within seconds.
   params:
     user:
       type: string
@@ -82,36 +81,36 @@ remove-user:
   additionalProperties: false
 get-client-config:
   description: |
-    Make a string with which a user sets a password: the user gives it to `hactl register`. It works once, within a day.
-    The string is a secret, so the action writes it to a file on this unit that only root can read. The output names the
-    file. Earlier strings of this user stop working.
+    Generate a registration string, which a user passes to `hactl register` to set a password. The string can be used
+    once, expires after a day, and invalidates the user's earlier strings. Because it is secret, the action writes it to
+    a root-only file on this unit and returns the file's path.
   params:
     user:
       type: string
       default: admin
-      description: The user who will set a password.
+      description: The user to generate the string for.
   additionalProperties: false
 rebuild-cluster:
   description: |
-    Make this unit's node the only member of the cluster. Use this when the quorum is lost for good and more than one
-    unit is left. The other running units move their data to aside/ and join again. Writes that only an unreachable unit
-    has stored are lost. So first run `get-cluster` on the units, and try to start the unreachable ones. The action is
-    refused if any controller has a leader, if this unit's node was not a voter, or if another unit that answers has a
-    newer log.
+    Make this unit's node the only member of the cluster. Use this when quorum is permanently lost and more than one
+    unit remains. The other running units move their data to aside/ and rejoin. Writes that were stored only on
+    unreachable units are lost, so first run `get-cluster` on each unit and try to start the unreachable ones. The
+    action is refused if any controller has a leader, if this unit's node was not a voter, or if another reachable unit
+    has a newer log.
   params:
     force:
       type: boolean
       default: false
       description: |
-        Confirms that the unreachable units are off and stay off. Without `force`, the action is refused if they could
-        form a quorum of their own.
+        Confirm that the unreachable units are down and will stay down. Without `force`, the action is refused if they
+        could form a quorum of their own.
   additionalProperties: false
 stop-service:
   description: |
-    Stop this unit's controllerd for maintenance. It stays stopped, even after a hook or a reboot, until you run
-    `start-service`. To stop several units, name them all. If half of the voters or more are stopped, nothing can be
-    written. The action warns of that in its result `careful`.
-    A job's scheduled run first gets up to ten minutes to finish.
+    Stop this unit's controllerd for maintenance. It stays stopped across hooks and reboots until you run
+    `start-service`. Scheduled job runs in progress get up to ten minutes to finish first. To stop several units, name
+    them all in one command. If half or more of the voters are stopped, the cluster rejects writes; the `careful` result
+    warns about this.
   additionalProperties: false
 start-service:
   description: |
@@ -119,70 +118,71 @@ start-service:
   additionalProperties: false
 create-backup:
   description: |
-    Save all databases of the running cluster in one checked file on this unit. If the charm has an S3 bucket
-    (`s3-credentials`), copy the file there too, and verify the copy.
+    Back up all databases of the running cluster to a single verified file on this unit. If the charm has an S3 bucket
+    (`s3-credentials`), also upload the file and verify the copy.
   additionalProperties: false
 list-backups:
   description: |
-    List the backups on this unit and in the S3 bucket, the newest first, and at most 300. For programs, the result
-    `json` has the same list.
+    List up to 300 backups on this unit and in the S3 bucket, newest first. The `json` result contains the same list.
   additionalProperties: false
 restore-backup:
   description: |
-    Replace the data of the whole cluster by the data of a backup. Without `apply`, the action only says what it would
-    do and what would be lost. Databases that the backup lacks are removed, and the result `removed` names them. Their
-    applications then wait, their jobs are paused, and their models forget their machines. Run it on one unit. The other
-    units join again by themselves. Each unit keeps its old data under aside/.
+    Replace all of the cluster's data with a backup. Without `apply`, the action only reports what it would do and what
+    would be lost. Databases that are not in the backup are removed, and listed in the `removed` result. Their
+    applications then wait, their jobs are paused, and their models forget their machines. Run this action on one unit;
+    the others rejoin automatically. Each unit keeps its old data under aside/.
   params:
     file:
       type: string
       description: |
-        The backup: its name in `list-backups`, or the path of a file on this unit. To copy a file there:
+        The backup, either a name from `list-backups` or the path of a file on this unit. To copy a file to the unit:
         juju scp FILE controller/0:/tmp/
     apply:
       type: string
       default: ""
-      description: Apply the change. The value must be the name of this unit, so that only one unit does it.
+      description: |
+        Set this to the unit's name to apply the change. Requiring the name ensures that only one unit applies it.
     new-cluster:
       type: boolean
       default: false
-      description: Restore the backup even if it was made by another cluster, for example by one that no longer exists.
+      description: Restore the backup even if it came from another cluster, such as one that no longer exists.
   required: [file]
   additionalProperties: false
 list-databases:
   description: |
-    List the databases of applications, each with its owner, the request that it serves, its size and limit, and whether
-    a relation uses it. For programs, the result `json` has the same list.
+    List the application databases. Each entry shows the owner, the request it serves, its size and limit, and whether a
+    relation is using it. The `json` result contains the same list.
   additionalProperties: false
 hand-over-database:
   description: |
-    Give a database to a related application, for example after it was renamed, or after `restore-database`. The
-    database that the application had stays, without an owner, and the result `previous` names it. The action is refused
-    while another relation uses the database. Run it on the leader: controller/leader.
+    Assign a database to a related application, for example after renaming the application or running
+    `restore-database`. The application's previous database is kept without an owner, and is shown in the `previous`
+    result. The action is refused if another relation is using the database. Run it on the leader unit
+    (controller/leader).
   params:
     database:
       type: string
-      description: The database, as `list-databases` names it, or `new` for an empty one.
+      description: The database name, as shown by `list-databases`, or `new` for an empty database.
     application:
       type: string
       description: |
-        The application, as Juju names it in this model. For the consumer of an offer, that name begins with `remote-`.
+        The application's name in this Juju model. For the consumer of an offer, the name begins with `remote-`.
     request:
       type: string
       default: ""
-      description: If the application asks for several databases, the name that it uses for this one.
+      description: If the application requests several databases, the name it uses for this one.
   required: [database, application]
   additionalProperties: false
 restore-database:
   description: |
-    Copy one application's database from a backup into a new database, while all applications keep working. No existing
-    database changes. Then give the new one to an application with `hand-over-database`. For a large database, give
-    `juju run` the option `--wait 1h`.
+    Restore one application's database from a backup into a new database, without interrupting any application or
+    changing any existing database. Then use `hand-over-database` to assign the new database to an application. For a
+    large database, pass `--wait 1h` to `juju run`.
   params:
     file:
       type: string
       description: |
-        The backup: its name in `list-backups`, or the path of a file on this unit. To copy a file there:
+        The backup, either a name from `list-backups` or the path of a file on this unit. To copy a file to the unit:
         juju scp FILE controller/0:/tmp/
     database:
       type: string
@@ -191,45 +191,46 @@ restore-database:
       type: string
       default: ""
       description: |
-        The database's name again. It is needed only if the application had moved to another database, or if this one
-        was incomplete, when the backup was made.
+        The database name, repeated as confirmation. Required only if, at the time of the backup, the application had
+        moved to another database or this database was incomplete.
   required: [file, database]
   additionalProperties: false
 drop-database:
   description: |
-    Delete an application's database for good, and free its memory on all units. The action is refused while a relation
-    uses the database. If it is interrupted, run it again. Run it on the leader: controller/leader.
+    Permanently delete an application's database and free its memory on all units. The action is refused if a relation
+    is using the database. If it is interrupted, run it again. Run it on the leader unit (controller/leader).
   params:
     database:
       type: string
-      description: The database, as `list-databases` names it.
+      description: The database name, as shown by `list-databases`.
     confirm:
       type: string
       default: ""
-      description: The database's name again.
+      description: The database name, repeated as confirmation.
   required: [database]
   additionalProperties: false
 recover-cluster:
   description: |
-    Continue the cluster with the data of this unit, even if its node cannot start. Use this when the quorum is lost for
-    good. Without `apply`, the action only says what it would do and what would be lost. The other units move their data
-    to aside/ and join again by themselves. The action is refused while another unit has a leader or newer data.
+    Recover the cluster from this unit's data, even if its node cannot start. Use this when quorum is permanently lost.
+    Without `apply`, the action only reports what it would do and what would be lost. The other units move their data to
+    aside/ and rejoin automatically. The action is refused if another unit has a leader or newer data.
   params:
     apply:
       type: string
       default: ""
-      description: Apply the change. The value must be the name of this unit, so that only one unit does it.
+      description: |
+        Set this to the unit's name to apply the change. Requiring the name ensures that only one unit applies it.
     from:
       type: string
       default: ""
       description: |
-        Use other data on this unit: the paths of one or more directories, separated by spaces. Examples are a folder
-        under /var/lib/ha-controller/aside/, and a copy from another unit. The action takes the newest data. By default,
-        it takes the unit's own.
+        A space-separated list of directories on this unit to recover from, such as a directory under
+        /var/lib/ha-controller/aside/ or a copy from another unit. The one with the newest data is used. Defaults to the
+        unit's own data.
     salvage:
       type: boolean
       default: false
-      description: Use damaged data, and keep what can still be read.
+      description: Accept damaged data and keep whatever is still readable.
     force:
       type: boolean
       default: false
@@ -237,33 +238,35 @@ recover-cluster:
   additionalProperties: false
 install-workers:
   description: |
-    Install your jobs or manifolds on all units, also on those that you add later. Give `juju run` the option
-    `--wait 10m`. Jobs restart no unit. Manifolds run as root, and the units restart one by one. If a manifold fails on
-    the first unit, that unit goes back to the old packages, and the action fails with the reason.
+    Install your jobs or manifolds on all units, including units added later. Pass `--wait 10m` to `juju run`.
+    Installing jobs does not restart any unit. Manifolds run as root, and installing them restarts the units one at a
+    time. If a manifold fails on the first unit, that unit rolls back to the previous packages and the action fails with
+    the reason.
   params:
     file:
       type: string
       description: |
-        The path on this unit of a wheel, or of a tar or zip file of wheels. All wheels together may have 32 MiB. To copy
-        a file there: juju scp FILE controller/0:/tmp/
+        The path on this unit of a wheel, or of a tar or zip archive of wheels. The wheels may total at most 32 MiB. To
+        copy a file to the unit: juju scp FILE controller/0:/tmp/
   required: [file]
   additionalProperties: false
 list-workers:
   description: |
-    List the installed packages of workers, and say which units run them.
+    List the installed worker packages and the units that run them.
   additionalProperties: false
 remove-workers:
   description: |
-    Remove packages of workers from all units. For manifolds, the units restart one by one. The workers' tables stay.
+    Remove worker packages from all units. Removing manifolds restarts the units one at a time. The workers' tables are
+    kept.
   params:
     names:
       type: string
-      description: The packages that `list-workers` names, separated by spaces.
+      description: A space-separated list of package names, as shown by `list-workers`.
   required: [names]
   additionalProperties: false
 list-jobs:
   description: |
-    List the jobs, each with its state, its unit, its last success and failure, and its next run.
+    List the jobs, with each job's state, unit, last success, last failure and next run.
   params:
     name:
       type: string
@@ -272,16 +275,16 @@ list-jobs:
   additionalProperties: false
 list-job-runs:
   description: |
-    List the runs and skipped slots of a job, the newest first. The result `output` has the end of the output of the
-    newest listed run that has ended, and `json` has that of every run.
+    List a job's runs and skipped slots, newest first. The `output` result contains the last part of the output from the
+    newest finished run in the list, and `json` contains it for every run.
   params:
     name:
       type: string
-      description: The job, as `list-jobs` names it.
+      description: The job name, as shown by `list-jobs`.
     model:
       type: string
       default: ""
-      description: For a job that runs for each model, the name of one model.
+      description: The model name, for a job that runs once per model.
     outcome:
       type: string
       default: ""
@@ -297,55 +300,56 @@ list-job-runs:
   additionalProperties: false
 pause-job:
   description: |
-    Stop a job, and start it no more until `resume-job`.
+    Stop a job and keep it from running until you run `resume-job`.
   params:
     name:
       type: string
-      description: The job, as `list-jobs` names it.
+      description: The job name, as shown by `list-jobs`.
     model:
       type: string
       default: ""
-      description: For a job that runs for each model, the name of one model.
+      description: The model name, for a job that runs once per model.
   required: [name]
   additionalProperties: false
 resume-job:
   description: |
-    Let a paused job run again.
+    Resume a paused job.
   params:
     name:
       type: string
-      description: The job, as `list-jobs` names it.
+      description: The job name, as shown by `list-jobs`.
     model:
       type: string
       default: ""
-      description: For a job that runs for each model, the name of one model.
+      description: The model name, for a job that runs once per model.
   required: [name]
   additionalProperties: false
 run-job:
   description: |
-    Run a job now, or repeat one of its slots. A paused job runs once, and stays paused.
+    Run a job now, or rerun one of its slots. A paused job runs once and stays paused.
   params:
     name:
       type: string
-      description: The job, as `list-jobs` names it.
+      description: The job name, as shown by `list-jobs`.
     model:
       type: string
       default: ""
-      description: For a job that runs for each model, the name of one model.
+      description: The model name, for a job that runs once per model.
     slot:
       type: string
       default: ""
       description: |
-        A past slot, as `list-job-runs` shows it, such as 2026-05-04T03:30:00Z. It needs the Z for UTC, or an offset.
-        By default, the run has no slot.
+        A past slot, as shown by `list-job-runs`, such as 2026-05-04T03:30:00Z. It must end in Z (UTC) or an offset. By
+        default, the run is not tied to a slot.
     force:
       type: boolean
       default: false
-      description: Run the slot even if it may have succeeded.
+      description: Run the slot even if it may already have succeeded.
     wait:
       type: boolean
       default: false
-      description: Wait for the run, and fail unless it succeeds. Juju runs no hook on this unit meanwhile.
+      description: |
+        Wait for the run to finish, and fail unless it succeeds. Juju runs no hooks on this unit in the meantime.
     timeout:
       type: integer
       default: 600
@@ -359,14 +363,14 @@ move-job:
   params:
     name:
       type: string
-      description: The job, as `list-jobs` names it.
+      description: The job name, as shown by `list-jobs`.
     model:
       type: string
       default: ""
-      description: For a job that runs for each model, the name of one model.
+      description: The model name, for a job that runs once per model.
     to:
       type: string
       default: ""
-      description: The unit that is to run the job, such as controller/2. By default, any other unit.
+      description: The unit to move the job to, such as controller/2. Defaults to any other unit.
   required: [name]
   additionalProperties: false

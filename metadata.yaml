@@ -3,18 +3,19 @@ name: ha-controller
 display-name: HA Controller
 summary: A highly available control plane on an embedded, replicated Dqlite database.
 description: |
-  A control plane that continues when machines fail. Every unit runs one controller, the program controllerd, which has
-  a Dqlite node inside. The units form one cluster, which survives the loss of any minority of its voters. With three
-  units, it survives the loss of any one.
+  A control plane that keeps running when machines fail. Each unit runs one controller, the controllerd daemon, with an
+  embedded Dqlite node. The units form a cluster that survives the loss of any minority of its voters, so a three-unit
+  cluster survives the loss of any one unit.
 
-  The charm adds units to the cluster and removes them, and signs their certificates. It makes scheduled backups of the
-  database, on the units and in S3. A refresh restarts one unit after the other. Prometheus gets metrics and alert
-  rules. Each related application gets its own user for the API, and a database if it asks for one.
+  The charm adds and removes cluster members and signs their certificates. It makes scheduled database backups, on the
+  units and in S3, restarts one unit at a time during a refresh, and provides metrics and alert rules to Prometheus.
+  Each related application gets its own API user and, on request, a database.
 
-  Each unit uses its local-cloud address on the binding `db-cluster`. If there are several such addresses, the charm
-  does not guess: the unit is blocked, and its status names the `juju bind` command that solves this.
+  Each unit uses its local-cloud address on the `db-cluster` binding. If it has several, the charm does not guess: the
+  unit is blocked, and its status shows the `juju bind` command that fixes the problem.
 
-  For developers of control planes in Python: a worker runs on one controller at a time, and its data is replicated.
+  The charm is for developers who write control planes in Python: each worker runs on one controller at a time, and its
+  data is replicated.
   This is alpha software, and does not replace Juju's own controller charm.
 assumes:
   - juju >= 3.6
@@ -27,31 +28,31 @@ requires:
     interface: tls-certificates
     optional: true
     limit: 1
-    description: An authority that signs the API's certificate. Without it, the charm's own authority does so.
+    description: A CA that signs the API certificate. Without this relation, the charm's own CA signs it.
   s3-credentials:
     interface: s3
     optional: true
     limit: 1
-    description: A bucket for copies of the backups. The charm s3-integrator provides it.
+    description: An S3 bucket for copies of the backups, provided by the s3-integrator charm.
 provides:
   controller:
     interface: controller
     optional: true
-    description: An application gets a user for the API, and a database of its own if it asks for one.
+    description: Gives an application an API user and, on request, its own database.
   metrics-endpoint:
     interface: prometheus_scrape
     optional: true
-    description: Prometheus gets the metrics of every unit, and the alert rules.
+    description: Provides every unit's metrics and the alert rules to Prometheus.
   cos-agent:
     interface: cos_agent
     optional: true
-    description: An agent on each unit's machine collects the metrics, and forwards alert rules and a dashboard.
+    description: Provides metrics, alert rules and a dashboard to a COS agent on each unit's machine.
 storage:
   data:
     type: filesystem
     description: |
-      Where a unit keeps its state directory. Without this storage, the data is on the root disk of the unit's machine,
-      and is deleted with this machine. Ask for the storage when you deploy: `--storage data=<pool>,<size>`.
+      Holds the unit's state directory. Without this storage, the data is kept on the machine's root disk and is deleted
+      with the machine. Request it at deployment with `--storage data=<pool>,<size>`.
     # If the charm required this storage, a refresh would add one to each existing unit, and it would stay unused.
     multiple:
       range: 0-1

@@ -60,7 +60,7 @@ resource "juju_application" "controller" {
         ? (var.machines == null) == (terraform_data.first_machines.input == null)
         : length(setsubtract(terraform_data.first_machines.input, var.machines)) == 0
       )
-      error_message = "This change of `machines` could delete the data. Move the units with Juju, and wait until the old ones are gone. Then apply with -replace for this module's terraform_data.first_machines."
+      error_message = "This change to `machines` could delete the data. Move the units with Juju, and wait until the old ones are gone. Then apply with -replace for this module's terraform_data.first_machines."
     }
 
     precondition {

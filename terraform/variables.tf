@@ -5,49 +5,49 @@ variable "app_name" {
 }
 
 variable "base" {
-  description = "Operating system of the machines."
+  description = "Operating system base for the machines."
   type        = string
   default     = "ubuntu@24.04"
 }
 
 variable "channel" {
-  description = "Channel of the charm on Charmhub."
+  description = "Charmhub channel to deploy from."
   type        = string
   default     = "latest/edge"
 }
 
 variable "config" {
-  description = "Options of the charm."
+  description = "Charm configuration options."
   type        = map(string)
   default     = {}
 }
 
 variable "constraints" {
-  description = "Constraints of the machines, such as `arch=amd64 mem=4G`."
+  description = "Machine constraints, such as `arch=amd64 mem=4G`."
   type        = string
   default     = null
 }
 
 variable "endpoint_bindings" {
-  description = "Spaces of the endpoints, such as `[{ endpoint = \"db-cluster\", space = \"internal\" }]`. An entry without an endpoint sets the default."
+  description = "Endpoint bindings, such as `[{ endpoint = \"db-cluster\", space = \"internal\" }]`. An entry without an endpoint sets the default space."
   type        = set(object({ endpoint = optional(string), space = string }))
   default     = null
 }
 
 variable "expose" {
-  description = "Opens the API's port in the cloud's firewall: `{}` for all, or comma-separated `cidrs`, `endpoints` and `spaces`."
+  description = "Opens the API port in the cloud's firewall. Use `{}` to allow everyone, or restrict access with comma-separated `cidrs`, `endpoints` and `spaces`."
   type        = object({ cidrs = optional(string), endpoints = optional(string), spaces = optional(string) })
   default     = null
 }
 
 variable "machines" {
-  description = "Ids of existing machines, one for each unit. With these, `units` has no effect."
+  description = "IDs of existing machines, one per unit. If set, `units` is ignored."
   type        = set(string)
   default     = null
 
   validation {
     condition     = var.machines == null ? true : length(var.machines) > 0
-    error_message = "Without a machine, the provider deletes every unit with its data. Name at least one, or set machines to null."
+    error_message = "With no machines, the provider would delete every unit and its data. List at least one, or set machines to null."
   }
 }
 
@@ -58,7 +58,7 @@ variable "model_uuid" {
 }
 
 variable "revision" {
-  description = "Revision of the charm. Null: the newest one of the channel."
+  description = "Charm revision. Defaults to the latest revision in the channel."
   type        = number
   default     = null
 }
@@ -70,7 +70,7 @@ variable "storage" {
 }
 
 variable "units" {
-  description = "Number of units. Three survive the loss of any one."
+  description = "Number of units. A three-unit cluster survives the loss of any one unit."
   type        = number
   default     = 3
   # For null, the provider would shrink the cluster to one unit.
@@ -78,6 +78,6 @@ variable "units" {
 
   validation {
     condition     = var.units >= 1
-    error_message = "With no unit left, the provider deletes all data. Set units to 1 or more."
+    error_message = "With no units, the provider would delete all data. Set units to 1 or more."
   }
 }
