@@ -93,5 +93,5 @@ def test_failed_hook_or_service_ends_the_demo_at_once(tmp_path: Path, broken: st
     done = subprocess.run(command, cwd=copy / "tools", capture_output=True, text=True, timeout=100, check=False)
 
     assert done.returncode == 1
-    assert "the deploy has failed" in done.stdout
+    assert "the deployment failed" in done.stdout
     assert "broken on purpose" in done.stdout

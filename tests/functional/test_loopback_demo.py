@@ -56,7 +56,7 @@ def test_quick_demo_shows_each_part_of_the_design_and_leaves_nothing(folder):
     assert demo.returncode == 0, told
     assert has_facts(told.splitlines()[0], "loopback", "hooks", "the obstacle and its remedy")
     checks = " ".join(check["name"] for check in json.loads((folder / "out.json").read_text())["checks"])
-    assert has_facts(checks, "address", "three voters", "agent", "client", "single worker", "survivor", "row")
+    assert has_facts(checks, "address", "three voters", "agent", "client", "single-instance worker", "survivor", "row")
     assert ("libdqlite is unpatched" in told) != native.load().pinned
     assert remains(folder) == []
 
@@ -66,7 +66,7 @@ def test_failed_deploy_ends_the_demo_with_the_controller_s_error(folder):
         told, _ = demo.communicate(timeout=60)
 
     assert demo.returncode == 1
-    assert has_facts(told, "deploy has failed", "controller/0")
+    assert has_facts(told, "deployment failed", "controller/0")
     assert "no-such-library" in told
     assert remains(folder) == []
 

@@ -32,23 +32,24 @@ app = typer.Typer(add_completion=False, pretty_exceptions_enable=False, rich_mar
 
 @app.command()
 def main(
-    quick: Annotated[bool, typer.Option("--quick", help="Show each part of the design once.")] = False,
+    quick: Annotated[bool, typer.Option("--quick", help="Run a short version that shows each feature once.")] = False,
     keep: Annotated[bool, typer.Option("--keep", help="Leave three units running at the end.")] = False,
     json_file: Annotated[
-        Path | None, result_file.option("--json", "Write what was measured and checked to this file.")
+        Path | None, result_file.option("--json", "Write the measurements and check results to this file.")
     ] = None,
     history_file: Annotated[
-        Path | None, result_file.option("--history", "Keep the writer's history in this file.")
+        Path | None, result_file.option("--history", "Save the log of attempted writes to this file.")
     ] = None,
     html_file: Annotated[
-        Path | None, result_file.option("--html", "Draw the run in this file. FILE.svg: only the picture.")
+        Path | None,
+        result_file.option("--html", "Write a report with a timeline to this file (FILE.svg: only the timeline)."),
     ] = None,
 ) -> None:
-    """Units of the real charm form a real Dqlite cluster, survive kills and a power cut, and shrink to one."""
+    """Show that an HA Controller cluster survives failures without losing data."""
     home = homes.default_path() if keep else None
     obstacle = prerequisites.problem()
     if obstacle and (keep or not quick):
-        sys.exit(f"demo: {obstacle}\ndemo: this works here: scripts/demo --quick{', without --keep' if keep else ''}")
+        sys.exit(f"demo: {obstacle}\ndemo: you can still run scripts/demo --quick{', without --keep' if keep else ''}")
     if problem := home and _occupied(home):
         sys.exit(f"demo: {problem}")
     # SIGTERM ends the demo like SIGINT, with an exception, so that everything is cleaned up.
@@ -62,7 +63,7 @@ def main(
         deployment = _on_loopback(tells, obstacle) if obstacle else OnLocaljuju(tells, home)
         told, advice = _play(deployment, tells, findings, quick, home)
     except KeyboardInterrupt:
-        console.print("interrupted; nothing is left behind")
+        console.print("interrupted; all processes and files were cleaned up")
         raise typer.Exit(130) from None
     finally:
         results = {json_file: (json.dumps(as_data(findings), indent=2) + "\n").encode(), history_file: told}
@@ -71,8 +72,8 @@ def main(
         written = [result_file.save(console, path, content) for path, content in results.items() if path is not None]
     console.print()
     console.print(as_table(findings))
-    verdict = "everything held" if findings.ok else "SOMETHING DID NOT HOLD"
-    console.print(f"{verdict}; {time.monotonic() - started:.0f} s in all")
+    verdict = "all checks passed" if findings.ok else "SOME CHECKS FAILED"
+    console.print(f"{verdict}; total time {time.monotonic() - started:.0f} s")
     if advice:
         print(advice)
     raise typer.Exit(0 if findings.ok and all(written) else 1)
@@ -84,8 +85,8 @@ def _occupied(home: Path) -> str | None:
         if not homes.Home(home).is_locked():
             return None
     except OSError as error:
-        return f"cannot use {home} ({error.strerror}). Set LOCALJUJU_HOME to another folder"
-    return f"a run already lives in {home}. Leave out --keep, or end that run: {_localjuju(home)} destroy"
+        return f"cannot use {home} ({error.strerror}). Set LOCALJUJU_HOME to another directory"
+    return f"localjuju is already running in {home}. Omit --keep, or stop it with: {_localjuju(home)} destroy"
 
 
 def _localjuju(home: Path) -> str:
@@ -99,7 +100,7 @@ def _drawn(path: Path, told: bytes, marks: Sequence[Mark], findings: Findings) -
 
 def _on_loopback(tells: Teller, obstacle: str) -> Deployment:
     print(
-        f"demo: on loopback addresses, without the charm's hooks and separate machines. The reason: {obstacle}",
+        f"demo: running on loopback addresses, without the charm's hooks or separate machines. Reason: {obstacle}",
         flush=True,
     )
     sys.path[:0] = [str(ROOT / "src"), str(ROOT / "tests/support")]
@@ -126,7 +127,7 @@ def _play(
                 if home:
                     advice = next_steps.text(_localjuju(home), *story.grow_again())
             except Failed as failed:
-                _note(tells, findings, "the story can be told to its end", failed)
+                _note(tells, findings, "the demo runs to completion", failed)
                 for line in stage.evidence():
                     tells.say(line)
             try:

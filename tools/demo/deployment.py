@@ -90,7 +90,7 @@ def run(command: Sequence[str], what: str) -> str:
             start_new_session=True,  # Ctrl-C must reach only the demo, which then cleans up.
         )
     except subprocess.TimeoutExpired as error:
-        raise Failed(f"{what} did not end within {_COMMAND_SECONDS:g} s") from error
+        raise Failed(f"{what} timed out after {_COMMAND_SECONDS:g} s") from error
     if done.returncode:
         raise Failed(f"{what} failed: {done.stderr.strip() or done.stdout.strip()}")
     return done.stdout

@@ -44,7 +44,7 @@ class FullStory(Story):
             chapter()
 
     def _kill_the_leader(self) -> None:
-        self._teller.chapter(f"kill -9 of the leader's controllerd, {_KILLS} times")
+        self._teller.chapter(f"Kill the database leader with kill -9, {_KILLS} times")
         gaps: list[float] = []
         for count in range(1, _KILLS + 1):
             leader = self._waits.settled_leader()
@@ -54,42 +54,45 @@ class FullStory(Story):
             self._waits.until_healthy(leader)
             gap = self._gap_ms(begun)
             gaps.append(gap)
-            self._teller.say(f"kill {count}: {gap:.0f} ms without a committed row; {leader} is back")
+            self._teller.say(f"kill {count}: writes paused for {gap:.0f} ms; {leader} has rejoined")
         self._findings.failover_ms = gaps
-        self._holds("writes go on, and the killed controller returns", f"the longest pause was {max(gaps):.0f} ms")
+        self._holds("writes resume and the killed controller rejoins", f"longest write outage {max(gaps):.0f} ms")
 
     def _machines(self) -> None:
-        self._teller.chapter("The controller that adds machines dies")
+        self._teller.chapter("Kill the controller that is provisioning machines")
         unit = min(self._stage.units(), key=unit_number)
         self._localjuju.hactl(unit, "controller-config", f"local-provider={self._localjuju.cloud()}")
         self._localjuju.hactl(unit, "add-machine", "-n", str(_MACHINES))
-        self._stage.until("the first machines", lambda: self._waits.started(unit, 2), RECOVER_SECONDS)
+        self._stage.until("the first machines to start", lambda: self._waits.started(unit, 2), RECOVER_SECONDS)
         first = machine_log.askers(self._localjuju.cloud_log())[-1]
         victim = self._stage.unit_of(_controller(first))
-        self._teller.say(f"{first} makes them, which is {victim}")
+        self._teller.say(f"{first} is provisioning the machines, on {victim}")
         begun = time.monotonic()
         self._localjuju.juju("kill", victim)
         successor = self._until_taken_over(begun)
         took = self._findings.takeover_s = round(successor.at - begun, 2)
-        self._holds("another controller takes over", f"{successor.who} spoke to the cloud {took:.1f} s after the kill")
+        self._holds(
+            "another controller takes over provisioning",
+            f"{successor.who} called the cloud {took:.1f} s after the kill",
+        )
         asked = next(u for u in sorted(self._stage.units(), key=unit_number) if u != victim)
         self._stage.until(
-            f"{_MACHINES} machines", lambda: self._waits.started(asked, _MACHINES), RECOVER_SECONDS + _MACHINES
+            f"{_MACHINES} machines to start", lambda: self._waits.started(asked, _MACHINES), RECOVER_SECONDS + _MACHINES
         )
         lives = machine_log.lives(self._localjuju.cloud_log())
         doubled = machine_log.doubled(lives)
         there = self._findings.machines = sum(life.ended is None for life in lives)
         self._check(
-            "each machine has one instance, by the cloud's own log",
+            "the cloud's log shows exactly one instance per machine",
             not doubled and there == len(lives) == _MACHINES,
-            "; ".join(doubled) or f"{len(lives)} were made, {there} are there",
+            "; ".join(doubled) or f"{len(lives)} created, {there} running",
         )
         self._localjuju.hactl(asked, "remove-machine", *map(str, range(_MACHINES)))
-        self._stage.until("them to be gone", self._no_instance, RECOVER_SECONDS + _MACHINES)
+        self._stage.until("the machines to be removed", self._no_instance, RECOVER_SECONDS + _MACHINES)
         self._waits.until_healthy(victim)
 
     def _agents_and_a_client(self) -> None:
-        self._teller.chapter("Agents and a client lose the controller they talk to")
+        self._teller.chapter("Kill a controller that agents and a client are using")
         unit = min(self._stage.units(), key=unit_number)
         visitors = self._stage.visitors
         self._stage.register_client(unit)
@@ -98,32 +101,32 @@ class FullStory(Story):
         # Agents choose controllers at random. Add more until one is connected to the client's controller.
         while len(machines) < _AGENTS or hers not in controllers_of(visitors.agents()):
             if len(machines) == _MAX_AGENTS:
-                raise Failed(f"none of {_MAX_AGENTS} agents came to controller {hers}")
+                raise Failed(f"none of the {_MAX_AGENTS} agents connected to controller {hers}")
             machines.append(self._stage.add_agent(unit))
-            self._stage.until("the agent to be connected", self._waits.all_connected, RECOVER_SECONDS)
+            self._stage.until("the agent to connect", self._waits.all_connected, RECOVER_SECONDS)
         before = visitors.agents()
         cut = [n for n, (controller, _) in enumerate(before) if controller == hers]
-        self._teller.say(f"the client and {len(cut)} of {len(before)} agents talk to controller {hers}")
+        self._teller.say(f"the client and {len(cut)} of {len(before)} agents are connected to controller {hers}")
         begun = time.monotonic()
         self._localjuju.juju("kill", self._stage.unit_of(hers))
         let_in = self._waits.until_logged_in()
         self._holds(
-            "the client logs in again", f"at controller {let_in}, {time.monotonic() - begun:.1f} s after the kill"
+            "the client logs in again", f"to controller {let_in}, {time.monotonic() - begun:.1f} s after the kill"
         )
 
         def all_again() -> tuple[bool, str]:
             now = visitors.agents()
             back = [n for n in cut if now[n][0] and now[n][1] > before[n][1]]
-            return len(back) == len(cut) and all(c for c, _ in now), f"{len(back)} of {len(cut)} are connected again"
+            return len(back) == len(cut) and all(c for c, _ in now), f"{len(back)} of {len(cut)} have reconnected"
 
-        self._stage.until("the agents to be connected again", all_again, RECOVER_SECONDS)
-        self._holds("its agents are connected again", f"{len(cut)} after {time.monotonic() - begun:.1f} s")
+        self._stage.until("the agents to reconnect", all_again, RECOVER_SECONDS)
+        self._holds("the agents reconnect", f"{len(cut)} reconnected within {time.monotonic() - begun:.1f} s")
         visitors.end()
         self._localjuju.hactl(self._stage.unit_of(let_in), "remove-machine", *map(str, machines))
         self._waits.until_healthy(self._stage.unit_of(hers))
 
     def _power_cut(self) -> None:
-        self._teller.chapter("A power cut of all three at once")
+        self._teller.chapter("Cut the power to all three machines")
         cut = time.monotonic()
         self._localjuju.juju("restart-all")
         dark = time.monotonic()
@@ -131,53 +134,55 @@ class FullStory(Story):
         self._waits.until_active(3, are_new=False)
         self._waits.until_healthy(f"{APP}/0")
         self._findings.power_cut_s = round(back - cut, 2)
-        self._holds("the cluster comes back from a power cut", f"the next row {back - cut:.1f} s after the cut")
+        self._holds("the cluster recovers from a power cut", f"writes resumed after {back - cut:.1f} s")
 
     def _two_addresses(self) -> None:
-        self._teller.chapter("A unit with two addresses: it does not guess")
+        self._teller.chapter("Add a unit with two candidate addresses")
         before = set(self._stage.units())
         self._localjuju.add_unit_without_address()
         (new,) = set(self._stage.units()) - before
         self._stage.until(
-            f"{new} to say which address it cannot choose", self._waits.has_status(new, "blocked"), HOOKS_SECONDS
+            f"{new} to report that its address is ambiguous", self._waits.has_status(new, "blocked"), HOOKS_SECONDS
         )
         message = self._stage.units()[new].message
-        self._check("blocked names the remedy", "juju bind" in message and "db-cluster" in message, message)
+        self._check(
+            "the unit blocks and shows how to fix it", "juju bind" in message and "db-cluster" in message, message
+        )
         self._localjuju.supply_address(new)
         self._waits.until_active(4)
-        self._holds("it unblocks by itself once bound", f"{new} is active")
+        self._holds("the unit recovers once its endpoint is bound", f"{new} is active")
 
     def _five_units(self) -> None:
-        self._teller.chapter("Five units: three voters, two stand-bys")
+        self._teller.chapter("Scale up to five units")
         self._localjuju.juju("add-unit", APP)
         self._waits.until_active(5)
         self._waits.until_roles("3 voters and 2 stand-bys", {"voter": 3, "stand-by": 2})
-        self._holds("five units are 3 voters and 2 stand-bys", describe_roles(self._stage.roles()))
+        self._holds("five units form 3 voters and 2 stand-bys", describe_roles(self._stage.roles()))
 
     def _shrink_in_order(self) -> None:
-        self._teller.chapter("Down to one, in order")
+        self._teller.chapter("Scale down to one unit, one at a time")
         # In this order, the leader and the unit that founded the cluster leave, too.
         for unit in sorted(self._stage.units(), key=unit_number)[:-1]:
             begun = time.monotonic()
             left = len(self._stage.units()) - 1
             self._localjuju.juju("remove-unit", unit)
-            self._stage.until(f"{unit} to be gone", self._waits.gone(unit), HOOKS_SECONDS)
+            self._stage.until(f"{unit} to be removed", self._waits.gone(unit), HOOKS_SECONDS)
             self._stage.until(
-                f"Dqlite to have {left} members", functools.partial(self._waits.members, left), RECOVER_SECONDS
+                f"the cluster to have {left} members", functools.partial(self._waits.members, left), RECOVER_SECONDS
             )
             self._waits.until_written_after(time.monotonic())
             gap = history.gap_ms(self._stage.attempts(), history.Outage(begun, time.monotonic())) or 0.0
-            self._teller.say(f"{unit} left; at most {gap:.0f} ms without a committed row")
+            self._teller.say(f"{unit} left; writes paused for at most {gap:.0f} ms")
         self._waits.until_active(1, are_new=False)
         self._waits.until_roles("one voter", {"voter": 1})
-        self._holds("an orderly shrink ends in one writable voter", describe_roles(self._stage.roles()))
+        self._holds("scaling down leaves one voter that accepts writes", describe_roles(self._stage.roles()))
 
     def _lose_two_at_once(self) -> None:
-        self._teller.chapter("Three again, then two are lost at once")
+        self._teller.chapter("Scale up to three units, then lose two together")
         self._go_on_alone(*self._grow_to_three())
 
     def _history(self) -> None:
-        self._teller.chapter("The cluster tells its own story")
+        self._teller.chapter("Check the cluster's event history")
         unit, seen = min(self._stage.units()), self._stage.events("members")
         hactl = ("exec", "--unit", unit, "--", "hactl", "history", "--limit", "1000")
         events = json.loads(self._localjuju.juju(*hactl, "--format", "json"))["events"]
@@ -188,9 +193,9 @@ class FullStory(Story):
         joined = sorted({member for each in seen for member in each["roles"]} - {leaders[0]})
         lacking = event_log.missing([event["text"] for event in events], leaders, joined)
         self._check(
-            "the history has every leader, every join and the forced reconfiguration",
+            "the history records every leader, every join and the forced reconfiguration",
             not lacking,
-            f"it lacks: {'; '.join(lacking)}" if lacking else f"{len(events)} events",
+            f"missing: {'; '.join(lacking)}" if lacking else f"{len(events)} events",
         )
 
     def _until_taken_over(self, moment: float) -> machine_log.Takeover:
@@ -207,7 +212,7 @@ class FullStory(Story):
 
     def _no_instance(self) -> tuple[bool, str]:
         there = sum(life.ended is None for life in machine_log.lives(self._localjuju.cloud_log()))
-        return there == 0, f"{there} are still there"
+        return there == 0, f"{there} instances remain"
 
 
 def _controller(asker: str) -> str:

@@ -43,10 +43,10 @@ class Verdict:
     @property
     def wrong(self) -> dict[str, tuple[int, ...]]:
         named = {
-            "acknowledged and not there": self.lost,
-            "refused and there": self.ghosts,
+            "acknowledged but missing": self.lost,
+            "rejected but present": self.ghosts,
             "applied more than once": self.repeated,
-            "there and never sent": self.unknown,
+            "present but never sent": self.unknown,
         }
         return {what: numbers for what, numbers in named.items() if numbers}
 
@@ -78,7 +78,7 @@ def judge(made: Sequence[Attempt], rows: Mapping[int, int]) -> Verdict:
     """
     outcome = {attempt.number: attempt.outcome for attempt in made}
     if len(outcome) != len(made):
-        raise ValueError("a number was used for two attempts, so its row proves nothing")
+        raise ValueError("a row number was used for two attempts, so its row cannot be checked")
     numbers: dict[str, list[int]] = {"acknowledged": [], "refused": [], "indefinite": []}
     for number, came in outcome.items():
         numbers[came].append(number)

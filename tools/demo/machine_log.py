@@ -57,9 +57,9 @@ def doubled(all_lives: Iterable[Life]) -> list[str]:
     for uuid, each in by_uuid.items():
         for first, second in itertools.pairwise(sorted(each, key=lambda life: life.begun)):
             if first.ended is None or first.ended > second.begun:
-                problems.append(f"{uuid} had two instances at once: {first.instance} and {second.instance}")
+                problems.append(f"{uuid} had two instances at the same time: {first.instance} and {second.instance}")
             elif first.how != "failed":
-                problems.append(f"{uuid} had one instance after another: {first.instance} and {second.instance}")
+                problems.append(f"{uuid} had two instances in succession: {first.instance} and {second.instance}")
     return problems
 
 

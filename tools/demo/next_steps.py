@@ -22,13 +22,13 @@ def text(localjuju: str, leader: str, follower: str) -> str:
     """Return commands that can be pasted in this order."""
     hactl = f"{localjuju} exec --unit {follower} -- hactl"
     return f"""
-Three units keep running. Look at them, kill their leader, and count the demo's rows:
+Three units are still running. Check their status, kill the leader, and count the demo's rows:
 
   {localjuju} status
   {hactl} status
   {localjuju} kill {leader}
   {hactl} sql --unlisted --database demo 'SELECT count(*) FROM entry'
 
-To end them, and delete their data:
+To stop them and delete their data:
 
   {localjuju} destroy"""

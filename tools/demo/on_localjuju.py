@@ -74,7 +74,7 @@ class OnLocaljuju:
 
     def add_unit_without_address(self) -> None:
         self.juju("add-unit", APP, "--extra-address", "10.99.0.14/24")
-        self._teller.say("this unit has two addresses, and the charm does not guess")
+        self._teller.say("this unit has two addresses, and the charm will not guess which one to use")
 
     def supply_address(self, unit: str) -> None:
         self.juju("add-space", "database", "10.77.0.0/24")
@@ -86,7 +86,7 @@ class OnLocaljuju:
     def kill(self, unit: str) -> None:
         hold.hold(self.state_dir(unit))
         self.juju("kill", unit)
-        self._teller.say("a hold keeps systemd from starting it again")
+        self._teller.say("the service is held, so systemd will not restart it")
 
     def revive(self, unit: str) -> None:
         self.juju("run", unit, "start-service")
@@ -107,7 +107,7 @@ class OnLocaljuju:
             if unit.status == "error" or (unit.status == "blocked" and _SERVICE in unit.message):
                 return f"{name}: {unit.message}"
             if "controllerd does not answer" in unit.message and int(self._property(name, "NRestarts")) > _MAX_RESTARTS:
-                return f"controllerd of {name} ends at each start"
+                return f"controllerd on {name} exits every time it starts"
         return None
 
     def published(self, key: str) -> dict[str, str]:
@@ -144,7 +144,7 @@ class OnLocaljuju:
         # Starting a process on the unit for each look would cost more than the look itself.
         run = self._client.home.read_run()
         if run is None:
-            raise Failed("the run of localjuju has ended")
+            raise Failed("localjuju is no longer running")
         pid = self._ask("enter", unit=unit)["pid"]
         return Path(f"/proc/{run.init}/root/proc/{pid}/root/var/lib/ha-controller")
 

@@ -108,7 +108,7 @@ class OnLoopback:
 
     def start_problem(self) -> str | None:
         ended = (unit for unit in self._addresses if not self._cluster.alive(unit_number(unit)))
-        return next((f"controllerd of {unit} has ended" for unit in ended), None)
+        return next((f"controllerd on {unit} has exited" for unit in ended), None)
 
     def published(self, key: str) -> dict[str, str]:
         return dict(json.loads(self._app.dump()[key]))

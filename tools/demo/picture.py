@@ -61,7 +61,7 @@ def svg(events: Sequence[Mapping[str, Any]], marks: Sequence[Mark]) -> str:
     looks = [event for event in events if event["event"] == "members"]
     moments = [*(mark.at for mark in marks), *(poll["at"] for poll in looks), *(done for _, done in waited)]
     if not moments:
-        raise ValueError("nothing has happened that could be drawn")
+        raise ValueError("there are no events to draw")
     controllers = sorted({i for poll in looks for i in poll["roles"]}, key=lambda i: (len(i), i))
     drawing = _Drawing(min(moments), max(moments), controllers, [mark.text for mark in marks if not mark.is_fault])
     drawing.chapters(marks)
@@ -76,12 +76,12 @@ def page(picture: str, report: Mapping[str, Any]) -> str:
     root = ET.Element("html", lang="en")
     head = ET.SubElement(root, "head")
     ET.SubElement(head, "meta", charset="utf-8")
-    ET.SubElement(head, "title").text = "HA Controller: one run of the demo"
+    ET.SubElement(head, "title").text = "HA Controller demo report"
     ET.SubElement(head, "style").text = _STYLE
     body = ET.SubElement(root, "body")
-    ET.SubElement(body, "h1").text = "Everything held" if report["ok"] else "Something did not hold"
+    ET.SubElement(body, "h1").text = "All checks passed" if report["ok"] else "Some checks failed"
     counted = f"{report['acknowledged']} rows were acknowledged"
-    lost = "they could not be counted" if report["lost"] is None else f"{report['lost']} of them were lost"
+    lost = "they could not be read back" if report["lost"] is None else f"{report['lost']} of them were lost"
     ET.SubElement(body, "p").text = f"{counted}, and {lost}."
     body.append(ET.Comment("picture"))
     checks = ET.SubElement(body, "ul")
@@ -110,7 +110,7 @@ class _Drawing:
                 "role": "img",
             },
         )
-        self._add("title", text="Roles of the controllers, faults, and how long each row had to wait")
+        self._add("title", text="Controller roles, faults and write latency over time")
         # A background of its own, because the page around it may be dark.
         self._box(0, 0, _WIDTH, height, "#fff")
         x = _LEFT
@@ -150,7 +150,7 @@ class _Drawing:
 
     def waits(self, waits: Sequence[tuple[float, float]]) -> None:
         """Draw how long each row had to wait. Width and height both show it, the height on a logarithmic scale."""
-        self._text(_LEFT, self._floor - _WAITS - 12, "how long each row waited until it was committed", colour=_GREY)
+        self._text(_LEFT, self._floor - _WAITS - 12, "time to commit each row", colour=_GREY)
         for limit, name in _SCALE:
             y = self._height_of(limit)
             self._line(_LEFT, y, _RIGHT, y, "#dee2e6")

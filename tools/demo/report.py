@@ -51,26 +51,28 @@ def as_data(findings: Findings) -> dict[str, Any]:
 
 def as_table(findings: Findings) -> Table:
     """Return the table that the demo shows at its end, without what was not measured."""
-    table = Table(title="What was measured, on this machine, in this run", title_justify="left")
+    table = Table(title="Measurements from this run", title_justify="left")
     table.add_column("measure")
     table.add_column("value", justify="right")
     gaps = findings.failover_ms
     if gaps:
-        table.add_row("failover, each (ms)", ", ".join(f"{gap:.0f}" for gap in gaps))
+        table.add_row("write outage per leader kill (ms)", ", ".join(f"{gap:.0f}" for gap in gaps))
     for measure, value, digits in (
-        ("failover, median (ms)", history.median(gaps) if len(gaps) > 1 else None, 0),
-        ("third unit's start to three voters (s)", findings.to_three_voters_s, 1),
-        ("power cut of all to the next row (s)", findings.power_cut_s, 1),
-        ("forced down to one, to the next row (s)", findings.scale_to_one_s, 1),
-        ("responsible controller killed to the next (s)", findings.takeover_s, 1),
-        ("machines made, one instance each", findings.machines, 0),
+        ("median write outage (ms)", history.median(gaps) if len(gaps) > 1 else None, 0),
+        ("third unit started, until three voters (s)", findings.to_three_voters_s, 1),
+        ("power cut, until writes resume (s)", findings.power_cut_s, 1),
+        ("two of three units lost, until writes resume (s)", findings.scale_to_one_s, 1),
+        ("provisioning controller killed, until takeover (s)", findings.takeover_s, 1),
+        ("machines created, one instance each", findings.machines, 0),
     ):
         if value is not None:
             table.add_row(measure, f"{value:.{digits}f}")
     if verdict := findings.verdict:
         table.add_section()
         table.add_row("rows acknowledged", str(verdict.acknowledged))
-        table.add_row("rows refused (none may be there)", str(verdict.refused))
-        table.add_row("rows indefinite (may be there)", f"{verdict.indefinite}, {verdict.indefinite_kept} there")
-        table.add_row("acknowledged and lost", str(len(verdict.lost)))
+        table.add_row("rows rejected (must not be stored)", str(verdict.refused))
+        table.add_row(
+            "rows with unknown outcome (may be stored)", f"{verdict.indefinite}, {verdict.indefinite_kept} stored"
+        )
+        table.add_row("acknowledged rows lost", str(len(verdict.lost)))
     return table

@@ -26,15 +26,15 @@ def problem(path: Path) -> str:
     """Return why `write` would fail, with the remedy, or "" if it would not. Leave nothing behind."""
     folder = path.resolve().parent
     if not folder.exists():
-        return f"its folder does not exist. Make it: mkdir -p {shlex.quote(str(folder))}"
+        return f"its directory does not exist. Create it with: mkdir -p {shlex.quote(str(folder))}"
     if _is_special(path):
-        return "" if os.access(path, os.W_OK) else "it cannot be written. Name another file."
+        return "" if os.access(path, os.W_OK) else "it is not writable. Choose another file."
     temporary = _beside(path)
     try:
         temporary.touch()
         temporary.unlink()
     except OSError as error:
-        return f"nothing can be written in {folder}: {error.strerror}. Name a file in another folder."
+        return f"cannot write to {folder}: {error.strerror}. Choose a file in another directory."
     return ""
 
 
@@ -53,7 +53,7 @@ def save(console: Console, path: Path, content: bytes) -> bool:
     try:
         write(path, content)
     except OSError as error:
-        console.print(f"{path} is not written: {error.strerror}", markup=False, soft_wrap=True)
+        console.print(f"{path} could not be written: {error.strerror}", markup=False, soft_wrap=True)
         return False
     return True
 

@@ -115,12 +115,12 @@ class Stage:
         """Register the client beside the units. Raises Failed."""
         problem = self.visitors.register(self.deployment.hactl(unit, "registration"), secrets.token_urlsafe(12))
         if problem:
-            raise Failed(f"the client is not registered: {problem}")
+            raise Failed(f"cannot register the client: {problem}")
 
     def last_index(self, unit: str) -> int:
         """Return the last index in the raft log on the unit's disk."""
         last = disk_log.last_entry_on_disk(self.deployment.state_dir(unit) / "dqlite")
-        assert last is not None, "the demo runs on a libdqlite whose files are known"
+        assert last is not None, "the demo requires a libdqlite with a known on-disk format"
         return last.index
 
     # The outsider
@@ -143,7 +143,7 @@ class Stage:
             self._outsider.stdin.write(msgspec.json.encode({"do": do, **facts}) + b"\n")
             self._outsider.stdin.flush()
         except OSError as error:
-            raise Failed(f"the writer is gone (exit code {self._outsider.poll()})") from error
+            raise Failed(f"the writer has exited (exit code {self._outsider.poll()})") from error
 
     def events(self, kind: str) -> list[dict[str, Any]]:
         """Return all events of this kind that the outsider has reported so far."""
@@ -196,7 +196,7 @@ class Stage:
         """Return the unit that runs this controller. Controller ids and unit numbers may differ."""
         units = self.deployment.published("units")
         if controller_id not in units:
-            raise Failed(f"the charm names no unit for controller {controller_id}")
+            raise Failed(f"the charm lists no unit for controller {controller_id}")
         return units[controller_id]
 
     # Waiting
@@ -210,9 +210,9 @@ class Stage:
                 if holds:
                     return
                 if self._outsider is not None and self._outsider.poll() is not None:
-                    raise Failed(f"the writer ended with exit code {self._outsider.returncode}")
+                    raise Failed(f"the writer exited with code {self._outsider.returncode}")
                 if time.monotonic() > deadline:
-                    raise Failed(f"{what}: not within {timeout_seconds:g} s; {instead}")
+                    raise Failed(f"{what}: timed out after {timeout_seconds:g} s; {instead}")
                 progress.now(instead)
                 time.sleep(_POLL_SECONDS)
 
@@ -221,4 +221,4 @@ class Stage:
         with contextlib.suppress(Failed, ValueError, KeyError):
             yield from (f"{name}: {unit.status}: {unit.message}" for name, unit in self.deployment.units().items())
             yield from self.deployment.logs()
-        yield from (f"refused: {a.reason}" for a in self.attempts()[-3:] if a.reason)
+        yield from (f"write failed: {a.reason}" for a in self.attempts()[-3:] if a.reason)

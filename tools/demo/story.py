@@ -36,12 +36,12 @@ class Story:
         self._no_address()
         self._three_units()
         self._fail_over()
-        self._teller.chapter("Two are lost for good: the last controller goes on alone")
+        self._teller.chapter("Destroy two controllers: the last one continues alone")
         self._go_on_alone(*self._leader_and_follower())
 
     def grow_again(self) -> tuple[str, str]:
         """Grow from one unit to three, for `--keep`. Return the leader's unit and another one. Raises Failed."""
-        self._teller.chapter("Three again, for you")
+        self._teller.chapter("Scale back up to three units for you to explore")
         return self._grow_to_three()
 
     def _grow_to_three(self) -> tuple[str, str]:
@@ -58,57 +58,61 @@ class Story:
         return leader, follower
 
     def _one_unit(self) -> None:
-        self._teller.chapter("One unit")
+        self._teller.chapter("Deploy one controller unit")
         self._deployment.deploy()
         self._waits.until_active(1)
         self._write()
         self._waits.until_written_after(time.monotonic())
-        self._holds("a lone unit is active and writable", "the writer outside has its first row acknowledged")
+        self._holds("a single unit is active and accepts writes", "a test writer now inserts rows continuously")
 
     def _visitors_arrive(self) -> None:
-        self._teller.chapter("An agent and a client, which know only this controller")
+        self._teller.chapter("Connect a machine agent and an API client to this controller")
         (unit,) = self._stage.units()
         self._stage.add_agent(unit)
         self._stage.register_client(unit)
-        self._stage.until("the agent to be connected", self._waits.all_connected, RECOVER_SECONDS)
+        self._stage.until("the agent to connect", self._waits.all_connected, RECOVER_SECONDS)
 
     def _no_address(self) -> None:
-        self._teller.chapter("A second unit, without an address to bind")
+        self._teller.chapter("Add a second unit that has no usable address yet")
         self._deployment.add_unit_without_address()
         new = max(self._stage.units(), key=unit_number)
-        self._holds("a worker waits for its address", self._waits.until_waiting_for_address(new))
+        self._holds("the new controller waits for its address", self._waits.until_waiting_for_address(new))
         shown = self._stage.units()[new]
         if shown.status == "blocked":
             self._teller.say(f"{new} is blocked: {shown.message}")
         self._deployment.supply_address(new)
 
     def _three_units(self) -> None:
-        self._teller.chapter("Three units: three voters")
+        self._teller.chapter("Scale up to three units")
         self._deployment.add_units(3 - len(self._stage.units()))
         self._waits.until_active(3)
         self._waits.until_roles("three voters", {"voter": 3})
         reached = self._waits.roles_since({"voter": 3})
         started = max(self._deployment.service_started(unit) for unit in self._stage.units())
         took = self._findings.to_three_voters_s = round(reached - started, 2)
-        self._holds("three units are three voters", f"{took:.1f} s after the third controllerd was started")
+        self._holds(
+            "the cluster has three voters and can survive a failure", f"{took:.1f} s after the third controller started"
+        )
         self._show_hactl()
 
     def _fail_over(self) -> None:
         """Kill the controller of each part. All began on the first one, so one kill is usually enough."""
-        self._teller.chapter("kill -9 of the leader's controllerd")
+        self._teller.chapter("Kill the database leader with kill -9")
         stage = self._stage
         parts = {
-            "the database gets another leader": lambda: self._units_of(stage.leader()),
-            "the agent finds another controller": lambda: self._units_of(*controllers_of(stage.visitors.agents())),
-            "the client finds another controller": lambda: self._units_of(stage.visitors.client()),
-            "the model's single worker moves": lambda: [
+            "the database elects a new leader": lambda: self._units_of(stage.leader()),
+            "the machine agent reconnects": lambda: self._units_of(*controllers_of(stage.visitors.agents())),
+            "the API client reconnects": lambda: self._units_of(stage.visitors.client()),
+            "the single-instance worker fails over": lambda: [
                 u for u in stage.units() if stage.runs_worker(u, _SINGLE_WORKER)
             ],
         }
-        self._stage.until("the visitors to know all controllers", self._waits.all_known, RECOVER_SECONDS)
+        self._stage.until(
+            "the agent and the client to learn every controller's address", self._waits.all_known, RECOVER_SECONDS
+        )
         while parts:
             # A hook that sees the victim's hold would stop controllerd before it is killed.
-            stage.until("the hooks to end", self._waits.no_hook_runs, RECOVER_SECONDS)
+            stage.until("the charm's hooks to finish", self._waits.no_hook_runs, RECOVER_SECONDS)
             places = {name: self._waits.until_one_unit(name, find) for name, find in parts.items()}
             victim = next(iter(places.values()))
             begun = time.monotonic()
@@ -122,7 +126,7 @@ class Story:
             self._waits.until_healthy(victim)
         stage.visitors.end()
         longest = max(self._findings.failover_ms)
-        self._holds("writes go on, and the killed controller returns", f"the longest pause was {longest:.0f} ms")
+        self._holds("writes resume and the killed controller rejoins", f"longest write outage {longest:.0f} ms")
 
     def _go_on_alone(self, leader: str, survivor: str) -> None:
         victims = [unit for unit in self._stage.units() if unit != survivor]
@@ -131,20 +135,20 @@ class Story:
         self._rest()
         end = self._stage.last_index(leader)
         self._stage.until(
-            f"{survivor} to have everything that {leader} has",
+            f"{survivor} to have every write that {leader} has",
             self._waits.reaches(survivor, end),
             RECOVER_SECONDS,
         )
-        self._teller.say(f"{survivor}, no leader, has the log up to index {end}; the writer rests")
+        self._teller.say(f"{survivor}, a follower, has replicated the log up to index {end}; the writer is paused")
         begun = time.monotonic()
         self._deployment.remove_by_force(victims)
         self._write()
         back = self._waits.until_written_after(begun)
         self._findings.scale_to_one_s = round(back - begun, 2)
-        self._holds("the survivor reconfigures itself and is writable", f"{back - begun:.1f} s after the loss")
+        self._holds("the survivor accepts writes on its own", f"{back - begun:.1f} s after losing the other two")
         self._waits.until_active(1, are_new=False)
         self._check(
-            "the epoch rose by one",
+            "the cluster starts a new epoch",
             self._epoch(survivor) == epoch + 1,
             f"from {epoch} to {self._epoch(survivor)}",
         )
@@ -153,12 +157,12 @@ class Story:
 
     def count_rows(self) -> None:
         """Read all rows back, and compare them with the history. Raises Failed if they cannot be read."""
-        self._teller.chapter("Every row is counted")
+        self._teller.chapter("Verify the data")
         self._rest()
         self._stage.outsider("read")
         self._stage.until(
             "the rows to be read back",
-            lambda: (bool(self._stage.events("rows")), "the outsider reads"),
+            lambda: (bool(self._stage.events("rows")), "still reading"),
             RECOVER_SECONDS,
         )
         told = self._stage.events("rows")[-1]
@@ -167,10 +171,11 @@ class Story:
         verdict = history.judge(self._stage.attempts(), dict(told["rows"]))
         self._findings.verdict = verdict
         self._check(
-            "every acknowledged row is there, once, and no refused one",
+            "every acknowledged row is stored exactly once, and no rejected row is stored",
             not verdict.wrong and verdict.acknowledged > 0,
             "; ".join(f"{what}: {list(n)[:20]}" for what, n in verdict.wrong.items())
-            or f"{verdict.acknowledged} acknowledged, {verdict.refused} refused, {verdict.indefinite} indefinite",
+            or f"{verdict.acknowledged} acknowledged, {verdict.refused} rejected,"
+            f" {verdict.indefinite} with unknown outcome",
         )
 
     # The parts of the chapters
@@ -201,7 +206,7 @@ class Story:
         rests = len(self._stage.events("resting"))
         self._stage.outsider("rest")
         self._stage.until(
-            "the writer to finish its row",
+            "the writer to finish its current row",
             lambda: (len(self._stage.events("resting")) > rests, "still writing"),
             RECOVER_SECONDS,
         )
@@ -214,7 +219,7 @@ class Story:
         """Return the number of the unit's epoch. Raises Failed if the unit is in no cluster."""
         status = self._stage.hactl(unit)
         if status is None or status.cluster is None:
-            raise Failed(f"{unit} is in no cluster: {status.reason if status else 'it does not answer'}")
+            raise Failed(f"{unit} is not in a cluster: {status.reason if status else 'controllerd is not responding'}")
         return status.cluster.epoch.number
 
     def _show_hactl(self) -> None:

@@ -42,7 +42,7 @@ class Waits:
         def fact() -> tuple[bool, str]:
             self._require_no_failed_start()
             if (status := self._stage.hactl(unit)) is None:
-                return False, f"controllerd of {unit} does not answer yet"
+                return False, f"controllerd on {unit} is not responding yet"
             reasons.extend(wait.reason for wait in status.waits if wait.for_ == "bind-address")
             return bool(reasons), status.reason
 
@@ -51,7 +51,7 @@ class Waits:
 
     def _require_no_failed_start(self) -> None:
         if problem := self._stage.deployment.start_problem():
-            raise Failed(f"the deploy has failed: {problem}")
+            raise Failed(f"the deployment failed: {problem}")
 
     def until_roles(self, what: str, wanted: dict[str, int]) -> None:
         self._stage.until(
@@ -70,9 +70,9 @@ class Waits:
             state = DbState.parse(self._stage.deployment.db_state())
             units = self._stage.deployment.published("units")
             voters = [units.get(voter, voter) for voter in state.voters] if state else []
-            return unit in voters, f"it names {', '.join(voters) or 'none'}"
+            return unit in voters, f"it lists {', '.join(voters) or 'none'}"
 
-        self._stage.until(f"the databag to name {unit} as a voter", fact, HOOKS_SECONDS)
+        self._stage.until(f"the databag to list {unit} as a voter", fact, HOOKS_SECONDS)
 
     def roles_since(self, wanted: dict[str, int]) -> float:
         """Return when the outsider first saw these roles, after it had last seen others."""
@@ -93,14 +93,14 @@ class Waits:
             first = history.first_acknowledged(attempts, moment)
             if first is not None:
                 written.append(first)
-            return first is not None, attempts[-1].reason if attempts else "nothing tried yet"
+            return first is not None, attempts[-1].reason if attempts else "no write attempted yet"
 
         self._stage.until("a row to be acknowledged", fact, RECOVER_SECONDS)
         return written[-1]
 
     def no_hook_runs(self) -> tuple[bool, str]:
         busy = [name for name, unit in self._stage.units().items() if unit.runs_hook]
-        return not busy, f"hooks run on {', '.join(busy)}"
+        return not busy, f"hooks are running on {', '.join(busy)}"
 
     def settled_leader(self) -> str:
         """Wait until the outsider sees a leader. Return the name of that unit."""
@@ -109,7 +109,7 @@ class Waits:
         def fact() -> tuple[bool, str]:
             leader = self._stage.leader()
             if leader is None:
-                return False, "no controller is the leader"
+                return False, "no leader yet"
             leaders.append(self._stage.unit_of(leader))
             return True, ""
 
@@ -122,12 +122,12 @@ class Waits:
         def fact() -> tuple[bool, str]:
             status = self._stage.hactl(unit)
             if status is None:
-                return False, f"controllerd of {unit} does not answer yet"
+                return False, f"controllerd on {unit} is not responding yet"
             if status.cluster is None or status.cluster.health != "healthy" or status.state != "serving":
                 return False, f"{unit} is {status.state}: {status.cluster.advice if status.cluster else status.reason}"
             return True, ""
 
-        self._stage.until(f"{unit} to be back in a healthy cluster", fact, RECOVER_SECONDS)
+        self._stage.until(f"{unit} to report a healthy cluster", fact, RECOVER_SECONDS)
 
     def has_status(self, unit: str, wanted: str) -> Callable[[], tuple[bool, str]]:
         def fact() -> tuple[bool, str]:
@@ -139,7 +139,7 @@ class Waits:
     def gone(self, unit: str) -> Callable[[], tuple[bool, str]]:
         def fact() -> tuple[bool, str]:
             units = self._stage.units()
-            return unit not in units, f"{unit} is still there"
+            return unit not in units, f"{unit} still exists"
 
         return fact
 
@@ -160,7 +160,7 @@ class Waits:
 
         def fact() -> tuple[bool, str]:
             accepted.append(self._stage.visitors.client())
-            return bool(accepted[-1]), "no controller accepts it"
+            return bool(accepted[-1]), "no controller has accepted the login"
 
         self._stage.until("the client to log in", fact, RECOVER_SECONDS)
         return accepted[-1]
@@ -174,7 +174,7 @@ class Waits:
         self._stage.visitors.client()
         addresses = self._stage.deployment.published("db-bind-addresses").values()
         unknown = [address for address in addresses if not self._stage.visitors.know(address)]
-        return not unknown, f"they have not stored {', '.join(unknown)}"
+        return not unknown, f"not stored yet: {', '.join(unknown)}"
 
     def until_one_unit(self, what: str, find: Callable[[], list[str]], other_than: str | None = None) -> str:
         """Wait until `find` returns exactly one unit, which is not `other_than`. Return that unit."""
@@ -182,7 +182,7 @@ class Waits:
 
         def fact() -> tuple[bool, str]:
             found[:] = find()
-            return len(found) == 1 and other_than not in found, f"it is at {', '.join(found) or 'no controller'}"
+            return len(found) == 1 and other_than not in found, f"currently on {', '.join(found) or 'no controller'}"
 
         self._stage.until(what, fact, RECOVER_SECONDS)
         return found[0]

@@ -26,12 +26,12 @@ def test_correct_history_has_no_violations():
 @pytest.mark.parametrize(
     ("rows", "wrong"),
     [
-        ({1: 1}, {"acknowledged and not there": (5,)}),
-        ({}, {"acknowledged and not there": (1, 5)}),
-        ({1: 1, 2: 1, 5: 1}, {"refused and there": (2,)}),
+        ({1: 1}, {"acknowledged but missing": (5,)}),
+        ({}, {"acknowledged but missing": (1, 5)}),
+        ({1: 1, 2: 1, 5: 1}, {"rejected but present": (2,)}),
         ({1: 2, 5: 1}, {"applied more than once": (1,)}),
         ({1: 1, 3: 2, 5: 1}, {"applied more than once": (3,)}),
-        ({1: 1, 5: 1, 9: 1}, {"there and never sent": (9,)}),
+        ({1: 1, 5: 1, 9: 1}, {"present but never sent": (9,)}),
     ],
 )
 def test_every_kind_of_broken_promise_is_named(rows: dict[int, int], wrong: dict[str, tuple[int, ...]]):

@@ -30,9 +30,9 @@ def test_instance_lives_from_start_to_stopped():
 
 
 def test_doubled_finds_second_instances_except_after_a_failure():
-    assert "at once" in machine_log.doubled([Life("a", "i-1", 1), Life("a", "i-2", 2)])[0]
-    assert "at once" in machine_log.doubled([Life("a", "i-1", 1, 3, "failed"), Life("a", "i-2", 2)])[0]
-    assert "after another" in machine_log.doubled([Life("a", "i-1", 1, 2, "stopped"), Life("a", "i-2", 3)])[0]
+    assert "at the same time" in machine_log.doubled([Life("a", "i-1", 1), Life("a", "i-2", 2)])[0]
+    assert "at the same time" in machine_log.doubled([Life("a", "i-1", 1, 3, "failed"), Life("a", "i-2", 2)])[0]
+    assert "in succession" in machine_log.doubled([Life("a", "i-1", 1, 2, "stopped"), Life("a", "i-2", 3)])[0]
     assert machine_log.doubled([Life("a", "i-1", 1, 2, "failed"), Life("a", "i-2", 3)]) == []
     assert machine_log.doubled([Life("a", "i-1", 1), Life("b", "i-2", 1)]) == []
 
