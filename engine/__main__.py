@@ -1,6 +1,6 @@
-"""Builds the engine, and puts it into the package dbaccessor.
+"""Build the engine and install it into the dbaccessor package.
 
-The exit status is 3 if a compiler or a source cannot be had. The reason is then the only line on standard output.
+If a compiler or a source is unavailable, the exit status is 3 and the reason is the only line on standard output.
 """
 
 from __future__ import annotations
@@ -20,11 +20,15 @@ def main() -> None:
         nargs="?",
         type=Path,
         default=Path(__file__).parents[1] / "lib",
-        help="the folder that has the package (default: lib/ of this checkout)",
+        help="the directory that contains the package (default: lib/ in this checkout)",
     )
-    parser.add_argument("--check", action="store_true", help="build nothing; exit 1 unless the engine is up to date")
     parser.add_argument(
-        "--sanitizer", action="store_true", help="install nothing; build with AddressSanitizer, and print the file"
+        "--check", action="store_true", help="don't build; exit with status 1 if the engine is missing or out of date"
+    )
+    parser.add_argument(
+        "--sanitizer",
+        action="store_true",
+        help="build with AddressSanitizer and print the library's path, without installing it",
     )
     parser.add_argument(
         "--may-fall-back", action="store_true", help="accept an older SQLite if the pinned one cannot be downloaded"

@@ -52,14 +52,17 @@ def obtain(source: Source, cache: Path) -> Files:
     kept = cache / source.archive_name
     if given := os.environ.get(source.variable):
         if not Path(given).expanduser().is_file():
-            raise BuildError(f"{source.variable}={given} is no file: give an absolute path, since pip builds elsewhere")
+            raise BuildError(
+                f"{source.variable}={given} is not a file: use an absolute path,"
+                " because pip builds in another directory"
+            )
         try:
             archive = Path(given).expanduser().read_bytes()
             files = sources.verified_files(source, archive)
         except (OSError, BuildError) as error:
             raise BuildError(
                 f"{source.variable}={given} is not the source of {source} ({error}):"
-                f" give a copy of {source.upstream_url}"
+                f" set it to a copy of {source.upstream_url}"
             ) from error
     else:
         with contextlib.suppress(OSError, BuildError):
@@ -77,7 +80,7 @@ def _read_bundled(source: Source) -> tuple[bytes, Files] | None:
     try:
         return archive, sources.verified_files(source, archive)
     except BuildError as error:
-        raise BuildError(f"{file} is not the source of {source} ({error}): get the sdist again") from error
+        raise BuildError(f"{file} is not the source of {source} ({error}): download the sdist again") from error
 
 
 def _download(source: Source) -> tuple[bytes, Files]:
@@ -94,8 +97,8 @@ def _download(source: Source) -> tuple[bytes, Files]:
             problem = error
     # The message names no mirror, because its address may contain a password.
     raise Unavailable(
-        f"the source of {source} is neither on a Debian mirror of this machine nor at {source.upstream_url}"
-        f" ({problem}), but {source.variable} can name a copy"
+        f"the source of {source} could not be downloaded from this machine's Debian mirrors or from"
+        f" {source.upstream_url} ({problem}); set {source.variable} to a local copy"
     )
 
 
@@ -131,5 +134,5 @@ def _read_with_urllib(url: str) -> bytes:
         while chunk := response.read1():
             archive += chunk
             if time.monotonic() > deadline:
-                raise TimeoutError(f"the download takes more than {_DOWNLOAD_SECONDS} s")
+                raise TimeoutError(f"the download timed out after {_DOWNLOAD_SECONDS} s")
     return bytes(archive)

@@ -33,8 +33,8 @@ class EngineHook(BuildHookInterface):  # type: ignore[misc]
             _refuse_to_replace_an_engine(reason)
             _require_a_fallback(reason)
             _say(
-                f"not built, because {reason}. Members will run on this machine's unpatched libdqlite:"
-                " docs/reference/unpatched-libdqlite.md says what it lacks"
+                f"not built, because {reason}. Members will use this machine's unpatched libdqlite;"
+                " see docs/reference/unpatched-libdqlite.md for its limitations"
             )
             if version != "editable":
                 note = Path(self._scratch.name, "reason")
@@ -75,9 +75,9 @@ def _require_a_fallback(reason: Unavailable) -> None:
     if not fallback.is_usable(recipe.LIBRARY):
         sys.exit(
             f"engine: cannot be built, because {reason}. This machine has no libdqlite >= {fallback.MIN_VERSION}"
-            " either, and earlier versions can corrupt stored data. Fix the cause, or install what scripts/wheel builds"
-            " on another machine. To install without a library, as a client may, set HA_CONTROLLER_LIBDQLITE=none for"
-            " pip."
+            " either, and earlier versions can corrupt stored data. Fix the cause, or install a wheel built with"
+            " scripts/wheel on another machine. For a client-only installation without the library, run pip with"
+            " HA_CONTROLLER_LIBDQLITE=none."
         )
 
 
@@ -85,8 +85,8 @@ def _refuse_to_replace_an_engine(reason: Unavailable) -> None:
     """Existing data may need the SQLite of the installed version."""
     if _installed_engine().exists():
         sys.exit(
-            f"engine: cannot be built, because {reason}. The installed version stays, because it brings its own"
-            " SQLite, and this machine's may be too old for your data. Fix the cause, or install a wheel."
+            f"engine: cannot be built, because {reason}. Keeping the installed version, because it includes its own"
+            " SQLite and this machine's SQLite may be too old for your data. Fix the cause, or install a wheel."
         )
 
 
@@ -97,8 +97,9 @@ def _refuse_to_break_the_controller(version: str) -> None:
     for installed in site.glob("ha_controller-*.dist-info") if (site / "controller").is_dir() else ():
         if (other := installed.stem.partition("-")[2]) != version:
             sys.exit(
-                f"ha-controller {other} is installed, and this library would break its programs hactl and agentd."
-                " Upgrade that package instead, with `pip install .`; or first run `pip uninstall ha-controller`."
+                f"ha-controller {other} is installed, and installing this library would break its hactl and agentd"
+                " programs. Upgrade that package instead with `pip install .`, or run `pip uninstall ha-controller`"
+                " first."
             )
 
 

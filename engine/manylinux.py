@@ -61,7 +61,7 @@ def build_sdist(scratch: Path) -> Path:
 def _run(environment: dict[str, str], *command: str | Path, folder: Path = ROOT / "lib") -> None:
     done = subprocess.run(command, cwd=folder, env=environment, capture_output=True, text=True, check=False)
     if done.returncode:
-        raise BuildError(f"{command[0]} has failed:\n{done.stdout}{done.stderr}")
+        raise BuildError(f"{command[0]} failed:\n{done.stdout}{done.stderr}")
 
 
 def _find_libdqlite(given: str | None, reason: Unavailable) -> Path:
@@ -70,7 +70,7 @@ def _find_libdqlite(given: str | None, reason: Unavailable) -> Path:
     if not fallback.is_usable(name, min_version):
         raise BuildError(
             f"{reason}, and {name} is missing or older than {min_version}:"
-            " `scripts/setup --system-libdqlite` installs one"
+            " run `scripts/setup --system-libdqlite` to install it"
         )
     if not fallback.is_usable(name):
         print(f"wheel: {name} is older than {fallback.MIN_VERSION} and can corrupt stored data", file=sys.stderr)
@@ -87,7 +87,7 @@ def _check_sqlite(wheel: Path, folder: Path) -> None:
     number = int(subprocess.check_output([sys.executable, "-c", ask, folder / recipe.PACKAGE_PATH]))
     found = f"{number // 1_000_000}.{number // 1000 % 1000}.{number % 1000}"
     if found != sources.SQLITE.version:
-        raise BuildError(f"libdqlite has brought SQLite {found}, not {sources.SQLITE}: link it dynamically")
+        raise BuildError(f"libdqlite loads SQLite {found} instead of {sources.SQLITE}: link it to SQLite dynamically")
 
 
 def _build_both(scratch: Path) -> None:

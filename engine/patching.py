@@ -14,7 +14,7 @@ from engine.sources import Files
 _SECTION = re.compile(rb"^diff --git .*\n", re.MULTILINE)
 _HEADER = re.compile(rb"index (\w{40})\.\.(\w{40}) \d+\n--- a/(\S+)\n\+\+\+ b/\3\n")
 _HUNK = re.compile(rb"^@@ -\S+ \+(\d+)\S* @@.*\n((?:-.*\n)*)((?:\+.*\n)*)", re.MULTILINE)
-_REMEDY = "write patches with scripts/patches (docs/contribute/patches.md)"
+_REMEDY = "generate patches with scripts/patches (see docs/contribute/patches.md)"
 
 
 def apply_all(patches: Files, files: Files) -> Files:
@@ -28,20 +28,26 @@ def apply(name: str, patch: bytes, files: Files) -> Files:
     """Return the patched files. Raises BuildError unless the patch was made for exactly these files."""
     _description, *sections = _SECTION.split(patch)
     if not sections:
-        raise BuildError(f"{name} changes no file: {_REMEDY}")
+        raise BuildError(f"{name} does not change any file: {_REMEDY}")
     patched = dict(files)
     for section in sections:
         header = _HEADER.match(section)
         if header is None:
-            raise BuildError(f"{name} must change existing files, and have checksums and Unix line ends: {_REMEDY}")
+            raise BuildError(
+                f"{name} must modify only existing files, include checksums and use Unix line endings: {_REMEDY}"
+            )
         before, after, path = map(bytes.decode, header.groups())
         if path not in patched:
-            raise BuildError(f"{name} changes {path}, which the source lacks: SQLite's patches go into patches/sqlite")
+            raise BuildError(
+                f"{name} changes {path}, which is not in the source: SQLite patches belong in patches/sqlite"
+            )
         if checksum_of(patched[path]) != before:
-            raise BuildError(f"{name} was made for another text of {path}, or after other patches: {_REMEDY}")
+            raise BuildError(
+                f"{name} was made for a different version of {path}, or on top of different patches: {_REMEDY}"
+            )
         result = _apply_hunks(section, patched[path])
         if result is None or checksum_of(result) != after:
-            raise BuildError(f"{name} has hunks for {path} that do not agree with its checksums: {_REMEDY}")
+            raise BuildError(f"{name} has hunks for {path} that do not match its checksums: {_REMEDY}")
         patched[path] = result
     return patched
 

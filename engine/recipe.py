@@ -75,9 +75,9 @@ def build(say: progress.Say = _print_step, variant: Variant = (), *, may_fall_ba
     entry = _engine_entry(variant)
     if not entry.exists():
         toolchain.check()
-        say("a first build takes about two minutes")
+        say("the first build takes about two minutes")
         with progress.steps(say, "waiting for another build") as begin, cache.lock():
-            begin("getting the sources (step 1 of 3)")
+            begin("fetching the sources (step 1 of 3)")
             fallbacks = {sources.SQLITE: sources.FALLBACK_SQLITE} if may_fall_back else {}
             files = download.obtain_all(sources.ALL, cache.folder(), fallbacks)
             sqlite = sources.SQLITE if sources.SQLITE in files else _prepare_fallback(say)
@@ -150,7 +150,10 @@ def _prepare_fallback(say: progress.Say) -> Source:
     remedy = f"set {sources.SQLITE.variable} to a copy of {sources.SQLITE.upstream_url}"
     if shutil.which("tclsh") is None:
         raise Unavailable(f"{problem}, and {sources.FALLBACK_SQLITE} needs tclsh: install the package tcl, or {remedy}")
-    say(f"{problem}, so the engine gets {sources.FALLBACK_SQLITE}, which lacks security fixes. To avoid that, {remedy}")
+    say(
+        f"{problem}, so the engine will use {sources.FALLBACK_SQLITE}, which lacks security fixes. To avoid this,"
+        f" {remedy}"
+    )
     return sources.FALLBACK_SQLITE
 
 

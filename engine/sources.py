@@ -102,7 +102,7 @@ def verified_files(source: Source, archive: bytes) -> Files:
         return _files_of_manifest(source, files)
     pinned = {name: files[name] for name in files if name.startswith(source.folders) and name.endswith((".c", ".h"))}
     if (found := checksum_of(pinned)) != source.checksum:
-        raise BuildError(f"its files have the checksum {found}")
+        raise BuildError(f"its files have the unexpected checksum {found}")
     return pinned
 
 

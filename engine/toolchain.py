@@ -39,10 +39,10 @@ def check() -> None:
         subprocess.run([*compiler(), "-E", "-"], input=probe, capture_output=True, check=True)
     except (OSError, subprocess.CalledProcessError) as error:
         if chosen := os.environ.get("CC"):
-            raise Unavailable(f"there is no C compiler with headers for Linux at CC={chosen}") from error
-        raise Unavailable("there is no C compiler with headers for Linux (package build-essential)") from error
+            raise Unavailable(f"no C compiler with Linux headers was found at CC={chosen}") from error
+        raise Unavailable("no C compiler with Linux headers was found (install build-essential)") from error
     if shutil.which("make") is None:
-        raise Unavailable("make is missing (package build-essential)")
+        raise Unavailable("make is missing (install build-essential)")
 
 
 def sanitizer_runtime() -> Path:
@@ -69,8 +69,8 @@ def run(folder: Path, *command: str | Path) -> None:
         )
     except (subprocess.CalledProcessError, subprocess.TimeoutExpired) as error:
         raise BuildError(
-            f"{command[0]} has failed:\n{(error.output or b'').decode(errors='replace')[-3000:]}\n"
-            "If this machine has libdqlite >= 1.18.2, HA_CONTROLLER_LIBDQLITE=libdqlite.so.0 selects that instead"
+            f"{command[0]} failed:\n{(error.output or b'').decode(errors='replace')[-3000:]}\nIf this machine has"
+            " libdqlite >= 1.18.2, set HA_CONTROLLER_LIBDQLITE=libdqlite.so.0 to use it instead"
         ) from error
 
 

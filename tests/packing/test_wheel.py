@@ -219,7 +219,7 @@ def test_without_a_compiler_pip_falls_back_but_never_replaces_an_engine(wheel, c
     )
 
     assert refused.returncode != 0
-    assert "The installed version stays" in refused.stderr
+    assert "Keeping the installed version" in refused.stderr
     assert has_facts(fallen_back.stderr, "engine", "not built", "no C compiler", "unpatched")
     # The machine has an older SQLite than the data.
     assert has_facts(member.stderr, "engine", "not built", "no C compiler")

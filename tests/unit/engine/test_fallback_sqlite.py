@@ -83,7 +83,7 @@ def test_without_either_sqlite_the_reason_names_the_pinned_one(available):
 def test_a_wrong_given_source_fails_instead_of_falling_back(tmp_path, monkeypatch):
     monkeypatch.setenv(sources.SQLITE.variable, str(tmp_path / "missing"))
 
-    with pytest.raises(BuildError, match="is no file"):
+    with pytest.raises(BuildError, match="is not a file"):
         download.obtain_all([sources.SQLITE], tmp_path, {sources.SQLITE: sources.FALLBACK_SQLITE})
 
 

@@ -55,7 +55,7 @@ def test_patches_apply_in_the_order_of_their_names():
 
 
 def test_a_patch_of_another_source_is_refused_by_name():
-    with pytest.raises(BuildError, match="0007.patch changes json.c, which the source lacks"):
+    with pytest.raises(BuildError, match="0007.patch changes json.c, which is not in the source"):
         patching.apply("0007.patch", diff(["a\n"], [], "json.c"), {"x.c": b"a\n"})
 
 

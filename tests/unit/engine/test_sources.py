@@ -81,7 +81,7 @@ def test_a_source_from_the_mirror_is_kept_when_the_mirror_drops_it(source, tmp_p
 
 def test_a_wrong_file_on_the_mirror_is_passed_over_for_the_maker_s(source, tmp_path):
     (tmp_path / "libuv.tar").write_bytes(b"<html>")
-    with pytest.raises(Unavailable, match="libuv .* HA_CONTROLLER_LIBUV_SOURCE can name a copy"):
+    with pytest.raises(Unavailable, match="libuv .* set HA_CONTROLLER_LIBUV_SOURCE to a local copy"):
         download.obtain(source, tmp_path)
 
     (tmp_path / "upstream.zip").write_bytes(as_zip(RELEASE))
