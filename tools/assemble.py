@@ -83,7 +83,7 @@ def copy_charm(root: Path, tree: Path) -> list[str]:
     (tree / "dispatch").write_text(DISPATCH)
     (tree / "dispatch").chmod(0o755)
     (tree / "src" / "charm.py").chmod(0o755)
-    return ["assembled by scripts/pack, not by charmcraft: for this machine and for tests, not to be published"]
+    return ["assembled by scripts/pack, not by charmcraft: for testing on this machine only; do not publish it"]
 
 
 def copy_packages(requirements: Path, venv: Path) -> list[str]:
@@ -97,7 +97,7 @@ def copy_packages(requirements: Path, venv: Path) -> list[str]:
         except importlib.metadata.PackageNotFoundError as error:
             raise CannotAssemble(f"{name} is not installed: run scripts/setup") from error
         if found.version != wanted:
-            raise CannotAssemble(f"{name} is {found.version}, not {wanted}: run scripts/setup")
+            raise CannotAssemble(f"{name} is at version {found.version} instead of {wanted}: run scripts/setup")
         for file in found.files or ():
             # Entry points are written for this checkout's environment; the charm needs none of them.
             if file.parts[0] == ".." or "__pycache__" in file.parts or OTHER_SERVICES.match(str(file)):
@@ -114,7 +114,9 @@ def copy_packages(requirements: Path, venv: Path) -> list[str]:
         return []
     interpreter = Path(sys.base_prefix) / "bin" / f"python{version}"
     (venv / "bin" / "python").symlink_to(interpreter)
-    return [f"the packages are for Python {version}, which is not this machine's own: linked to {interpreter}"]
+    return [
+        f"the packages are for Python {version}, which is not this machine's default version: linked to {interpreter}"
+    ]
 
 
 def frozen(requirements: Path) -> list[tuple[str, str]]:
@@ -125,7 +127,7 @@ def frozen(requirements: Path) -> list[tuple[str, str]]:
             continue
         found = re.fullmatch(r"([A-Za-z0-9._-]+)(?:\[[^]]*\])?==(\S+)", text)
         if found is None:
-            raise CannotAssemble(f"{requirements.name}: {text!r} is not an exact version")
+            raise CannotAssemble(f"{requirements.name}: {text!r} is not pinned to an exact version")
         pinned.append((found[1], found[2]))
     return pinned
 
@@ -151,10 +153,10 @@ def copy_libraries(tree: Path) -> list[str]:
     for library in LIBRARIES:
         found = re.search(rf"\b({re.escape(library)}\.\d+) .*=> (\S+)$", cache, re.MULTILINE)
         if found is None:
-            raise CannotAssemble(f"{library} is not on this machine: run scripts/setup")
+            raise CannotAssemble(f"{library} is not installed on this machine: run scripts/setup")
         shutil.copyfile(Path(found[2]).resolve(), target / found[1])
         copied.append(found[1])
-    return [f"{' and '.join(copied)} are this machine's"]
+    return [f"{' and '.join(copied)} were copied from this machine"]
 
 
 def write_manifest(tree: Path, architecture: str, notes: list[str]) -> None:

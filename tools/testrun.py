@@ -30,7 +30,7 @@ LOG_SECONDS = 60
 _ERROR_LENGTH = 400
 # These factors of tox choose a distribution's libdqlite.
 _UNPATCHED_FACTORS = {"system", "debian13"}
-_UNPATCHED = "libdqlite is unpatched in this run: docs/reference/unpatched-libdqlite.md says what is lost"
+_UNPATCHED = "this run used an unpatched libdqlite: see docs/reference/unpatched-libdqlite.md for its limitations"
 _ASK_IF_PINNED = "from dbaccessor.dqlite import native; print(native.load().pinned)"
 
 # tox's own lines: "unit: commands[0]> …" first, then "unit: OK ✔ in 7 seconds". The last environment's result stands
@@ -94,7 +94,7 @@ class Progress:
         """Tell how far the environment is, where that is due."""
         if self._name and self._now() - self._told >= (TERMINAL_SECONDS if self._terminal else LOG_SECONDS):
             self._told = self._now()
-            self._tell(self._name, f"runs for {duration(self._told - self._began[self._name])}{self._percent}")
+            self._tell(self._name, f"running for {duration(self._told - self._began[self._name])}{self._percent}")
 
     def _end(self, name: str, outcome: str) -> None:
         seconds = self._now() - self._began.pop(name)

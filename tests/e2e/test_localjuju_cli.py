@@ -49,7 +49,7 @@ def copy_files(terminal):
 
 @pytest.mark.long
 def test_cli_verbs_give_jujus_output_and_exit_codes(juju, tmp_path):
-    assert juju("status", code=1).startswith("ERROR no run in ")
+    assert juju("status", code=1).startswith("ERROR localjuju is not running in ")
 
     juju("bootstrap", "--preload", "ops")
     juju("deploy", str(pulse_run.CHARM), "controller", "-n", "2", "--config", "greeting=moin")
@@ -97,7 +97,7 @@ def test_deploy_bootstraps_and_refuses_a_path_without_a_charm(juju, tmp_path):
     (tmp_path / "empty").mkdir()
 
     assert "neither charmcraft.yaml nor metadata.yaml" in juju("deploy", str(tmp_path / "empty"), code=1)
-    assert f"there is no {tmp_path}/nowhere\n" in juju("deploy", str(tmp_path / "nowhere"), code=1)
+    assert f"no such file or directory: {tmp_path}/nowhere\n" in juju("deploy", str(tmp_path / "nowhere"), code=1)
     assert juju.client.status()["applications"] == {}
 
 

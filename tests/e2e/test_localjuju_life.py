@@ -45,7 +45,7 @@ def test_a_run_whose_logs_cannot_be_kept_does_not_start(tmp_path):
     (tmp_path / "file").touch()
     client = Client(tmp_path / "home")
 
-    with pytest.raises(ClientError, match=with_facts("no logs", "/file/logs", "Not a directory")):
+    with pytest.raises(ClientError, match=with_facts("cannot save logs", "/file/logs", "Not a directory")):
         client.bootstrap(keep_logs=tmp_path / "file" / "logs")
 
     assert not client.home.path.exists()

@@ -48,7 +48,7 @@ def test_the_namespace_has_no_route_out(run):
 
 
 def test_a_second_bootstrap_is_refused_and_harms_nothing(run):
-    with pytest.raises(ClientError, match="already lives"):
+    with pytest.raises(ClientError, match="already running"):
         run.client.bootstrap()
 
     assert len(run.client.units("controller")) == 2

@@ -69,7 +69,7 @@ def test_unit_keeps_its_own_files_and_the_demo_leaves_its_run_alone(shell: Shell
     shell(f"{on_unit} touch {' '.join(files)}")
     refusal = shell("scripts/demo --keep", status=1)
 
-    assert refusal.endswith("end that run: scripts/localjuju destroy\n")
+    assert refusal.endswith("stop it with: scripts/localjuju destroy\n")
     assert shell(f"{on_unit} ls {' '.join(files)}").split() == sorted(files)
     assert not any(map(os.path.exists, files))
     assert "Read-only file system" in shell(f"{on_unit} touch '{ROOT}/of-the-unit'", status=1)
@@ -85,4 +85,4 @@ def test_commands_after_the_quick_demo_work_as_printed(shell: Shell):
     assert "3 voters" in status
     assert "cluster healthy" in health
     assert int(re.search(r"\d+", count)[0]) >= int(re.search(r"(\d+) acknowledged", told)[1])
-    assert "no run" in shell("scripts/localjuju status", status=1)
+    assert "is not running" in shell("scripts/localjuju status", status=1)

@@ -50,8 +50,8 @@ def _controller(client: Client, preload: Sequence[str], cloud: str, juju_version
     if client.home.is_locked():
         if juju_version not in ("", running := client.juju().name):
             raise ClientError(
-                f"the controller in {client.home.path} imitates Juju {running}, not {juju_version}; "
-                "`localjuju destroy` ends it"
+                f"the controller in {client.home.path} imitates Juju {running}, not {juju_version};"
+                " stop it with `localjuju destroy`"
             )
         yield client
         return

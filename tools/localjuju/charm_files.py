@@ -62,7 +62,7 @@ def stage(path: Path, folder: Path, revision: int) -> Charm:
         folder.mkdir(parents=True)
         _copy_tree(path, folder)
     elif not path.exists():
-        raise BadCharm(f"there is no {path}")
+        raise BadCharm(f"no such file or directory: {path}")
     else:
         raise BadCharm(f"{path} is neither a charm's source tree nor a .charm file")
     try:
@@ -209,8 +209,10 @@ def _read(folder: Path, origin: Path, revision: int) -> Charm:
 def _range(name: str, spec: dict[str, Any]) -> storages.Range:
     """Return how many storages of this name a unit has. Raises BadCharm if the storage is of a kind not offered."""
     if spec.get("type") != "filesystem" or spec.get("shared") or "location" in spec:
-        raise BadCharm(f'storage "{name}": localjuju has only unshared file systems, at the location of its choice')
+        raise BadCharm(
+            f'storage "{name}": localjuju only supports unshared filesystem storage without a fixed location'
+        )
     try:
         return storages.parse_range((spec.get("multiple") or {}).get("range", 1))
     except AttributeError:
-        raise BadCharm(f'storage "{name}" has no valid range') from None
+        raise BadCharm(f'storage "{name}" has an invalid range') from None

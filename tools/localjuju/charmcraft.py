@@ -32,7 +32,7 @@ def pack(project: Path, target: Path) -> Path:
 
 def main() -> int:
     if sys.argv[1:2] != ["pack"]:
-        print("ERROR localjuju stands in for `charmcraft pack` only", file=sys.stderr)
+        print("ERROR localjuju only emulates `charmcraft pack`", file=sys.stderr)
         return 1
     try:
         print(f"Packed {pack(Path.cwd(), Path.cwd()).name}", file=sys.stderr)

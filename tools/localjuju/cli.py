@@ -14,15 +14,15 @@ from localjuju.server import view
 
 _USAGE = """usage: localjuju [--home DIR] COMMAND
 
-Runs the units of a charm on this machine, each on a host of its own. A stand-in for Juju.
-DIR is the run's folder: by default $LOCALJUJU_HOME, $XDG_STATE_HOME/localjuju or ~/.local/state/localjuju."""
+Run a charm's units on this machine without Juju, each on its own simulated host.
+DIR holds the run's state (default: $LOCALJUJU_HOME, $XDG_STATE_HOME/localjuju or ~/.local/state/localjuju)."""
 
 
 def destroy(words: list[str]) -> None:
     """Stop the run, and remove its processes, namespaces, mounts and files."""
     options.Parser("destroy", model=False).parse_args(words)
     if not Client().destroy():
-        print(f"no run in {Client().home.path}", file=sys.stderr)
+        print(f"localjuju is not running in {Client().home.path}", file=sys.stderr)
 
 
 def as_juju(words: list[str]) -> int:
@@ -77,7 +77,7 @@ def cloud(words: list[str]) -> None:
 
 
 def add_address(words: list[str]) -> None:
-    """Give a unit another address, on a new network card if it has none in that subnet."""
+    """Give a unit another address, on a new network interface if it has none in that subnet."""
     added = options.forward("add-address", words, "unit", "cidr")
     print(f"{added['interface']}: {added['address']} (space {added['space']})", file=sys.stderr)
 
@@ -106,14 +106,19 @@ def cut(words: list[str]) -> None:
     """Silently drop all packets between these units and all other units."""
     parser = options.Parser("cut")
     parser.add_argument("unit", nargs="+")
-    parser.add_argument("--from", dest="other", default="", help="only this unit, or `outside`: `shell` and the cloud")
+    parser.add_argument(
+        "--from",
+        dest="other",
+        default="",
+        help="only cut traffic to and from this unit; `outside` means `shell` and the cloud",
+    )
     parser.add_argument("--one-way", action="store_true", help="drop only the packets that OTHER sends")
     chosen = parser.parse_intermixed_args(words)
     options.client(chosen.model).call("cut", units=chosen.unit, other=chosen.other, one_way=chosen.one_way)
 
 
 def heal(words: list[str]) -> None:
-    """Remove all cuts, or those of the given units."""
+    """Undo `cut` for the given units, or for all units."""
     parser = options.Parser("heal")
     parser.add_argument("unit", nargs="*")
     chosen = parser.parse_intermixed_args(words)
@@ -121,25 +126,26 @@ def heal(words: list[str]) -> None:
 
 
 def reboot(words: list[str]) -> None:
-    """Cut the power of a unit's host: every process gets SIGKILL, and the host boots again."""
+    """Simulate a power cut on a unit's host: kill every process with SIGKILL, then boot the host again."""
     options.forward("reboot", words, "unit")
 
 
 def restart_all(words: list[str]) -> None:
-    """Cut the power of all hosts at once, and boot them again."""
+    """Simulate a power cut on all hosts at the same time, then boot them again."""
     options.forward("restart-all", words)
 
 
 def stop_juju(words: list[str]) -> None:
-    """Begin an outage of Juju's API.
+    """Start a simulated Juju API outage.
 
-    Running hooks fail, and no hook, action or juju-exec starts. The units go on, and network and fault commands work.
+    Running hooks fail, and no hook, action or juju-exec can start. The units keep running, and the network and fault
+    commands still work.
     """
     options.forward("stop-juju", words)
 
 
 def start_juju(words: list[str]) -> None:
-    """End the outage of Juju's API."""
+    """End the simulated Juju API outage."""
     options.forward("start-juju", words)
 
 

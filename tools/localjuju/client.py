@@ -33,7 +33,7 @@ class WaitTimeout(ClientError):
 def result(verb: str, answer: bytes) -> Any:
     """Return the result in a daemon's answer. Raises ClientError with the daemon's reason."""
     if not answer:
-        raise NotRunning(f"{verb}: the run ended before it answered")
+        raise NotRunning(f"{verb}: localjuju stopped before it responded")
     decoded = json.loads(answer)
     if not decoded["ok"]:
         raise ClientError(decoded["error"])
@@ -77,14 +77,14 @@ class Client:
         if juju_version not in versions.BY_NAME:
             raise ClientError(f'localjuju cannot imitate Juju "{juju_version}": choose {" or ".join(versions.BY_NAME)}')
         if cloud == "lxd" and os.geteuid() != 0:
-            raise ClientError("the cloud lxd needs root: run localjuju with sudo")
+            raise ClientError("the lxd cloud requires root: run localjuju with sudo")
         if self.home.is_locked():
-            raise ClientError(f"a run already lives in {self.home.path}; `localjuju destroy` ends it")
+            raise ClientError(f"localjuju is already running in {self.home.path}; stop it with `localjuju destroy`")
         if keep_logs:
             try:
                 keep_logs.mkdir(parents=True, exist_ok=True)
             except OSError as error:
-                raise ClientError(f"no logs can be kept in {keep_logs}: {error.strerror}") from None
+                raise ClientError(f"cannot save logs in {keep_logs}: {error.strerror}") from None
         if problem := prerequisites.problem():
             raise ClientError(problem)
         self.home.remove()  # What a killed watcher left.
@@ -120,7 +120,7 @@ class Client:
                 said = self.home.log.read_text(errors="replace")[-2000:] if self.home.log.exists() else ""
                 with contextlib.suppress(ProcessLookupError):
                     watcher.terminate()
-                raise ClientError(f"the run did not come up: {said.strip() or 'it said nothing'}")
+                raise ClientError(f"localjuju failed to start: {said.strip() or 'no output'}")
             select.select([], [], [], 0.02)
 
     def destroy(self, timeout_seconds: float = 180.0) -> bool:
@@ -141,7 +141,7 @@ class Client:
                     os.kill(run.init, signal.SIGKILL)
                 killed = True
             if time.monotonic() > deadline:
-                raise ClientError(f"the run in {self.home.path} did not end in {timeout_seconds:.0f} s")
+                raise ClientError(f"the run in {self.home.path} did not stop within {timeout_seconds:.0f} s")
             select.select([], [], [], 0.02)
         self.home.remove()
         return was_there
@@ -153,10 +153,10 @@ class Client:
                 connection.sendall(json.dumps({"verb": verb, "params": params}).encode() + b"\n")
                 answer = connection.makefile("rb").readline()
         except TimeoutError:
-            raise ClientError(f"{verb}: no answer in {deadline_seconds:.0f} s") from None
+            raise ClientError(f"{verb}: no response within {deadline_seconds:.0f} s") from None
         except OSError as error:
             raise NotRunning(
-                f"no run in {self.home.path} ({error.strerror}); `localjuju bootstrap` starts one"
+                f"localjuju is not running in {self.home.path} ({error.strerror}); start it with `localjuju bootstrap`"
             ) from None
         return result(verb, answer)
 
@@ -184,7 +184,7 @@ class Client:
             if time.monotonic() > deadline:
                 from localjuju.server import view
 
-                raise WaitTimeout(f"not within {timeout_seconds:.0f} s: {what}\n{view.text(status)}")
+                raise WaitTimeout(f"timed out after {timeout_seconds:.0f} s: {what}\n{view.text(status)}")
             select.select([], [], [], 0.1)
 
     def wait_settled(self, timeout_seconds: float = 60.0) -> None:
@@ -199,7 +199,7 @@ class Client:
         """Return the command line that runs *argv* where it reaches every unit. The command dies with its caller."""
         run = self.home.read_run()
         if run is None:
-            raise NotRunning(f"no run in {self.home.path}; `localjuju bootstrap` starts one")
+            raise NotRunning(f"localjuju is not running in {self.home.path}; start it with `localjuju bootstrap`")
         if os.geteuid() == 0:
             return [*namespaces.enter_command(run.init), *argv]
         # The command becomes root, so it gets root's PATH, as under sudo.

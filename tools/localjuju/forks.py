@@ -103,7 +103,7 @@ def _request(server: Path, program: Program, output: int, errors: int) -> socket
         with Path(os.devnull).open("rb") as nothing:
             send(connection, program, [nothing.fileno(), output, errors])
     except OSError as error:
-        raise ForkFailed(f"no fork server: {error}") from None
+        raise ForkFailed(f"fork server unavailable: {error}") from None
     return connection
 
 
@@ -113,7 +113,7 @@ def receive(connection: socket.socket) -> tuple[Program, list[int]]:
     while not text.endswith(b"\n"):
         part, some, _, _ = socket.recv_fds(connection, _MAX_MESSAGE_BYTES, 3)
         if not part:
-            raise EOFError("the request ended early")
+            raise EOFError("the request was truncated")
         text, files = text + part, files + some
     return Program(**json.loads(text)), files
 

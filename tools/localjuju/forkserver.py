@@ -55,7 +55,7 @@ def serve(connections: Generator[socket.socket, None, None]) -> forks.Program:
             else:
                 _fork_supervised(connection, program.host, files)
         except (OSError, EOFError) as error:  # Its host is going down, or the caller has gone.
-            print(f"no fork: {error!r}", file=sys.stderr, flush=True)
+            print(f"fork failed: {error!r}", file=sys.stderr, flush=True)
             os._exit(1)
     _configure(program, files)
     return program

@@ -94,13 +94,15 @@ class Home:
         real = self.path.resolve()
         for covered in _COVERED:
             if real.is_relative_to(covered):
-                raise BadHome(f"{real} lies under {covered}, which each unit's host replaces; choose another --home")
+                raise BadHome(
+                    f"{real} is under {covered}, which is replaced on each unit's host; choose another --home"
+                )
         mark = self.path / _MARK
         if self.path.is_dir() and not mark.exists() and any(self.path.iterdir()):
-            raise BadHome(f"{self.path} is not empty and was not made by localjuju")
+            raise BadHome(f"{self.path} is not empty and was not created by localjuju")
         self.path.mkdir(parents=True, exist_ok=True, mode=0o700)
         self.path.chmod(0o700)
-        mark.write_text("A run of localjuju lives here. `localjuju destroy` removes it.\n")
+        mark.write_text("This directory belongs to a localjuju run. Remove it with `localjuju destroy`.\n")
 
     @contextlib.contextmanager
     def lock(self) -> Iterator[bool]:

@@ -45,7 +45,9 @@ class Models:
         """
         run = self.controller.home.read_run()
         if run is None:
-            raise ClientError(f"no controller in {self.controller.home.path}; `localjuju bootstrap` starts one")
+            raise ClientError(
+                f"no controller is running in {self.controller.home.path}; start one with `localjuju bootstrap`"
+            )
         if not _NAME.fullmatch(name):
             raise ClientError(
                 f'"{name}" is not a valid name: model names may only contain lowercase letters, digits and hyphens'
@@ -66,7 +68,7 @@ class Models:
     def remove(self, name: str) -> None:
         """End a model, and remove all of it. Raises ClientError if there is no such model."""
         if name == CONTROLLER:
-            raise ClientError(f'"{name}" is the controller\'s own model; `localjuju destroy` ends all models')
+            raise ClientError(f'"{name}" is the controller\'s own model; use `localjuju destroy` to remove all models')
         self.client(name).destroy()
 
     def _client(self, name: str) -> Client:

@@ -43,8 +43,8 @@ def problem() -> str | None:
     if missing := [program for program in _PACKAGES if not shutil.which(program, path=path)]:
         packages = " ".join(sorted({_PACKAGES[program] for program in missing}))
         return (
-            f"this machine lacks {', '.join(missing)}. Namespaces must be permitted too (docs/contribute/localjuju.md)."
-            f" As root, run: apt-get install {packages}"
+            f"this machine is missing {', '.join(missing)}. Namespaces must also be enabled (see"
+            f" docs/contribute/localjuju.md). As root, run: apt-get install {packages}"
         )
     is_root = os.geteuid() == 0
     user = [] if is_root else ["--map-root-user"]
@@ -61,21 +61,21 @@ def problem() -> str | None:
     error = done.stderr.partition("\n")[0]
     if done.returncode == _NO_NETWORK:
         return (
-            f"cannot make a network for the units ({error}). The kernel needs veth, bridges and nftables for bridges,"
-            " and a container needs --privileged"
+            f"cannot create a network for the units ({error}). The kernel must support veth,"
+            " bridges and nftables on bridges, and a container needs --privileged"
         )
-    return f"cannot make namespaces for the units ({error}). {remedy(is_root)}"
+    return f"cannot create namespaces for the units ({error}). {remedy(is_root)}"
 
 
 def remedy(is_root: bool, settings: Path = Path("/proc/sys")) -> str:
     """Return what to do where namespaces are refused."""
     if is_root:
-        return "Root needs CAP_SYS_ADMIN and CAP_NET_ADMIN: start a container with --privileged"
+        return "Root needs CAP_SYS_ADMIN and CAP_NET_ADMIN: if this is a container, start it with --privileged"
     for name, (refusing, permitting) in _SETTINGS.items():
         file = settings / name.replace(".", "/")
         if os.access(file, os.R_OK) and file.read_text().strip() == refusing:
-            return f"Run this with sudo, or permit user namespaces for all users: sudo sysctl {name}={permitting}"
-    return "Run this with sudo, or where user namespaces are permitted. A container needs --privileged"
+            return f"Run this with sudo, or enable user namespaces for all users: sudo sysctl {name}={permitting}"
+    return "Run this with sudo, or on a machine that allows user namespaces. A container needs --privileged"
 
 
 if __name__ == "__main__":

@@ -125,7 +125,7 @@ class Storages:
                 raise BadStorage(f'charm storage "{name}" not found')
             most = ranges[name].most
             if most is not None and names.count(name) > most:
-                raise BadStorage(f'the charm takes at most {most} storage "{name}" for a unit')
+                raise BadStorage(f'the charm allows at most {most} of storage "{name}" per unit')
 
     def detach(self, storage_id: str, ranges: Mapping[str, Range]) -> None:
         """Let the unit's next hook be storage-detaching."""
@@ -133,9 +133,9 @@ class Storages:
         if not storage.unit:
             raise BadStorage(f"storage {storage_id} is not attached")
         if storage.pool == ROOTFS:
-            raise BadStorage(f"storage {storage_id} is of the pool {ROOTFS}: it cannot leave its machine")
+            raise BadStorage(f"storage {storage_id} is in the {ROOTFS} pool and cannot be detached from its machine")
         if sum(other.name == storage.name for other in self.of(storage.unit)) <= ranges[storage.name].least:
-            raise BadStorage(f"the charm of {storage.unit} needs storage {storage_id}")
+            raise BadStorage(f"the charm of {storage.unit} requires storage {storage_id}")
         storage.is_detaching = True
 
     def release(self, storage_id: str) -> None:

@@ -38,7 +38,7 @@ def decode(message: bytes) -> Call:
     while message:
         size = int.from_bytes(message[:4], "big")
         if len(message) < 4 + size:
-            raise ValueError("a field is cut short")
+            raise ValueError("a field is truncated")
         fields.append(message[4 : 4 + size])
         message = message[4 + size :]
     if len(fields) < 4:

@@ -31,7 +31,7 @@ def main() -> int:
     home = homes.Home(args.home)
     with home.lock() as free:
         if not free:
-            print("another run holds this home", file=sys.stderr)
+            print("another run is using this home directory", file=sys.stderr)
             return 1
         return _watch(home, args.die_with, args.keep_logs, args.daemon_args)
 

@@ -188,7 +188,7 @@ def packed(tmp_path_factory: pytest.TempPathFactory) -> Path:
     assemble.zipfile = SimpleNamespace(**{**vars(zipfile), "ZIP_DEFLATED": zipfile.ZIP_STORED})
     with contextlib.redirect_stderr(io.StringIO()) as said:
         charm_file: Path = assemble.main(checkout(tmp_path_factory.mktemp("checkout")))
-    assert "not to be published" in said.getvalue()
+    assert "do not publish it" in said.getvalue()
     return charm_file
 
 

@@ -131,7 +131,7 @@ def test_as_juju_passes_its_options_and_returns_the_exit_status(run, monkeypatch
 def test_home_option_overrides_the_environment(run, tmp_path):
     run.is_running = False
 
-    assert f"starting one in {tmp_path}/other\n" in run.type(f"--home {tmp_path}/other deploy .")[2]
+    assert f"starting it in {tmp_path}/other\n" in run.type(f"--home {tmp_path}/other deploy .")[2]
     assert [verb for verb, _ in run.asked] == ["bootstrap", "deploy"]
 
 

@@ -57,7 +57,7 @@ def test_archive_cannot_write_outside_its_folder(tmp_path: Path, bad: tarfile.Ta
     disk = tmp_path / "a/b/disk"
     disk.mkdir(parents=True)
 
-    with pytest.raises(BadSpec, match="only plain files below its folder"):
+    with pytest.raises(BadSpec, match="only regular files inside its directory"):
         write_files(disk, archive((bad, b"")))
 
     assert not [p for p in tmp_path.rglob("*") if p.name in ("up", "passwd", "link", "hard", "pipe", "device")]

@@ -322,5 +322,5 @@ def test_truncated_message_is_an_error():
     message = b"".join(len(f).to_bytes(4, "big") + f for f in fields)
 
     assert tool_wire.decode(message).arguments == ("peer",)
-    with pytest.raises(ValueError, match="cut short"):
+    with pytest.raises(ValueError, match="truncated"):
         tool_wire.decode(message[:-1])

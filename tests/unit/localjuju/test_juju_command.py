@@ -107,11 +107,11 @@ def test_remove_unit_does_not_ask_with_no_prompt(juju):
 @pytest.mark.parametrize(
     ("line", "reason"),
     [
-        ("frobnicate", "does not have `juju frobnicate`"),
+        ("frobnicate", "does not support `juju frobnicate`"),
         ("status --frobnicate", "--frobnicate"),
         ("remove-unit --no-prompt app", "invalid unit name"),
         ("remove-unit --no-prompt app/0 --no-wait", "--no-wait without --force"),
-        ("deploy ./app --to 3", "does not have juju deploy --to"),
+        ("deploy ./app --to 3", "does not support juju deploy --to"),
         ("config app =red", "key=value"),
         ("exec hostname", "must specify a target"),
         ("run app/0", "no action specified"),

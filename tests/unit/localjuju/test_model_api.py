@@ -209,7 +209,7 @@ def test_deploy_with_unsupported_arguments_is_refused():
             ]
             assert fine == {}
             assert "a machine of its own" in placed["error"]["message"]
-            assert "no storage" in stored["error"]["message"]
+            assert "does not support storage" in stored["error"]["message"]
             assert run.asked == [
                 ("deploy", {"path": "local:web-1", "name": "web", "units": 2, "bind": {}, "config": {"n": "1"}})
             ]

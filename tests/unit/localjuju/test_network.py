@@ -101,7 +101,7 @@ def test_full_subnet_is_reported(topology):
     for machine in range(5):
         topology.add_address(machine, "10.99.0.0/28")
 
-    with pytest.raises(spaces.BadNetwork, match="no address left"):
+    with pytest.raises(spaces.BadNetwork, match="no free addresses"):
         topology.add_address(5, "10.99.0.0/28")
 
 

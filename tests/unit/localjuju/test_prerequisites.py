@@ -35,7 +35,7 @@ def test_refusal_is_quoted(programs: Path, status: int, what: str):
     [
         (False, "1", "sudo sysctl kernel.apparmor_restrict_unprivileged_userns=0"),
         (False, "0", "A container needs --privileged"),
-        (True, "1", "start a container with --privileged"),
+        (True, "1", "container, start it with --privileged"),
     ],
 )
 def test_remedy_names_a_setting_only_if_it_refuses_this_user(tmp_path: Path, is_root: bool, value: str, end: str):

@@ -57,8 +57,8 @@ def test_invalid_storage_operations_are_refused():
     for refused, reason in (
         (lambda: storages.check(["data/0"], DATA), "attached to app/0"),
         (lambda: storages.check(["data/9"], DATA), "not found"),
-        (lambda: storages.detach("data/0", needed), "needs storage data/0"),
-        (lambda: storages.detach("data/1", DATA), "cannot leave its machine"),
+        (lambda: storages.detach("data/0", needed), "requires storage data/0"),
+        (lambda: storages.detach("data/1", DATA), "cannot be detached from its machine"),
         (lambda: storages.remove("data/0"), "detach it first"),
     ):
         with pytest.raises(BadStorage, match=reason):

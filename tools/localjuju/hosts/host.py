@@ -87,7 +87,7 @@ class Host:
                 await self._expect("up")
         except (TimeoutError, HostFailed, network.NetworkFailed, ConnectionError) as error:
             await self.kill()
-            raise HostFailed(f"host of {self.unit} did not boot: {str(error) or 'no answer in time'}") from None
+            raise HostFailed(f"host of {self.unit} did not boot: {str(error) or 'timed out'}") from None
 
     async def _expect(self, word: str) -> str:
         assert self._process
@@ -95,7 +95,7 @@ class Host:
         line = (await self._process.stdout.readline()).decode().strip()
         if not line.startswith(word):
             status = await self._process.wait() if not line else "unknown"
-            raise HostFailed(f"it ended (status {status}) before it said {word!r} (see daemon.log)")
+            raise HostFailed(f"it exited with status {status} before reporting {word!r} (see daemon.log)")
         return line
 
     async def wait_down(self) -> None:
@@ -187,7 +187,7 @@ class Host:
         except TimeoutError:
             process.kill()
             await process.wait()
-            return 1, f"systemctl {' '.join(arguments)} did not answer in {timeout_seconds:.0f} s"
+            return 1, f"systemctl {' '.join(arguments)} timed out after {timeout_seconds:.0f} s"
         return process.returncode or 0, out.decode(errors="replace").strip()
 
     async def services(self) -> list[str]:
@@ -199,7 +199,7 @@ class Host:
         """Run this systemctl command on all running services, and return their names. Raises HostFailed."""
         names = await self.services()
         if not names:
-            raise HostFailed(f"no service runs on {self.unit}")
+            raise HostFailed(f"no service is running on {self.unit}")
         code, text = await self.systemctl(verb, *options, *names)
         if code:
             raise HostFailed(text)

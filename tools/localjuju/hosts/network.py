@@ -77,7 +77,7 @@ async def command(*argv: str, stdin: str = "") -> str:
     except TimeoutError:
         process.kill()
         await process.wait()
-        raise NetworkFailed(f"{' '.join(argv)} did not answer in 20 s") from None
+        raise NetworkFailed(f"{' '.join(argv)} timed out after 20 s") from None
     text = out.decode(errors="replace").strip()
     if process.returncode:
         raise NetworkFailed(f"{' '.join(argv)}: {text or process.returncode}")

@@ -9,7 +9,9 @@ from localjuju.juju_command import dispatch
 
 def main(words: list[str]) -> int:
     """Run one command, and return the exit status."""
-    return dispatch.run("juju", "usage: juju COMMAND\n\nJuju's client, as far as localjuju has it.", words, {})
+    return dispatch.run(
+        "juju", "usage: juju COMMAND\n\nThe subset of the Juju client that localjuju implements.", words, {}
+    )
 
 
 if __name__ == "__main__":

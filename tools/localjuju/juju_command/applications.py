@@ -17,8 +17,8 @@ _PLACES = ("--base", "--channel", "--constraints", "--revision")
 def deploy(words: list[str]) -> None:
     """Deploy a charm."""
     parser = options.Parser("deploy")
-    parser.add_argument("charm", help="the path of a source tree or a .charm file")
-    parser.add_argument("application", nargs="?", default="", help="by default, the charm's name")
+    parser.add_argument("charm", help="the path of a charm source tree or a .charm file")
+    parser.add_argument("application", nargs="?", default="", help="the application name (default: the charm's name)")
     _add_unit_options(parser)
     parser.add_argument("--bind", default="", help='"endpoint=space …"')
     parser.add_argument("--config", action="append", default=[], help="key=value")
@@ -31,7 +31,7 @@ def deploy(words: list[str]) -> None:
     settings = _new_units(chosen) | {"config": options.pairs(chosen.config), "storage": options.pairs(chosen.storage)}
     juju = options.client(chosen.model)
     if not options.is_juju() and not juju.home.is_locked():
-        print(f"no run yet: starting one in {juju.home.path}", file=sys.stderr)
+        print(f"localjuju is not running: starting it in {juju.home.path}", file=sys.stderr)
         juju.bootstrap()
     path, bindings = _charm(chosen.charm), _bindings([chosen.bind])
     result = juju.call("deploy", path=path, name=chosen.application, bind=bindings, **settings)
@@ -43,7 +43,9 @@ def deploy(words: list[str]) -> None:
 
 def _add_unit_options(parser: options.Parser) -> None:
     parser.add_argument("-n", "--num-units", type=_positive, default=1)
-    parser.add_argument("--attach-storage", action="append", default=[], help="a detached storage, such as data/0")
+    parser.add_argument(
+        "--attach-storage", action="append", default=[], help="a detached storage volume, such as data/0"
+    )
     extra = "a second address for each new unit, such as 10.88.0.5/24, or a subnet to pick one from"
     parser.add_argument("--extra-address", action="append", default=[], metavar="CIDR", help=extra)
     parser.refuse("--to")
@@ -63,7 +65,7 @@ def _new_units(chosen: argparse.Namespace) -> dict[str, Any]:
 
 def _charm(path: str) -> str:
     if options.is_juju() and not path.startswith(("/", ".")):
-        raise ClientError(f'localjuju has no Charmhub: give the path of a charm, such as "./{path}"')
+        raise ClientError(f'localjuju does not support Charmhub: pass the path of a charm, such as "./{path}"')
     return str(Path(path).resolve())
 
 
@@ -82,7 +84,7 @@ def refresh(words: list[str]) -> None:
     for option in _PLACES:
         parser.accept(option)
     parser.accept("--force", "--force-base", "--force-units", "--trust", value=False)
-    storage = "NAME=POOL,SIZE for new units, and for existing units only if NAME is new in this charm"
+    storage = "NAME=POOL,SIZE for new units; also applies to existing units if NAME is new in this charm"
     parser.add_argument("--storage", action="append", default=[], help=storage)
     parser.refuse("--resource", "--switch", "--bind")
     chosen = parser.parse_intermixed_args(words)
@@ -104,7 +106,7 @@ def add_unit(words: list[str]) -> None:
 
 
 def remove_unit(words: list[str]) -> None:
-    """Remove units after their last hooks."""
+    """Remove units after running their final hooks."""
     parser = options.Parser("remove-unit")
     parser.add_argument("unit", nargs="+")
     _add_removal(parser, "--destroy-storage")
@@ -123,7 +125,7 @@ def remove_unit(words: list[str]) -> None:
 
 
 def remove_application(words: list[str]) -> None:
-    """Remove applications with all their units."""
+    """Remove applications and all their units."""
     parser = options.Parser("remove-application")
     parser.add_argument("application", nargs="+")
     _add_removal(parser, "--destroy-storage")
@@ -141,7 +143,7 @@ def remove_application(words: list[str]) -> None:
 
 
 def remove_machine(words: list[str]) -> None:
-    """Remove machines with their units. Needs --force."""
+    """Remove machines and their units. Requires --force."""
     parser = options.Parser("remove-machine")
     parser.add_argument("machine", nargs="+")
     _add_removal(parser)
@@ -153,8 +155,12 @@ def remove_machine(words: list[str]) -> None:
 
 
 def _add_removal(parser: options.Parser, *more: str) -> None:
-    parser.add_argument("--force", action="store_true", help="kill the hosts at once, without last hooks")
-    parser.add_argument("--no-wait", action="store_true", help="with --force: drop them from status and goal-state too")
+    parser.add_argument(
+        "--force", action="store_true", help="kill the hosts immediately, without running their final hooks"
+    )
+    parser.add_argument(
+        "--no-wait", action="store_true", help="with --force, also remove them from status and goal-state"
+    )
     for option in (*more, "--no-prompt", "--dry-run"):
         parser.add_argument(option, action="store_true")
 
@@ -179,7 +185,7 @@ def config(words: list[str]) -> None:
     parser = options.Parser("config", formats=("yaml", "json"))
     parser.add_argument("application")
     parser.add_argument("settings", nargs="*", help="key=value to set, or one key to read")
-    parser.add_argument("--reset", action="append", default=[], help="keys, by commas")
+    parser.add_argument("--reset", action="append", default=[], help="comma-separated keys")
     parser.refuse("--file")
     chosen = parser.parse_intermixed_args(words)
     juju, app = options.client(chosen.model), chosen.application
@@ -194,7 +200,13 @@ def config(words: list[str]) -> None:
             raise ClientError(f'key "{key}" not found in "{app}" application charm config or application config.')
         print(shape["settings"][key].get("value", ""))
         return
-    trust = {"value": False, "default": False, "type": "bool", "source": "default", "description": "no effect here"}
+    trust = {
+        "value": False,
+        "default": False,
+        "type": "bool",
+        "source": "default",
+        "description": "ignored by localjuju",
+    }
     options.show({**shape, "application-config": {"trust": trust}}, chosen.format)
 
 
@@ -203,7 +215,7 @@ def bind(words: list[str]) -> None:
     parser = options.Parser("bind")
     parser.add_argument("application")
     parser.add_argument("binding", nargs="+", help="endpoint=space")
-    parser.add_argument("--force", action="store_true", help="even if a unit has no address in the space")
+    parser.add_argument("--force", action="store_true", help="bind even if a unit has no address in the space")
     chosen = parser.parse_intermixed_args(words)
     bindings = _bindings(chosen.binding)
     options.client(chosen.model).call("bind", app=chosen.application, bindings=bindings, force=chosen.force)
@@ -228,7 +240,7 @@ def _expose(command: str, words: list[str], *, exposed: bool) -> None:
 
 
 def trust(words: list[str]) -> None:
-    """Do nothing: there are no credentials that a charm could ask for."""
+    """Do nothing, because localjuju has no cloud credentials to grant."""
     parser = options.Parser("trust")
     parser.add_argument("application")
     parser.accept("--remove", value=False)
@@ -242,7 +254,7 @@ def resolved(words: list[str]) -> None:
     parser = options.Parser("resolved")
     parser.add_argument("unit", nargs="*")
     parser.add_argument("--all", action="store_true")
-    parser.add_argument("--no-retry", action="store_true", help="mark the hook as done instead")
+    parser.add_argument("--no-retry", action="store_true", help="mark the hook as done instead of retrying it")
     chosen = parser.parse_intermixed_args(words)
     if not chosen.unit and not chosen.all:
         raise options.BadUsage("no unit specified")

@@ -14,19 +14,21 @@ from localjuju.models import CONTROLLER_NAME, USER, Models
 def bootstrap(words: list[str]) -> None:
     """Start a run with an empty model."""
     parser = options.Parser("bootstrap", model=False)
-    parser.add_argument("cloud_name", nargs="?", help="no effect in localjuju")
+    parser.add_argument("cloud_name", nargs="?", help="ignored by localjuju")
     parser.add_argument("controller", nargs="?", default=CONTROLLER_NAME)
     add_run_options(parser)
     parser.add_argument("--die-with", type=int, default=0, metavar="PID", help="stop the run when this process exits")
-    parser.add_argument("--keep-logs", type=Path, metavar="DIR", help="copy the logs here when the run stops")
+    parser.add_argument(
+        "--keep-logs", type=Path, metavar="DIR", help="copy the logs to this directory when the run stops"
+    )
     parser.add_argument("--update-status-interval", type=float, default=60.0, metavar="SECONDS")
-    parser.add_argument("--lease-seconds", type=float, default=3.0, help="how long a dead unit stays the leader unit")
+    parser.add_argument("--lease-seconds", type=float, default=3.0, help="how long a dead unit remains the leader unit")
     parser.accept("--no-switch", "--force", value=False)
     for option in ("--bootstrap-base", "--bootstrap-constraints", "--config", "--constraints", "--model-default"):
         parser.accept(option)
     chosen = parser.parse_intermixed_args(words)
     if chosen.controller != CONTROLLER_NAME:
-        raise ClientError(f"localjuju has one controller, and its name is {CONTROLLER_NAME}")
+        raise ClientError(f"localjuju supports only one controller, named {CONTROLLER_NAME}")
     Client().bootstrap(
         die_with=chosen.die_with,
         update_status_interval=chosen.update_status_interval,
@@ -41,11 +43,13 @@ def bootstrap(words: list[str]) -> None:
 def add_run_options(parser: options.Parser) -> None:
     """Add the options of a new run, which `bootstrap` and `as-juju` share."""
     names = " or ".join(versions.BY_NAME)
-    parser.add_argument("--juju-version", default="", help=f"imitate Juju {names}; by default {versions.DEFAULT.name}")
+    parser.add_argument("--juju-version", default="", help=f"imitate Juju {names}; defaults to {versions.DEFAULT.name}")
     parser.add_argument(
-        "--preload", action="append", default=[], help="packages, by commas, to import once for all hooks"
+        "--preload", action="append", default=[], help="comma-separated packages to import once for all hooks"
     )
-    parser.add_argument("--cloud", default="", help="`lxd`: each unit's host is an LXD container with systemd")
+    parser.add_argument(
+        "--cloud", default="", help="with `lxd`, each unit's host is an LXD container that runs systemd"
+    )
 
 
 def destroy_controller(words: list[str]) -> None:
@@ -72,12 +76,12 @@ def destroy_controller(words: list[str]) -> None:
 
 
 def kill_controller(words: list[str]) -> None:
-    """Stop the controller with all its models."""
+    """Stop the controller and all its models."""
     destroy_controller(["--destroy-all-models", *words])
 
 
 def controllers(words: list[str]) -> None:
-    """List the controller, if it runs."""
+    """List the controller, if it is running."""
     chosen = options.Parser("controllers", model=False, formats=("tabular", "json", "yaml")).parse_args(words)
     names = [CONTROLLER_NAME] if Client().home.is_locked() else []
     found = {name: {"current-model": options.current_model(), "user": USER} for name in names}
@@ -89,13 +93,13 @@ def whoami(words: list[str]) -> None:
     """Show the controller, the model and the user."""
     chosen = options.Parser("whoami", model=False, formats=("tabular", "json", "yaml")).parse_args(words)
     if not Client().home.is_locked():
-        raise ClientError("no controller: `juju bootstrap` starts one")
+        raise ClientError("no controller is running: start one with `juju bootstrap`")
     shape = {"controller": CONTROLLER_NAME, "model": options.current_model(), "user": USER}
     options.show(shape, chosen.format, "".join(f"{key.capitalize() + ':':12}{text}\n" for key, text in shape.items()))
 
 
 def version(words: list[str]) -> None:
-    """Show the version of Juju that is imitated."""
+    """Show the Juju version that localjuju imitates."""
     parser = options.Parser("version", model=False, formats=("smart", "json", "yaml"))
     parser.add_argument("--all", action="store_true")
     chosen = parser.parse_args(words)

@@ -57,12 +57,12 @@ def _run(program: str, usage: str, words: list[str], own: Mapping[str, Command])
     name, *arguments = words or ["help"]
     known = sorted({*_MODULES, *own})
     if name in ("help", "-h", "--help"):
-        print(usage, "\n`COMMAND --help` shows the options of a command.\n", sep="\n")
+        print(usage, "\nRun `COMMAND --help` to see a command's options.\n", sep="\n")
         for each in known:
             print(f"  {each:23}{(_find(each, own).__doc__ or ' ').splitlines()[0]}")
         return 0
     if name not in known:
-        raise options.BadUsage(f"localjuju does not have `{program} {name}`: see `{program} help`")
+        raise options.BadUsage(f"localjuju does not support `{program} {name}`: see `{program} help`")
     command = _find(name, own)
     options.invocation.program, options.invocation.description = program, command.__doc__
     return command(arguments) or 0

@@ -14,7 +14,7 @@ def add_model(words: list[str]) -> None:
     """Add a model with its own machines and network."""
     parser = options.Parser("add-model", model=False)
     parser.add_argument("name")
-    parser.add_argument("cloud", nargs="?", help="no effect in localjuju")
+    parser.add_argument("cloud", nargs="?", help="ignored by localjuju")
     parser.add_argument("-c", "--controller", default=CONTROLLER_NAME)
     parser.add_argument("--config", action="append", default=[], help="key=value")
     parser.add_argument("--no-switch", action="store_true")
@@ -31,7 +31,7 @@ def add_model(words: list[str]) -> None:
 
 
 def destroy_model(words: list[str]) -> None:
-    """Remove a model with its units."""
+    """Remove a model and its units."""
     parser = options.Parser("destroy-model", model=False)
     parser.add_argument("name")
     parser.add_argument("--no-prompt", action="store_true")
@@ -92,7 +92,7 @@ def _info(name: str) -> dict[str, Any]:
 
 
 def switch(words: list[str]) -> None:
-    """Show or choose the current model. Only the program `juju` remembers the choice."""
+    """Show or set the current model. Only the `juju` command remembers the choice."""
     parser = options.Parser("switch", model=False)
     parser.add_argument("name", nargs="?", default="")
     chosen = parser.parse_args(words)
@@ -105,7 +105,7 @@ def model_config(words: list[str]) -> None:
     """Show or set the model's timings."""
     parser = options.Parser("model-config", formats=("tabular", "json", "yaml"))
     parser.add_argument("settings", nargs="*", help="key=value to set, or one key to read")
-    parser.add_argument("--reset", action="append", default=[], help="keys, by commas")
+    parser.add_argument("--reset", action="append", default=[], help="comma-separated keys")
     chosen = parser.parse_intermixed_args(words)
     client = options.client(chosen.model)
     resets = options.listed(chosen.reset)
@@ -145,14 +145,14 @@ def model_constraints(words: list[str]) -> None:
 
 
 def set_model_constraints(words: list[str]) -> None:
-    """Do nothing: all machines are this one."""
+    """Do nothing, because every machine runs on this host."""
     parser = options.Parser("set-model-constraints")
     parser.add_argument("constraints", nargs="*")
     options.client(parser.parse_intermixed_args(words).model)
 
 
 def spaces(words: list[str]) -> None:
-    """List the spaces with their subnets."""
+    """List the spaces and their subnets."""
     chosen = options.Parser("spaces", formats=("tabular", "json", "yaml")).parse_args(words)
     known = options.client(chosen.model).call("spaces")
     shape = [{"id": str(i), "name": name, "subnets": {s: {} for s in known[name]}} for i, name in enumerate(known)]

@@ -61,7 +61,7 @@ class Parser(argparse.ArgumentParser):
     def accept(self, *options: str, value: bool = True) -> None:
         """Take options that change nothing here."""
         kind: dict[str, Any] = {"action": "append"} if value else {"action": "store_true"}
-        self.add_argument(*options, help="no effect in localjuju", **kind)
+        self.add_argument(*options, help="ignored by localjuju", **kind)
 
     def refuse(self, *options: str, value: bool = True) -> None:
         """Refuse options whose effect would be missed."""
@@ -71,7 +71,7 @@ class Parser(argparse.ArgumentParser):
 
 class _Refuse(argparse.Action):
     def __call__(self, parser: argparse.ArgumentParser, *_: Any, **__: Any) -> None:
-        parser.error(f"localjuju does not have {parser.prog} {self.option_strings[0]}")
+        parser.error(f"localjuju does not support {parser.prog} {self.option_strings[0]}")
 
 
 def choose(reference: str) -> tuple[Client, str]:

@@ -16,7 +16,7 @@ relate = integrate
 
 
 def remove_relation(words: list[str]) -> None:
-    """Remove the relation of two applications."""
+    """Remove the relation between two applications."""
     parser = _parser("remove-relation")
     parser.refuse("--force", value=False)
     _call("remove-relation", parser, words)

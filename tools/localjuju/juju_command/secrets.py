@@ -11,14 +11,14 @@ from localjuju.juju_command import options
 
 
 def add_secret(words: list[str]) -> None:
-    """Add a secret of the user."""
+    """Add a user secret."""
     chosen = _content_parser("add-secret").parse_intermixed_args(words)
     content = _content(chosen.content, chosen.file)
     print(options.client(chosen.model).call("add-secret", name=chosen.secret, content=content, info=chosen.info))
 
 
 def update_secret(words: list[str]) -> None:
-    """Change a secret of the user."""
+    """Update a user secret."""
     parser = _content_parser("update-secret")
     parser.add_argument("--name", default="")
     parser.add_argument("--auto-prune", action="store_true", help="remove old revisions that no unit tracks")
@@ -28,7 +28,7 @@ def update_secret(words: list[str]) -> None:
 
 
 def remove_secret(words: list[str]) -> None:
-    """Remove a secret of the user, or one revision."""
+    """Remove a user secret, or one of its revisions."""
     parser = _parser("remove-secret")
     parser.add_argument("--revision", type=int)
     chosen = parser.parse_intermixed_args(words)
@@ -36,18 +36,18 @@ def remove_secret(words: list[str]) -> None:
 
 
 def grant_secret(words: list[str]) -> None:
-    """Let applications read a secret of the user."""
+    """Grant applications access to a user secret."""
     _change_access("grant-secret", words)
 
 
 def revoke_secret(words: list[str]) -> None:
-    """Stop applications from reading a secret of the user."""
+    """Revoke applications' access to a user secret."""
     _change_access("revoke-secret", words)
 
 
 def _change_access(command: str, words: list[str]) -> None:
     parser = _parser(command)
-    parser.add_argument("applications", help="by commas")
+    parser.add_argument("applications", help="a comma-separated list")
     chosen = parser.parse_intermixed_args(words)
     options.client(chosen.model).call(command, secret=chosen.secret, apps=chosen.applications.split(","))
 
@@ -98,7 +98,7 @@ def _content(words: list[str], file: str) -> dict[str, str]:
     try:
         loaded = yaml.safe_load(Path(file).read_text()) if file else {}
         if not isinstance(loaded, dict):
-            raise ClientError(f"{file} has no map of keys to values")
+            raise ClientError(f"{file} does not contain a map of keys to values")
         given = {str(key): str(value) for key, value in loaded.items()} | options.pairs(words)
         return {
             key.removesuffix("#file"): Path(value).expanduser().read_text() if key.endswith("#file") else value

@@ -47,7 +47,7 @@ def ssh(words: list[str]) -> None:
 
 
 def scp(words: list[str]) -> int:
-    """Copy files to or from machines with OpenSSH's scp, which gets the words after `--`."""
+    """Copy files to or from machines. Arguments after `--` are passed to OpenSSH's scp."""
     end = words.index("--") if "--" in words else len(words)
     parser = _parser("scp")
     parser.add_argument("paths", nargs="*")
@@ -67,7 +67,7 @@ def scp(words: list[str]) -> int:
             # Without -O, scp would need an SFTP server on the machine.
             return subprocess.run(["scp", "-O", "-3", "-S", program, *paths], env=environment, check=False).returncode
         except FileNotFoundError:
-            raise ClientError("no scp on this machine: apt-get install openssh-client") from None
+            raise ClientError("scp is not installed: apt-get install openssh-client") from None
 
 
 def add_ssh_key(words: list[str]) -> None:

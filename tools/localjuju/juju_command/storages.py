@@ -8,7 +8,7 @@ from localjuju.server import view
 
 
 def storage(words: list[str]) -> None:
-    """List the storages and their units."""
+    """List storage volumes and their units."""
     parser = options.Parser("storage", formats=("tabular", "json", "yaml"))
     parser.refuse("--filesystem", "--volume", value=False)
     chosen = parser.parse_intermixed_args(words)
@@ -26,7 +26,7 @@ def storage_pools(words: list[str]) -> None:
 
 
 def attach_storage(words: list[str]) -> None:
-    """Attach detached storages to a unit."""
+    """Attach detached storage volumes to a unit."""
     parser = options.Parser("attach-storage")
     parser.add_argument("unit")
     parser.add_argument("storage", nargs="+")
@@ -35,12 +35,12 @@ def attach_storage(words: list[str]) -> None:
 
 
 def detach_storage(words: list[str]) -> None:
-    """Detach storages from their units, and keep their data."""
+    """Detach storage volumes from their units, keeping the data."""
     _each("detach-storage", words)
 
 
 def remove_storage(words: list[str]) -> None:
-    """Remove detached storages with their data."""
+    """Remove detached storage volumes and their data."""
     _each("remove-storage", words)
 
 

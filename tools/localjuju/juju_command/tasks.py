@@ -23,7 +23,7 @@ def run(words: list[str]) -> int:
     parser = _parser("run")
     parser.add_argument("words", nargs="+", metavar="UNIT… ACTION [key=value…]")
     parser.add_argument("--params", default="", help="a YAML file")
-    parser.add_argument("--string-args", action="store_true", help="do not read the values as YAML")
+    parser.add_argument("--string-args", action="store_true", help="do not parse the values as YAML")
     chosen = parser.parse_intermixed_args(words)
     units = [word for word in chosen.words if "/" in word.partition("=")[0]]
     action, *pairs = chosen.words[len(units) :] or [""]
@@ -60,12 +60,12 @@ def _params(file: str, pairs: list[str], *, as_text: bool) -> dict[str, Any]:
 
 
 def exec(words: list[str]) -> int:  # noqa: A001 - Juju's name for it.
-    """Run a command in a hook context of units."""
+    """Run a command on units, in a hook context."""
     parser = _parser("exec")
     parser.add_argument("command", nargs="*")
-    parser.add_argument("-u", "--unit", default="", help="units, by commas")
-    parser.add_argument("-a", "--app", "--application", default="", help="applications, by commas")
-    parser.add_argument("--machine", default="", help="machines, by commas; their units stand for them")
+    parser.add_argument("-u", "--unit", default="", help="comma-separated units")
+    parser.add_argument("-a", "--app", "--application", default="", help="comma-separated applications")
+    parser.add_argument("--machine", default="", help="comma-separated machines; the command runs on their units")
     parser.add_argument("--all", action="store_true")
     parser.accept("--parallel", value=False)
     parser.accept("--execution-group")

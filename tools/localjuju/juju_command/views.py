@@ -30,7 +30,7 @@ def status(words: list[str]) -> None:
 
 
 def show_unit(words: list[str]) -> None:
-    """Show units with the databags of their relations."""
+    """Show units and their relation databags."""
     parser = options.Parser("show-unit", formats=("yaml", "json"))
     parser.add_argument("unit", nargs="+")
     parser.refuse("--endpoint", "--related-unit")
@@ -44,10 +44,12 @@ def show_unit(words: list[str]) -> None:
 def debug_log(words: list[str]) -> None:
     """Print the log of hooks, charms and agents."""
     parser = options.Parser("debug-log")
-    parser.add_argument("-n", "--limit", type=int, default=0, help="only this many of the newest lines; 0: all")
-    parser.add_argument("-i", "--include", default="", help="only this unit")
+    parser.add_argument(
+        "-n", "--limit", type=int, default=0, help="show only this many of the newest lines (0 for all)"
+    )
+    parser.add_argument("-i", "--include", default="", help="show only this unit")
     parser.add_argument("-l", "--level", default="TRACE" if options.is_juju() else "DEBUG")
-    parser.add_argument("--tail", action="store_true", help="go on with what is logged from now on")
+    parser.add_argument("--tail", action="store_true", help="keep printing new log lines")
     for option in ("--replay", "--no-tail", "--color", "--utc", "--date", "--ms"):
         parser.accept(option, value=False)
     chosen = parser.parse_args(words)

@@ -47,7 +47,7 @@ class Container(Host):
                     await asyncio.sleep(_POLL_SECONDS)
         except (TimeoutError, HostFailed, network.NetworkFailed) as error:
             await self.kill()
-            raise HostFailed(f"host of {self.unit} did not boot: {str(error) or 'no answer in time'}") from None
+            raise HostFailed(f"host of {self.unit} did not boot: {str(error) or 'timed out'}") from None
 
     async def _make(self) -> None:
         await self._server.lxc("init", IMAGE, self.hostname)

@@ -49,7 +49,9 @@ def ensure() -> Path:
     """Return the folder with `meta.tar` and `root.squashfs`. Make them if they are not there. Raises NoImage."""
     if missing := [name for name in _PROGRAMS if shutil.which(name) is None]:
         packages = "lxd lxd-client mmdebstrap squashfs-tools"
-        raise NoImage(f"no {', '.join(missing)} on this machine: apt-get install --no-install-recommends {packages}")
+        raise NoImage(
+            f"missing {', '.join(missing)} on this machine: apt-get install --no-install-recommends {packages}"
+        )
     release = platform.freedesktop_os_release()["VERSION_CODENAME"]
     recipe = hashlib.sha256(f"{release} {_PACKAGES} {_CUSTOMIZE}".encode()).hexdigest()[:12]
     cache = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache") / "localjuju"

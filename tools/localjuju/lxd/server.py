@@ -68,7 +68,7 @@ class Server:
         except TimeoutError:
             process.kill()
             await process.wait()
-            raise HostFailed(f"{' '.join(command[:3])} did not answer in {timeout_seconds:.0f} s") from None
+            raise HostFailed(f"{' '.join(command[:3])} timed out after {timeout_seconds:.0f} s") from None
         if process.returncode:
             raise HostFailed(f"{' '.join(command[:3])}: {err.decode(errors='replace').strip()}")
         return out.decode(errors="replace")

@@ -20,7 +20,7 @@ async def deploy(caller: Caller, params: Params) -> dict[str, Any]:
         _refuse_placement(app.get("placement"))
         for key in _NOT_OFFERED:
             if app.get(key):
-                raise APIError(f"localjuju has no {key}", facade.NOT_IMPLEMENTED)
+                raise APIError(f"localjuju does not support {key}", facade.NOT_IMPLEMENTED)
         name = app["application"]
         config = (yaml.safe_load(app.get("config-yaml") or "") or {}).get(name) or {}
         # `trust` gives access to the cloud's credentials. There are none.

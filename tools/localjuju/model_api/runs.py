@@ -94,6 +94,6 @@ async def ask(client: Client, verb: str, deadline_seconds: float, params: dict[s
             finally:
                 writer.close()
     except TimeoutError:
-        raise ClientError(f"{verb}: no answer in {deadline_seconds:.0f} s") from None
+        raise ClientError(f"{verb}: no response within {deadline_seconds:.0f} s") from None
     except OSError as error:
-        raise clients.NotRunning(f"the model has ended ({error.strerror})") from None
+        raise clients.NotRunning(f"the model has stopped ({error.strerror})") from None

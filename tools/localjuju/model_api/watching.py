@@ -79,7 +79,7 @@ def differences(before: Entities, now: Entities) -> list[Delta]:
 
 async def full_status(caller: Caller, params: Params) -> dict[str, Any]:
     if params.get("patterns"):
-        raise APIError("localjuju shows the status of the whole model only", facade.NOT_IMPLEMENTED)
+        raise APIError("localjuju can only show the status of the whole model", facade.NOT_IMPLEMENTED)
     return shapes.full_status(await caller.model.ask("changed", revision=-1))
 
 

@@ -102,11 +102,13 @@ class Cloud:
         """
         self._log.add("asked-start", uuid, by=asker)
         if not _UUID.fullmatch(uuid):
-            raise BadSpec(f"{uuid!r} is no uuid")
+            raise BadSpec(f"{uuid!r} is not a valid UUID")
         if not re.fullmatch(r"[a-z0-9][a-z0-9-]{0,62}", str(spec.get("hostname", ""))):
-            raise BadSpec(f"{spec.get('hostname')!r} is no hostname: lower case letters, digits and hyphens")
+            raise BadSpec(
+                f"{spec.get('hostname')!r} is not a valid hostname: use lowercase letters, digits and hyphens"
+            )
         if uuid in self._stopped:
-            raise Gone(f"{uuid} was stopped, and never starts again")
+            raise Gone(f"{uuid} was stopped and cannot be started again")
         instance = self._instances.get(uuid)
         if instance is None:
             self._count += 1
@@ -117,7 +119,7 @@ class Cloud:
         if instance.trouble is not None:
             raise instance.trouble
         if instance.state != "running":
-            raise Gone(f"{uuid} is going down")
+            raise Gone(f"{uuid} is shutting down")
         return instance.shown()
 
     async def stop(self, uuid: str, asker: str, tags: Mapping[str, str]) -> None:
@@ -175,7 +177,7 @@ class Cloud:
         if instance.trouble is None:
             await self._launcher.destroy(instance.id)
         if wanted:
-            instance.trouble = Gone(f"{instance.uuid} was stopped while it started")
+            instance.trouble = Gone(f"{instance.uuid} was stopped while it was starting")
         elif instance.trouble is None:
             # The host went down by itself. As in other clouds, it does not come back.
             self._stopped.add(instance.uuid)

@@ -64,7 +64,7 @@ async def serve(cloud: Cloud, host: str, port: int) -> asyncio.Server:
                     method, target, headers, body = await _request(reader)
                 status, document = await _answer(cloud, method, target, headers, body)
             except (ValueError, asyncio.LimitOverrunError) as error:
-                status, document = 400, {"error": "BadSpec", "reason": f"the request is not understood: {error}"}
+                status, document = 400, {"error": "BadSpec", "reason": f"invalid request: {error}"}
             content = json.dumps(document).encode() + b"\n"
             writer.write(
                 f"HTTP/1.1 {status} {_WORDS[status]}\r\nContent-Type: application/json\r\n"
@@ -103,7 +103,7 @@ async def _answer(
             case "PUT", True, uuid if uuid:
                 spec = json.loads(body)
                 if not isinstance(spec, dict):
-                    raise BadSpec("the spec is no object")
+                    raise BadSpec("the spec is not an object")
                 return 200, await cloud.start(uuid, spec, asker)
             case "DELETE", True, uuid if uuid:
                 await cloud.stop(uuid, asker, tags)

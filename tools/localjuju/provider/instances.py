@@ -118,7 +118,7 @@ def write_files(disk: Path, spec: Mapping[str, Any]) -> None:
     wants.mkdir(parents=True, exist_ok=True)
     for name in spec.get("services", []):
         if "/" in str(name):
-            raise BadSpec(f"{name!r} is no service's name")
+            raise BadSpec(f"{name!r} is not a valid service name")
         (wants / str(name)).symlink_to(f"/etc/systemd/system/{name}")
 
 
@@ -130,7 +130,7 @@ def _unpack(packed: tarfile.TarFile, folder: Path) -> None:
     for member in packed:
         pure = PurePosixPath(member.name)
         if pure.is_absolute() or ".." in pure.parts or not (member.isreg() or member.isdir()):
-            raise BadSpec(f"an archive holds {member.name}: only plain files below its folder are unpacked")
+            raise BadSpec(f"an archive contains {member.name}: only regular files inside its directory can be unpacked")
         path = folder / pure
         (path if member.isdir() else path.parent).mkdir(parents=True, exist_ok=True)
         content = packed.extractfile(member)  # None for a folder.
@@ -142,14 +142,14 @@ def _unpack(packed: tarfile.TarFile, folder: Path) -> None:
 def _entries(spec: Mapping[str, Any], key: str) -> list[dict[str, Any]]:
     found = spec.get(key, [])
     if not isinstance(found, list) or not all(isinstance(entry, dict) for entry in found):
-        raise BadSpec(f"{key} is no list of objects")
+        raise BadSpec(f"{key} is not a list of objects")
     return found
 
 
 def _place(disk: Path, path: object) -> Path:
     pure = PurePosixPath(str(path))
     if ".." in pure.parts or not any(pure.is_relative_to(w) and str(pure) != w for w in _WRITABLE):
-        raise BadSpec(f"{path}: an instance's files go below {' or '.join(_WRITABLE)}")
+        raise BadSpec(f"{path}: instance files must be under {' or '.join(_WRITABLE)}")
     return disk / str(pure).lstrip("/")
 
 

@@ -74,7 +74,7 @@ class Agent:
     def submit(self, job: Job) -> None:
         """Queue a job. Raises Refused if the queue is full."""
         if len(self._jobs) >= _MAX_JOBS:
-            raise Refused(f"{_MAX_JOBS} actions and commands wait on {self.unit.name} already")
+            raise Refused(f"{_MAX_JOBS} actions and commands are queued on {self.unit.name} already")
         self._jobs.append(job)
         self.poke()
 
@@ -376,7 +376,7 @@ class Agent:
         except Refused as error:
             return tool_wire.Answer(1, "", f"ERROR {error}\n")
         except TimeoutError:
-            return tool_wire.Answer(1, "", f"ERROR {self.unit.name} did not get to it in time\n")
+            return tool_wire.Answer(1, "", f"ERROR timed out waiting for {self.unit.name} to run the command\n")
         return tool_wire.Answer(code, out, err)
 
     def _release_storage(self, storage_id: str) -> None:

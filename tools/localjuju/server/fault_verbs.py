@@ -26,7 +26,7 @@ class FaultVerbs:
     async def do_cut(self, units: list[str], other: str = "", one_way: bool = False) -> None:
         sources = frozenset(self._machine(u) for u in units)
         if not other and one_way:
-            raise Refused("--one-way needs --from")
+            raise Refused("--one-way requires --from")
         targets = frozenset({self._machine(other)}) if other else None
         # `cut A --from B --one-way` drops the packets from B to A. Those from A to B still arrive.
         cut = network.Cut(targets, sources, True) if one_way and targets else network.Cut(sources, targets)

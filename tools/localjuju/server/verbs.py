@@ -206,7 +206,7 @@ class Verbs(FaultVerbs, SecretVerbs, TaskVerbs):
         if not found.hook_error or failed is None:
             raise Refused(f'unit "{found.name}" is not in error')
         if found.agent.current == "executing":
-            raise Refused(f'unit "{found.name}" is running {failed.name} again just now')
+            raise Refused(f'unit "{found.name}" is retrying {failed.name} right now')
         if retry:
             agent.retry_now()
         else:
@@ -251,7 +251,7 @@ class Verbs(FaultVerbs, SecretVerbs, TaskVerbs):
                 try:
                     setattr(settings, _SETTINGS[key], unit_file.seconds(value))
                 except unit_file.BadUnitFile:
-                    raise Refused(f"{key} is a number of seconds, not {value!r}") from None
+                    raise Refused(f"{key} must be a number of seconds, not {value!r}") from None
             elif only_known:
                 raise Refused(f'unknown key "{key}"; known: {", ".join(_SETTINGS)}')
             else:
@@ -336,7 +336,7 @@ class Verbs(FaultVerbs, SecretVerbs, TaskVerbs):
         """Return the same as `enter`, for an instance by its id."""
         pid = self._daemon.instance_hosts.pid(instance)
         if not pid:
-            raise Refused(f"there is no instance {instance}, or its host is not up (yet)")
+            raise Refused(f"instance {instance} does not exist, or its host is not up (yet)")
         return {"pid": pid}
 
     # Hooks

@@ -271,7 +271,7 @@ class Model:
         if set(app.charm.peers) - set(charm.peers):
             raise Refused("the new charm lacks a peer relation that is in use")
         if resources := sorted(set(charm.resources) - set(app.charm.resources)):
-            raise Refused(f'new resource "{resources[0]}" was missing, and localjuju does not have --resource')
+            raise Refused(f'new resource "{resources[0]}" was missing, and localjuju does not support --resource')
         if (new := sorted(set(charm.endpoints) - set(app.charm.endpoints))) and not self.juju.refresh_adds_endpoints:
             raise Refused(f'one or more of the provided endpoints "{", ".join(new)}" do not exist')
         app.storage = app.storage | self._wishes(charm, storage or {})

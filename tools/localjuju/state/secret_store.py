@@ -207,7 +207,7 @@ def parse_content(given: Mapping[str, str]) -> dict[str, str]:
         try:
             content[key] = value if key == word else base64.b64decode(value, validate=True).decode()
         except ValueError:
-            raise SecretProblem(f'the value of "{word}" is not text in base64') from None
+            raise SecretProblem(f'the value of "{word}" is not base64-encoded text') from None
     return content
 
 

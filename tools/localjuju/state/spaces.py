@@ -80,7 +80,7 @@ class Topology:
         try:
             interface = ipaddress.ip_interface(cidr)
         except ValueError as error:
-            raise BadNetwork(f"{cidr!r} is not an address with its prefix: {error}") from None
+            raise BadNetwork(f"{cidr!r} is not an address with a prefix length: {error}") from None
         subnet = next((s for s in self.subnets if interface.ip in s.cidr), None)
         if subnet is None:
             subnet = self.add_subnet(str(interface.network), ALPHA)
@@ -108,7 +108,7 @@ class Topology:
             if ip in subnet.cidr and ip not in taken:
                 self.add_address(machine, f"{ip}/{subnet.cidr.prefixlen}")
                 return str(ip)
-        raise BadNetwork(f"all {len(places)} places for machines in {subnet.cidr} are taken")
+        raise BadNetwork(f"all {len(places)} machine addresses in {subnet.cidr} are in use")
 
     def _taken(self, subnet: Subnet) -> set[Interface]:
         used = {a for cards in self.devices.values() for d in cards if d.subnet is subnet for a in d.addresses}
@@ -122,7 +122,7 @@ class Topology:
             candidate = ipaddress.ip_interface(f"{subnet.cidr.network_address + host}/{subnet.cidr.prefixlen}")
             if candidate not in taken:
                 return candidate
-        raise BadNetwork(f"{subnet.cidr} has no address left")
+        raise BadNetwork(f"{subnet.cidr} has no free addresses")
 
     def first_address(self, machine: int) -> str:
         for device in self.devices.get(machine, []):
