@@ -204,7 +204,7 @@ def main() -> None:
     try:
         ops.main(ControllerCharm)
     except handover.Unfinished as error:
-        sys.exit(f"{error}. This hook fails, so that Juju runs it again")
+        sys.exit(f"{error}. Failing this hook so that Juju retries it")
     except ops.ModelError as error:
         # After db-cluster-relation-broken has removed the service, Juju 4 may delete the unit before its last hooks.
         is_deleted = f'unit "{os.environ.get("JUJU_UNIT_NAME")}" not found' in str(error)

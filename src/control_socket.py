@@ -62,7 +62,7 @@ def status(state_dir: Path) -> Status | None:
     try:
         return msgspec.structs.replace(msgspec.json.decode(body, type=Status), raw=body.decode())
     except msgspec.DecodeError as error:
-        logger.warning("controllerd's status cannot be read: %s", error)
+        logger.warning("cannot parse controllerd's status: %s", error)
         return None
 
 

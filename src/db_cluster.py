@@ -162,7 +162,9 @@ class AppBag:
         a node could find no other controller in the file, and wrongly continue as the only member.
         """
         if _number(raw.get("schema")) > SCHEMA:
-            raise BadBag(f"the leader writes schema {raw['schema']}, this unit knows {SCHEMA}: refresh this unit")
+            raise BadBag(
+                f"the leader uses schema {raw['schema']}, but this unit only supports {SCHEMA}: refresh this unit"
+            )
         try:
             addresses = msgspec.json.decode(raw.get("db-bind-addresses") or "{}", type=dict[str, str])
             unresolved = msgspec.json.decode(raw.get("db-unresolved") or "[]", type=tuple[str, ...])
@@ -189,7 +191,7 @@ class AppBag:
                 first_id=_number(raw.get("first-id")),
             )
         except msgspec.DecodeError as error:
-            raise BadBag(f"the application databag of {ENDPOINT} cannot be read: {error}") from error
+            raise BadBag(f"the {ENDPOINT} application databag cannot be read: {error}") from error
 
     def dump(self) -> dict[str, str]:
         return {
@@ -271,7 +273,7 @@ class AppBag:
         if not owner:
             return "waiting for the leader to publish this unit's address"
         name = self.units.get(owner) or f"controller {owner}"
-        return f"{address} is the address of {name}, too: give this machine an address of its own"
+        return f"{address} is already used by {name}: give this machine its own address"
 
     def digest(self) -> str:
         return digest(self.conf("-", network_latency_ms=10, extra={}))

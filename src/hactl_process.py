@@ -28,9 +28,9 @@ def run(words: Sequence[str], files: Sequence[str], log: Callable[[str], None]) 
     try:
         document = msgspec.json.decode(done.stdout, type=dict[str, Any]) if done.stdout else {}
     except msgspec.DecodeError as error:
-        raise Failure(f"hactl's answer cannot be read: {error}") from error
+        raise Failure(f"cannot parse hactl's output: {error}") from error
     if done.returncode:
-        reason = document.get("refusal") or " ".join(remarks) or f"hactl ended with {done.returncode}"
+        reason = document.get("refusal") or " ".join(remarks) or f"hactl exited with status {done.returncode}"
         raise Failure(with_parameters(reason))
     for remark in remarks:
         log(remark)

@@ -39,13 +39,13 @@ def _option(model: ops.Model, name: str) -> str:
 
 def _credential(model: ops.Model) -> list[str]:
     if not (uri := _option(model, CREDENTIAL)):
-        raise Invalid(f"lxd-url needs {CREDENTIAL}: set it to a secret with {', '.join(CREDENTIAL_KEYS)}")
+        raise Invalid(f"lxd-url requires {CREDENTIAL}: set it to a secret that contains {', '.join(CREDENTIAL_KEYS)}")
     try:
         content = model.get_secret(id=uri).get_content(refresh=True)
     except ops.ModelError:  # Juju's versions disagree on the error for a secret that is missing, or not granted.
-        remedy = f"juju grant-secret {uri} {model.app.name}; the unit notices at its next hook"
+        remedy = f"juju grant-secret {uri} {model.app.name}; the unit will notice at its next hook"
         # The remedy comes first, because `juju status` cuts a long message.
-        raise Invalid(f"{CREDENTIAL}: run {remedy} (the secret is gone or not granted)") from None
+        raise Invalid(f"{CREDENTIAL}: run {remedy} (the secret is missing or not granted)") from None
     if missing := [key for key in CREDENTIAL_KEYS if key not in content]:
-        raise Invalid(f"{CREDENTIAL} lacks {', '.join(missing)}: give all three keys to juju update-secret {uri}")
+        raise Invalid(f"{CREDENTIAL} is missing {', '.join(missing)}: pass all three keys to juju update-secret {uri}")
     return [content[key] for key in CREDENTIAL_KEYS]

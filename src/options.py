@@ -92,7 +92,7 @@ class Options:
             return self.problems
         pairs = ((DQLITE_PORT, self.ports.dqlite, used.dqlite), (API_PORT, self.ports.api, used.api))
         changed = (
-            f"option {name} is {wanted}, and the cluster was bootstrapped with {port}: set it back"
+            f"option {name} is {wanted}, but the cluster was bootstrapped with {port}: change it back"
             for name, wanted, port in pairs
             if wanted != port
         )
@@ -107,7 +107,7 @@ def read(given: Mapping[str, object], *, latency_ms: int, lease_seconds: int, lo
         value = given.get(name, default)
         if isinstance(value, int) and value in allowed:
             return value
-        problems.append(f"option {name} is {value}: set it to {allowed[0]}...{allowed[-1]}")
+        problems.append(f"option {name} is {value}: set it to a value from {allowed[0]} to {allowed[-1]}")
         return in_force
 
     def word(name: str, default: str = "") -> str:
@@ -126,18 +126,20 @@ def read(given: Mapping[str, object], *, latency_ms: int, lease_seconds: int, lo
     dqlite = number(DQLITE_PORT, Ports().dqlite, PORT_RANGE, -1)
     api = number(API_PORT, Ports().api, PORT_RANGE, -1)
     if dqlite == api != -1:
-        problems.append(f"options {DQLITE_PORT} and {API_PORT} are both {api}: choose two ports")
+        problems.append(f"options {DQLITE_PORT} and {API_PORT} are both {api}: choose different ports")
     ports = None if dqlite == api or -1 in (dqlite, api) else Ports(dqlite, api)
     metrics_port: int | None = number(METRICS_PORT, METRICS_PORT_DEFAULT, METRICS_PORT_RANGE, -1)
     if metrics_port != -1 and metrics_port in (dqlite, api):
-        problems.append(f"option {METRICS_PORT} is {metrics_port}, which another option has: choose another port")
+        problems.append(
+            f"option {METRICS_PORT} is {metrics_port}, which another port option already uses: choose a different port"
+        )
     if metrics_port in (-1, dqlite, api):
         metrics_port = None
     keep = number(KEEP, Backups().keep, KEEP_RANGE, 0)
     schedule = word(SCHEDULE)
     calendar = f"*-*-* {at[1]:0>2}:{at[2]}:00 UTC" if (at := _TIME_OF_DAY.fullmatch(schedule)) else schedule
     if is_bad := calendar == schedule and schedule not in ("", "hourly"):
-        problems.append(f"option {SCHEDULE} is {schedule}: set it to hourly, or to a time in UTC such as 03:30")
+        problems.append(f"option {SCHEDULE} is {schedule}: set it to hourly or to a UTC time such as 03:30")
     backups = None if is_bad or not keep else Backups(calendar, keep)
     pause = word(PAUSE, PAUSES[0])
     if pause not in PAUSES:
@@ -145,7 +147,9 @@ def read(given: Mapping[str, object], *, latency_ms: int, lease_seconds: int, lo
         pause = PAUSES[-1]
     names = tuple(name.removesuffix(".") for name in word(HOSTNAMES).replace(",", " ").split())
     if odd := [name for name in names if not _HOSTNAME.fullmatch(name)]:
-        problems.append(f"option {HOSTNAMES} has {odd[0] or '.'}: give host names such as api.example.com")
+        problems.append(
+            f"option {HOSTNAMES} contains the invalid name {odd[0] or '.'}: use hostnames such as api.example.com"
+        )
     hosts = None if odd else names
     application_mib = number(APPLICATION_MIB, APPLICATION_MIB_DEFAULT, APPLICATION_MIB_RANGE, 0) or None
     return Options(

@@ -116,14 +116,14 @@ def _decisions(
         return None  # The ports of a cluster can never change, so wait for valid ones. The status names the option.
     app = leader.publish(charm, facts, own, status) if charm.unit.is_leader() else facts.app
     if app is None:
-        status.add(ops.WaitingStatus("waiting for the next hook: it confirms which controller bootstraps the cluster"))
+        status.add(ops.WaitingStatus("waiting for the next hook to confirm which controller bootstraps the cluster"))
         return None
     if not app.generation:
         reason = status.map_problem or "the leader has not published the controllers yet"
         status.add(ops.WaitingStatus(f"waiting: {reason}"))
         return None
     if facts.controller_id in app.departed:
-        gone = f"controller {facts.controller_id} has departed for good: remove this unit, add another"
+        gone = f"controller {facts.controller_id} has departed permanently: remove this unit and add a new one"
         status.add(ops.BlockedStatus(gone))
     elif own.address and not (
         facts.controller_id in app.addresses or early_join.provisional_address(facts, app, own.address)

@@ -135,7 +135,7 @@ class Reconciler:
         return unit_status.one_line(unit_status.of_cluster(self._node, self.status.notes, self._staying_units))
 
     def _keep_voting_until_removed(self, facts: Facts) -> None:
-        logger.info("this unit is leaving: nothing is published or rendered")
+        logger.info("this unit is leaving: not publishing or rendering anything")
         self.status.add(ops.MaintenanceStatus(_LEAVING))
         self._revive(facts.disk)
         control_socket.unit_leaves(paths.STATE_DIR)
@@ -280,7 +280,7 @@ class Reconciler:
             return workload.ensure_running(restart=restart)
         except systemd.SystemdError as error:
             logger.error("%s", error)
-            problem = f"{workload.SERVICE} does not start: see `journalctl -u {workload.SERVICE}`"
+            problem = f"{workload.SERVICE} failed to start: see `journalctl -u {workload.SERVICE}`"
             self.status.add(ops.BlockedStatus(problem))
             return False
 

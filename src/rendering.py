@@ -58,11 +58,11 @@ def _write(charm: ops.CharmBase, facts: Facts, app: db_cluster.AppBag, address: 
     try:
         changed = controller_conf.write(view, paths.STATE_DIR)
     except controller_conf.NotRendered as error:
-        logger.warning("controller.conf stays as it is: %s", error)
+        logger.warning("controller.conf not updated: %s", error)
         status.add(ops.WaitingStatus(f"controller.conf not written: {error}"))
         return False
     if changed:
         heard = unix_http.reload(paths.STATE_DIR)
-        reader = "reads it" if heard else "does not run yet"
-        logger.info("controller.conf has generation %s, and controllerd %s", view.generation, reader)
+        reader = "is reloading it" if heard else "is not running yet"
+        logger.info("wrote controller.conf generation %s; controllerd %s", view.generation, reader)
     return changed

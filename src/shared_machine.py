@@ -24,7 +24,9 @@ class SharedMachine(ops.Object):
     def __init__(self, charm: ops.CharmBase, other_unit: str) -> None:
         super().__init__(charm, "shared-machine")
         self._charm = charm
-        self._reason = f"{other_unit} uses this machine: remove {charm.unit.name}, and add a unit on another machine"
+        self._reason = (
+            f"{other_unit} already uses this machine: remove {charm.unit.name} and add a unit on another machine"
+        )
         for anything in charm.on.events().values():
             self.framework.observe(anything, self._on_event)
 

@@ -87,7 +87,8 @@ def absence(model: ops.Model) -> ops.StatusBase | None:
     if folder != paths.STATE_DIR.readlink():
         other = model.storages[NAME][0].full_id
         return ops.BlockedStatus(
-            f"{other} does not hold this unit's data: juju detach-storage {other}, then attach the right storage"
+            f"{other} does not contain this unit's data: run juju detach-storage {other},"
+            " then attach the correct storage"
         )
     return None if paths.STATE_DIR.exists() else DETACHED
 
@@ -97,7 +98,7 @@ def unused(model: ops.Model) -> str | None:
     if is_used() or not model.storages[NAME]:
         return None
     remedy = f"to move it: juju add-unit {model.app.name}, then juju remove-unit {model.unit.name}"
-    return f"its data is not in the storage {NAME}, but on the machine; {remedy}"
+    return f"data is on the machine's disk, not in the {NAME} storage; {remedy}"
 
 
 def _mounted_folder(model: ops.Model) -> Path | None:
@@ -105,6 +106,6 @@ def _mounted_folder(model: ops.Model) -> Path | None:
     try:
         location = next((one.location for one in model.storages[NAME]), None)
     except ops.ModelError as error:  # Juju lists a storage before it has mounted it.
-        logger.info("the storage %s has no location yet: %s", NAME, error)
+        logger.info("storage %s has no location yet: %s", NAME, error)
         return None
     return location / _FOLDER if location is not None and location.is_dir() else None

@@ -145,11 +145,11 @@ def _without_refused(view: View) -> View:
 def incomplete(view: View) -> str | None:
     """Return why the leader's view is incomplete; None if the leader sees all units that should exist."""
     if view.goal is None:
-        return "goal-state is not known"
+        return "goal-state is unavailable"
     if unseen := natural_order.sort(view.goal.alive - view.units.keys()):
         return f"{', '.join(unseen)} not in the relation yet"
     if newer := natural_order.sort(unit for unit, bag in view.units.items() if bag.schema > SCHEMA):
-        return f"{', '.join(newer)} writes a newer schema: refresh this unit"
+        return f"{', '.join(newer)} uses a newer schema: refresh this unit"
     return None
 
 
@@ -184,7 +184,7 @@ def _with_members(view: View, old: AppBag, reasons: list[str]) -> AppBag:
         units, gone = {**dict.fromkeys(sorted((gone | former) - set(old.departed)), ""), **units}, set()
     departed = tuple(sorted({*old.departed, *gone}))
     if gone:
-        reasons.append(f"departed: {', '.join(natural_order.sort(gone))} (goal-state no longer names the unit)")
+        reasons.append(f"departed: {', '.join(natural_order.sort(gone))} (goal-state no longer lists the unit)")
 
     addresses = _addresses(view, old, units, reasons)
     unresolved = tuple(sorted(set(units) - set(addresses)))
@@ -242,7 +242,7 @@ def _addresses(view: View, old: AppBag, units: Mapping[str, str], reasons: list[
     for i in sorted(claims, key=lambda i: (units[i] in dying, claims[i] != old.addresses.get(i), natural_order.key(i))):
         owner = owners.setdefault(claims[i], i)
         if owner != i:
-            reasons.append(f"controller {i} does not get {claims[i]}: controller {owner} has this address")
+            reasons.append(f"controller {i} cannot use {claims[i]}: controller {owner} already has that address")
     for i in natural_order.sort(set(units) - set(owners.values())):
         if i in old.addresses:
             owners.setdefault(old.addresses[i], i)
@@ -282,7 +282,8 @@ def _with_cluster(view: View, app: AppBag, whole: bool, new_uuid: Callable[[], s
         if founder is None:
             return app
         reasons.append(
-            f"no unit is left that held cluster {app.cluster_uuid}: controller {founder} bootstraps a new one"
+            f"no remaining unit has the data of cluster {app.cluster_uuid}:"
+            f" controller {founder} will bootstrap a new one"
         )
         app = dataclasses.replace(app, previous=PreviousCluster(app.cluster_uuid, view.today))
         return dataclasses.replace(app, cluster_uuid=new_uuid(), bootstrap_controller=founder, bootstrapped=False)
@@ -294,7 +295,7 @@ def _with_cluster(view: View, app: AppBag, whole: bool, new_uuid: Callable[[], s
         founder = app.bootstrap_controller or members[0].controller_id
         return dataclasses.replace(app, cluster_uuid=uuid, bootstrap_controller=founder, bootstrapped=True)
     if not app.cluster_uuid and shown:
-        reasons.append(f"the cluster is {shown[0]}, because a unit has its data")
+        reasons.append(f"the cluster UUID is {shown[0]}, because a unit has that cluster's data")
         return dataclasses.replace(app, cluster_uuid=shown[0])
     if not whole or app.cluster_uuid in shown or app.bootstrapped:
         return app
@@ -346,6 +347,8 @@ def _numbered(view: View, app: AppBag, reasons: list[str]) -> AppBag:
         return app
     generation = 1 + max([view.app.generation, *(r.generation for r in known)])
     if stale:
-        reasons.append(f"a controller.conf has generation {stale[0].generation} with content that was never published")
-    reasons.append(f"generation {view.app.generation} becomes {generation}")
+        reasons.append(
+            f"a unit's controller.conf has generation {stale[0].generation} with content that was never published"
+        )
+    reasons.append(f"advancing from generation {view.app.generation} to {generation}")
     return dataclasses.replace(app, generation=generation)

@@ -51,7 +51,9 @@ def of_disk(error: OSError, folder: Path) -> ops.StatusBase | None:
     if error.errno in (errno.ENOSPC, errno.EDQUOT):
         return ops.BlockedStatus(full_disk(place))
     if error.errno in (errno.EIO, errno.EROFS):
-        return ops.BlockedStatus(f"the disk of {place} is broken ({error.strerror}): see `dmesg` on the machine")
+        return ops.BlockedStatus(
+            f"the disk containing {place} has failed ({error.strerror}): see `dmesg` on the machine"
+        )
     return None
 
 
@@ -67,7 +69,7 @@ def awaiting_units(units: Collection[str]) -> ops.StatusBase:
 
 def held(unit: str) -> ops.StatusBase:
     """Return the status of a unit whose controllerd an operator keeps stopped."""
-    return ops.MaintenanceStatus(f"controllerd is stopped on purpose; to start it: juju run {unit} start-service")
+    return ops.MaintenanceStatus(f"controllerd was stopped on purpose; to start it: juju run {unit} start-service")
 
 
 def of_cluster(status: Status | None, notes: str = "", units: Collection[str] = ()) -> ops.StatusBase:
@@ -95,8 +97,8 @@ def after_loss(previous: PreviousCluster | None, status: Status | None, today: d
     if previous is None or epoch > 1 or today - previous.ended > _LOSS_SHOWN:
         return None
     return (
-        f"new, empty cluster since {previous.ended}: the data of cluster {previous.uuid[:8]} left with its last unit;"
-        " to get it back, deploy a new application with its storage, or restore a backup"
+        f"new, empty cluster since {previous.ended}: the data of cluster {previous.uuid[:8]} was removed with its last"
+        " unit; to recover it, deploy a new application with that unit's storage, or restore a backup"
     )
 
 

@@ -34,7 +34,7 @@ SERVICE = "ha-controller.service"
 RESTART_DUE = hold.RESTART_DUE  # The file contains the digest of the code that controllerd ran before the change.
 # The mtime of RESTART_DUE records when the restart became due. `stop_count` sets it to this value to pause the count.
 _NOT_COUNTING = 0
-_KEPT = "data kept in {}, as long as this machine exists"
+_KEPT = "data kept in {}, for as long as this machine exists"
 _LOG_LEVEL = re.compile(r" --log-level (\w+)")
 _CODE = re.compile(r'"HA_CONTROLLER_CODE=([^"]*)"')
 # Finds the Juju unit that owns the service and the data, and that unit's charm folder. Both are in systemd's unit file,
@@ -119,7 +119,7 @@ def _is_sandboxed() -> bool:
 
 def confinement_note() -> str | None:
     """Return a note for the unit's status if controllerd runs without its sandbox."""
-    return "unconfined, because it has manifolds" if confinement.DROP_IN.exists() else None
+    return "running unconfined because manifolds are installed" if confinement.DROP_IN.exists() else None
 
 
 def _boot_link() -> Path:
@@ -237,7 +237,7 @@ def clear_predecessor(unit: str) -> None:
     """Remove what a removed unit has left on this machine. Call this only if `other_unit` returns ""."""
     owner, _ = _owner()
     if owner not in ("", unit):
-        logger.info("%s is gone from this machine; %s", owner, remove())
+        logger.info("%s has been removed from this machine; %s", owner, remove())
 
 
 def _owner() -> tuple[str, Path]:
@@ -271,7 +271,7 @@ def _keep_data() -> str:
     if storage.is_used():
         storage.clean(paths.STATE_DIR)
         paths.STATE_DIR.unlink()
-        return f"data left in the storage {storage.NAME}"
+        return f"data left in the storage volume named {storage.NAME}"
     if not paths.STATE_DIR.exists():
         # An earlier hook of this removal may have renamed the directory.
         kept = max(paths.STATE_DIR.parent.glob(f"{paths.STATE_DIR.name}.removed-*"), default=None)

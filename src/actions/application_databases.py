@@ -88,13 +88,13 @@ class DatabaseActions(ops.Object):
                 target = records.create(requester.record(name))
             elif any(record.name == asked.database for record in self._absent(found)):
                 raise Failure(
-                    f"{asked.database} is missing: copy it from a backup with restore-database and hand the copy over,"
-                    f" or give database={databases.NEW} for an empty one"
+                    f"{asked.database} is missing: restore it with restore-database and hand over the copy,"
+                    f" or pass database={databases.NEW} for an empty database"
                 )
             else:
                 target = _find(found, asked.database)
                 if not target.is_whole:
-                    raise Failure(f"{target.name} is incomplete, because it is {target.state}: see list-databases")
+                    raise Failure(f"{target.name} is incomplete (state: {target.state}): see list-databases")
                 if target.name != requester.current:
                     self._require_unused(target.name, found)
             changes = ownership.hand_over(found, requester, target, is_new=asked.database == databases.NEW)
@@ -103,7 +103,7 @@ class DatabaseActions(ops.Object):
             remembered.write(self._charm, ownership.remember(missing, after.values()))
             previous = [change.before for change in changes[:-1]]
             self._reconcile(event)
-            event.set_results({"database": target.name, "done": f"{requester.title} is the owner of {target.name}"})
+            event.set_results({"database": target.name, "done": f"{requester.title} now owns {target.name}"})
             if previous:
                 event.set_results({"previous": ", ".join(record.name for record in previous)})
 
@@ -112,7 +112,7 @@ class DatabaseActions(ops.Object):
         with results.failing(event):
             file = Path(archives.fetched(asked.file)).absolute()
             if not file.is_file():
-                raise Failure(f"{self._charm.unit.name} has no file {file}: copy it there with `juju scp`")
+                raise Failure(f"{self._charm.unit.name} has no file {file}: copy it to the unit with `juju scp`")
             name = f"{ownership.stem(asked.database)}.{datetime.datetime.now(datetime.UTC):%Y%m%dt%H%M%S}"
             receiver = self._receiver(asked.database)
             was_leader = self._charm.unit.is_leader()
@@ -123,7 +123,7 @@ class DatabaseActions(ops.Object):
                 if not isinstance(error, InDoubt) and not _may_exist(name):
                     raise
                 raise Failure(
-                    f"{error}. No other database has changed. If list-databases shows {name}, drop it"
+                    f"{error}. No other database was changed. If list-databases shows {name}, drop it"
                 ) from error
             application = "APPLICATION" if receiver is None else receiver.owner.partition("@")[0]
             hand_over = f"hand-over-database database={name} application={application}"
@@ -154,7 +154,7 @@ class DatabaseActions(ops.Object):
             record = _find([*found, *absent], asked.database)
             self._require_unused(record.name, found)
             if asked.confirm != record.name:
-                raise Failure(f"this deletes all data in {record.name}: to do that, add confirm={record.name}")
+                raise Failure(f"this deletes all data in {record.name}: to proceed, add confirm={record.name}")
             self._require_one_version()
             earlier = ownership.remember(databases.read_missing(self._charm, found), found)
             remembered.write(self._charm, [each for each in earlier if each.name != record.name])
@@ -163,12 +163,12 @@ class DatabaseActions(ops.Object):
             elif stored := next((each for each in records.read_missing() if each.name == record.name), None):
                 records.drop(stored)
             self._reconcile(event)  # An application may have waited because of this database.
-            event.set_results({"done": f"{record.name} is deleted. Earlier backups still have it"})
+            event.set_results({"done": f"{record.name} was deleted. Existing backups still contain it"})
 
     def _require_leadership(self, action: str) -> None:
         """Only the leader unit gives databases to relations, and it runs no hook during an action."""
         if not self._charm.unit.is_leader():
-            raise Failure(f"only the leader unit can do this: juju run {self._charm.app.name}/leader {action}")
+            raise Failure(f"this action must run on the leader unit: juju run {self._charm.app.name}/leader {action}")
 
     def _require_one_version(self) -> None:
         """A leader of 0.5.0 may crash on a database that has shrunk, and no member of 0.5.0 frees it at once."""
@@ -179,7 +179,9 @@ class DatabaseActions(ops.Object):
         peers = hook_facts.peers(relation, own, hook_facts.goal_state())
         for unit, bag in {own.name: db_cluster.UnitBag.parse(relation.data[own]), **peers}.items():
             if bag.code and bag.serves_with != workload.installed_code():
-                raise Failure(f"{unit} does not run this unit's code yet: let its refresh or restart finish first")
+                raise Failure(
+                    f"{unit} is not running the same code as this unit yet: wait for its refresh or restart to finish"
+                )
 
     def _requests(self) -> databases.Requests:
         return databases.read_requests(
@@ -222,7 +224,7 @@ class DatabaseActions(ops.Object):
 def _find(found: Sequence[Record], name: str) -> Record:
     present = {record.name: record for record in found if record.state != "dropped"}
     if name not in present:
-        raise Failure(f"no application's database is called {name}: list-databases shows them")
+        raise Failure(f"application database {name} not found: run list-databases to see the available names")
     return present[name]
 
 
@@ -238,11 +240,14 @@ def _choose(requesters: Sequence[Requester], asked: parameters.HandOverDatabase)
     named = [each for each in requesters if each.name == asked.application]
     if not named:
         titles = ", ".join(sorted({each.title for each in requesters})) or "none"
-        raise Failure(f"no related application {asked.application} asks for a database; those that do: {titles}")
+        raise Failure(
+            f"no related application named {asked.application} has requested a database; applications that have:"
+            f" {titles}"
+        )
     chosen = [each for each in named if asked.request in ("", each.request)]
     if len({each.request for each in chosen}) != 1:
         choices = " or ".join(sorted({f"request={each.request}" for each in named}))
-        raise Failure(f"say which of the databases of {asked.application} you mean: {choices}")
+        raise Failure(f"specify which database of {asked.application} you mean: {choices}")
     return min(chosen, key=lambda each: each.relation)
 
 

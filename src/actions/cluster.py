@@ -53,27 +53,34 @@ class UnitActions(ops.Object):
         if problems := preparation.against_refresh(self._status(), units):
             event.fail("; ".join(problems))
             return
-        writes = "the units restart one by one" if len(units) > 2 else "writes stop for some seconds at each restart"
+        writes = (
+            "the units will restart one at a time"
+            if len(units) > 2
+            else "each restart will interrupt writes for a few seconds"
+        )
         if (running := runs.in_cluster(app.units)) is not None:
             event.set_results({"runs-in-progress": running})
             if len(units) == 2:  # A lease cannot be renewed while one of two voters is away.
-                writes += "; one unit's restart may interrupt a run on the other, so refresh when the runs have ended"
+                writes += (
+                    "; restarting one unit may interrupt a job run on the other,"
+                    " so wait for the runs to finish before you refresh"
+                )
             else:
-                writes += "; each unit first waits up to an hour for its runs in progress"
-        command = f"juju refresh {self._charm.app.name} --path FILE  # from Charmhub: omit --path"
+                writes += "; each unit will first wait up to an hour for its job runs in progress"
+        command = f"juju refresh {self._charm.app.name} --path FILE  # omit --path to use Charmhub"
         event.set_results({"result": f"ready; {writes}", "next": command})
 
     def resume_refresh(self, event: ops.ActionEvent) -> None:
         if workload.due_seconds() is None:
-            event.fail("no restart is pending on this unit: `juju status` names the unit that waits")
+            event.fail("no restart is pending on this unit: run `juju status` to see which unit is waiting")
             return
         self._reconcile(event, resumes=True)
         if workload.due_seconds() is None:
-            event.set_results({"result": "controllerd runs with the new code"})
+            event.set_results({"result": "controllerd is running the new code"})
         elif (own := self._bags()[0].get(self._unit)) is not None and own.resumed:
-            event.set_results({"result": "the refresh is resumed; this unit's status says what its restart waits for"})
+            event.set_results({"result": "refresh resumed; this unit's status shows what its restart is waiting for"})
         else:
-            event.fail("controllerd has not restarted yet: this unit's status says why")
+            event.fail("controllerd has not restarted yet: see this unit's status for the reason")
 
     def rebuild_cluster(self, event: ops.ActionEvent) -> None:
         force = event.load_params(parameters.RebuildCluster).force
@@ -88,8 +95,8 @@ class UnitActions(ops.Object):
         if hold.is_held(paths.STATE_DIR):
             return unit_status.held(self._unit).message
         if not (paths.STATE_DIR / conf.FILE_NAME).exists():
-            return f"{self._unit} is not set up yet: run this again when `juju status` shows it as active"
-        return "controllerd does not answer on this unit: see `journalctl -u ha-controller`"
+            return f"{self._unit} is not set up yet: try again when `juju status` shows it as active"
+        return "controllerd is not responding on this unit: see `journalctl -u ha-controller`"
 
     def _bags(self) -> tuple[dict[str, db_cluster.UnitBag], db_cluster.AppBag]:
         """Return the databags of all units, and of the application."""
@@ -103,7 +110,9 @@ class UnitActions(ops.Object):
     def rotate_certificates(self, event: ops.ActionEvent) -> None:
         relation = self.model.get_relation(db_cluster.ENDPOINT)
         if relation is None or not self._charm.unit.is_leader():
-            event.fail(f"only the leader can do this: juju run {self._charm.app.name}/leader rotate-certificates")
+            event.fail(
+                f"this action must run on the leader unit: juju run {self._charm.app.name}/leader rotate-certificates"
+            )
             return
         _, app = self._bags()
         pki = app.pki
@@ -114,10 +123,10 @@ class UnitActions(ops.Object):
         self._reconcile(event)
         _, app = self._bags()
         if app.pki.authority == pki.authority:
-            event.fail("there is no new authority yet, and the next hook tries again: see this unit's status")
+            event.fail("the new CA has not been created yet; the next hook will retry: see this unit's status")
             return
         event.set_results(
-            {"authority": app.pki.authority, "result": "the units replace their certificates one after another"}
+            {"authority": app.pki.authority, "result": "the units will replace their certificates one at a time"}
         )
 
     # The service
@@ -133,12 +142,12 @@ class UnitActions(ops.Object):
             hold.hold(paths.STATE_DIR)
             workload.stop()
         except (OSError, systemd.SystemdError) as error:
-            event.fail(f"controllerd may still run: {error}")
+            event.fail(f"controllerd may still be running: {error}")
             return
         self._reconcile(event)
         event.set_results(
             {
-                "result": "controllerd is stopped; neither a hook nor a reboot starts it",
+                "result": "controllerd is stopped, and will stay stopped across hooks and reboots",
                 "next": f"juju run {self._unit} start-service",
                 **({"careful": cost} if cost else {}),
             }
@@ -148,9 +157,9 @@ class UnitActions(ops.Object):
         hold.release(paths.STATE_DIR)
         self._reconcile(event)
         if workload.is_running():
-            event.set_results({"result": "controllerd runs"})
+            event.set_results({"result": "controllerd is running"})
         else:
-            event.fail(f"controllerd does not start: see `journalctl -u {workload.SERVICE}`")
+            event.fail(f"controllerd failed to start: see `journalctl -u {workload.SERVICE}`")
 
     # The data
 

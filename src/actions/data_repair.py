@@ -19,24 +19,24 @@ def is_confirmed(unit: str, apply: str) -> bool:
     Juju can run one action on several units at once. Without this check, each unit would begin its own cluster.
     """
     if apply not in ("", unit):
-        raise Failure(f"this is {unit}: to do it on this unit, and on no other, say apply={unit}")
+        raise Failure(f"this action is running on {unit}: to apply it on this unit only, pass apply={unit}")
     return bool(apply)
 
 
 def restore(unit: str, file: str, *, new_cluster: bool, apply: bool, log: Callable[[str], None]) -> dict[str, str]:
     """Replace the cluster's data with that of a backup, or say what would be done. `log` gets hactl's remarks."""
     if not Path(file).is_file():
-        raise Failure(f"{unit} has no file {file}: copy it there with `juju scp`")
+        raise Failure(f"{unit} has no file {file}: copy it to the unit with `juju scp`")
     words = ["restore", "--put-aside", "--force", *(["--new-cluster"] if new_cluster else [])]
     if apply:
         answer = hactl_process.run(words, [file], log)
         count = len(answer["rows"])
-        done = f"{file} is restored: {count} databases, {sum(answer['rows'].values())} rows"
+        done = f"{file} was restored: {count} databases, {sum(answer['rows'].values())} rows"
         return {"done": done, **_removed(answer), **_after(unit)}
     plan = hactl_process.run([*words, "--dry-run"], [file], log)
     saved = plan["archive"]
     workers = ", ".join(plan.get("workers", ()))
-    careful = f"every unit will run the backup's packages, and any manifolds in them as root: {workers}"
+    careful = f"every unit will run the packages in the backup, and any manifolds in them will run as root: {workers}"
     return {
         **({"careful": careful} if workers else {}),
         "would-do": f"replace the data of all units with {len(saved['databases'])} databases from {file}",
@@ -65,7 +65,7 @@ def recover(
     losses += [f"{name(x)}: {x['what']}" for x in answer["member-losses"]]
     results = {
         "done" if apply else "would-do": f"continue with the data in {source}",
-        "lost": "; ".join(losses) or "nothing that can be seen from here",
+        "lost": "; ".join(losses) or "nothing, as far as this unit can tell",
         "not-compared": ", ".join(dict.fromkeys(map(name, answer["not-given"]))),
         "careful": hactl_process.with_parameters("; ".join(answer["warnings"])),
     }
@@ -83,7 +83,7 @@ def _after(unit: str) -> dict[str, str]:
     held = hold.is_held(paths.STATE_DIR)
     return {
         "old-data": str(paths.STATE_DIR / "aside"),
-        "next": f"juju run {unit} start-service" if held else "juju status: the other units join by themselves",
+        "next": f"juju run {unit} start-service" if held else "juju status: the other units will rejoin automatically",
     }
 
 

@@ -46,7 +46,7 @@ class JobActions(ops.Object):
         target = event.load_params(parameters.Job).to.strip()
         ids = {unit: i for i, unit in self._units().items()}
         if target and target not in {*ids, *ids.values()}:
-            event.fail(f"{target} is no unit of this cluster: choose one of {', '.join(ids)}")
+            event.fail(f"{target} is not a unit of this cluster: choose one of {', '.join(ids)}")
         else:
             self._order(event, "move-job", *([f"--to={ids.get(target, target)}"] if target else []))
 

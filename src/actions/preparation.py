@@ -24,14 +24,14 @@ def against_refresh(status: Status | str, units: Mapping[str, UnitBag]) -> list[
         problems.append(status.workers.problem)
     for unit, bag in sorted(units.items(), key=lambda item: natural_order.key(item[0])):
         if bag.refused:
-            problems.append(f"{unit} uses the machine of another unit: remove {unit}")
+            problems.append(f"{unit} shares a machine with another unit: remove {unit}")
         elif not bag.code:
-            problems.append(f"{unit} is stopped on purpose, or has not started yet: juju run {unit} start-service")
+            problems.append(f"{unit} was stopped on purpose or has not started yet: juju run {unit} start-service")
         elif not (bag.serves_with or bag.db_state):
             state = "has not joined the cluster yet" if bag.address else "has no unique address on db-cluster"
             problems.append(f"{unit} {state}: see its status")
         elif bag.serves_with != bag.code:
-            problems.append(f"{unit} has not restarted since the last refresh or change of an option: see its status")
+            problems.append(f"{unit} has not restarted since the last refresh or configuration change: see its status")
     return problems
 
 
@@ -47,9 +47,13 @@ def against_switchover(status: Status | str, units: Mapping[str, str]) -> str | 
     assert status.cluster is not None
     leader = next((member for member in status.cluster.members if member.leader), None)
     if leader is not None and leader.here:
-        return None if len(status.cluster.members) > 2 else "with two controllers, both must run: add a unit first"
+        return (
+            None
+            if len(status.cluster.members) > 2
+            else "with only two controllers, both must keep running: add a unit first"
+        )
     unit = units.get(leader.controller_id, "") if leader is not None else ""
-    return f"this unit does not lead the database; to move the leader: juju run {unit or 'UNIT'} switchover"
+    return f"this unit is not the database leader; to move the leadership: juju run {unit or 'UNIT'} switchover"
 
 
 def cost_of_stop(status: Status | str) -> str | None:
@@ -58,7 +62,7 @@ def cost_of_stop(status: Status | str) -> str | None:
     if cluster is None or cluster.leader is None or not any(m.here and m.role == "voter" for m in cluster.members):
         return None
     if not cluster.has_quorum_without_this_member:
-        return "the quorum is lost: nothing can be read or written until you start this unit, or another voter"
+        return "quorum is lost: reads and writes will fail until you start this unit or another voter"
     return (
         "stopping one more voter would lose the quorum" if cluster.may_lose == 1 and len(cluster.members) <= 3 else None
     )
@@ -66,12 +70,12 @@ def cost_of_stop(status: Status | str) -> str | None:
 
 def _against_any(cluster: Cluster | None) -> str | None:
     if cluster is None:
-        return "this unit is in no cluster"
+        return "this unit is not in a cluster"
     if cluster.leader is None:
         return f"the cluster has no leader: {cluster.advice or 'see `hactl status`'}"
     if cluster.silent:
         silent = ", ".join(m.unit or f"controller {m.controller_id}" for m in cluster.members if not m.answers)
-        return f"{silent} does not answer: unless it is restarting, revive it or remove its unit"
+        return f"{silent} is not responding: unless it is restarting, bring it back up or remove its unit"
     if problem := cluster.restart_problem():
-        return f"{problem}: wait until the members' roles are settled"
+        return f"{problem}: wait for the members' roles to settle"
     return None

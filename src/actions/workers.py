@@ -32,7 +32,9 @@ class WorkerActions(ops.Object):
         if Path(file).is_absolute() and Path(file).is_file():
             _change(event, "install-workers", [file], lambda: not _has_jobs(Path(file)))
         else:
-            event.fail(f"{self._unit} has no file {file}: copy it there with `juju scp`, and give its full path")
+            event.fail(
+                f"{self._unit} has no file {file}: copy it to the unit with `juju scp`, and pass its absolute path"
+            )
 
     def remove_workers(self, event: ops.ActionEvent) -> None:
         names = event.load_params(parameters.RemoveWorkers).names.replace(",", " ").split()
@@ -43,7 +45,7 @@ def _change(event: ops.ActionEvent, verb: str, arguments: list[str], restarts: C
     """Refuse a change that restarts controllerd during a refresh. It would wait for a hook, which the action blocks."""
     with results.failing(event):
         if workload.due_seconds() is not None and restarts():
-            event.fail("a refresh is pending on this unit: let it end first")
+            event.fail("a refresh is pending on this unit: wait for it to finish")
         else:
             _run(event, verb, arguments)
 

@@ -33,7 +33,7 @@ class Candidate:
     @property
     def kind(self) -> str:
         """What a message says about an address that is not used."""
-        return self.everywhere or scope_of(self.address) or "not an address to bind to"
+        return self.everywhere or scope_of(self.address) or "not a bindable address"
 
     def __str__(self) -> str:
         place = ", ".join(p for p in (self.interface, self.subnet) if p)
@@ -68,7 +68,7 @@ class NoneLocal:
 
     def reason(self, app: str) -> str:
         named = "; ".join(f"{c}: {c.kind}" for c in self.rejected)
-        return f"no local-cloud address among {named}; run `juju bind {app} db-cluster=<space>`"
+        return f"run `juju bind {app} db-cluster=<space>`: no local-cloud address among {named}"
 
 
 @dataclass(frozen=True)
@@ -89,8 +89,11 @@ class Ambiguous:
     def reason(self, app: str) -> str:
         named = "; ".join(map(str, self.candidates))
         if self.curable_by_bind:
-            return f"several local-cloud addresses: {named}; run `juju bind {app} db-cluster=<space>`"
-        return f"several local-cloud addresses in one subnet: {named}; remove one, because no binding can choose"
+            return f"run `juju bind {app} db-cluster=<space>` to choose between several local-cloud addresses: {named}"
+        return (
+            "several local-cloud addresses in one subnet; remove one, because a binding cannot choose between them:"
+            f" {named}"
+        )
 
 
 Choice = Unique | Missing | NoneLocal | Ambiguous

@@ -48,8 +48,8 @@ def find(
     message. `others` are the addresses on the binding `db-cluster`.
     """
     remedy = (
-        f"agents get all of this unit's addresses; run `juju bind {app} {BINDING}=<space>`, "
-        "or give this unit an address in the space"
+        f"run `juju bind {app} {BINDING}=<space>` or give this unit an address in the space; until then,"
+        " agents get all of its addresses"
     )
     if failure or not candidates:
         return SpaceRequest(
@@ -59,10 +59,10 @@ def find(
     if not usable:
         named = "; ".join(f"{c}: {c.kind}" for c in sorted(set(candidates)))
         return SpaceRequest(
-            name, blocked=f"{OPTION} is {name}: no address that agents could dial among {named}; {remedy}"
+            name, blocked=f"{OPTION} is {name}: {remedy}; no address is reachable by agents among {named}"
         )
     subnets = tuple(sorted({c.subnet for c in usable}))
     if {c.address for c in candidates} != {c.address for c in others}:
         return SpaceRequest(name, subnets)
     note = f"{OPTION} is {name}: agents dial {', '.join(subnets)}, the subnets of db-cluster"
-    return SpaceRequest(name, subnets, note=f"{note}; for others run `juju bind {app} {BINDING}=<space>`")
+    return SpaceRequest(name, subnets, note=f"{note}; to use other subnets, run `juju bind {app} {BINDING}=<space>`")

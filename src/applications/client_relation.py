@@ -62,9 +62,9 @@ def sync(charm: ops.CharmBase, node: control_socket.Status | None, status: HookS
         told = _settle(charm, relations, users, status) if relations or users else None
     except (Failure, ops.ModelError) as error:
         problem = " ".join(str(error).split())
-        logger.info("the users of related applications stay as they are: %s", problem)
+        logger.info("cannot update the users of related applications: %s", problem)
         if not (isinstance(error, Failure) and error.code in (NO_QUORUM, UNREACHABLE)):  # The node's status says that.
-            status.add(ops.WaitingStatus(f"related applications wait for access to the API: {problem}"))
+            status.add(ops.WaitingStatus(f"related applications are waiting for API access: {problem}"))
     return told
 
 
@@ -106,7 +106,7 @@ def _settle(charm: ops.CharmBase, relations: Sequence[ops.Relation], users: set[
         try:
             wanted.add(_offer(charm, relation, details, users))
         except ops.ModelError as error:
-            problem = f"{relation.app.name} waits for access to the API: {' '.join(str(error).split())}"
+            problem = f"{relation.app.name} is waiting for API access: {' '.join(str(error).split())}"
             logger.info("leader: %s", problem)
             status.add(ops.WaitingStatus(problem))
             wanted |= {user for user in users if _relation_of(user) == str(relation.id)}
@@ -123,7 +123,7 @@ def _relation_of(user: str) -> str | None:
 def _remove(model: ops.Model, users: set[str], ids: set[str]) -> None:
     """Remove these users. Remove a user's secret too if its relation is gone. `ids` are the relations that exist."""
     for user in sorted(users):
-        logger.info("leader: no relation has the user %s: removing it", user)
+        logger.info("leader: removing user %s, which no relation uses", user)
         relation_id = _relation_of(user)
         if relation_id is not None and relation_id not in ids:
             with contextlib.suppress(ops.ModelError):  # Without its user, the secret opens nothing.
@@ -139,7 +139,7 @@ def _offer(charm: ops.CharmBase, relation: ops.Relation, details: dict[str, Any]
     if user not in users or not secret:
         secret, login = _credentials(charm, relation)
         user = login["username"]
-        logger.info("leader: adding user %s for the application %s", user, relation.app.name)
+        logger.info("leader: adding user %s for application %s", user, relation.app.name)
         _post("/users/add-application", user=user, password=login["password"])
     values = {
         "schema": str(SCHEMA),
@@ -161,7 +161,7 @@ def _credentials(charm: ops.CharmBase, relation: ops.Relation) -> tuple[str, dic
         login = secret.get_content()
     except ops.SecretNotFoundError:
         login = {"username": new_name(relation.app.name, relation.id), "password": secrets.token_urlsafe(24)}
-        secret = charm.app.add_secret(login, label=label, description="A related application's login to the API")
+        secret = charm.app.add_secret(login, label=label, description="API login for a related application")
     secret.grant(relation)
     return secret.id or secret.get_info().id, login
 

@@ -124,7 +124,7 @@ def _publish_endpoint(charm: ops.CharmBase, facts: Facts) -> None:
         try:
             db_cluster.write(relation.data[charm.unit], {"endpoint": endpoint})
         except ops.ModelError as error:  # Juju may still list a relation that was removed by force.
-            logger.info("relation %s does not get this unit's endpoint: %s", relation.id, error)
+            logger.info("cannot publish this unit's endpoint on relation %s: %s", relation.id, error)
 
 
 def _endpoint(ip: str, port: int) -> str:
@@ -138,7 +138,9 @@ def read_accesses(charm: ops.CharmBase) -> dict[int, Access]:
     try:
         return msgspec.json.decode(text, type=dict[int, Access])
     except msgspec.DecodeError as error:
-        logger.warning("applications need new credentials, because the key %s cannot be read: %s", PEER_KEY, error)
+        logger.warning(
+            "applications need new credentials, because the peer databag key %s cannot be read: %s", PEER_KEY, error
+        )
         return {}
 
 
@@ -255,15 +257,15 @@ def _explain(
 ) -> str:
     if isinstance(decision, Duplicate):
         return (
-            f"{requester.title} asks twice for the database {requester.request}, so relation {requester.relation} gets"
-            " none: give each endpoint its own database_name, or remove one relation"
+            f"{requester.title} requested database {requester.request} twice, so relation {requester.relation} has no"
+            " database: give each endpoint its own database_name, or remove one relation"
         )
     request = shlex.quote(requester.request)
     command = f"juju run {controllers}/leader hand-over-database application={requester.name} request={request}"
     if isinstance(decision, Missing):
         return (
-            f"{requester.title} waits, because the database {decision.database} is missing: bring its data back, or"
-            f" {command} database={NEW}"
+            f"{requester.title} is waiting because database {decision.database} is missing: restore its data,"
+            f" or run {command} database={NEW}"
         )
     likeliest = decision.databases[0]
     when = "" if stored[likeliest].is_whole else f"when the restore of {likeliest} has finished, "
@@ -279,7 +281,8 @@ def _warn_of_a_possible_rename(requester: Requester, found: Sequence[Record], ac
     unused = (each for each in found if each.owner and each.model == requester.model and each.name not in used)
     if names := [each.name for each in unused if "" in (each.charm, requester.charm)]:
         logger.warning(
-            "%s gets an empty database. If it had %s under another name, run hand-over-database application=%s",
+            "%s is getting an empty database. If it used %s under another application name,"
+            " run hand-over-database application=%s",
             requester.title,
             " or ".join(names),
             requester.name,
@@ -287,7 +290,7 @@ def _warn_of_a_possible_rename(requester: Requester, found: Sequence[Record], ac
 
 
 def _report(relation: ops.Relation, error: Exception, status: HookStatus) -> None:
-    problem = f"{relation.app.name} waits for its database: {' '.join(str(error).split())}"
+    problem = f"{relation.app.name} is waiting for its database: {' '.join(str(error).split())}"
     logger.info("leader: %s", problem)
     if not _is_passing(error):
         status.add(ops.WaitingStatus(problem))
@@ -332,10 +335,10 @@ def _issue(charm: ops.CharmBase, relation: ops.Relation, database: str, owner: s
     # Import it only here: it loads the cryptography package, which most hooks do not need.
     from dbaccessor.network.tls import signing
 
-    logger.info("leader: %s gets a credential for the database %s", owner, database)
+    logger.info("leader: issuing %s a credential for database %s", owner, database)
     credential = signing.new_application_credential(datetime.datetime.now(datetime.UTC))
     content = {"tls-cert": credential.certificate, "tls-key": credential.key}
-    secret = charm.app.add_secret(content, description=f"The credential for the database {database}")
+    secret = charm.app.add_secret(content, description=f"Credential for database {database}")
     secret.grant(relation)
     renew = signing.ends(credential.certificate) - signing.LEAF_RENEWAL
     return Access(database, owner, credential.authority, secret.id or secret.get_info().id, renew.date())
@@ -343,7 +346,7 @@ def _issue(charm: ops.CharmBase, relation: ops.Relation, database: str, owner: s
 
 def _withdraw(model: ops.Model, accesses: dict[int, Access], relation_id: int) -> None:
     if (access := accesses.pop(relation_id, None)) is not None:
-        logger.info("leader: a credential of %s ends, and the database %s stays", access.owner, access.database)
+        logger.info("leader: revoking a credential of %s; database %s is kept", access.owner, access.database)
         with contextlib.suppress(ops.ModelError):  # Without its grant, the secret opens nothing.
             model.get_secret(id=access.secret).remove_all_revisions()
 

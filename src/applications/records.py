@@ -25,7 +25,7 @@ def create(wanted: Record) -> Record:
     request = {"name": wanted.name, "owner": wanted.owner}
     answer = control_client.post(paths.STATE_DIR, "/databases/add-application", request, dict[str, str])
     if answer["owner"] != wanted.owner:
-        raise Failure(f"the database {wanted.name} has got another owner meanwhile")
+        raise Failure(f"database {wanted.name} was assigned to another owner in the meantime")
     return Record(name=wanted.name, owner=wanted.owner)
 
 

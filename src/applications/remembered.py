@@ -26,7 +26,9 @@ def read(charm: ops.CharmBase) -> list[Record]:
     try:
         return msgspec.json.decode(text, type=list[Record])
     except msgspec.DecodeError as error:
-        logger.warning("missing databases are forgotten, because the key %s cannot be read: %s", PEER_KEY, error)
+        logger.warning(
+            "lost track of missing databases, because the peer databag key %s cannot be read: %s", PEER_KEY, error
+        )
         return []
 
 

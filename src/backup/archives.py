@@ -65,7 +65,9 @@ def make(unit: str, say: Callable[[str], None], *, keep: int = 0) -> NewBackup:
 def _make(unit: str, say: Callable[[str], None], keep: int) -> NewBackup:
     status = control_socket.status(paths.STATE_DIR)
     if status is None or status.cluster is None:
-        raise Failure(f"controllerd on {unit} is in no cluster, or does not answer: see `journalctl -u ha-controller`")
+        raise Failure(
+            f"controllerd on {unit} is not in a cluster or is not responding: see `journalctl -u ha-controller`"
+        )
     uuid = status.cluster.uuid
     now = datetime.datetime.now(datetime.UTC)
     file = paths.BACKUPS / names.new(now, uuid, unit, scheduled=keep > 0)
@@ -82,8 +84,8 @@ def _make(unit: str, say: Callable[[str], None], keep: int) -> NewBackup:
                     bucket.delete(name)
                 bucket.abort_uploads(lambda name: names.is_abandoned(name, file.name))
     except Failure as error:
-        what = "an old copy in S3 is not deleted" if copy else "it is not in S3"
-        raise Failure(f"{file} is made, but {what}: {error}") from error
+        what = "an old copy could not be deleted from S3" if copy else "it could not be uploaded to S3"
+        raise Failure(f"{file} was created, but {what}: {error}") from error
     due_times.made()
     return NewBackup(file, len(manifest["databases"]), file.stat().st_size, copy)
 
@@ -120,7 +122,7 @@ def fetched(file: str) -> str:
                 assert bucket is not None
                 bucket.get(file, copy.write)
         except (Failure, OSError) as error:
-            raise Failure(f"{file} is not fetched from S3: {error}") from error
+            raise Failure(f"{file} could not be downloaded from S3: {error}") from error
     return str(path)
 
 
@@ -131,7 +133,7 @@ def _bucket() -> contextlib.AbstractContextManager[s3.Bucket | None]:
     except FileNotFoundError:
         return contextlib.nullcontext()
     except msgspec.DecodeError as error:
-        raise Failure(f"{paths.S3_ACCESS} cannot be read: the next hook writes it again") from error
+        raise Failure(f"{paths.S3_ACCESS} cannot be read: the next hook will rewrite it") from error
     if access.problem:
         raise Failure(access.problem)
     from backup import s3

@@ -20,5 +20,5 @@ def sync(charm: ops.CharmBase, s3_library: object, options: Options) -> str | No
         schedule.apply(options.backups, charm.charm_dir, charm.unit.name)
     except systemd.SystemdError as error:
         logger.error("%s", error)
-        notes.append(f"no scheduled backups: see `systemctl status {schedule.TIMER}`")
+        notes.append(f"backups are not scheduled: see `systemctl status {schedule.TIMER}`")
     return "; ".join(note for note in (*notes, last_backup.note()) if note)

@@ -30,7 +30,7 @@ class LastBackup(msgspec.Struct, frozen=True):
         """The note for the unit's status."""
         when = f"{self.at:%Y-%m-%d %H:%M} UTC"
         if self.problem == UNFINISHED:
-            return f"the backup of {when} has not finished"
+            return f"the backup started at {when} has not finished"
         return f"backup failed at {when}: {self.problem}" if self.problem else f"last backup {when}"
 
 

@@ -106,7 +106,7 @@ class Bucket:
             elif header in known:
                 self._upload[known[header]] = value
             else:
-                raise Failure(f"`attributes` has {header}, which an upload cannot have: remove it")
+                raise Failure(f"`attributes` contains {header}, which is not allowed in an upload: remove it")
         self._download = {name: value for name, value in self._upload.items() if name.startswith("SSECustomer")}
 
     def put(self, name: str, file: Path) -> None:
@@ -118,7 +118,7 @@ class Bucket:
         self.get(name, copied.update)
         with file.open("rb") as content:
             if copied.digest() != hashlib.file_digest(content, "sha256").digest():
-                raise Failure(f"{name} is not what was sent: the copy is damaged")
+                raise Failure(f"{name} differs from the uploaded file: the copy is corrupt")
 
     def get(self, name: str, write: Callable[[bytes], object]) -> None:
         sink = SimpleNamespace(write=write)

@@ -37,7 +37,7 @@ def requirer(charm: ops.CharmBase) -> Any:
             try:
                 super()._on_relation_changed_event(event)
             except (ValueError, RecursionError, ops.ModelError) as error:  # `sync` reports what is missing.
-                logger.warning("%s has a value that cannot be used: %s", ENDPOINT, type(error).__name__)
+                logger.warning("%s contains an invalid value: %s", ENDPOINT, type(error).__name__)
 
         def _on_secret_changed_event(self, _: ops.SecretChangedEvent) -> None:
             """`sync` reads the secret."""
@@ -62,7 +62,7 @@ def sync(charm: ops.CharmBase, library: Any) -> str | None:
         files.replace(verdict, _try_out(access, charm.unit.name).encode())
     elif verdict.read_text() and not 0 <= time.time() - verdict.stat().st_mtime < RETRY_SECONDS:
         verdict.write_text(_try_out(access, charm.unit.name))
-    return f"no backups go to S3: {problem}" if (problem := verdict.read_text()) else None
+    return f"cannot back up to S3: {problem}" if (problem := verdict.read_text()) else None
 
 
 def forget() -> None:

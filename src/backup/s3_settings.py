@@ -45,15 +45,15 @@ def parse(published: Mapping[str, str], environment: Mapping[str, str]) -> Acces
     """Raises ValueError, whose message names the setting, but never quotes it."""
     given = {name: value.strip() for name, value in published.items()}
     if missing := [name for name in ("bucket", "access-key", "secret-key") if not given.get(name)]:
-        raise ValueError(f"it has not given {', '.join(missing)} yet")
+        raise ValueError(f"it has not provided {', '.join(missing)} yet")
     for name in ("bucket", "access-key", "secret-key", "region"):
         if not re.fullmatch("[!-~]*", given.get(name, "")):
-            raise ValueError(f"its {name} has a space, or a character that is not ASCII")
+            raise ValueError(f"its {name} contains a space or a non-ASCII character")
     bucket = given["bucket"].removeprefix("s3://").strip("/")
     region = given.get("region", "")
     url = _ENDPOINT.fullmatch(given.get("endpoint") or f"s3.{region or 'us-east-1'}.amazonaws.com")
     if url is None:
-        raise ValueError("its endpoint is no URL such as https://s3.example.com")
+        raise ValueError("its endpoint is not a valid URL, such as https://s3.example.com")
     scheme = (url[1] or "https").lower()
     host = url[2].lower()
     host = host.removeprefix(f"{bucket}.") if host.startswith(f"{bucket}.s3.") else host
@@ -65,7 +65,7 @@ def parse(published: Mapping[str, str], environment: Mapping[str, str]) -> Acces
         region = region if _AWS_REGION.fullmatch(region) else ""
     headers = [re.fullmatch(r"\s*([\w-]+)\s*[=:]\s*([ -~]*?)\s*", entry) for entry in _list(given, "attributes", ",")]
     if None in headers:
-        raise ValueError("its attributes are no list of HEADER=VALUE")
+        raise ValueError("its attributes are not a list of HEADER=VALUE pairs")
     storage = {"x-amz-storage-class": given["storage-class"].upper()} if given.get("storage-class") else {}
     return Access(
         bucket,

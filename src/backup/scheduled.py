@@ -46,12 +46,12 @@ def main(unit: str, keep: int) -> int:
     try:
         if not leads(POLL_SECONDS):
             last_backup.forget()
-            print("another unit makes the backup, or controllerd is stopped on purpose")
+            print("skipping the backup: another unit is making it, or controllerd was stopped on purpose")
             return 0
         made = archives.make(unit, print, keep=keep)
     except Failure as error:
         last_backup.remember(str(error))
-        print(f"no complete backup: {error}", file=sys.stderr)
+        print(f"backup failed: {error}", file=sys.stderr)
         return 1
     print(f"{made.file}: {made.databases} databases, {made.size} bytes{made.copy and f'; copied to {made.copy}'}")
     return 0

@@ -11,7 +11,7 @@ from dbaccessor.support.text import reader, yaml_text
 
 OPTION = "job-settings"
 _REPLACED = "\N{REPLACEMENT CHARACTER}"
-_FORM = "write it as {JOB: {KEY: VALUE}}"
+_FORM = "use the form {JOB: {KEY: VALUE}}"
 
 
 class Invalid(Exception):
@@ -26,8 +26,8 @@ def parse(text: str) -> dict[str, dict[str, str]]:
     except yaml_text.NotYaml as error:
         raise Invalid(f"option {OPTION} is {error}; {_FORM}") from None
     return {
-        job: {key: _text(value, f"{key} of {job}") for key, value in _entries(values, f"the job {job}")}
-        for job, values in _entries(document, "its text")
+        job: {key: _text(value, f"{key} of {job}") for key, value in _entries(values, f"job {job}")}
+        for job, values in _entries(document, "its value")
     }
 
 
@@ -35,12 +35,12 @@ def _entries(node: yaml.Node | None, what: str) -> Iterator[tuple[str, yaml.Node
     if node is None or node.value == "":
         return
     if not isinstance(node, yaml.MappingNode):
-        raise Invalid(f"option {OPTION}: {what} is no mapping; {_FORM}")
+        raise Invalid(f"option {OPTION}: {what} is not a mapping; {_FORM}")
     seen = set[str]()
     for key, value in node.value:
         name = _text(key, f"a key in {what}")
         if name in seen:
-            raise Invalid(f"option {OPTION}: {what} has {name} twice; remove one")
+            raise Invalid(f"option {OPTION}: {what} contains {name} twice; remove one")
         seen.add(name)
         yield name, value
 
@@ -52,7 +52,7 @@ def _text(node: yaml.Node, what: str) -> str:
         # JSON writes a character above U+FFFF as two escapes, which PyYAML leaves apart.
         return str(node.value).encode("utf-16", "surrogatepass").decode("utf-16")
     except UnicodeError:
-        raise Invalid(f"option {OPTION}: {what} has an escape that is no character; remove it") from None
+        raise Invalid(f"option {OPTION}: {what} contains an invalid Unicode escape; remove it") from None
 
 
 def secret_text(key: str, value: str) -> str:
@@ -66,7 +66,7 @@ def secret_text(key: str, value: str) -> str:
         text = reader.decode(value.removeprefix(2 * _REPLACED).encode("ascii"), key)
         if "\0" in value and text.isascii():
             return text
-    raise Invalid(f"option job-secrets: {key} is not text in UTF-8; save its file as UTF-8, and run juju update-secret")
+    raise Invalid(f"option job-secrets: {key} is not valid UTF-8; save its file as UTF-8 and run juju update-secret")
 
 
 def proxy(environment: Mapping[str, str]) -> dict[str, str]:

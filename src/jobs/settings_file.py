@@ -51,8 +51,8 @@ def _secrets(model: ops.Model) -> dict[str, str]:
     except ops.ModelError:  # Juju's versions disagree on the error for a secret that is missing, or not granted.
         raise settings.Invalid(
             # The remedy comes first, because `juju status` cuts a long message.
-            f"{SECRETS}: run juju grant-secret {uri} {model.app.name}; the unit notices at its next hook (the secret is"
-            " gone or not granted); jobs keep their old secrets until then, or until:"
-            f" juju config {model.app.name} --reset {SECRETS}"
+            f"{SECRETS}: run juju grant-secret {uri} {model.app.name}; the unit will notice at its next hook (the"
+            " secret is missing or not granted); jobs keep their old secrets until then, or until you run juju config"
+            f" {model.app.name} --reset {SECRETS}"
         ) from None
     return {key: settings.secret_text(key, value) for key, value in content.items()}

@@ -105,4 +105,4 @@ def _write(relation: ops.Relation, owner: ops.Unit | ops.Application, **values: 
     except ops.ModelError as error:
         # The write fails until the COS agent is on this machine, because only then does this unit enter the relation.
         # The first hook after that writes the values.
-        logger.info("nothing is written for %s yet: %s", relation.name, error)
+        logger.info("cannot write to the %s relation yet: %s", relation.name, error)

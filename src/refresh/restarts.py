@@ -92,22 +92,22 @@ def decide(view: View) -> Restart | Wait | Pause:
     """Return whether this unit must restart its controllerd now, and why."""
     cluster = view.status.cluster if view.status is not None else None
     if view.status is not None and cluster is None:
-        return Restart("it is in no cluster")
+        return Restart("this unit is not in a cluster")
     earlier = _units_before_pause(view)
     if cluster is None or cluster.leader is None:
-        lacking = "no leader" if cluster is not None else "no answer from controllerd"
+        lacking = "no leader" if cluster is not None else "no response from controllerd"
         if view.unwell_seconds >= UNWELL_SECONDS and not earlier:
-            return Restart(f"{lacking}, so a restart may be the cure")
+            return Restart(f"{lacking}, so a restart may help")
         return Wait(lacking, soon=True)
     if not any(member.here for member in cluster.members):
-        return Restart("it is no member of the cluster")
+        return Restart("this unit is not a member of the cluster")
     if before := _before(view, cluster):
         return before
     if earlier:
         return Pause(next((unit for unit in earlier[::-1] if view.peers[unit].serves_with == view.code), earlier[-1]))
     if problem := cluster.restart_problem():
         return Restart(f"{problem}, but the deadline has passed") if view.expired else Wait(problem, soon=True)
-    return Restart("it is its turn")
+    return Restart("it is this unit's turn")
 
 
 def _units_before_pause(view: View) -> list[str]:
@@ -131,7 +131,7 @@ def _before(view: View, cluster: Cluster) -> Wait | None:
         if rank > natural_order.key(view.controller_id) or (bag.code == view.code == bag.serves_with):
             continue
         if bag.code == view.code:
-            return Wait(f"{unit} first", unlimited=True)
+            return Wait(f"{unit} must restart first", unlimited=True)
         if not view.expired:
-            return Wait(f"{unit} first, for at most {DEADLINE_SECONDS / 60:g} minutes")
+            return Wait(f"{unit} must restart first (waiting up to {DEADLINE_SECONDS / 60:g} minutes)")
     return None

@@ -52,7 +52,7 @@ def is_its_turn(unit: ops.Unit, facts: Facts, report: HookStatus, *, resumes: bo
         if status is not None and status.cluster is not None and status.cluster.leader is not None:
             unwell_since = clock
         if status is not None and workload.is_taken_back(status.code):
-            logger.info("the refresh was taken back before controllerd restarted")
+            logger.info("the refresh was rolled back before controllerd restarted")
             workload.settle()
             return False
         match restarts.decide(dataclasses.replace(view, status=status, unwell_seconds=clock - unwell_since)):
@@ -60,7 +60,7 @@ def is_its_turn(unit: ops.Unit, facts: Facts, report: HookStatus, *, resumes: bo
                 if resumes and facts.relation is not None:
                     facts.relation.data[unit][db_cluster.RESUMED] = view.code
                 if status is not None and status.code == view.code != "":
-                    logger.info("controllerd has restarted by itself, and runs with the new code already")
+                    logger.info("controllerd has already restarted and is running the new code")
                     workload.settle()
                     return False
                 if status is not None and (run := runs.drain(planned_stop.REFRESH_SECONDS)) is not None:

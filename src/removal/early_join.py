@@ -55,7 +55,7 @@ def with_own_certificate(
     except (certificate_secret.Refused, signing.BadRequest, signing.BadClock) as error:
         logger.warning("this unit cannot sign its own certificate: %s", error)
         return pki
-    logger.info("units are leaving, and the leader unit may be one of them: this unit signs its own certificate")
+    logger.info("signing this unit's own certificate, because the leader unit may be among the units that are leaving")
     issued = certificates.Issued(signed, certificates.digest(request), authority.id, renew="")
     return msgspec.structs.replace(pki, issued={**pki.issued, own: issued})
 

@@ -63,10 +63,10 @@ def leave(charm: ops.CharmBase, relation: ops.Relation | None, revive: Callable[
             if has_left or is_free or last_copy.may_go(view := _view(charm.unit.name, app, refusal)):
                 return
         status = unit_status.one_line(
-            ops.MaintenanceStatus(f"leaves the cluster after {run}") if run else voting or last_copy.holding(view)
+            ops.MaintenanceStatus(f"will leave the cluster after {run}") if run else voting or last_copy.holding(view)
         )
         if status != shown:
-            logger.info("this unit %s", status.message)
+            logger.info("unit status: %s", status.message)
             charm.unit.status = shown = status  # Juju shows this at once.
         if run is None and voting is None and time.monotonic() >= deadline:  # controllerd ends the wait for a run.
             raise Unfinished(f"{charm.unit.name} {status.message}")
@@ -78,7 +78,7 @@ def _switch_over(successor: str) -> None:
     try:
         logger.info("%s", control_client.switch_over(paths.STATE_DIR, successor))
     except Failure as error:
-        logger.info("this unit leads the database for now: %s", error)
+        logger.info("switchover failed, so this unit is still the database leader: %s", error)
 
 
 def _view(unit: str, app: db_cluster.AppBag, refusal: str | None) -> last_copy.View:

@@ -90,14 +90,14 @@ def holding(view: View) -> ops.StatusBase:
     kind: type[ops.WaitingStatus | ops.BlockedStatus] = ops.BlockedStatus
     if view.goal is None:
         kind = ops.WaitingStatus
-        reason = "Juju does not say which units stay"
+        reason = "Juju has not reported which units are staying"
     elif view.held_on is not None:
         start = f"juju exec --machine {view.held_on} -- sudo rm {paths.STATE_DIR / hold.FILE_NAME}"
-        reason = f"controllerd is stopped on purpose; to start it: {start}"
+        reason = f"controllerd was stopped on purpose; to start it: {start}"
     elif view.node is None:
         reason = "controllerd does not answer: see `journalctl -u ha-controller`"
     elif not view.members:
-        reason = "the cluster has no leader: start the machines of the other units"
+        reason = "the cluster has no leader: start the other units' machines"
     elif has_successor(view):
         kind = ops.WaitingStatus
         reason = f"this unit {view.refusal or 'is leaving the cluster'}"

@@ -55,7 +55,7 @@ def take_over(model: ops.Model, facts: Facts) -> Facts:
     for entry in paths.STATE_DIR.iterdir():
         if entry.name not in _NOT_MOVED:
             entry.rename(target / entry.name)
-    logger.warning("the data in the storage is not used, and kept in %s: %s", target, reason)
+    logger.warning("not using the data found in the storage; moved it to %s: %s", target, reason)
     # Keep publishing the cluster's uuid. Otherwise the leader could found another cluster.
     disk = hook_facts.Identity(facts.disk.cluster_uuid if is_ours else "")
     own = UnitBag(address=own.address, storage=own.storage, former_members=own.former_members)
@@ -67,7 +67,7 @@ def objection(facts: Facts) -> str | None:
     found = facts.own.controller_id or (facts.on_disk.controller_id if facts.on_disk is not None else "")
     owner = facts.app.units.get(found, facts.unit)
     if found in facts.app.departed:
-        return f"controller {found} has departed for good"
+        return f"controller {found} has departed permanently"
     if facts.disk.has_left and facts.app.cluster_uuid:
         return f"controller {found} has left the cluster"
     if facts.own.controller_id:
@@ -92,15 +92,17 @@ def status(facts: Facts, node: Status | None) -> ops.StatusBase | None:
                 # Recovery refuses the identity of another cluster. Without it, the data gets this cluster's.
                 source = folder if old.cluster_uuid == cluster.uuid else folder / _DATA
                 return ops.BlockedStatus(
-                    f"{folder} may hold writes that the cluster lacks: move it away, or see in a dry run what"
-                    f" going back to it would discard: juju run {facts.unit} recover-cluster force=true from={source}"
+                    f"{folder} may contain writes that the cluster lacks: move it elsewhere, or preview what reverting"
+                    f" to it would discard: juju run {facts.unit} recover-cluster force=true from={source}"
                 )
         return None
     known = _read(_STORAGES, dict[str, str])
     here = {old.controller_id for old in aside.values()}
     awaited = (i for i in facts.own.former_members if facts.app.units.get(i) == "" and i not in here)
     wanted = [
-        name for i in awaited if (name := known.get(i, f"<that of controller {i}>")) not in facts.app.storages.values()
+        name
+        for i in awaited
+        if (name := known.get(i, f"<storage of controller {i}>")) not in facts.app.storages.values()
     ]
     is_member = bool(facts.disk.state)
     if not wanted or (is_member and (cluster is None or cluster.health != "no-quorum")):
@@ -108,7 +110,7 @@ def status(facts: Facts, node: Status | None) -> ops.StatusBase | None:
     attach = f"juju add-unit {facts.unit.rpartition('/')[0]} --attach-storage {' or '.join(wanted)}"
     override = f"juju run {facts.unit} rebuild-cluster force=true" if is_member else f"hactl recover, from {_ASIDE}/"
     return ops.BlockedStatus(
-        f"its storage {'may be' if is_member else 'is'} outdated: {attach}; if that is lost: {override}"
+        f"this unit's storage {'may be' if is_member else 'is'} outdated: {attach}; if that storage is lost: {override}"
     )
 
 
@@ -117,7 +119,11 @@ def note(node: Status | None) -> str | None:
     epoch = node.cluster.epoch if node is not None and node.cluster is not None else None
     folder = paths.STATE_DIR / _ASIDE
     ended = any(hook_facts.identity(old).epoch not in (None, epoch) for old in folder.glob("dqlite-*"))
-    return f"{folder} may hold writes that the cluster lacks: move it away when you are sure" if ended else None
+    return (
+        f"{folder} may contain writes that the cluster lacks: move it elsewhere once you are sure you don't need them"
+        if ended
+        else None
+    )
 
 
 def _read(name: str, kind: type[_T]) -> _T:

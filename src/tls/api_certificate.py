@@ -68,14 +68,16 @@ def sync(
     names = _names(charm, node.api_addresses, hostnames) if node is not None and hostnames is not None else ()
     asked = _asked(folder, names, served, now)
     if asked is None:
-        return "the API uses its own certificate until controllerd reports the API's addresses"
+        return "the API is using its own certificate until controllerd reports the API addresses"
     tls_relation.ask(charm, asked.request)
     problem = _install(charm, answers, asked, pki, served, now)
     if not problem:
         return None
     ends = _head(folder).ends
     shown = (
-        f"the API's certificate ends at {ends:%Y-%m-%d %H:%M} UTC" if now < ends else "the API uses its own certificate"
+        f"the API certificate expires at {ends:%Y-%m-%d %H:%M} UTC"
+        if now < ends
+        else "the API is using its own certificate"
     )
     return f"{shown}: {problem}"
 
@@ -90,7 +92,7 @@ def _names(charm: ops.CharmBase, addresses: Iterable[str], hostnames: Iterable[s
                 str(address) for address in charm.model.get_binding(tls_relation.ENDPOINT).network.ingress_addresses
             }
         except (ops.ModelError, ValueError) as error:  # ValueError: ops cannot parse an address in the reply.
-            logger.info("the certificate has no addresses from Juju: %s", error)
+            logger.info("cannot get addresses for the API certificate from Juju: %s", error)
     return tuple(sorted(own))
 
 
@@ -111,7 +113,7 @@ def _asked(folder: Path, names: tuple[str, ...], served: Header, now: datetime.d
 
     asked = Request(names, *external_ca.request(names))
     files.replace(folder / _REQUEST, msgspec.json.encode(asked))
-    logger.info("asking for a certificate of the API for %s", ", ".join(names))
+    logger.info("requesting an API certificate for %s", ", ".join(names))
     return asked
 
 
@@ -131,7 +133,7 @@ def _install(
     signed = answers.to(asked.request)
     if signed is None or signed.revoked:
         if served.request == digest(asked.request):
-            logger.warning("%s has withdrawn the certificate of the API", answers.app)
+            logger.warning("%s has withdrawn the API certificate", answers.app)
             (folder / _CERTIFICATE).unlink(missing_ok=True)
         return f"{_why_none(answers, asked, signed)}; {see}"
     link = pki.links.get(digest(signed.certificate))
@@ -146,18 +148,21 @@ def _install(
         external_ca.check(chain, asked.key, now)
     except external_ca.Unusable as error:
         if isinstance(error, external_ca.NoRoot) or (tls_relation.root(charm) and str(error) == "cannot be read"):
-            see = f"give the root as PEM: juju config {charm.app.name} {options.ROOT_CA}=@FILE"
-        return f"the one that {answers.app} has issued {error}; {see}"
+            see = f"provide the root certificate as PEM: juju config {charm.app.name} {options.ROOT_CA}=@FILE"
+        return f"the certificate issued by {answers.app} {error}; {see}"
     if link is None:
-        return f"the leader has not accepted the certificate of {answers.app} yet"
+        return f"the leader has not accepted the certificate from {answers.app} yet"
     begins = chain.certificate.not_valid_before_utc
     ends = chain.certificate.not_valid_after_utc
     head = Header(source, digest(asked.request), ends - (ends - begins) / 3, ends)
     text = "".join((chain.pem, link.certificate, *pki.chain, asked.key))
     if why := external_ca.refusal(text, "".join(pki.trusted)):
-        return f"python-libjuju and others that trust the cluster would refuse the one of {answers.app}: {why}; {see}"
+        return (
+            "python-libjuju and other clients that trust the cluster's CA would reject the certificate from"
+            f" {answers.app}: {why}; {see}"
+        )
     files.replace(folder / _CERTIFICATE, b"# " + msgspec.json.encode(head) + b"\n" + text.encode())
-    logger.info("the API shows a certificate of %s, valid until %s", answers.app, ends.isoformat())
+    logger.info("the API is serving a certificate from %s, valid until %s", answers.app, ends.isoformat())
     return None
 
 
@@ -165,8 +170,8 @@ def _why_none(answers: Answers, asked: Request, signed: Signed | None) -> str:
     if signed is not None:
         return f"{answers.app} has revoked the previous certificate"
     if refusal := answers.refusal(asked.request):
-        return f"{answers.app} refuses to issue one: {refusal}"
-    return f"{answers.app} has not issued one yet"
+        return f"{answers.app} refused to issue a certificate: {refusal}"
+    return f"{answers.app} has not issued a certificate yet"
 
 
 def _head(folder: Path) -> Header:

@@ -37,7 +37,7 @@ def add(charm: ops.CharmBase, pki: PublishedCertificates) -> PublishedCertificat
         try:
             authority = certificate_secret.Vault(charm.model).authority()
         except certificate_secret.Refused as error:
-            logger.warning("leader: no links for the certificates of the API: %s", error)
+            logger.warning("leader: cannot cross-sign the CA of the API certificates: %s", error)
             authority = None
         # Sign only with the authority that `pki` names. If the secret still has an older one, the next hook signs.
         if authority is not None and authority.id == pki.authority:
@@ -48,7 +48,7 @@ def add(charm: ops.CharmBase, pki: PublishedCertificates) -> PublishedCertificat
                     )
                     signed = signing.link_to(authority, chain.root, chain.certificate, *chain.between)
                 except (ValueError, TypeError) as error:  # The unit that requested this certificate reports it.
-                    logger.debug("leader: no link: %s", error)
+                    logger.debug("leader: cannot cross-sign a CA: %s", error)
                     continue
                 links[key] = Link(signed, authority.id, permits_intermediates=True)
     return msgspec.structs.replace(pki, links=dict(sorted(links.items())))

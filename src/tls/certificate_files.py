@@ -49,7 +49,7 @@ def request(state_dir: Path) -> str:
         text = signing.request(key)
     except (ValueError, TypeError):
         if key:
-            logger.warning("%s holds no private key: a new one is made", folder / KEY)
+            logger.warning("%s does not contain a private key: generating a new one", folder / KEY)
         key = signing.new_key()
         text = signing.request(key)
     files.replace(folder / KEY, key.encode())
@@ -87,11 +87,11 @@ def install(state_dir: Path, pki: PublishedCertificates, controller_id: str, now
         contents = {name: text.encode() for name, text in {**wanted, KEY: _read(folder / KEY)}.items()}
         cert_files.check(contents, controller_id).at(now)
     except cert_files.BadCredentials as error:
-        logger.warning("the certificate that was published is not used: %s", error)
-        return Installed(here, waiting=f"the certificate that was published is not used: {error}")
+        logger.warning("cannot use the published certificate: %s", error)
+        return Installed(here, waiting=f"cannot use the published certificate: {error}")
     for name, text in wanted.items():
         files.replace(folder / name, text.encode())
-    logger.info("certificate %s of authority %s is in place", certificates.digest(issued.certificate), issued.authority)
+    logger.info("installed certificate %s, signed by CA %s", certificates.digest(issued.certificate), issued.authority)
     return Installed(certificates.digest(issued.certificate), changed=True)
 
 

@@ -66,13 +66,13 @@ class Vault:
         """As `issue`, but raises ops.ModelError if Juju refuses the secret."""
         held = self._read()
         if held is None and pki.authority:
-            logger.warning("the secret of authority %s is gone: another authority takes over", pki.authority)
+            logger.warning("the secret of CA %s is missing: creating a new CA", pki.authority)
         try:
             fresh, authority, problems = certificates.issue(pki, held, units, departed, now)
         except signing.BadClock as error:
             return pki, [str(error)]
         if authority != held:
-            logger.info("authority %s signs from now on", authority.id)
+            logger.info("CA %s now signs the certificates", authority.id)
             fresh = msgspec.structs.replace(fresh, secret=self._write(authority) or pki.secret)
         return fresh, problems
 
@@ -86,7 +86,7 @@ class Vault:
             return None
         except (KeyError, ValueError) as error:
             # Log only the class of the error, because its text may contain the key.
-            logger.warning("the secret %s cannot be read (%s): a new authority is made", LABEL, type(error).__name__)
+            logger.warning("secret %s cannot be read (%s): creating a new CA", LABEL, type(error).__name__)
             return None
 
     def _write(self, authority: Authority) -> str:
@@ -114,8 +114,8 @@ class Vault:
 
 
 def _refused(error: ops.ModelError) -> Refused:
-    reason = " ".join(str(error).split()) or "it is gone"
-    return Refused(f"secret {LABEL}: {reason}; see its owner with `juju secrets`")
+    reason = " ".join(str(error).split()) or "not found"
+    return Refused(f"secret {LABEL}: {reason}; check its owner with `juju secrets`")
 
 
 def track_newest_revision(event: ops.SecretChangedEvent) -> None:
@@ -124,7 +124,9 @@ def track_newest_revision(event: ops.SecretChangedEvent) -> None:
         try:
             event.secret.get_content(refresh=True)
         except ops.ModelError as error:
-            logger.info("this unit can no longer read the secret %s, and follows no revision of it: %s", LABEL, error)
+            logger.info(
+                "this unit can no longer read secret %s and is not tracking any of its revisions: %s", LABEL, error
+            )
 
 
 def forget_old_revision(event: ops.SecretRemoveEvent) -> None:
@@ -137,6 +139,6 @@ def forget_old_revision(event: ops.SecretRemoveEvent) -> None:
     try:
         event.remove_revision()  # type: ignore[no-untyped-call]  # ops leaves it without annotations.
     except ops.ModelError as error:
-        logger.warning("revision %d of the secret %s is not removed: %s", event.revision, LABEL, error)
+        logger.warning("cannot remove revision %d of secret %s: %s", event.revision, LABEL, error)
     else:
-        logger.info("revision %d of the secret %s is removed", event.revision, LABEL)
+        logger.info("removed revision %d of secret %s", event.revision, LABEL)

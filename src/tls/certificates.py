@@ -120,9 +120,12 @@ def settle(pki: PublishedCertificates, units: Mapping[str, CertificateRequest | 
 def against_rotation(pki: PublishedCertificates) -> str | None:
     """Return why the certificate authority cannot be rotated now; None if it can."""
     if not pki.authority:
-        return "there is no authority yet: wait for the first certificates"
+        return "the cluster has no CA yet: wait for the first certificates to be issued"
     if len(pki.trusted) > 1:
-        return "the last rotation has not ended: a unit still uses an earlier certificate; wait until it has run a hook"
+        return (
+            "the previous rotation has not finished: a unit is still using an old certificate;"
+            " wait for it to run a hook"
+        )
     return None
 
 
@@ -140,17 +143,17 @@ def due(
     """Return why the authority's key is needed now, one sentence for each reason; [] if it is not needed."""
     today = now.date().isoformat()
     lost = natural_order.sort(set(pki.issued) & set(departed))
-    reasons = [f"controller {i} departed with a certificate: a new authority takes over" for i in lost]
+    reasons = [f"controller {i} departed with a valid certificate: rotating the CA" for i in lost]
     if pki.authority and today >= pki.renew:
-        reasons.append("the authority expires soon: a new one takes over")
+        reasons.append("the CA expires soon: rotating it")
     for controller_id, applicant in units.items():
         if applicant is None or not applicant.request:
             continue
         issued = pki.issued.get(controller_id)
         if issued is None:
-            reasons.append(f"controller {controller_id} asks for a certificate")
+            reasons.append(f"controller {controller_id} has requested a certificate")
         elif issued.request != digest(applicant.request):
-            reasons.append(f"controller {controller_id} has another key")
+            reasons.append(f"controller {controller_id} has a new key")
         elif issued.authority != pki.authority or today >= issued.renew:
             reasons.append(f"controller {controller_id} needs a newer certificate")
     return reasons

@@ -72,7 +72,7 @@ def read(charm: ops.CharmBase) -> Answers | None:
     try:
         return parse(relation.app.name, relation.data[relation.app])
     except ops.ModelError as error:  # Juju 3.6 still lists a relation whose other side was removed by force.
-        return Answers(relation.app.name, problem=f"what {relation.app.name} has published cannot be read ({error})")
+        return Answers(relation.app.name, problem=f"the data published by {relation.app.name} cannot be read ({error})")
 
 
 def root(charm: ops.CharmBase) -> str:
@@ -89,7 +89,7 @@ def parse(app: str, bag: Mapping[str, str]) -> Answers:
             msgspec.json.decode(bag.get("request_errors", "[]"), type=tuple[Refusal, ...]),
         )
     except (msgspec.DecodeError, RecursionError) as error:
-        return Answers(app, problem=f"what {app} has published cannot be read ({error})")
+        return Answers(app, problem=f"the data published by {app} cannot be read ({error})")
 
 
 def ask(charm: ops.CharmBase, request: str) -> None:

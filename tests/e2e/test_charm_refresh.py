@@ -202,7 +202,7 @@ def test_broken_refresh_stops_one_unit_and_next_refresh_repairs_it(client: Clien
 
     with watched(client, tmp_path) as files:
         client.call("refresh", app=APP, path=str(version(tmp_path / "broken", "raise SystemExit(1)\n")))
-        waiting = f"restart pending: {UNITS[0]} first"
+        waiting = f"restart pending: {UNITS[0]} must restart first"
         client.wait(
             lambda status: all(message(status, unit) == waiting for unit in UNITS[1:]), 60, "the others to wait"
         )
@@ -299,7 +299,7 @@ def refresh_with_pause(client: Client) -> None:
     client.call("config", app=APP, changes={"pause-after-unit-refresh": "first"})
     client.call("start-juju")
     paused = f"restart pending: paused after {UNITS[0]}; to continue: juju run {UNITS[1]} resume-refresh"
-    waiting = f"restart pending: {UNITS[1]} first"
+    waiting = f"restart pending: {UNITS[1]} must restart first"
     client.wait(
         # The third unit's hook may end after the second one's.
         lambda status: message(status, UNITS[1]) == paused and message(status, UNITS[2]).startswith(waiting),

@@ -89,7 +89,7 @@ def test_stop_service_survives_reboot_and_unit_rejoins_after_restore(three_units
     client.wait_settled(180)
     assert client.exec(UNITS[2], ["systemctl", "start", "ha-controller"]).returncode != 0
     assert client.exec(UNITS[2], ["systemctl", "is-active", "ha-controller"]).stdout.strip() != "active"
-    assert operator.message(UNITS[2]).startswith("maintenance: controllerd is stopped on purpose")
+    assert operator.message(UNITS[2]).startswith("maintenance: controllerd was stopped on purpose")
 
     # The other two have a leader. Their data yields to the backup.
     *plan, restore = commands("backup", "Restore")

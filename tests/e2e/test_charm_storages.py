@@ -101,7 +101,7 @@ def test_the_command_in_the_status_recovers_a_storage_of_another_cluster(client:
     client.call("add-unit", app=APP)
     client.wait(lambda status: charm_run.has_voters(status, 1), 120, "an empty cluster")
     client.call("add-unit", app=APP, attach_storage=["data/0"])
-    advice = message(client.wait(lambda status: "may hold writes" in message(status), 120, "the advice"))
+    advice = message(client.wait(lambda status: "may contain writes" in message(status), 120, "the advice"))
 
     dry_run = run(advice)
     assert has_facts(dry_run["lost"], "/var/lib/ha-controller:", f"{APP}/1:")

@@ -171,7 +171,10 @@ def test_a_run_finishes_before_its_unit_is_removed(deployment: Deployment, tmp_p
     (staying,) = set(app.units()) - {leaving}
 
     app.juju.remove_unit(leaving)
-    until("the reason in the status", lambda: "leaves the cluster after waiting for job census" in app.message(leaving))
+    until(
+        "the reason in the status",
+        lambda: "will leave the cluster after waiting for job census" in app.message(leaving),
+    )
     app.on(leaving, "touch", f"/run/finish-{run['id']}")
     app.settle(1)
 

@@ -163,8 +163,8 @@ def test_two_addresses_block_and_status_names_both_and_the_remedy(machine: Machi
     out = machine.run(machine.context.on.config_changed(), state(relation(), "10.0.0.4/24", "10.0.9.4/24"))
 
     assert out.unit_status == ops.BlockedStatus(
-        "several local-cloud addresses: 10.0.0.4 (eth0, 10.0.0.0/24); 10.0.9.4 (eth1, 10.0.9.0/24);"
-        f" run `juju bind {APP} db-cluster=<space>`"
+        f"run `juju bind {APP} db-cluster=<space>` to choose between several local-cloud addresses:"
+        " 10.0.0.4 (eth0, 10.0.0.0/24); 10.0.9.4 (eth1, 10.0.9.0/24)"
     )
     assert own_bag(out).address == ""
     assert app_bag(out).unresolved == ("0",)
@@ -309,4 +309,4 @@ def test_unit_with_a_departed_id_is_blocked(machine: Machine):
     out = machine.run(machine.context.on.update_status(), state(relation(gone, OWN), "10.0.0.4/24", leader=False))
 
     assert isinstance(out.unit_status, ops.BlockedStatus)
-    assert "remove this unit, add another" in out.unit_status.message
+    assert "remove this unit and add a new one" in out.unit_status.message

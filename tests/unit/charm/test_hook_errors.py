@@ -17,6 +17,7 @@ import charm
 import workload
 from dbaccessor.support import files
 from fakes.charm_machine import AUTHORITY, FOUNDED, OWN, REQUEST, SECRET, Machine, app_bag, own_bag, relation, state
+from message_facts import has_facts
 from removal import handover
 from tls import certificate_secret, certificates
 
@@ -67,7 +68,7 @@ def test_no_hook_fails_because_of_the_disk(
     out = machine.run(getattr(machine.context.on, event)(), given)
 
     assert out.unit_status.name == "blocked"
-    assert f"the disk of {machine.root}" in out.unit_status.message
+    assert has_facts(out.unit_status.message, "the disk", machine.root)
 
 
 def test_another_error_still_fails_the_hook(machine: Machine, given: testing.State, monkeypatch: pytest.MonkeyPatch):

@@ -54,11 +54,11 @@ def test_all_bad_values_are_named_at_once_and_change_nothing(machine: Machine):
 
     assert isinstance(out.unit_status, ops.BlockedStatus)
     latency, lease, level, space, port, *_ = out.unit_status.message.split("; ")
-    assert has_facts(latency, "network-latency-ms", 2000, "5...1000")
-    assert has_facts(lease, "lease-seconds", 4, "5...300")
+    assert has_facts(latency, "network-latency-ms", 2000, "5 to 1000")
+    assert has_facts(lease, "lease-seconds", 4, "5 to 300")
     assert has_facts(level, "log-level", "loud", "debug", "info", "warning", "error")
     assert has_facts(space, "juju-mgmt-space", "Mgmt", 250, "lower case")
-    assert has_facts(port, "api-port", 0, "1...65535")
+    assert has_facts(port, "api-port", 0, "1 to 65535")
     assert paths.UNIT_FILE.read_text() == before
     assert "--log-level warning" in before
     assert on_disk(machine).network_latency_ms == 50
@@ -149,4 +149,4 @@ def test_invalid_api_hostnames_are_reported_and_ignored(typed: str):
 
     assert found.hostnames is None
     (problem,) = found.problems
-    assert has_facts(problem, "api-hostnames", typed, "host names")
+    assert has_facts(problem, "api-hostnames", typed, "hostnames")

@@ -12,7 +12,7 @@ from controller.unit import hold
 from fakes.charm_machine import FOUNDED, OWN, Machine, own_bag, relation, state
 from options import Options
 
-HELD = ops.MaintenanceStatus("controllerd is stopped on purpose; to start it: juju run control/0 start-service")
+HELD = ops.MaintenanceStatus("controllerd was stopped on purpose; to start it: juju run control/0 start-service")
 
 
 @pytest.fixture
@@ -59,7 +59,7 @@ def test_start_service_ends_the_hold(machine: Machine, stopped: testing.State):
     with machine.controllerd:
         out = machine.run(machine.context.on.action("start-service"), stopped)
 
-    assert machine.context.action_results == {"result": "controllerd runs"}
+    assert machine.context.action_results == {"result": "controllerd is running"}
     assert (machine.systemd.running, out.unit_status) == (True, ops.ActiveStatus("leader, 1/1 nodes"))
 
 
@@ -96,5 +96,5 @@ def test_a_service_that_does_not_stop_fails_the_action(machine: Machine):
     given = machine.run(machine.context.on.start(), state(relation(FOUNDED, OWN), "10.0.0.4/24"))
     machine.systemd.refuses = True
 
-    with pytest.raises(testing.ActionFailed, match="may still run: stop failed"):
+    with pytest.raises(testing.ActionFailed, match="may still be running: stop failed"):
         machine.run(machine.context.on.action("stop-service"), given)

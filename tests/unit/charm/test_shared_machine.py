@@ -14,7 +14,7 @@ from db_cluster import UnitBag
 from fakes.charm_machine import APP, FOUNDED, OWN, Machine, app_bag, on_disk, own_bag, relation, relation_of, state
 from message_facts import has_facts
 
-BLOCKED = ops.BlockedStatus(f"{APP}/0 uses this machine: remove {APP}/1, and add a unit on another machine")
+BLOCKED = ops.BlockedStatus(f"{APP}/0 already uses this machine: remove {APP}/1 and add a unit on another machine")
 
 
 @pytest.fixture
@@ -85,7 +85,7 @@ def test_second_unit_as_leader_leaves_an_app_bag_of_a_later_charm_unchanged(take
 
 def test_actions_of_the_second_unit_do_not_reach_the_first(taken: Machine):
     for action in ("rebuild-cluster", "stop-service", "get-cluster"):
-        with taken.controllerd, pytest.raises(testing.ActionFailed, match=f"{APP}/0 uses this machine"):
+        with taken.controllerd, pytest.raises(testing.ActionFailed, match=f"{APP}/0 already uses this machine"):
             taken.run(taken.context.on.action(action), second())
 
     assert (taken.systemd.calls, taken.controllerd.requests) == ([], [])

@@ -72,7 +72,9 @@ def test_unit_with_data_on_the_machine_stays_there_and_reports_it(machine: Machi
         out = machine.run(machine.context.on.storage_attached(DATA), given)
 
     assert not machine.state_dir.is_symlink()
-    assert has_facts(out.unit_status.message, "not in the storage", f"juju add-unit {APP}", f"juju remove-unit {APP}/0")
+    assert has_facts(
+        out.unit_status.message, "not in the data storage", f"juju add-unit {APP}", f"juju remove-unit {APP}/0"
+    )
 
 
 def test_a_new_unit_continues_as_the_controller_whose_data_it_gets(new: Machine):
@@ -138,7 +140,12 @@ def test_data_of_another_cluster_is_put_aside_and_not_shown(new: Machine):
     ("state_of_node", "names", "wanted", "local_id"),
     [
         ("member", {"0": "data/90"}, "may be outdated: juju add-unit control --attach-storage data/90;", "1"),
-        ("member", {}, "--attach-storage <that of controller 0>; if that is lost: juju run control/0 rebuild", "1"),
+        (
+            "member",
+            {},
+            "--attach-storage <storage of controller 0>; if that storage is lost: juju run control/0 rebuild",
+            "1",
+        ),
         ("left", {"0": "data/90", "1": f"data/{DATA.index}"}, "is outdated: juju add-unit control", "1000"),
     ],
 )
@@ -191,7 +198,7 @@ def test_leaving_unit_keeps_its_data_in_the_detached_storage(new: Machine):
     new.run(new.context.on.remove(), taken)
 
     assert "POST /leave" in new.controllerd.requests
-    assert out.unit_status == ops.MaintenanceStatus("data left in the storage data")
+    assert out.unit_status == ops.MaintenanceStatus("data left in the storage volume named data")
     assert not new.systemd.running
     assert not new.state_dir.is_symlink()
     assert (folder(new) / "precious").read_text() == "data"
@@ -321,6 +328,6 @@ def test_status_advises_a_dry_run_until_the_cluster_is_recovered_from_the_old_da
         old_storage.mark_recovered(new.state_dir, old / source)
         after = new.run(new.context.on.update_status(), given).unit_status
 
-    assert has_facts(before.message, "dry run", "recover-cluster")
+    assert has_facts(before.message, "preview", "recover-cluster")
     assert "apply=" not in before.message
     assert before.name == "blocked" != after.name

@@ -82,10 +82,10 @@ def test_a_switchover_hands_leadership_from_this_unit_to_another(machine: Machin
 @pytest.mark.parametrize(
     ("members", "leader", "silent", "reason"),
     [
-        (3, "1", None, with_facts("not lead", f"juju run {APP}/1 switchover")),
+        (3, "1", None, with_facts("not the database leader", f"juju run {APP}/1 switchover")),
         (3, None, None, "the cluster has no leader"),
-        (3, "0", 2, "controller 2 does not answer"),
-        (2, "0", None, "with two controllers, both must run"),
+        (3, "0", 2, "controller 2 is not responding"),
+        (2, "0", None, "with only two controllers, both must keep running"),
     ],
 )
 def test_unsafe_switchover_is_refused(
@@ -116,10 +116,10 @@ def test_pre_refresh_check_lists_every_obstacle(machine: Machine):
         machine.run(check, state(relation(FOUNDED, ready, unit1=ready, unit2=ready)))
 
     silent, outdated, stopped = refused.value.message.split("; ")
-    assert has_facts(silent, "controller 2", "not answer", "revive", "remove")
+    assert has_facts(silent, "controller 2", "not responding", "bring it back up", "remove")
     assert has_facts(outdated, f"{APP}/1", "not restarted")
     assert has_facts(stopped, f"{APP}/2", "stopped", f"juju run {APP}/2 start-service")
-    assert machine.context.action_results["result"] == "ready; the units restart one by one"
+    assert machine.context.action_results["result"] == "ready; the units will restart one at a time"
     assert machine.context.action_results["next"].startswith(f"juju refresh {APP} --path")
 
 
@@ -147,7 +147,7 @@ def test_rotate_certificates_runs_on_leader_one_at_a_time(machine: Machine):
         machine.run(rotate, dataclasses.replace(given, leader=False, secrets=set()))
     out = machine.run(rotate, given)
     authority = machine.context.action_results["authority"]
-    with pytest.raises(testing.ActionFailed, match="the last rotation has not ended"):
+    with pytest.raises(testing.ActionFailed, match="the previous rotation has not finished"):
         machine.run(rotate, out)
 
     assert app_bag(out).pki.authority == authority != FOUNDED.pki.authority
@@ -214,7 +214,7 @@ def test_each_user_has_a_registration_file_of_their_own(machine: Machine, user: 
 
 @pytest.mark.parametrize(
     ("members", "silent", "careful"),
-    [(1, 0, "the quorum is lost"), (3, 1, "the quorum is lost"), (3, 0, "stopping one more"), (5, 0, "")],
+    [(1, 0, "quorum is lost"), (3, 1, "quorum is lost"), (3, 0, "stopping one more"), (5, 0, "")],
 )
 def test_stop_service_warns_when_it_costs_the_quorum(machine: Machine, members: int, silent: int, careful: str):
     machine.controllerd.serve(members=members)
@@ -274,7 +274,7 @@ def test_action_without_controllerd_fails_with_a_remedy(machine: Machine, action
 @pytest.mark.parametrize(
     ("change", "reason"),
     [
-        (lambda status: status.pop("cluster"), "in no cluster"),
+        (lambda status: status.pop("cluster"), "not in a cluster"),
         (lambda status: status["cluster"]["members"][2].update(role="spare"), "2 of 3 voters"),
         (lambda status: status.update(workers={"problem": "census fails"}), "census fails"),
     ],
@@ -295,7 +295,7 @@ def test_pre_refresh_check_names_a_second_unit_on_a_machine(machine: Machine):
         machine.run(machine.context.on.action("pre-refresh-check"), given)
 
 
-@pytest.mark.parametrize(("app", "reason"), [(None, "no authority yet"), (FOUNDED, "no new authority yet")])
+@pytest.mark.parametrize(("app", "reason"), [(None, "no CA yet"), (FOUNDED, "new CA has not been created yet")])
 def test_rotate_certificates_fails_without_an_authority_or_a_writable_secret(machine: Machine, app, reason: str):
     machine.units(0, 1)
     foreign = dataclasses.replace(SECRET, owner=None)
@@ -308,5 +308,5 @@ def test_rotate_certificates_fails_without_an_authority_or_a_writable_secret(mac
 def test_start_service_fails_if_controllerd_does_not_start(machine: Machine):
     machine.systemd.refuses = True
 
-    with pytest.raises(testing.ActionFailed, match=with_facts("not start", "journalctl")):
+    with pytest.raises(testing.ActionFailed, match=with_facts("failed to start", "journalctl")):
         machine.run(machine.context.on.action("start-service"), state(None))

@@ -87,7 +87,7 @@ def test_restore_runs_when_apply_names_the_unit(machine: Machine, hactl: Hactl, 
     results = run(machine, "restore-backup", file=str(file), apply="control/0", new_cluster=True)
 
     assert hactl.calls == [f"restore --put-aside --force --new-cluster --format json -- {file}"]
-    assert results["done"] == f"{file} is restored: 2 databases, 7 rows"
+    assert results["done"] == f"{file} was restored: 2 databases, 7 rows"
     assert results["old-data"] == str(machine.state_dir / "aside")
     assert machine.context.action_logs == ["prod: 4 rows so far"]
     replacing = ops.MaintenanceStatus("replacing the cluster's data")
@@ -108,7 +108,7 @@ def test_restore_names_the_databases_that_it_removes(machine: Machine, hactl: Ha
 @pytest.mark.parametrize("apply", ["true", "control/1"])
 def test_apply_must_name_the_unit_that_runs_the_action(machine: Machine, hactl: Hactl, action: str, apply: str):
     """If several units applied it, each would begin an epoch of the same number, and no cluster would yield."""
-    with pytest.raises(testing.ActionFailed, match="say apply=control/0"):
+    with pytest.raises(testing.ActionFailed, match="pass apply=control/0"):
         run(machine, action, apply=apply, **({"file": "/x"} if action == "restore-backup" else {}))
 
     assert hactl.calls == []

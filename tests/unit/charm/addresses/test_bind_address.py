@@ -92,9 +92,9 @@ def test_none_local_names_each_address_its_reason_and_the_remedy():
 
     assert isinstance(choice, NoneLocal)
     reason = choice.reason("control")
-    assert has_facts(reason, "no local-cloud address", "juju bind control db-cluster=<space>")
+    assert has_facts(reason, "juju bind control db-cluster=<space>", "no local-cloud address")
     assert has_facts(reason, "8.8.8.8", "eth2", "8.8.8.0/24", "public", "fe80::1", "eth0", "fe80::/64", "link-local")
-    assert has_facts(reason, "node.example", "eth3", "not an address")
+    assert has_facts(reason, "node.example", "eth3", "not a bindable address")
 
 
 def test_two_local_addresses_are_ambiguous_and_name_the_remedy():
@@ -104,8 +104,8 @@ def test_two_local_addresses_are_ambiguous_and_name_the_remedy():
     assert choice.candidates == (ETH0, ETH1)
     assert choice.rejected == (PUBLIC,)
     assert choice.reason("control") == (
-        "several local-cloud addresses: 10.0.0.4 (eth0, 10.0.0.0/24); 10.0.9.4 (eth1, 10.0.9.0/24);"
-        " run `juju bind control db-cluster=<space>`"
+        "run `juju bind control db-cluster=<space>` to choose between several local-cloud addresses:"
+        " 10.0.0.4 (eth0, 10.0.0.0/24); 10.0.9.4 (eth1, 10.0.9.0/24)"
     )
 
 

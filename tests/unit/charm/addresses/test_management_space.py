@@ -68,7 +68,7 @@ def test_failed_network_get_waits_and_requests_no_subnet(failure: str):
 
     assert (request.subnets, request.blocked) == ((), "")
     assert (failure or "no address on the management binding") in request.waiting
-    assert "agents get all of this unit's addresses" in request.waiting
+    assert "agents get all of its addresses" in request.waiting
 
 
 # Through one hook.
@@ -192,4 +192,4 @@ def test_a_binding_that_agents_cannot_dial_blocks_the_unit(machine: Machine):
     out = machine.run(machine.context.on.config_changed(), given("mgmt", "127.0.0.1/8", leader=False))
 
     assert isinstance(out.unit_status, ops.BlockedStatus)
-    assert has_facts(out.unit_status.message, "juju-mgmt-space", "127.0.0.1", "juju bind")
+    assert has_facts(out.unit_status.message, "juju-mgmt-space", "juju bind", "127.0.0.1")

@@ -189,7 +189,7 @@ def test_an_application_waits_until_controllerd_can_answer(machine: Machine, cod
 
     assert bag(out) == {}
     assert machine.controllerd.shown[-1]["clients"] == "", "it asks for another hook"
-    waiting = testing.WaitingStatus(r"related applications wait for access to the API: the API is not \x1b[2Kserved")
+    waiting = testing.WaitingStatus(r"related applications are waiting for API access: the API is not \x1b[2Kserved")
     assert (out.unit_status == waiting) == is_shown
     logged = [line.message for line in machine.context.juju_log if "users of related applications" in line.message]
     assert [line for line in logged if not line.isprintable() or r"\x1b[2Kserved" not in line] == []

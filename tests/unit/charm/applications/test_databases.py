@@ -347,7 +347,7 @@ def test_an_application_waits_while_controllerd_is_of_an_earlier_version(machine
     out = relate(machine, SHOP)
 
     assert "database" not in bag(out)
-    assert out.unit_status.message.startswith("shop waits for its database")
+    assert out.unit_status.message.startswith("shop is waiting for its database")
     assert machine.controllerd.shown[-1]["clients"] == ""
 
 
@@ -355,7 +355,7 @@ def test_the_size_limit_is_the_last_valid_option(machine, served):
     for value in (50, 0):
         out = again(machine, served, config={"application-database-mib": value})
         assert granted()[0].max_mib == 50
-    assert "set it to 1...5120" in out.unit_status.message
+    assert "set it to a value from 1 to 5120" in out.unit_status.message
 
 
 def test_an_application_keeps_its_database_if_the_peer_keys_cannot_be_read(machine):
@@ -379,4 +379,4 @@ def test_a_database_that_got_another_owner_since_the_records_were_read_is_not_gr
 
     assert "database" not in bag(out)
     assert not granted()
-    assert has_facts(out.unit_status.message, "shop waits", "app-shop", "another owner")
+    assert has_facts(out.unit_status.message, "shop is waiting", "app-shop", "another owner")

@@ -188,7 +188,7 @@ def test_backup_timer_follows_the_schedule_option(unit: Machine):
 def test_a_timer_that_does_not_start_is_named_in_the_status(unit: Machine):
     unit.timer.refuses = True
 
-    assert "no scheduled backups: see `systemctl status ha-controller-backup.timer`" in status_of(
+    assert "backups are not scheduled: see `systemctl status ha-controller-backup.timer`" in status_of(
         unit, **{"backup-schedule": "hourly"}
     )
 

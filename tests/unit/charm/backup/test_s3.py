@@ -48,15 +48,15 @@ def parse(environment=None, **changes: str) -> s3_settings.Access:
 @pytest.mark.parametrize(
     ("changes", "reason"),
     [
-        ({"bucket": "", "secret_key": " "}, "has not given bucket, secret-key yet"),
-        ({"endpoint": "http://[::1:9000"}, "its endpoint is no URL"),
+        ({"bucket": "", "secret_key": " "}, "has not provided bucket, secret-key yet"),
+        ({"endpoint": "http://[::1:9000"}, "its endpoint is not a valid URL"),
         (
             {"endpoint": "https://user:password@s3.example.com"},
-            "its endpoint is no URL such as https://s3.example.com$",
+            "its endpoint is not a valid URL, such as https://s3.example.com$",
         ),
         ({"region": "eu\u2013west\u20131"}, with_facts("region", "ASCII")),
         ({"tls_ca_chain": '["x"]'}, "its tls-ca-chain is not a list of certificates"),
-        ({"attributes": '["encrypted"]'}, "its attributes are no list of HEADER=VALUE"),
+        ({"attributes": '["encrypted"]'}, "its attributes are not a list of HEADER=VALUE pairs"),
     ],
 )
 def test_missing_or_invalid_s3_settings_are_reported(changes: dict[str, str], reason: str):
@@ -120,7 +120,7 @@ def test_s3_keys_are_root_only_and_deleted_with_the_relation(machine: Machine):
         (asked,) = out.get_relations("s3-credentials")
         assert json.loads(asked.local_app_data["requested-secrets"]) == ["access-key", "secret-key"]
         assert "bucket" not in asked.local_app_data, "a name with the relation's id would change with the relation"
-        assert "no backups go to S3: Could not connect" in out.unit_status.message
+        assert "cannot back up to S3: Could not connect" in out.unit_status.message
 
         ended = machine.run(machine.context.on.relation_broken(asked), out)
 
@@ -145,9 +145,9 @@ def test_a_backup_that_does_not_reach_its_bucket_has_failed(machine: Machine, ba
     monkeypatch.setattr(s3, "ATTEMPTS", 1)
     machine.controllerd.serve()
     with machine.controllerd:
-        assert "no backups go to S3: " in offer(machine, bag)
+        assert "cannot back up to S3: " in offer(machine, bag)
 
-        with pytest.raises(testing.ActionFailed, match="is made, but it is not in S3"):
+        with pytest.raises(testing.ActionFailed, match="was created, but it could not be uploaded to S3"):
             run(machine, "create-backup")
         assert scheduled.main("control/0", 1) == 1
         assert "backup failed at" in archives.last_backup.note()
@@ -196,7 +196,7 @@ def test_upload_applies_attributes_retries_and_verifies(tmp_path: Path):
     with s3_server.serving(FaultyS3) as server:
         server.uploads = []
         access = parse(endpoint=server.url, attributes=attributes, storage_class="standard_ia")
-        with pytest.raises(Failure, match="damaged is not what was sent"), s3.opened(access) as bucket:
+        with pytest.raises(Failure, match="damaged differs from the uploaded file"), s3.opened(access) as bucket:
             bucket.put("whole", tmp_path / "file")
             bucket.put("damaged", tmp_path / "file")
 
@@ -303,7 +303,7 @@ def test_any_other_redirect_names_the_region_or_the_target(aws: FakeAws, endpoin
 def test_an_attribute_that_an_upload_cannot_have_is_refused_before_any_request(header: str):
     access = parse(endpoint="http://127.0.0.1:9", attributes=f"{header}=*")
 
-    with pytest.raises(Failure, match=f"`attributes` has {header.lower()}, .*: remove it"), s3.opened(access):
+    with pytest.raises(Failure, match=f"`attributes` contains {header.lower()}, .*: remove it"), s3.opened(access):
         pass
 
 
@@ -326,7 +326,7 @@ def test_damaged_s3_settings_are_named_by_a_listing_and_by_a_download(machine: M
     paths.S3_ACCESS.write_text("{")
 
     assert "cannot be read" in run(machine, "list-backups")["s3-problem"]
-    with pytest.raises(Failure, match=with_facts("not fetched", "cannot be read")):
+    with pytest.raises(Failure, match=with_facts("could not be downloaded", "cannot be read")):
         archives.fetched("20261221T033000Z-4f1c9a2e-1.tar")
     assert not list(paths.BACKUPS.glob("*.tar"))
 

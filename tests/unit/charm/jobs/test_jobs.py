@@ -38,11 +38,11 @@ def test_values_stay_as_they_were_typed():
     ("text", "problem"),
     [
         ("census: {url: hidden", "is not YAML in line 1"),
-        ("census.url=hidden", "its text is no mapping"),
-        ("census: [hidden]", "the job census is no mapping"),
+        ("census.url=hidden", "its value is not a mapping"),
+        ("census: [hidden]", "job census is not a mapping"),
         ("census: {urls: [hidden]}", with_facts("urls", "census", "list", "quotes")),
         ("census: &a {url: *a}", with_facts("url", "census", "mapping")),
-        ("census: {url: hidden, url: b}", "the job census has url twice"),
+        ("census: {url: hidden, url: b}", "job census contains url twice"),
         ('census: {url: "hidden\\ud83d"}', with_facts("url", "census", "escape")),
     ],
 )
@@ -60,7 +60,7 @@ def test_secret_from_a_file_is_decoded_as_by_hactl(encoding: str):
 
 @pytest.mark.parametrize("encoding", ["cp1252", "utf-16"])
 def test_secret_that_juju_has_damaged_is_refused(encoding: str):
-    with pytest.raises(settings.Invalid, match="census-token is not text in UTF-8"):
+    with pytest.raises(settings.Invalid, match="census-token is not valid UTF-8"):
         settings.secret_text("census-token", "äöword".encode(encoding).decode(errors="replace"))
 
 
@@ -102,7 +102,7 @@ def test_bad_options_block_the_unit_and_keep_the_previous_values(machine: Machin
     status = machine.run(changed, configured("census: 6", secret, is_granted=False)).unit_status
 
     assert status.name == "blocked"
-    assert "option job-settings: the job census is no mapping" in status.message
+    assert "option job-settings: job census is not a mapping" in status.message
     assert f"juju grant-secret {secret.id} {APP}" in status.message
     assert has_facts(status.message, "old secrets", f"juju config {APP} --reset job-secrets")
     assert charm_settings.read(machine.state_dir) == before
@@ -199,7 +199,7 @@ def test_runs_are_shown_with_their_unit_and_output(machine: Machine, action: str
 
 
 def test_move_job_to_an_unknown_unit_names_the_units(machine: Machine):
-    with pytest.raises(testing.ActionFailed, match=f"{APP}/7 is no unit .* one of {APP}/0, {APP}/1"):
+    with pytest.raises(testing.ActionFailed, match=f"{APP}/7 is not a unit .* one of {APP}/0, {APP}/1"):
         act(machine, "move-job", [], name="census", to=f"{APP}/7")
 
 
@@ -227,7 +227,7 @@ def test_during_a_refresh_only_packages_with_jobs_are_installed_and_removed(mach
 
 
 @pytest.mark.parametrize(
-    ("file", "reason"), [("census.whl", "full path"), (__file__, "no wheel")], ids=["path", "text"]
+    ("file", "reason"), [("census.whl", "absolute path"), (__file__, "no wheel")], ids=["path", "text"]
 )
 def test_install_workers_refuses_a_bad_file(machine: Machine, file: str, reason: str):
     with pytest.raises(testing.ActionFailed, match=reason):
@@ -236,7 +236,7 @@ def test_install_workers_refuses_a_bad_file(machine: Machine, file: str, reason:
 
 @pytest.mark.parametrize(
     ("action", "script", "reason"),
-    [("list-jobs", "echo 'hactl: no quorum' >&2; exit 4", "no quorum"), ("list-workers", "echo {", "cannot be read")],
+    [("list-jobs", "echo 'hactl: no quorum' >&2; exit 4", "no quorum"), ("list-workers", "echo {", "cannot parse")],
 )
 def test_an_action_fails_with_the_reason_if_hactl_fails(machine: Machine, action: str, script: str, reason: str):
     paths.HACTL.parent.mkdir()

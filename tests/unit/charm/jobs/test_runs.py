@@ -51,7 +51,9 @@ def test_service_that_is_stopping_is_not_started_but_a_stop_waits_for_it(running
     assert running.systemd.calls == [STOP]
 
 
-@pytest.mark.parametrize(("peers", "promise"), [(0, "first waits"), (1, "may interrupt a run"), (2, "first waits")])
+@pytest.mark.parametrize(
+    ("peers", "promise"), [(0, "will first wait"), (1, "may interrupt a job run"), (2, "will first wait")]
+)
 def test_pre_refresh_check_names_the_scheduled_runs_in_progress(running: Machine, peers: int, promise: str):
     export = {"name": "export", "model": "prod", "schedule": "@daily UTC", "state": "running", "holder": "0"}
     running.controllerd.jobs = [export, export | {"state": "scheduled"}, export | {"schedule": "always"}]

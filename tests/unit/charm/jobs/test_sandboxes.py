@@ -110,7 +110,7 @@ def test_a_refresh_leaves_a_running_manifold_unconfined_and_the_status_says_so(m
     with machine.controllerd:
         status = machine.run(machine.context.on.update_status(), before).unit_status
 
-    assert status.message.endswith("; unconfined, because it has manifolds")
+    assert status.message.endswith("; running unconfined because manifolds are installed")
 
 
 @pytest.mark.usefixtures("manifold")

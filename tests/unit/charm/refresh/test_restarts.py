@@ -14,7 +14,7 @@ OLD, NEW = "0ld", "new"
 SERVES, BEHIND = UnitBag(code=NEW, serves_with=NEW), UnitBag(code=OLD, serves_with=OLD)
 HAS_IT, SILENT = UnitBag(code=NEW), UnitBag()
 LATE = DEADLINE_SECONDS
-FOR_SOME_TIME = "first, for at most 10 minutes"
+FOR_SOME_TIME = "must restart first (waiting up to 10 minutes)"
 
 
 def status(
@@ -70,15 +70,17 @@ def test_unit_restarts_when_earlier_units_serve_the_new_code(
     decision = decide(view(before, after, seen=status(), due_seconds=due_seconds))
 
     has_it = before.code == NEW
-    wait = Wait("c/0 first", unlimited=True) if has_it else Wait(f"c/0 {FOR_SOME_TIME}")
-    assert decision == (wait if waits else Restart("it is its turn"))
+    wait = Wait("c/0 must restart first", unlimited=True) if has_it else Wait(f"c/0 {FOR_SOME_TIME}")
+    assert decision == (wait if waits else Restart("it is this unit's turn"))
 
 
 def test_restart_order_is_by_unit_number():
     assert decide(view(*[BEHIND] * 10, own=10, seen=status("v" * 11, here=10))) == Wait(f"c/0 {FOR_SOME_TIME}")
     decision = decide(view(SERVES, SERVES, *[BEHIND] * 8, own=10, seen=status("v" * 11, here=10)))
     assert decision == Wait(f"c/2 {FOR_SOME_TIME}")
-    assert decide(view(*[SERVES] * 2, *[BEHIND] * 9, own=2, seen=status("v" * 11, here=2))) == Restart("it is its turn")
+    assert decide(view(*[SERVES] * 2, *[BEHIND] * 9, own=2, seen=status("v" * 11, here=2))) == Restart(
+        "it is this unit's turn"
+    )
 
 
 def test_a_unit_that_is_no_member_is_not_waited_for():
@@ -86,7 +88,7 @@ def test_a_unit_that_is_no_member_is_not_waited_for():
     assert seen.cluster is not None
     left = Status(state="serving", cluster=_without(seen.cluster, "0"))
 
-    assert decide(dataclasses.replace(view(BEHIND, own=1), status=left)) == Restart("it is its turn")
+    assert decide(dataclasses.replace(view(BEHIND, own=1), status=left)) == Restart("it is this unit's turn")
 
 
 def _without(cluster: Cluster, controller_id: str) -> Cluster:
@@ -116,7 +118,9 @@ def _without(cluster: Cluster, controller_id: str) -> Cluster:
     ],
 )
 def test_a_member_is_stopped_only_when_the_others_keep_the_quorum(seen: Status, lacking: str):
-    assert decide(view(SERVES, seen=seen)) == (Wait(lacking, soon=True) if lacking else Restart("it is its turn"))
+    assert decide(view(SERVES, seen=seen)) == (
+        Wait(lacking, soon=True) if lacking else Restart("it is this unit's turn")
+    )
     late = decide(view(SERVES, seen=seen, due_seconds=LATE))
     assert isinstance(late, Restart)
     assert lacking in late.reason
@@ -125,7 +129,7 @@ def test_a_member_is_stopped_only_when_the_others_keep_the_quorum(seen: Status, 
 def test_unit_waits_for_earlier_units_even_after_the_deadline():
     decision = decide(view(HAS_IT, seen=status(silent="0", leader="2"), due_seconds=LATE))
 
-    assert decision == Wait("c/0 first", unlimited=True)
+    assert decision == Wait("c/0 must restart first", unlimited=True)
 
 
 # Nothing to lose.
@@ -172,8 +176,8 @@ def test_a_refresh_pauses_after_the_first_unit_or_after_each(pause: str, own: in
     seen = view(SERVES, SERVES, own=own, seen=status(here=own), due_seconds=LATE)
     asked = dataclasses.replace(seen, pause=pause)
 
-    assert decide(asked) == (Pause(after) if after else Restart("it is its turn"))
-    assert decide(dataclasses.replace(asked, resumes=True)) == Restart("it is its turn")
+    assert decide(asked) == (Pause(after) if after else Restart("it is this unit's turn"))
+    assert decide(dataclasses.replace(asked, resumes=True)) == Restart("it is this unit's turn")
 
 
 @pytest.mark.parametrize(
@@ -182,7 +186,7 @@ def test_a_refresh_pauses_after_the_first_unit_or_after_each(pause: str, own: in
         (SILENT, "first", Pause("c/0")),
         (BEHIND, "first", Pause("c/0")),
         (dataclasses.replace(SERVES, resumed=OLD), "first", Pause("c/1")),
-        (dataclasses.replace(SERVES, resumed=NEW), "first", Restart("it is its turn")),
+        (dataclasses.replace(SERVES, resumed=NEW), "first", Restart("it is this unit's turn")),
         (dataclasses.replace(SERVES, resumed=NEW), "all", Pause("c/1")),
     ],
 )
@@ -194,8 +198,8 @@ def test_only_resume_refresh_ends_a_pause_and_no_deadline(second: UnitBag, pause
 
 def test_pause_begins_only_after_earlier_units_serve():
     paused = dataclasses.replace(view(HAS_IT, seen=status()), pause="first")
-    assert decide(paused) == Wait("c/0 first", unlimited=True)
-    assert decide(dataclasses.replace(paused, resumes=True)) == Wait("c/0 first", unlimited=True)
+    assert decide(paused) == Wait("c/0 must restart first", unlimited=True)
+    assert decide(dataclasses.replace(paused, resumes=True)) == Wait("c/0 must restart first", unlimited=True)
 
 
 @pytest.mark.parametrize("own", range(3))

@@ -102,7 +102,7 @@ def test_the_unit_does_not_take_the_address_of_another_controller(new: Machine):
     out = new.settle(new.context.on.config_changed(), follower(address="10.0.0.5/24"))
 
     assert on_disk(new).local_address is None
-    assert "10.0.0.5 is the address of control/1, too" in out.unit_status.message
+    assert "10.0.0.5 is already used by control/1" in out.unit_status.message
 
 
 @pytest.mark.parametrize(

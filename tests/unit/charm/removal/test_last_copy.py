@@ -97,7 +97,7 @@ def test_a_staying_unit_counts_under_its_published_controller_id():
         (view("34", node("0")), "waiting", [f"{APP}/3, {APP}/4", "join", "add another unit"]),
         (view("3", None), "blocked", ["controllerd", "not answer", "journalctl -u ha-controller"]),
         (view("3", node("0", leader=None)), "blocked", ["no leader", "start", "other units"]),
-        (dataclasses.replace(view("3", None), goal=None), "waiting", ["Juju", "which units stay"]),
+        (dataclasses.replace(view("3", None), goal=None), "waiting", ["Juju", "which units are staying"]),
         (
             dataclasses.replace(view("3", node("0", standbys="3")), refusal="did not leave the cluster: busy"),
             "waiting",

@@ -46,7 +46,7 @@ def test_units_with_only_a_stale_app_bag_found_a_new_cluster():
     assert (proposal.app.cluster_uuid, proposal.app.bootstrap_controller) == ("u-2", "5")
     assert (proposal.app.bootstrapped, proposal.app.departed, proposal.app.db_state) == (False, ("0", "1"), "")
     assert not proposal.acts_on(OLD), "the founder is read back first"
-    assert "no unit is left that held cluster u-1" in " ".join(proposal.reasons)
+    assert "no remaining unit has the data of cluster u-1" in " ".join(proposal.reasons)
 
 
 def test_the_new_cluster_is_named_once():
@@ -110,7 +110,7 @@ def test_app_status_notes_that_the_cluster_began_empty(machine: Machine, days: i
     with machine.controllerd:
         out = machine.run(machine.context.on.update_status(), state(relation(app, OWN), "10.0.0.4/24"))
 
-    note = f"new, empty cluster since {ended}: the data of cluster 1a2b3c4d left with its last unit"
+    note = f"new, empty cluster since {ended}: the data of cluster 1a2b3c4d was removed with its last unit"
     assert (note in out.app_status.message) == is_shown
 
 

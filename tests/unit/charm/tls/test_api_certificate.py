@@ -119,7 +119,7 @@ def test_new_address_or_near_expiry_requests_a_new_certificate(story: Story):
     first, asked = story.served(), story.request
     story.addresses = [ADDRESS, "10.0.9.4"]
 
-    assert "the API's certificate ends at" in story.hooks()
+    assert "the API certificate expires at" in story.hooks()
     assert story.names == {ADDRESS, "10.0.9.4", "203.0.113.4"}
     assert story.served() == first
     assert story.request != asked
@@ -162,15 +162,15 @@ def test_a_refusal_and_an_unusable_certificate_are_named(story: Story):
     other = COMPANY.sign(external_ca.request([ADDRESS])[1])
 
     for bag, reason in (
-        ({"request_errors": [refusal]}, "company refuses to issue one: no addresses"),
-        ({"certificates": [{**entry, "certificate": "x"}]}, "the one that company has issued cannot be read"),
+        ({"request_errors": [refusal]}, "company refused to issue a certificate: no addresses"),
+        ({"certificates": [{**entry, "certificate": "x"}]}, "the certificate issued by company cannot be read"),
         (
             {"certificates": [{**other, "certificate_signing_request": story.request}]},
-            "the one that company has issued is for another key",
+            "the certificate issued by company is for another key",
         ),
-        ({"certificates": "x"}, "what company has published cannot be read"),
+        ({"certificates": "x"}, "the data published by company cannot be read"),
     ):
-        assert f"the API uses its own certificate: {reason}" in story.publish(**bag)
+        assert f"the API is using its own certificate: {reason}" in story.publish(**bag)
         assert story.served() is None
 
 
@@ -180,7 +180,7 @@ def test_a_refusal_in_the_status_is_one_line_and_leaves_room_for_the_remedy(stor
 
     message = story.publish(request_errors=[{"csr": story.request, "error": {"message": words}}])
 
-    assert r"company refuses to issue one: no\nroom\x1b[2Kxxx" in message
+    assert r"company refused to issue a certificate: no\nroom\x1b[2Kxxx" in message
     assert message.endswith("xxx…; see `juju status company`")
     assert (message.isprintable(), len(message) < 700) == (True, True)
 
@@ -226,7 +226,9 @@ def test_missing_root_certificate_comes_from_api_root_ca(story: Story):
     story.hooks()
     entry = vault.sign(story.request) | {"ca": pem(vault.certificate), "chain": None}
 
-    assert "give the root as PEM: juju config control api-root-ca=@FILE" in story.publish(certificates=[entry])
+    assert "provide the root certificate as PEM: juju config control api-root-ca=@FILE" in story.publish(
+        certificates=[entry]
+    )
     story.state = dataclasses.replace(story.state, config={"api-root-ca": pem(COMPANY.certificate)})
     assert "certificate" not in story.hooks()
     assert story.served().issuer == vault.name
@@ -256,5 +258,5 @@ def test_a_certificate_is_not_served_without_a_link_or_if_clients_would_refuse_i
         story.sign(names=reserved)
     assert app_bag(story.state).pki.links == {}
 
-    assert has_facts(story.hooks(), "own certificate", "would refuse", "juju status company")
+    assert has_facts(story.hooks(), "own certificate", "would reject", "juju status company")
     assert story.served() is None

@@ -274,7 +274,7 @@ def test_mismatched_certificates_replace_no_file(machine: Machine):
 
     assert {file.name: file.read_bytes() for file in machine.tls.iterdir()} == before
     assert isinstance(out.unit_status, ops.WaitingStatus)
-    assert has_facts(out.unit_status.message, "certificate", "not used")
+    assert has_facts(out.unit_status.message, "cannot use", "certificate")
 
 
 @pytest.mark.parametrize(

@@ -75,7 +75,7 @@ def test_issued_certificate_stays_until_its_request_changes():
     assert certificates.due(pki, units, (), NOW) == []
 
     changed = {**units, "1": certificate_request()}
-    assert certificates.due(pki, changed, (), NOW) == ["controller 1 has another key"]
+    assert certificates.due(pki, changed, (), NOW) == ["controller 1 has a new key"]
     after, same, _ = issue(pki, authority, changed)
 
     assert after.issued["0"] == pki.issued["0"]
@@ -127,7 +127,7 @@ def test_an_authority_is_replaced_long_before_its_own_end():
     pki, authority, _ = issue(PublishedCertificates(), None, units)
     late = NOW + 9 * YEAR
 
-    assert any(has_facts(reason, "authority", "expires") for reason in certificates.due(pki, units, (), late))
+    assert any(has_facts(reason, "CA", "expires") for reason in certificates.due(pki, units, (), late))
     after, new, _ = issue(pki, authority, units, now=late)
 
     assert new != authority
@@ -146,7 +146,7 @@ class TestRotation:
         (reason,) = certificates.due(before, units, ("1",), NOW)
         after, new, _ = issue(before, old, units, ("1",))
 
-        assert has_facts(reason, "controller 1", "departed", "new authority")
+        assert has_facts(reason, "controller 1", "departed", "rotating the CA")
         assert after.trusted == (new.certificate, old.certificate)
         assert set(after.issued) == {"0"}
         assert after.issued["0"].authority == new.id
@@ -191,7 +191,7 @@ class TestRotation:
         (reason,) = certificates.due(meanwhile, units, ("2",), NOW)
         after, new, _ = issue(meanwhile, same, units, ("2",))
 
-        assert has_facts(reason, "controller 2", "departed", "new authority")
+        assert has_facts(reason, "controller 2", "departed", "rotating the CA")
         assert new != old
         assert set(after.issued) == set(units)
         assert certificates.due(after, units, ("2",), NOW) == []
