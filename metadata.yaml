@@ -22,6 +22,7 @@ assumes:
 peers:
   db-cluster:
     interface: db-cluster
+    description: The units exchange their addresses, state and certificates to form the cluster.
     optional: true
 requires:
   certificates:

@@ -56,7 +56,7 @@ def test_registration_string_registers_a_client_and_stays_secret(one_unit: Clien
     assert (nobody.returncode, nobody.stdout) == (1, "")
     # Such an account can still be a client, also on this machine.
     nobody = client.exec(UNIT, [*without_root, "env", "HA_CONTROLLER_DATA=/tmp/hers", "hactl", "controllers"])
-    assert (nobody.returncode, "none yet" in nobody.stderr) == (0, True), nobody
+    assert (nobody.returncode, "no controllers are registered" in nobody.stderr) == (0, True), nobody
     shown = json.dumps([earlier, done]) + all_that_others_may_read(client)
     for hidden in (text, void, opened.secret, registration.parse(void).secret):
         assert hidden not in shown

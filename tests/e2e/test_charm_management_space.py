@@ -183,13 +183,13 @@ def test_only_the_charm_option_sets_the_management_space(run: Run):
     ):
         done = run.on_unit(*words, unit=UNITS[1])
         assert done.returncode == 1, done
-        assert "the charm's option juju-mgmt-space" in done.stderr
+        assert "the charm's juju-mgmt-space option" in done.stderr
         assert "juju config controller juju-mgmt-space=" in done.stderr
     said = run.her.call("Controller", 11, "ConfigSet", {"config": {"juju-mgmt-space": "other"}})
     assert "juju config controller juju-mgmt-space=" in said
     configure(juju_mgmt_space="Not A Name")
     run.client.wait(lambda _: all(workload(run, n)[0] == "blocked" for n in range(2)), 30, "a bad name blocks")
-    assert has_facts(workload(run, 0)[1], "juju-mgmt-space", "Not A Name", "valid name")
+    assert has_facts(workload(run, 0)[1], "juju-mgmt-space", "Not A Name", "valid space name")
     assert run.list_of(run.agents[0]) == {BACK[0], FRONT[1]}, "the previous space must stay in force"
     configure(juju_mgmt_space="backend")
 

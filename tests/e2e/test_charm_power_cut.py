@@ -49,7 +49,7 @@ def waits_for(client: Client, unit: str) -> str:
         status = json.loads(charm_run.hactl(client, unit, "status", "--format", "json").stdout)
     except (ClientError, OSError, ValueError):
         return ""
-    return "".join(w["reason"].partition("an answer of ")[2] for w in status["waits"] if w["for"] == "start")
+    return "".join(w["reason"].partition("a response from ")[2] for w in status["waits"] if w["for"] == "start")
 
 
 def until(fact: Callable[[], bool], seconds: float, what: str) -> None:

@@ -162,7 +162,7 @@ def test_three_units_that_are_refreshed_restart_one_by_one(three_units: Client, 
     new = version(tmp_path / "new", "# Another version.\n")
     client.wait(lambda status: all_serve(client, status), 60, "three voters")
     first = leading(client)
-    assert "leads now" in run(client, first, "switchover")["result"]
+    assert "is now the leader" in run(client, first, "switchover")["result"]
     client.wait(lambda _: leading(client) not in ("", first), 20, "another leader")
 
     def advice() -> str:

@@ -40,7 +40,7 @@ class Fault:
     end: Callable[[Client], object]
     itself: str
     application: str
-    others: str = f"{UNITS[0]} does not answer"
+    others: str = f"{UNITS[0]} is not responding"
 
 
 def sh(client: Client, line: str) -> str:
@@ -78,8 +78,8 @@ FAULTS = {
     "cut off": Fault(
         lambda client: client.call("cut", units=[UNITS[0]]),
         lambda client: client.call("heal", units=[]),
-        f"blocked: no quorum: {UNITS[1]}, {UNITS[2]} do not answer",
-        f"blocked: no quorum: {UNITS[1]}, {UNITS[2]} do not answer",
+        f"blocked: no quorum: {UNITS[1]}, {UNITS[2]} are not responding",
+        f"blocked: no quorum: {UNITS[1]}, {UNITS[2]} are not responding",
     ),
     "without its address": Fault(
         lambda client: move(client, "10.77.0.10", "10.77.0.99"),
@@ -90,8 +90,8 @@ FAULTS = {
     "full disk": Fault(
         fill,
         lambda client: sh(client, "rm /var/lib/ha-controller/filler"),
-        "blocked: the disk of /var/lib/ha-controller is full",
-        f"{UNITS[0]}: the disk of /var/lib/ha-controller is full",
+        "blocked: the disk that holds /var/lib/ha-controller is full",
+        f"{UNITS[0]}: the disk that holds /var/lib/ha-controller is full",
         others="3/3 nodes",
     ),
 }

@@ -77,7 +77,7 @@ def finish_during_restart(app: Deployment, run: dict) -> None:
     with ThreadPoolExecutor() as pool:
         timeout_at = time.time() + STOP_TIMEOUT_SECONDS + 5
         restart = pool.submit(app.on, unit, "systemctl", "restart", "ha-controller")
-        until("the reason in the status", lambda: "a stop is waiting for job census" in app.message(unit))
+        until("the reason in the status", lambda: "shutdown is waiting for job census" in app.message(unit))
         until("a line after the stop timeout", lambda: runs(app)[-1]["time"] > timeout_at)
         app.on(unit, "systemctl", "daemon-reload")  # It resets the stop timeout.
         assert not restart.done()

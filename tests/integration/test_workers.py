@@ -60,7 +60,7 @@ def test_workers_are_installed_upgraded_rolled_back_and_kept_by_a_refresh(deploy
     app.settle(3)
 
     assert install(app, wheel_files.census(tmp_path, "2"))["installed"] == "census 2"
-    with pytest.raises(jubilant.TaskError, match="went back from census 3: .* no cloud"):
+    with pytest.raises(jubilant.TaskError, match="rolled back from census 3: .* no cloud"):
         install(app, wheel_files.census(tmp_path, "3", at_start="raise OSError('no cloud')"))
     app.wait(
         "one unit says why", lambda units: sum("no cloud" in u.workload_status.message for u in units.values()) == 1

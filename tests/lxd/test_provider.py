@@ -42,7 +42,7 @@ def test_a_missing_image_is_named(provider):
 def test_an_image_with_another_python_is_named_and_leaves_no_container(provider, monkeypatch):
     monkeypatch.setattr(lxd, "ABI", "cpython-399")
 
-    with pytest.raises(Refused, match=r"does not fit: its Python is cpython-3.*needs cpython-399") as refused:
+    with pytest.raises(Refused, match=r"is not suitable: its Python is cpython-3.*needs cpython-399") as refused:
         asyncio.run(provider.start(fresh(), SPEC))
 
     assert provider.image in str(refused.value)
@@ -50,5 +50,5 @@ def test_an_image_with_another_python_is_named_and_leaves_no_container(provider,
 
 
 def test_an_image_that_cannot_import_the_agent_is_named(provider):
-    with pytest.raises(Refused, match="does not fit: ModuleNotFoundError"):
+    with pytest.raises(Refused, match="is not suitable: ModuleNotFoundError"):
         asyncio.run(replace(provider, self_test=(lxd.PYTHON, "-c", "import absent")).start(fresh(), SPEC))

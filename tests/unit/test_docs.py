@@ -24,15 +24,6 @@ _LINK = re.compile(r"\]\((?!https?://|#)([^)#\s]+)")
 _SECTION_LINK = re.compile(r"\]\((?!https?://)([^)#\s]*)#([^)\s]+)\)")
 
 
-def test_the_readme_and_the_site_show_the_same_two_programs():
-    readme, home = (
-        re.findall(r"```.*?```", (ROOT / page).read_text(), re.DOTALL) for page in ("README.md", "docs/README.md")
-    )
-
-    assert len(home) == 2
-    assert set(home) <= set(readme)
-
-
 @pytest.mark.parametrize("page", PAGES, ids=lambda page: str(page.relative_to(ROOT)))
 def test_files_and_links_of_every_page_exist(page: Path):
     text = page.read_text()

@@ -138,7 +138,7 @@ def test_16384_workers_can_wait_for_a_lease():
         await a.manager.claim(lease_managers.KEY, lease_managers.DURATION)
         waiting = [asyncio.create_task(b.manager.wait_until_free(lease_managers.KEY)) for _ in range(16384)]
         await asyncio.sleep(1)
-        with pytest.raises(errors.Refused, match="16384 callers wait"):
+        with pytest.raises(errors.Refused, match="16384 callers are already waiting"):
             await b.manager.wait_until_free(lease_managers.KEY)
         assert not any(task.done() for task in waiting)
         for task in waiting:

@@ -174,7 +174,7 @@ def test_stuck_worker_delays_node_stop_for_a_limited_time(cluster: Cluster, inst
     assert time.monotonic() - began < 15
     log = (cluster.root / f"{leader}.log").read_text()
     assert "stubborn has not stopped after 2" in log
-    assert log.index("stubborn has not stopped") < log.index("handing leadership to")
+    assert log.index("stubborn has not stopped") < log.index("transferring leadership to")
     assert "exiting while these tasks are still running: stubborn" in log
 
 

@@ -40,7 +40,7 @@ def test_status_and_history_follow_a_switchover_a_restart_and_a_forced_reconfigu
     ]
 
     assert "choose one of app/5, app/6, app/7" in hactl.run(cluster.state_dir(1), "switchover", "app/0").stderr
-    assert hactl.ask(cluster.state_dir(1), "switchover", "app/7") == {"result": "controller 2 leads now"}
+    assert hactl.ask(cluster.state_dir(1), "switchover", "app/7") == {"result": "controller 2 is now the leader"}
     cluster.wait(lambda: "cluster leader controller 2 leads, after controller 0" in story(cluster, 0), "the leader")
     hactl.ask(cluster.state_dir(0), "sql", "--write", "--yes", "CREATE TABLE t (n DEFAULT 'hunter2')")
 
@@ -63,7 +63,7 @@ def test_status_and_history_follow_a_switchover_a_restart_and_a_forced_reconfigu
     for event in (
         "member controller 1 joined",
         "member controller 2 joined",
-        "leader switchover: controller 2 leads now",
+        "leader switchover: controller 2 is now the leader",
         "sql in controller: CREATE TABLE t (n DEFAULT ?)",
         "epoch epoch 2 began: forced reconfiguration to controller 0 alone",
     ):
@@ -91,7 +91,7 @@ def test_code_that_is_too_old_for_a_database_never_becomes_ready(cluster: Cluste
     cluster.terminate(0)
     cluster.start(0)
 
-    cluster.wait(lambda: "needs version 999" in str(cluster.status(0).get("workers")), "the problem")
+    cluster.wait(lambda: "requires version 999" in str(cluster.status(0).get("workers")), "the problem")
 
     assert not cluster.status(0)["workers"]["ready"]
     assert hactl.run(cluster.state_dir(0), "status").returncode == 3

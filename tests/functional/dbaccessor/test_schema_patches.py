@@ -85,14 +85,14 @@ def test_patch_edited_after_it_ran_is_refused(cluster: Cluster):
     async def play(accessor: DbAccessor) -> None:
         await accessor.create_database("m", [FIRST])
         assert await accessor.create_database("m", [commented]) == ()
-        with pytest.raises(errors.Refused, match=with_facts("0001-first.sql", "another text", "new patch")):
+        with pytest.raises(errors.Refused, match=with_facts("0001-first.sql", "has changed", "new patch")):
             await accessor.create_database("m", [changed, SECOND])
 
         # The first release kept no digest, and did not say in the list which databases are complete.
         await accessor.database("m").run(lambda tx: tx.execute("ALTER TABLE schema_patch DROP COLUMN digest"))
         await accessor.database("controller").run(lambda tx: tx.execute("UPDATE namespace_list SET complete = ''"))
         assert await accessor.create_database("m", [FIRST]) == ()
-        with pytest.raises(errors.Refused, match="another text"):
+        with pytest.raises(errors.Refused, match="has changed"):
             await accessor.create_database("m", [changed])
 
     on_one(cluster, play)
@@ -103,7 +103,7 @@ def test_duplicate_patch_number_raises_value_error(cluster: Cluster):
 
     async def play(accessor: DbAccessor) -> None:
         for patches in ([FIRST, again], [SECOND]):
-            with pytest.raises(ValueError, match="not numbered 0001, 0002"):
+            with pytest.raises(ValueError, match="numbered consecutively from 0001"):
                 await accessor.create_database("m", patches)
         assert await accessor.databases() == ("controller",)
 
@@ -131,7 +131,7 @@ def test_contracting_patch_waits_until_all_controllers_are_upgraded(cluster: Clu
         await other(accessor, 2)
         last = OnHandles(lambda name: Database(accessor.database(name)._connector, name), version=2)
         assert await last.create("m", [FIRST, SECOND, CONTRACT]) == ()
-        with pytest.raises(errors.Refused, match=with_facts("no column named b", "0003-contract.sql", "has run")):
+        with pytest.raises(errors.Refused, match=with_facts("no column named b", "0003-contract.sql", "was applied")):
             await insert(accessor, "m", 2)
         assert await accessor.create_database("m", [FIRST, SECOND, CONTRACT]) == ()
         with pytest.raises(errors.Refused, match="no column named b"):
@@ -141,7 +141,7 @@ def test_contracting_patch_waits_until_all_controllers_are_upgraded(cluster: Clu
 
     async def older() -> None:
         async with DbAccessor(cluster.state_dir(0), version=1) as accessor:
-            with pytest.raises(errors.Refused, match="needs version 2"):
+            with pytest.raises(errors.Refused, match="requires version 2"):
                 await accessor.create_database("m", [FIRST, SECOND])
 
     asyncio.run(older())
@@ -160,7 +160,7 @@ def test_old_controller_joining_just_before_a_patch_is_refused(cluster: Cluster)
                     " application) VALUES ('9', '9', 'controller-9-9', '127.0.0.9', 1, 1)"
                 )
             )
-            with pytest.raises(errors.Refused, match="needs version 2, but this is version 1"):
+            with pytest.raises(errors.Refused, match="requires version 2, but this is version 1"):
                 await OnHandles(accessor.database, version=1).create("m", [FIRST, SECOND])
 
         between = PrecededDatabase(accessor.database("m"), an_old_one_comes)
@@ -200,7 +200,7 @@ def test_patches_come_from_files_in_order(tmp_path: Path):
     ],
 )
 def test_needs_version_after_the_first_line_raises_value_error(text: str):
-    with pytest.raises(ValueError, match=r"0002-b\.sql: .* counts only as the very first line"):
+    with pytest.raises(ValueError, match=r"0002-b\.sql: .* must be the very first line"):
         schema.parse("0002-b.sql", text)
 
 
@@ -253,11 +253,11 @@ def test_two_ledgers_number_their_patches_separately_in_one_database(cluster: Cl
         assert await apply(1) == (later,)
         assert (await controller.read("SELECT number, name FROM application_patch")).rows == ((1, "0001-mine.sql"),)
         assert await apply(2) == ()
-        with pytest.raises(errors.Refused, match="needs version 2, but this is version 1"):
+        with pytest.raises(errors.Refused, match="requires version 2, but this is version 1"):
             await apply(1)
         assert (await controller.read("SELECT number, name FROM schema_patch")).rows == before
         for wrong in ("", "x y", "x;DROP TABLE mine"):
-            with pytest.raises(ValueError, match="no name for a ledger"):
+            with pytest.raises(ValueError, match="not a valid ledger name"):
                 await controller.run(
                     lambda tx, wrong=wrong: schema.apply(tx, [], own_version=1, lowest_version=1, ledger=wrong)
                 )
@@ -306,9 +306,9 @@ def test_users_table_with_the_name_of_a_ledger_is_left_alone(cluster: Cluster):
             await database.run(lambda tx: schema.apply(tx, patches, own_version=0, lowest_version=0, ledger=ledger))
 
         await apply("application")
-        with pytest.raises(errors.Refused, match="needs the name application_patch"):
+        with pytest.raises(errors.Refused, match="the name application_patch is reserved"):
             await apply("application", FIRST)
-        with pytest.raises(errors.Refused, match="0001-own.sql: dbaccessor needs the name other_patch"):
+        with pytest.raises(errors.Refused, match="0001-own.sql: the name other_patch is reserved"):
             await apply("other", own)
         assert (await database.read("SELECT * FROM application_patch")).rows == ((1, "mine"),)
 
@@ -324,7 +324,7 @@ def test_users_table_is_not_taken_for_the_mark_of_a_deleted_database(cluster: Cl
             earlier_version.setattr(internal_tables, "check_statement", lambda *_: None)
             await database.execute("CREATE TABLE schema_incarnation AS SELECT 'mine' AS incarnation")
 
-        with pytest.raises(errors.Refused, match="needs the name schema_incarnation"):
+        with pytest.raises(errors.Refused, match="the name schema_incarnation is reserved"):
             await accessor.create_database("m", [FIRST])
         assert (await database.read("SELECT * FROM schema_incarnation")).rows == (("mine",),)
 

@@ -102,7 +102,7 @@ def test_sql_shell_reads_and_writes_only_when_allowed(cluster):
     drop = ask(*here, "--write", "DROP TABLE t")
     assert (drop.returncode, "this changes the schema and deletes 3 rows" in drop.stderr) == (1, True)
     assert rows(cluster, [0]) == [2, 3, 4]
-    assert ask(*here, "--write", "--yes", "CREATE TABLE u (n INTEGER)").stdout == "done: the schema is changed\n"
+    assert ask(*here, "--write", "--yes", "CREATE TABLE u (n INTEGER)").stdout == "done: schema changed\n"
     wrong = ask("SELECT nonsense FROM controller_node")
     assert (wrong.returncode, "no such column" in wrong.stderr) == (1, True)
 

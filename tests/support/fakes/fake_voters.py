@@ -83,5 +83,5 @@ def record_requests(node: FakeNode, rest: list[FakeNode]) -> list[str]:
 @contextmanager
 def unconfirmed() -> Iterator[None]:
     """The last reason may be another one on a slow machine, where the deadline passes at any place."""
-    with pytest.raises(errors.NotReady, match="confirmed|too late|in time|deadline|no answer|busy|closed"):
+    with pytest.raises(errors.NotReady, match="confirmed|too late|in time|deadline|no response|busy|closed"):
         yield

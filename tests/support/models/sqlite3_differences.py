@@ -130,7 +130,7 @@ DIFFERENCES = {
     "python-functions": Difference(
         _refused("defined in Python"), ["db.create_function('own', 0, int)", *_sql("UPDATE item SET size = own()")]
     ),
-    "in-process-methods": Difference(_refused(r"\(\) is not possible"), ["db.blobopen('item', 'name', 1)"]),
+    "in-process-methods": Difference(_refused(r"\(\) is not supported"), ["db.blobopen('item', 'name', 1)"]),
     "no-file": Difference(_calls("look_for_file"), [_look_for_file]),
     "other-processes": Difference(_calls("another_process"), [_read_in_another_process]),
     "callback-errors": Difference(_calls("failing_trace"), [_count_reports_of_failing_trace]),

@@ -67,7 +67,7 @@ def main(folder: Path) -> None:
         def tells_of_it(n: int) -> bool:
             # It may be degraded for a moment for another reason first.
             state, margin, message = health(cluster, n)
-            return (state, margin) == ("degraded", 0) and "controller 0: the disk of" in message
+            return (state, margin) == ("degraded", 0) and "controller 0: the disk that holds" in message
 
         for n in (0, 1):
             cluster.wait(lambda n=n: tells_of_it(n), f"{n} tells of the full disk")

@@ -83,11 +83,11 @@ def full_disk(stack, disk):
     assert dbaccessor.connect(directory).execute("SELECT a FROM t").scalar() == 7
     assert entry_point.main(["backup", str(directory), str(disk.parent / "rescued.tar")]) == 0
 
-    with pytest.raises(dbapi.DatabaseError, match="disk (of .* )?is full"):
+    with pytest.raises(dbapi.DatabaseError, match="disk (that holds .* )?is full"):
         for _ in range(64):
             db.execute("INSERT INTO t VALUES (randomblob(1000000))")
     for _ in range(2):
-        with pytest.raises(dbapi.DatabaseError, match="disk (of .* )?is full"):
+        with pytest.raises(dbapi.DatabaseError, match="disk (that holds .* )?is full"):
             db.execute("INSERT INTO t VALUES (randomblob(1000000))")
     assert get(address, "/livez") == b"alive\n"
     assert b"ha_controller_disk_free_bytes" in get(address, "/metrics")
@@ -106,7 +106,7 @@ def alerts(stack, disk):
             panel["title"]
             for panel in json.loads(relations.DASHBOARD.read_text())["panels"]
             for target in panel["targets"]
-            if "Only with the charm" not in panel["description"]
+            if "Charm deployments only" not in panel["description"]
             and not prometheus.query(target["expr"].replace("$__rate_interval", "10s"))
         }
 

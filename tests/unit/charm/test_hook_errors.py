@@ -21,7 +21,9 @@ from message_facts import has_facts
 from removal import handover
 from tls import certificate_secret, certificates
 
-FULL = "the disk of {} is full: it needs 24 MiB and free inodes; free some space there, and this member continues"
+FULL = (
+    "the disk that holds {} is full: it needs 24 MiB and free inodes; free up space on it, and this member will resume"
+)
 
 
 @pytest.fixture
@@ -167,7 +169,7 @@ def test_a_start_permit_that_cannot_be_written_blocks_the_unit(machine: Machine,
         out = machine.run(machine.context.on.start(), given)
 
     assert out.unit_status.name == "blocked"
-    assert f"the disk of {machine.root}" in out.unit_status.message
+    assert f"the disk that holds {machine.root}" in out.unit_status.message
 
 
 # The secret.

@@ -37,16 +37,16 @@ def test_a_changed_credential_is_written_at_once_and_nowhere_else(machine: Machi
 @pytest.mark.parametrize(
     ("options", "content", "problem"),
     [
-        ({"url": "http://lxd.invalid"}, CONTENT, "write it as https://HOST:PORT"),
-        ({"url": "https://lxd.invalid:99999"}, CONTENT, "write it as https://HOST:PORT"),
-        ({"project": "a&b"}, CONTENT, "lxd-project is no project's name"),
-        ({"image": "ubuntu:24.04"}, CONTENT, "lxd-image names no image on the server"),
+        ({"url": "http://lxd.invalid"}, CONTENT, "use https://HOST:PORT"),
+        ({"url": "https://lxd.invalid:99999"}, CONTENT, "use https://HOST:PORT"),
+        ({"project": "a&b"}, CONTENT, "lxd-project is not a valid project name"),
+        ({"image": "ubuntu:24.04"}, CONTENT, "lxd-image must name an image on the server"),
         ({"credential": ""}, CONTENT, "lxd-url requires lxd-credential"),
         ({"credential": f"secret:{'a' * 20}"}, CONTENT, "juju grant-secret"),
         ({"credential": f"secret:{'a' * 20}"}, CONTENT, "the unit will notice at its next hook"),
         ({}, {"client-key": KEY}, "is missing client-cert, server-cert"),
-        ({}, CONTENT | {"server-cert": KEY}, "server-cert of lxd-credential is no certificate"),
-        ({}, CONTENT | {"client-cert": fake_lxd.key_pair()[0]}, "are no pair"),
+        ({}, CONTENT | {"server-cert": KEY}, "server-cert in lxd-credential is not a PEM certificate"),
+        ({}, CONTENT | {"client-cert": fake_lxd.key_pair()[0]}, "are not a valid pair"),
     ],
 )
 def test_bad_options_block_the_unit_and_keep_the_previous_values(machine: Machine, options, content, problem):

@@ -29,7 +29,7 @@ def test_unset_options_take_their_defaults():
     assert read() == Options()
 
 
-@pytest.mark.parametrize(("space", "rule"), [("Mgmt", "lower case"), ("a--b", "single hyphens"), ("alpha", "alpha")])
+@pytest.mark.parametrize(("space", "rule"), [("Mgmt", "lowercase"), ("a--b", "single hyphens"), ("alpha", "alpha")])
 def test_invalid_space_keeps_the_current_one_and_names_the_rule(space: str, rule: str):
     found = read(juju_mgmt_space=space)
 
@@ -57,7 +57,7 @@ def test_all_bad_values_are_named_at_once_and_change_nothing(machine: Machine):
     assert has_facts(latency, "network-latency-ms", 2000, "5 to 1000")
     assert has_facts(lease, "lease-seconds", 4, "5 to 300")
     assert has_facts(level, "log-level", "loud", "debug", "info", "warning", "error")
-    assert has_facts(space, "juju-mgmt-space", "Mgmt", 250, "lower case")
+    assert has_facts(space, "juju-mgmt-space", "Mgmt", 250, "lowercase")
     assert has_facts(port, "api-port", 0, "1 to 65535")
     assert paths.UNIT_FILE.read_text() == before
     assert "--log-level warning" in before

@@ -26,8 +26,8 @@ MAX_LOSSES: Final = 2
 # A COMMIT takes milliseconds. If it took this long and leadership was lost, the transaction may have been too large.
 _SLOW_COMMIT_SECONDS = 0.2
 _TOO_LARGE: Final = (
-    "if the transaction changed many megabytes, they did not reach the other members within 15 times"
-    " network-latency-ms: write less per transaction, or increase that option"
+    "on an older or unpatched libdqlite, a transaction that does not reach the other members within 15 times"
+    " network-latency-ms causes an election: write less per transaction, or increase that option"
 )
 _MARK_FAILS: Final = (errors.ERROR, errors.FULL, errors.CONSTRAINT | 5 << 8)  # The last is a NOT NULL constraint.
 _LOST: Final = (errors.NotReady, errors.NotLeader)

@@ -185,7 +185,7 @@ def test_agent_finds_the_controller_among_six_bad_servers(controllers: Controlle
                         await asyncio.sleep(0.02)
                 for address, reason in {
                     of_nobody: "it responded like a web server (400)",
-                    of_another: "its certificate is not of a trusted authority",
+                    of_another: "its certificate is not signed by a trusted authority",
                     silent: "no response within 1.5 s",
                     closing: "closed the connection",
                     redirects: "it responded like a web server (302)",

@@ -104,7 +104,7 @@ def test_failed_trial_changes_nothing(single):
 
     assert "UNIQUE constraint failed" in refusal(program(rename, "CREATE UNIQUE INDEX once ON tick (seen)"))
     assert "0002-patch.sql: no such table" in refusal(program("DROP TABLE absent"))
-    assert "0001-patch.sql has another text" in refusal(program().replace("tick (at)", "tick (at, more)", 1))
+    assert "0001-patch.sql has changed" in refusal(program().replace("tick (at)", "tick (at, more)", 1))
     assert "No module named 'absent'; in pyproject.toml" in refusal(program(top="import absent"))
     assert "signal 6" in refusal(program(rename, top="os.abort()"))
     assert "not a five-field cron expression" in refusal(program(rename, arguments="cron='nightly'"))

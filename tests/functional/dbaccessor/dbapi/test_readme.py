@@ -14,7 +14,7 @@ from dbaccessor.status import UNPATCHED
 from plugins import library_version, member_processes
 
 ROOT = Path(__file__).parents[4]
-SLOW_START = ("dbaccessor.connect has waited", "dbaccessor.connect no longer waits")
+SLOW_START = ("dbaccessor.connect has been waiting", "dbaccessor.connect is no longer waiting")
 NETWORK = f"127.86.{os.getpid() % 250}."
 
 
@@ -58,7 +58,7 @@ def test_three_members_count_their_visits(tmp_path):
 def test_one_member_alone_says_that_the_others_must_start(tmp_path, n):
     with start(n, tmp_path, shell=()) as member:
         try:
-            told = next((line for line in member.stderr if "must start" in line), "")
+            told = next((line for line in member.stderr if "must also be started" in line), "")
         finally:
             member.kill()
             member.wait()

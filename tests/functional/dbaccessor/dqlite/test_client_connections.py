@@ -129,7 +129,7 @@ def test_a_slow_query_ends_at_a_huge_log_and_the_leader_stays(nodes: InProcess, 
             async with running(reader.query(ENDLESS)) as query:
                 assert await until(lambda: log.grow(writer), "a relief") == ["reader"]
                 assert log.watch.frames >= wal_watch.HUGE_FRAMES
-                with pytest.raises(errors.Refused, match="the leader has ended this read"):
+                with pytest.raises(errors.Refused, match="the leader aborted this read"):
                     await query
 
             await until(lambda: log.is_emptied(writer), "a checkpoint")
@@ -185,7 +185,7 @@ def test_an_ended_transaction_reads_no_newer_data_and_other_databases_go_on(node
             await until(lambda: log.is_emptied(writer), "a checkpoint")
             assert log.reliefs == ["reader"]
             await other.execute("COMMIT")
-            with pytest.raises(errors.Refused, match="the leader has ended this read"):
+            with pytest.raises(errors.Refused, match="the leader aborted this read"):
                 await reader.query("SELECT count(*) FROM t")
             assert not reader.usable
 
@@ -215,7 +215,7 @@ def test_an_ended_read_is_told_why_and_is_not_retried(nodes: InProcess, log: Log
     async def story() -> None:
         async with client(nodes, writes=True) as writer:
             with contextlib.closing(Database(nodes, "data")) as database:
-                with pytest.raises(errors.Refused, match="the leader has ended this read"):
+                with pytest.raises(errors.Refused, match="the leader aborted this read"):
                     await read(database, writer)
 
                 assert (await database.read("SELECT count(*) FROM t")).scalar()

@@ -61,7 +61,7 @@ def test_returning_gives_the_rows_the_count_and_the_id(play):
 def test_returning_on_an_old_library_is_refused_and_ends_the_transaction(play):
     async def write(tx):
         await tx.execute("INSERT INTO t (name) VALUES ('a')")
-        with pytest.raises(errors.Refused, match="cannot run RETURNING"):
+        with pytest.raises(errors.Refused, match="does not support RETURNING"):
             await tx.query("INSERT INTO t (name) VALUES ('b') RETURNING id")
 
     async def story(db):

@@ -191,7 +191,7 @@ def test_a_full_database_refuses_to_grow(nodes: InProcess, monkeypatch: pytest.M
     async def story(database: Database) -> None:
         with pytest.raises(errors.Refused, match="not supported"):
             await database.read("PRAGMA max_page_count = 1000")
-        with pytest.raises(errors.Refused, match="at most 5 GiB, .*: delete rows"):
+        with pytest.raises(errors.Refused, match="limited to 5 GiB, .*: delete rows"):
             for n in range(20):
                 await insert(database, n, size=3000)
 

@@ -75,7 +75,7 @@ def test_blocked_event_loop_in_leader_transaction_lets_others_write(members: lis
     assert [second.asked("write"), third.asked("write")] == ["committed"] * 2
 
     first.tell()
-    assert has_facts(first.answer(), "event loop", "stood still")
+    assert has_facts(first.answer(), "event loop", "was blocked")
 
 
 def test_slow_transaction_commits_although_other_writers_wait(members: list[Member]):

@@ -103,7 +103,7 @@ def test_going_on_alone_refused_by_libdqlite_is_reported_and_retried(
 
     cluster.start(0)
 
-    sentence = f"{segment.name} does not begin like a segment"
+    sentence = f"{segment.name} does not have a valid segment header"
     cluster.wait(
         lambda: any(sentence in w["reason"] for w in cluster.status(0).get("waits", [])), "it says what is refused"
     )

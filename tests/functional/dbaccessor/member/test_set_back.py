@@ -100,7 +100,7 @@ def test_founder_set_back_to_single_member_state_rejoins(cluster: Cluster):
     cluster.start(0)
 
     cluster.wait(lambda: whole(cluster), "it has its vote again")
-    assert "its log names no other voter" in (cluster.root / "0.log").read_text(), "the founder must never lead alone"
+    assert "its log lists no other voter" in (cluster.root / "0.log").read_text(), "the founder must never lead alone"
     assert rows(cluster, range(3)) == [1, 2, 3]
 
 

@@ -71,7 +71,7 @@ def test_a_directory_never_reaches_the_cluster_of_another(members):
         same_place = {"directory": members.root / name, "members": members.addresses[:1]}
         with pytest.raises(dbapi.ProgrammingError, match=f"cannot listen on {members.addresses[0]} port 17666"):
             dbaccessor.connect(**{**members.arguments(0), **same_place})
-    with pytest.raises(dbapi.Unavailable, match=with_facts("another cluster", "data")):
+    with pytest.raises(dbapi.Unavailable, match=with_facts("different cluster", "data")):
         dbaccessor.connect(members.root / "stopped", wait_seconds=1).execute("SELECT 1")
     members.start(1, start_seconds=1)
     members.wait_for_status(1, lambda status: status["cluster"])

@@ -135,7 +135,7 @@ def test_serve_replaces_the_member_of_a_program_and_outlives_that_program(serve,
         (["DIR"], {}, 1, "set DBACCESSOR_ADDRESS"),
         (["DIR"], {"DBACCESSOR_PORT": "many"}, 2, "--port: 'many' is not a whole number"),
         (["DIR", "--address", NETWORK + "1"], {"DBACCESSOR_MEMBER": "a,b"}, 1, "rename it to DBACCESSOR_MEMBERS"),
-        (["DIR", "--address", NETWORK + "1", "--database", "a b"], {}, 1, "no name for a database"),
+        (["DIR", "--address", NETWORK + "1", "--database", "a b"], {}, 1, "not a valid database name"),
         (["DIR", "--address", NETWORK + "1"], {"HA_CONTROLLER_LIBDQLITE": "/none"}, 1, "/none cannot be loaded"),
     ],
 )

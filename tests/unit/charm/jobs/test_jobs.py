@@ -37,7 +37,7 @@ def test_values_stay_as_they_were_typed():
 @pytest.mark.parametrize(
     ("text", "problem"),
     [
-        ("census: {url: hidden", "is not YAML in line 1"),
+        ("census: {url: hidden", "is not valid YAML on line 1"),
         ("census.url=hidden", "its value is not a mapping"),
         ("census: [hidden]", "job census is not a mapping"),
         ("census: {urls: [hidden]}", with_facts("urls", "census", "list", "quotes")),
@@ -227,7 +227,7 @@ def test_during_a_refresh_only_packages_with_jobs_are_installed_and_removed(mach
 
 
 @pytest.mark.parametrize(
-    ("file", "reason"), [("census.whl", "absolute path"), (__file__, "no wheel")], ids=["path", "text"]
+    ("file", "reason"), [("census.whl", "absolute path"), (__file__, "not a wheel")], ids=["path", "text"]
 )
 def test_install_workers_refuses_a_bad_file(machine: Machine, file: str, reason: str):
     with pytest.raises(testing.ActionFailed, match=reason):

@@ -166,7 +166,7 @@ def test_a_refusal_and_an_unusable_certificate_are_named(story: Story):
         ({"certificates": [{**entry, "certificate": "x"}]}, "the certificate issued by company cannot be read"),
         (
             {"certificates": [{**other, "certificate_signing_request": story.request}]},
-            "the certificate issued by company is for another key",
+            "the certificate issued by company does not match the private key",
         ),
         ({"certificates": "x"}, "the data published by company cannot be read"),
     ):

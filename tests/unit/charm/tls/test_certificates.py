@@ -65,7 +65,7 @@ def test_a_request_with_a_key_of_another_kind_is_refused():
     request = x509.CertificateSigningRequestBuilder().subject_name(name).sign(weak, signing.hashes.SHA256())
     text = request.public_bytes(signing.serialization.Encoding.PEM).decode()
 
-    with pytest.raises(signing.BadRequest, match="not signed by a key of P-256"):
+    with pytest.raises(signing.BadRequest, match="not signed with a P-256 key"):
         signing.sign(AUTHORITY, text, "0", NOW)
 
 
@@ -97,7 +97,7 @@ def test_certificate_is_renewed_with_a_third_of_its_lifetime_left():
 
 
 def test_clock_before_authority_creation_raises_bad_clock():
-    with pytest.raises(signing.BadClock, match="before the authority was made"):
+    with pytest.raises(signing.BadClock, match="before the authority was created"):
         signing.sign(AUTHORITY, REQUEST, "0", NOW - YEAR)
 
 

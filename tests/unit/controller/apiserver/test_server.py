@@ -391,7 +391,7 @@ def test_missing_certificate_refuses_connections_and_is_reported(tmp_path: Path)
     async def play(served: Served) -> None:
         (served.directory / "cert.pem").unlink()
         (served.directory / "key.pem").unlink()
-        assert served.server.report()["certificate"] == "cert.pem is not there yet"
+        assert served.server.report()["certificate"] == "cert.pem does not exist yet"
         with pytest.raises(OSError):
             await served.connect()
         assert served.server.report()["refused"] == {"no-certificate": 1}

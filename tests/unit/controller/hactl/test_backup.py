@@ -145,7 +145,7 @@ def test_dry_run_names_the_leaders_databases_that_the_backup_lacks(short: Path, 
         text = CliRunner().invoke(app, words).stdout
         document = json.loads(CliRunner().invoke(app, [*words, "--format", "json"]).stdout)
 
-    assert "are removed, because the file lacks them: app-blog\n" in text
+    assert "are removed because the file does not contain them: app-blog\n" in text
     assert document["removed"] == ["app-blog"]
 
 
@@ -154,8 +154,8 @@ def test_dry_run_says_what_stays_if_the_clusters_databases_are_unknown(tmp_path:
 
     done = CliRunner().invoke(app, ["restore", str(file), "--into", str(tmp_path / "state"), "--dry-run"])
 
-    assert "all are removed except app-shop" in done.stdout
-    assert "does not keep them: app-blog" in done.stdout
+    assert "all databases are removed except app-shop" in done.stdout
+    assert "are not kept by a restore: app-blog" in done.stdout
 
 
 def test_a_backup_without_data_is_not_restored(tmp_path: Path):
@@ -163,7 +163,7 @@ def test_a_backup_without_data_is_not_restored(tmp_path: Path):
 
     done = CliRunner().invoke(app, ["restore", str(file), "--into", str(tmp_path / "state")])
 
-    assert (done.exit_code, "has no data" in done.output) == (1, True)
+    assert (done.exit_code, "contains no data" in done.output) == (1, True)
 
 
 def test_a_backup_goes_to_stdout_alone_and_is_read_from_stdin(short: Path, tmp_path: Path):

@@ -25,7 +25,7 @@ def test_a_repeated_begin_does_not_hide_that_the_ddl_before_it_is_lost(channel):
     with pytest.raises(dbapi.OperationalError, match="was rolled back"):
         connection.execute("BEGIN IMMEDIATE")
 
-    with pytest.raises(dbapi.OperationalError, match="the last commit has failed"):
+    with pytest.raises(dbapi.OperationalError, match="the last commit failed"):
         connection.execute("BEGIN IMMEDIATE")
 
     connection.rollback()

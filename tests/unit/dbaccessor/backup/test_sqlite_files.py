@@ -85,7 +85,7 @@ def test_import_refuses_text_with_nul(tmp_path, script):
     ],
 )
 def test_import_refuses_a_reserved_name(tmp_path, script):
-    with pytest.raises(errors.Refused, match="(?i)needs the name schema_.*another name"):
+    with pytest.raises(errors.Refused, match="(?i)the name schema_.* is reserved.*different name"):
         imported(tmp_path, script)
 
 

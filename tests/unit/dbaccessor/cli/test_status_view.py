@@ -259,7 +259,7 @@ def test_unknown_keys_are_ignored_and_an_unknown_schema_is_refused():
 
 @pytest.mark.parametrize("body", [b"", b"<html>", b"[]", b'{"schema": 1}', b"\xff"])
 def test_invalid_status_is_refused_as_unexpected_answer(body: bytes):
-    with pytest.raises(Failure, match="unexpected answer"):
+    with pytest.raises(Failure, match="unexpected response"):
         control_client.parse_status(body)
 
 

@@ -79,7 +79,7 @@ def test_log_end_of_a_damaged_log_is_unknown(tmp_path: Path):
     end = asyncio.run(_one_look(tmp_path, "spare"))
 
     assert dataclasses.replace(end, damage="") == UNKNOWN
-    assert "is damaged behind its entry 1" in end.damage
+    assert "is damaged after entry 1" in end.damage
 
 
 @pytest.mark.parametrize("running", [False, True])

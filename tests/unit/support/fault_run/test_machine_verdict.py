@@ -43,8 +43,12 @@ def test_a_start_that_failed_may_be_repeated():
 @pytest.mark.parametrize(
     ("events", "rows", "problem"),
     [
-        (["start a i-1", "start a i-2", "stopped a i-2"], [row("a", "started", "i-1")], "two instances at once"),
-        (["start a i-1", "stopped a i-1", "start a i-2"], [row("a", "started", "i-2")], "one instance after another"),
+        (
+            ["start a i-1", "start a i-2", "stopped a i-2"],
+            [row("a", "started", "i-1")],
+            "two instances at the same time",
+        ),
+        (["start a i-1", "stopped a i-1", "start a i-2"], [row("a", "started", "i-2")], "two instances in succession"),
         (["start a i-1"], [], "has no row"),
         (["start a i-1", "start x i-2"], [row("a", "started", "i-1")], "leaked: i-2 of x"),
         (["start a i-1"], [row("a", "stopped")], "leaked: i-1 of a"),

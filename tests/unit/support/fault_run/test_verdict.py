@@ -63,12 +63,12 @@ def test_a_good_history_has_no_problems_and_is_counted():
 
 
 def test_lost_acknowledged_row_is_found():
-    assert "acknowledged and not there: [2]" in good().problems(entries=[["w", 1, 1]])
+    assert "acknowledged but missing: [2]" in good().problems(entries=[["w", 1, 1]])
 
 
 def test_stored_refused_row_is_found():
     story = good().op("append", "refused", number=3)
-    assert "refused and there: [3]" in story.problems(entries=[*LAST["entries"], ["w", 3, 3]])
+    assert "rejected but present: [3]" in story.problems(entries=[*LAST["entries"], ["w", 3, 3]])
 
 
 def test_an_indefinite_row_may_be_there_or_not():

@@ -41,10 +41,10 @@ def test_beside_version_0_3_0_reads_are_local_only_under_a_new_leader(tmp_path, 
         members.kill(0)
         pair.remote.execute("UPDATE t SET a = 2")
         members.start(0, local_reads=True)
-        members.wait_for_status(0, lambda status: "before 0.4.0" in status["local-reads"]["reason"])
+        members.wait_for_status(0, lambda status: "older than 0.4.0" in status["local-reads"]["reason"])
         answers.clear()
         deadline = time.monotonic() + 60
-        while "does not serve that purpose" not in (reason := pair.local._session.reader.state.reason):
+        while "does not support that connection purpose" not in (reason := pair.local._session.reader.state.reason):
             assert pair.value() == 2
             assert time.monotonic() < deadline, reason
 

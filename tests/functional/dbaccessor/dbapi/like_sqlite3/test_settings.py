@@ -87,7 +87,7 @@ def test_what_cannot_work_says_why(db, connect):
 def test_the_path_of_a_sqlite_file_leads_to_import(tmp_path):
     (tmp_path / "old.db").touch()
 
-    with pytest.raises(dbapi.ProgrammingError, match="`dbaccessor import` loads SQLite files"):
+    with pytest.raises(dbapi.ProgrammingError, match="use `dbaccessor import` to load a SQLite file"):
         dbaccessor.connect(tmp_path / "old.db")
 
 

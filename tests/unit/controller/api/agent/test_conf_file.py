@@ -91,7 +91,7 @@ def test_unreadable_file_raises_bad_agent_conf_with_the_reason(tmp_path: Path):
         file.read()
     file.path.rmdir()
     file.path.write_bytes(b"# format 2.0\ntag: \xff\n")
-    with pytest.raises(BadAgentConf, match="is not text"):
+    with pytest.raises(BadAgentConf, match="is not valid UTF-8"):
         file.read()
     file.path.write_bytes(b"# format 2.0\n#" + b"x" * (1 << 20))
     with pytest.raises(BadAgentConf, match="larger than"):

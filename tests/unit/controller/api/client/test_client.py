@@ -157,7 +157,7 @@ def test_error_for_lost_controllers_says_how_to_register_again(tmp_path: Path):
 def test_foreign_or_invalid_ca_cert_raises_untrusted(tmp_path: Path):
     async def story(cluster: Cluster) -> None:
         cluster.know(ca_cert=TestAuthority().current.certificate)
-        with pytest.raises(Untrusted, match="not of a trusted authority"):
+        with pytest.raises(Untrusted, match="not signed by a trusted authority"):
             await cluster.connect()
         cluster.know(ca_cert="nonsense")
         with pytest.raises(Untrusted, match="register again"):

@@ -194,12 +194,12 @@ def test_set_space_moves_subnets_and_rejects_bad_input():
     for name, subnets, named in [
         ("blue", ["10.1.0.1/16"], "10.1.0.1/16"),
         ("blue", ["here"], "'here' is not a valid subnet"),
-        ("alpha", ["10.1.0.0/16"], "'alpha' has no subnets of its own"),
-        ("", [], "'' is not a valid name for a space"),
+        ("alpha", ["10.1.0.0/16"], "'alpha' cannot be assigned subnets"),
+        ("", [], "'' is not a valid space name"),
         (
             "My Net",
             ["10.1.0.0/16"],
-            "'My Net' is not a valid name for a space",
+            "'My Net' is not a valid space name",
         ),  # It could never be the management space.
     ]:
         with pytest.raises(BadSpace, match=named):

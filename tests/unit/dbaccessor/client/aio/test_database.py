@@ -136,7 +136,7 @@ def test_only_a_slow_commit_of_a_large_change_names_the_size_limit(trouble: obje
         node.script = answering(COMMIT=trouble)
         with pytest.raises(errors.Indefinite) as caught:
             await database.run(lambda tx: tx.execute(sql), deadline_seconds=0.3)
-        assert ("15 times network-latency-ms: write less" in str(caught.value)) is names_the_limit
+        assert ("network-latency-ms causes an election: write less" in str(caught.value)) is names_the_limit
 
     hold_database(play)
 

@@ -76,8 +76,8 @@ def test_data_that_libdqlite_can_send_is_not_copied(tmp_path: Path, pair: tuple[
     [
         (b"9\n9 open-1\n1234", "before the copy was complete"),
         (b"9\n4 open-1\n1234", "before the copy was complete"),
-        (b"9\n4 ../identity.json\n1234\n", "no file of a node's data"),
-        (b"many\n", "is no size"),
+        (b"9\n4 ../identity.json\n1234\n", "not a Raft data file"),
+        (b"many\n", "is not a valid size"),
     ],
 )
 def test_truncated_or_malformed_copy_raises_connection_error(tmp_path: Path, sent: bytes, problem: str):

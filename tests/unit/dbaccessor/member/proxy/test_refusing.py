@@ -164,7 +164,7 @@ def search_as_client(controller: Controller, keyring: Keyring) -> str:
     async def search() -> str:
         with connector._searching():
             async with asyncio.timeout(20):
-                while "" in connector._problems or "has not answered yet" in str(connector._problems):
+                while "" in connector._problems or "has not responded yet" in str(connector._problems):
                     await asyncio.sleep(0.01)
             return str(connector._no_leader())
 
@@ -181,7 +181,7 @@ def test_untrusted_client_is_told_that_its_credential_is_refused(
 
     words = search_as_client(pair[0], Keyring(foreign.write(tmp_path / "client", "7")))
 
-    assert has_facts(words, "no leader", "credential", "refused")
+    assert has_facts(words, "no leader", "credential", "rejected")
     assert ("perhaps because the relation was removed" in words) == is_application
     assert has_facts(words, "not trust", "this client's certificate")
 
