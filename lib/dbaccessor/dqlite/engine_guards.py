@@ -118,8 +118,8 @@ class EngineGuards:
 
     def _report_slow_commit(self, database: Any, size_bytes: int, milliseconds: int) -> None:
         log.warning(
-            "a transaction of %.0f MiB in database %r delayed all other commits for %.1f s, which can make leases"
-            " expire; use smaller transactions, or raise lease-seconds",
+            "a transaction of %.0f MiB in database %r took %.1f s to commit, and all later commits had to wait;"
+            " if leases were lost, use smaller transactions or raise lease-seconds",
             size_bytes / 2**20,
             self._ffi.string(database).decode(errors="replace"),
             milliseconds / 1000,

@@ -117,10 +117,10 @@ def lost_leader(root, is_frozen):
     """The leader fails in the middle of a message, which the followers have reported to be arriving."""
     with three_members(root) as (members, leader, db), ThreadPoolExecutor(1) as pool:
         followers = [root / str(n) for n in {0, 1, 2} - {leader}]
-        limit_rate(25)
+        limit_rate(100)
         first_term = term(root)
-        insert = pool.submit(db.execute, INSERT_MIB, [24])
-        wait_for_transfer(6)
+        insert = pool.submit(db.execute, INSERT_MIB, [64])
+        wait_for_transfer(24)
         assert term(root) == first_term
         assert not insert.done()
 
@@ -133,13 +133,12 @@ def lost_leader(root, is_frozen):
         seconds = time.monotonic() - failed_at
 
         print(f"election after {seconds:.2f} s")
-        # The rest of the message would have taken 14 seconds.
-        assert seconds < 3 * timing.for_latency().election_seconds
+        assert seconds < timing.for_latency().election_seconds
         limit_rate(10_000)
         with contextlib.suppress(dbaccessor.dbapi.OperationalError):
             insert.result()
         # The client may have repeated the statement. The first attempt must have left nothing behind.
-        expected_rows = 0 if insert.exception() else 16 * 24
+        expected_rows = 0 if insert.exception() else 16 * 64
         assert db.execute("SELECT count(*) FROM t").scalar() == expected_rows
 
 

@@ -19,7 +19,7 @@ def play(scenario, root, *numbers):
 def test_slow_entry_causes_a_warning_but_no_election(tmp_path):
     output = play("large_entry", tmp_path, 6, 25)
 
-    (warning,) = [line for line in output.splitlines() if "delayed" in line]
+    (warning,) = [line for line in output.splitlines() if "had to wait" in line]
     assert has_facts(warning, "6 MiB", "'main'", "lease-seconds")
 
 
