@@ -24,6 +24,7 @@ MAX_INPUT_BYTES: Final = 512 << 10  # They travel as one value, which a leader m
 TIME_AHEAD: Final = "the leader's clock was set back"
 # The leader waits at most 50 ms for its clock to reach a time that the replica has used (engine/src/inputs.c).
 MAX_ADVANCE_MICROSECONDS: Final = 45_000
+ASK_FOR_TIME: Final = wire.encode(wire.Request(wire.RequestType.QUERY_SQL, (0, f"SELECT {TIME_FUNCTION}()")))
 _GRANT: Final = struct.Struct("<3Q2q")
 
 
@@ -76,6 +77,15 @@ class Grant(NamedTuple):
         skew = max(known_skew, lag - (now - asked_at))  # The grant cannot be older than its request.
         advance = min(max(lag - skew, 0), MAX_ADVANCE_MICROSECONDS)
         return self._replace(clock_offset=self.clock_offset + advance), skew
+
+
+def proven_skew(leaders_time: int, asked_at: int) -> int:
+    """Return how far our wall clock is certainly ahead of the leader's, which showed this time after `asked_at`.
+
+    `asked_at` is a monotonic time. All values are microseconds.
+    """
+    wall_time = time.clock_gettime_ns(time.CLOCK_REALTIME) // 1000
+    return max(0, wall_time - (monotonic_microseconds() - asked_at) - leaders_time)
 
 
 def monotonic_microseconds() -> int:

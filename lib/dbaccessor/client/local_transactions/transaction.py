@@ -31,6 +31,7 @@ from dbaccessor.sql.values import Value
 from dbaccessor.support import interruptions
 
 _OLD_LEADER: Final = "the leader runs an older version or a distribution's libdqlite"
+_CLOCK_CHECK_MICROSECONDS: Final = 60_000_000
 _LOST: Final = "it lost its original connection to the leader"
 # Each write has run on the replica in a tenth of this time. The leader may be slower, and compiles each one again.
 _MAX_WRITE_SECONDS: Final = 10 * overlay.MAX_CPU_SECONDS
@@ -150,11 +151,14 @@ class ReplicaTransaction(ReplayableTransaction[SyncConnection]):
         if connection.anchor is None:
             await marking.lock(self._route, connection, deadline)  # This creates the table of marks.
             await connection.execute("ROLLBACK", deadline_seconds=self._leader_check.left(deadline))
+        with_time = connection.takes_inputs and self._overlays.records_inputs
+        if with_time:
+            await self._compare_clocks(connection, deadline)
         witness_terms: dict[str, int] = {}
         replica_client.ask_witnesses(witness_terms)  # This goes before the lock, because a witness may be frozen.
         asked_at = leader_requests.monotonic_microseconds()
         answer = await connection.lock_and_query(
-            leader_requests.ask_for_grant(with_time=connection.takes_inputs and self._overlays.records_inputs),
+            leader_requests.ask_for_grant(with_time=with_time),
             deadline_seconds=self._leader_check.left(deadline),
         )
         if isinstance(answer, errors.Refused):
@@ -169,6 +173,16 @@ class ReplicaTransaction(ReplayableTransaction[SyncConnection]):
                 asked_at, connection.clock_skew_microseconds
             )
             self._lock_for_replica = _Lock(replica_client, grant, witness_terms)
+
+    async def _compare_clocks(self, connection: SyncConnection, deadline: float) -> None:
+        """Measure the clock skew now and then. A grant's round trip proves little, as it includes the lock wait."""
+        asked_at = leader_requests.monotonic_microseconds()
+        if connection.clock_compared_at is None or asked_at - connection.clock_compared_at > _CLOCK_CHECK_MICROSECONDS:
+            seconds = self._leader_check.left(deadline)
+            ((leaders_time,),) = (await connection.ask_rows(leader_requests.ASK_FOR_TIME, seconds)).rows
+            assert isinstance(leaders_time, int)
+            connection.clock_skew_microseconds = leader_requests.proven_skew(leaders_time, asked_at)
+            connection.clock_compared_at = asked_at
 
     def _enter_replica(self, connection: SyncConnection, lock: _Lock) -> None:
         """Begin the transaction on an overlay too, if that is possible."""

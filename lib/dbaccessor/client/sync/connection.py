@@ -69,6 +69,7 @@ class SyncConnection(BaseConnection):
         self.is_reserved = False  # It stays set if an exception cuts a request short.
         self.announced_limit_seconds: float | None = None  # The limit that the latest heartbeat has named.
         self.clock_skew_microseconds = 0  # How far our wall clock is known to be ahead of the node's.
+        self.clock_compared_at: int | None = None  # When that was last measured without a wait for the write lock.
         self.on_lost: Callable[[], None] | None = None  # The heartbeat thread calls this if the transaction is lost.
         self._stream = Stream(stream)
         self._find_leader = find_leader

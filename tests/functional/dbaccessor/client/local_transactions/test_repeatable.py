@@ -12,6 +12,7 @@ from clusters.replica_site import ADD, COUNT_TO, Site, content
 from clusters.replica_writer import obstacle
 from dbaccessor import dbapi
 from dbaccessor.client.local_transactions import leader_requests, overlay
+from dbaccessor.client.sync.connection import SyncConnection
 from message_facts import has_facts
 from plugins import library_version
 from samples import releases
@@ -140,6 +141,29 @@ def test_the_time_comes_from_the_leader_and_goes_on_within_the_transaction(site,
         site.db.execute(f"UPDATE page SET views = {NOW}")
 
     assert first + 0.01 < site.remote.execute("SELECT views FROM page").scalar() <= time.time() - 3600 < first + 60
+
+
+def test_fast_client_clock_does_not_advance_the_time_after_a_wait_for_the_lock(three, monkeypatch):
+    def lock_late(connection, *arguments, **options):
+        time.sleep(0.2)  # As if another writer held the lock.
+        return lock_and_query(connection, *arguments, **options)
+
+    def record_advance(grant, *arguments):
+        corrected, skew = correct_clock(grant, *arguments)
+        advances_ms.append((corrected.clock_offset - grant.clock_offset) / 1000)
+        return corrected, skew
+
+    lock_and_query, correct_clock = SyncConnection.lock_and_query, leader_requests.Grant.correct_clock
+    real_clock, advances_ms = time.clock_gettime_ns, []
+    monkeypatch.setattr(time, "clock_gettime_ns", lambda n: real_clock(n) + 10**8 * (n == time.CLOCK_REALTIME))
+    monkeypatch.setattr(SyncConnection, "lock_and_query", lock_late)
+    monkeypatch.setattr(leader_requests.Grant, "correct_clock", record_advance)
+    for _ in range(3):  # Each database has its own connections. A stalled machine may spoil one measurement.
+        site = Site(three)
+        with site.db.transaction():
+            site.db.execute("DELETE FROM history")
+
+    assert min(advances_ms) < 20
 
 
 def test_the_time_does_not_go_back_after_a_program_whose_clock_has_drifted(site, monkeypatch):
@@ -288,7 +312,7 @@ def test_the_leader_refuses_writes_that_change_other_values_than_on_the_replica(
     site.db.rollback()
 
     assert content(site.remote) == before
-    assert has_facts(caplog.text, "disagree", "other rows or values")
+    assert has_facts(caplog.text, "disagrees", "other rows or values")
     with site.db.transaction():
         site.db.execute(write)
         assert has_facts(obstacle(site.db), "disagreed")
