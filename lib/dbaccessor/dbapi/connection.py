@@ -28,6 +28,8 @@ from dbaccessor.sql import tokens
 from dbaccessor.sql.parameters import Parameters
 from dbaccessor.support import interruptions
 
+# A query that only saves work must not make the program wait out an outage.
+_OPTIONAL_QUERY_SECONDS: Final = 1.0
 _INTERRUPTED: Final = (
     "this call interrupted another call on the same connection and had no effect: a signal handler should only set a"
     " flag or raise an exception"
@@ -275,7 +277,10 @@ class Connection(Extensions):
     @exclusive
     def _is_absent_from_schema(self, name: str) -> bool:
         """Return False without a query if a transaction is open, because the query could take the write lock."""
-        return not self._transactions.is_open and self._user_in_schema(name) is None
+        if self._transactions.is_open:
+            return False
+        with self._session.limit_wait(_OPTIONAL_QUERY_SECONDS):
+            return self._user_in_schema(name) is None
 
     @exclusive
     def _end(self, verb: str) -> None:

@@ -1,14 +1,17 @@
 """Beside a replica, a query calls the program's `regexp`. The member's stands in where that cannot run."""
 
 import contextlib
+import os
 import re
 import sqlite3
 
 import pytest
 from django.db.backends.sqlite3._functions import _sqlite_regexp as of_django
 
+import dbaccessor
 from clusters import replica_writer
 from clusters.embedded_members import Members
+from clusters.served_members import ready_member
 from dbaccessor import dbapi
 from dbaccessor.client.local_reads import session
 from dbaccessor.client.local_reads.reader import LocalReader
@@ -158,3 +161,14 @@ def test_a_frameworks_function_takes_the_path_of_any_query_without_a_warning(db,
 
     assert find(db, "^t") == ["tea"]
     assert "replaces yours" not in caplog.text
+
+
+def test_defining_a_regexp_does_not_wait_out_an_outage(tmp_path):
+    with ready_member(tmp_path, f"127.83.{os.getpid() % 250}.1") as member:
+        db = dbaccessor.connect(tmp_path, wait_seconds=3600)
+        member.kill()
+        member.wait()
+
+        db.create_function("regexp", 2, with_joker)
+
+        assert db._session._limits.wait_seconds == 3600
