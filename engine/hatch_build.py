@@ -27,10 +27,12 @@ class EngineHook(BuildHookInterface):  # type: ignore[misc]
         if self.metadata.name == "dbaccessor":
             _refuse_to_break_the_controller(self.metadata.version)
         self._scratch = tempfile.TemporaryDirectory()
+        source_packages = Path(self.root) if self.metadata.name == "dbaccessor" else ROOT / "lib"
+        installed = _find_installed_engines(source_packages if version == "editable" else None)
         try:
-            library = _choose_library()
+            library = _choose_library(installed)
         except Unavailable as reason:
-            _refuse_to_replace_an_engine(reason)
+            _refuse_to_replace_an_engine(reason, installed)
             _require_a_fallback(reason)
             _say(
                 f"not built, because {reason}. Members will use this machine's unpatched libdqlite;"
@@ -46,7 +48,7 @@ class EngineHook(BuildHookInterface):  # type: ignore[misc]
         if library is None:
             return
         if version == "editable":
-            recipe.install(library, Path(self.root) if self.metadata.name == "dbaccessor" else ROOT / "lib")
+            recipe.install(library, source_packages)
             return
         build_data["force_include"][str(library)] = recipe.PACKAGE_PATH
         build_data["pure_python"] = False
@@ -56,19 +58,22 @@ class EngineHook(BuildHookInterface):  # type: ignore[misc]
         self._scratch.cleanup()
 
 
-def _choose_library() -> Path | None:
+def _choose_library(installed: list[Path]) -> Path | None:
     """Return the library for the wheel, or None if the user has chosen one of the machine."""
     if chosen := os.environ.get(recipe.WHEEL_LIBRARY_VARIABLE):
         return Path(chosen)
     if os.environ.get("HA_CONTROLLER_LIBDQLITE"):
         return None
-    installed = _installed_engine()
-    return recipe.build(_say, may_fall_back=not installed.exists() or recipe.has_fallback_sqlite(installed))
+    return recipe.build(_say, may_fall_back=all(map(recipe.has_fallback_sqlite, installed)))
 
 
-def _installed_engine() -> Path:
-    """pip builds with the Python that it installs into."""
-    return Path(sysconfig.get_path("platlib"), recipe.PACKAGE_PATH)
+def _find_installed_engines(editable_packages: Path | None) -> list[Path]:
+    """Return the engines that this installation may replace. pip builds with the Python that it installs into."""
+    directories = [sysconfig.get_path("platlib"), editable_packages]
+    if sys.prefix == sys.base_prefix:  # A virtual environment doesn't allow `pip install --user`.
+        directories.append(sysconfig.get_path("platlib", sysconfig.get_preferred_scheme("user")))
+    engines = (Path(directory, recipe.PACKAGE_PATH) for directory in directories if directory is not None)
+    return [engine for engine in engines if engine.exists()]
 
 
 def _require_a_fallback(reason: Unavailable) -> None:
@@ -81,9 +86,9 @@ def _require_a_fallback(reason: Unavailable) -> None:
         )
 
 
-def _refuse_to_replace_an_engine(reason: Unavailable) -> None:
+def _refuse_to_replace_an_engine(reason: Unavailable, installed: list[Path]) -> None:
     """Existing data may need the SQLite of the installed version."""
-    if _installed_engine().exists():
+    if installed:
         sys.exit(
             f"engine: cannot be built, because {reason}. Keeping the installed version, because it includes its own"
             " SQLite and this machine's SQLite may be too old for your data. Fix the cause, or install a wheel."

@@ -7,6 +7,7 @@ import sys
 from pathlib import Path
 
 import pytest
+from engine import recipe, sources
 
 from message_facts import has_facts
 
@@ -22,6 +23,14 @@ import sys, types
 sys.modules["hatchling.builders.hooks.plugin.interface"] = types.SimpleNamespace(BuildHookInterface=object)
 from engine import errors, hatch_build
 hatch_build._require_a_fallback(errors.Unavailable("no source"))
+"""
+CHOOSE_FOR_EDITABLE = """
+import pathlib, sys, types
+sys.modules["hatchling.builders.hooks.plugin.interface"] = types.SimpleNamespace(BuildHookInterface=object)
+from engine import hatch_build, recipe
+recipe.build = lambda say, may_fall_back: print(may_fall_back)
+hatch_build.sysconfig.get_path = lambda *_: sys.argv[1] + "/empty"
+hatch_build._choose_library(hatch_build._find_installed_engines(pathlib.Path(sys.argv[1])))
 """
 
 pytestmark = pytest.mark.needs("cc")
@@ -74,3 +83,15 @@ def test_setup_takes_a_named_old_library_with_a_warning(tmp_path):
 
     assert "can corrupt stored data" in warning
     assert has_facts(next_step, "missing", ".venv")
+
+
+@pytest.mark.parametrize(("sqlite", "may_fall_back"), [(None, True), ("SQLITE", False), ("FALLBACK_SQLITE", True)])
+def test_editable_install_does_not_replace_the_pinned_sqlite_with_the_fallback(tmp_path, sqlite, may_fall_back):
+    if sqlite is not None:
+        (tmp_path / recipe.PACKAGE_PATH).parent.mkdir(parents=True)
+        (tmp_path / recipe.PACKAGE_PATH).write_text(getattr(sources, sqlite).checksum)
+
+    command = [sys.executable, "-c", CHOOSE_FOR_EDITABLE, tmp_path]
+    output = subprocess.check_output(command, cwd=ROOT, env={}, text=True)
+
+    assert output == f"{may_fall_back}\n"
