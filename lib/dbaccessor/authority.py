@@ -14,6 +14,7 @@ from __future__ import annotations
 
 import argparse
 import datetime
+import os
 import sys
 from pathlib import Path
 
@@ -49,7 +50,8 @@ class Stored(msgspec.Struct, frozen=True, kw_only=True):
         return Authority(self.key, self.certificate, self.chain)
 
 
-def found(directory: Path) -> None:
+def found(directory: str | os.PathLike[str]) -> None:
+    directory = Path(directory)
     if (directory / FILE_NAME).exists():
         raise NotDone(f"{directory} already contains a certificate authority")
     directory.mkdir(mode=0o700, parents=True, exist_ok=True)
@@ -57,22 +59,23 @@ def found(directory: Path) -> None:
     _save(directory, Stored(key=new.key, certificate=new.certificate, trusted=(new.certificate,)))
 
 
-def sign(directory: Path, controller_id: str, state_dir: Path) -> datetime.datetime:
+def sign(directory: str | os.PathLike[str], controller_id: str, state_dir: str | os.PathLike[str]) -> datetime.datetime:
     """Create or renew the files for this controller in `state_dir`/tls. Return the certificate's expiry time.
 
     An existing key is kept. A running node uses the new files for its next connection.
     """
     if not controller_id:
         raise NotDone("the controller id must not be empty")
-    return _issue(_load(directory), controller_id, state_dir / cert_files.DIRECTORY)
+    return _issue(_load(Path(directory)), controller_id, Path(state_dir, cert_files.DIRECTORY))
 
 
-def sign_client(directory: Path, folder: Path) -> datetime.datetime:
+def sign_client(directory: str | os.PathLike[str], folder: str | os.PathLike[str]) -> datetime.datetime:
     """Like `sign`, but write the files to `folder`, for a program outside the cluster (`OutsideConnector`)."""
-    return _issue(_load(directory), "", folder)
+    return _issue(_load(Path(directory)), "", Path(folder))
 
 
-def rotate(directory: Path) -> None:
+def rotate(directory: str | os.PathLike[str]) -> None:
+    directory = Path(directory)
     kept = _load(directory)
     new = signing.succeed(kept.authority, _now(), _MAX_AUTHORITIES)
     trusted = (new.certificate, *kept.trusted)[:_MAX_AUTHORITIES]
@@ -80,7 +83,8 @@ def rotate(directory: Path) -> None:
     _save(directory, msgspec.structs.replace(kept, trusted=trusted, **signer))
 
 
-def retire(directory: Path) -> None:
+def retire(directory: str | os.PathLike[str]) -> None:
+    directory = Path(directory)
     kept = _load(directory)
     retired = (*(c for c in kept.trusted if c != kept.certificate), *kept.retired)[:_MAX_AUTHORITIES]
     _save(directory, msgspec.structs.replace(kept, trusted=(kept.certificate,), retired=retired))

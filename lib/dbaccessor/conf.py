@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import contextlib
 import ipaddress
+import os
 import re
 from collections.abc import Iterable, Mapping
 from pathlib import Path
@@ -286,9 +287,9 @@ class ConfReader:
             self.problem = f"{self.path} was rejected: {problem}"
 
 
-def written_conf(state_dir: Path) -> ControllerConf | None:
+def written_conf(state_dir: str | os.PathLike[str]) -> ControllerConf | None:
     """Return the controller.conf in a state directory, None if it is missing, unreadable or not valid."""
-    conf_reader = ConfReader(state_dir / FILE_NAME)
+    conf_reader = ConfReader(Path(state_dir, FILE_NAME))
     conf_reader.read()
     return conf_reader.conf
 
