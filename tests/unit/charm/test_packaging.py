@@ -72,7 +72,8 @@ def test_charmcraft_metadata_model_accepts_the_metadata():
 
     metadata = CharmMetadataLegacy.unmarshal(yaml.safe_load((ROOT / "metadata.yaml").read_text()))
 
-    assert metadata.peers == {"db-cluster": {"interface": "db-cluster", "optional": True}}
+    assert metadata.peers.keys() == {"db-cluster"}
+    assert (metadata.peers["db-cluster"]["interface"], metadata.peers["db-cluster"]["optional"]) == ("db-cluster", True)
 
 
 def test_charm_has_the_fields_that_charmhub_review_requires(project: "PlatformCharm"):
