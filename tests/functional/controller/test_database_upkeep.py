@@ -210,7 +210,7 @@ def test_a_restore_changes_no_existing_database(cluster, tmp_path):
         before = await application_databases.records(databases)
         for file, database, name, reason in [
             (backup, "app-shop", "app-shop", "taken"),
-            (backup, "app-blog", NEW, "it has app-shop"),
+            (backup, "app-blog", NEW, "it contains app-shop"),
             (backup, "controller", NEW, "not an application database"),
             (str(tmp_path / "empty.tar"), "app-shop", NEW, "empty.tar"),
             (str(tmp_path / "missing.tar"), "app-shop", NEW, "missing.tar"),

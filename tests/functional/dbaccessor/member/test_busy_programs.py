@@ -133,7 +133,7 @@ def test_program_that_stays_busy_loses_its_transaction_after_idle_seconds(served
     with busy(directory=directory(served), idle_seconds=2) as program:
         write(served, timeout=7)
 
-        assert "repeat" in outcome(program)
+        assert "retry" in outcome(program)
 
 
 @pytest.mark.long
