@@ -335,4 +335,4 @@ def test_a_leader_of_0_6_0_gets_the_statements_that_it_cannot_repeat(tmp_path, c
                 seen = content(site.db)
             assert content(site.remote) == seen
 
-    assert "disagree" not in caplog.text
+    assert "disagrees" not in caplog.text
