@@ -1,7 +1,8 @@
-"""Creates the databases of related applications for the charm, and records who owns each.
+"""Creates databases for related applications on behalf of the charm, and records their owners.
 
-The record outlives the relation, and is in every backup. So an application that is related again gets its data back,
-and never a database that a worker, a job or an import has created under the same name. The charm decides who owns what.
+A record outlives the relation and is included in every backup. An application that is related again therefore gets its
+data back, and never gets a database that a worker, job or import created under the same name. The charm decides who
+owns each database.
 """
 
 from __future__ import annotations
@@ -22,61 +23,67 @@ from dbaccessor.client.aio.database import Transaction
 from dbaccessor.client.aio.namespaces import CONTROLLER
 from dbaccessor.support import decoding
 
-# The first application creates the tables. A schema patch might wait behind one that needs all controllers refreshed.
-# The owner has a table of its own, because 0.5.0 reads and writes it. The other has the rest of each record as JSON.
+# The tables are created along with the first application database, because a schema patch could be held up by an
+# earlier patch that needs all controllers to be refreshed. Owners have their own table because 0.5.0 reads and writes
+# it. The second table stores the rest of each record as JSON.
 _OWNERS: Final = "controller_database_owner"
 _DETAILS: Final = "controller_database_detail"
 _CREATE: Final = (
     f"CREATE TABLE IF NOT EXISTS {_OWNERS} (namespace TEXT NOT NULL PRIMARY KEY, owner TEXT NOT NULL)",
     f"CREATE TABLE IF NOT EXISTS {_DETAILS} (namespace TEXT NOT NULL PRIMARY KEY, record TEXT NOT NULL)",
 )
-# A hook waits for these requests, and the next hook repeats them.
+# A hook waits for these requests. If they time out, the next hook retries them.
 _DEADLINE_SECONDS: Final = 5.0
 
 
 async def add(databases: Databases, name: str, owner: str) -> str:
-    """Create the database for `owner` unless it exists. Return its owner, "" if that is no application. Idempotent."""
+    """Create the database for `owner` unless it exists. Idempotent.
+
+    Return the actual owner, or "" if the database does not belong to an application.
+    """
 
     async def record(tx: Transaction) -> None:
-        found = await _find_owner(tx, name)
-        if found is None:
+        current_owner = await _find_owner(tx, name)
+        if current_owner is None:
             await write(tx, Record(name=name, owner=owner))
-        elif found != owner:
+        elif current_owner != owner:
             raise errors.NotReady(f"another caller created {name} concurrently")
 
     controller = databases.database(CONTROLLER)
-    found = await controller.run(lambda tx: _find_owner(tx, name), read_only=True, deadline_seconds=_DEADLINE_SECONDS)
-    if found is None:
+    current_owner = await controller.run(
+        lambda tx: _find_owner(tx, name), read_only=True, deadline_seconds=_DEADLINE_SECONDS
+    )
+    if current_owner is None:
         await databases.create(name, provided=record, deadline_seconds=_DEADLINE_SECONDS)
         return owner
-    if found == owner:
+    if current_owner == owner:
         await databases.finish_creation(name, deadline_seconds=_DEADLINE_SECONDS)
-    return found
+    return current_owner
 
 
 async def records(databases: Databases) -> list[Record]:
-    """Return the records of all databases whose names are those of applications."""
-    found = await databases.database(CONTROLLER).run(read, read_only=True, deadline_seconds=_DEADLINE_SECONDS)
-    return _of_applications(found)
+    """Return the records of all databases whose names have the application prefix."""
+    all_records = await databases.database(CONTROLLER).run(read, read_only=True, deadline_seconds=_DEADLINE_SECONDS)
+    return _filter_applications(all_records)
 
 
 async def listing(databases: Databases) -> dict[str, list[Record]]:
-    """Return the `records`, and those of the databases that are `missing` because a restored backup lacked them."""
+    """Return the application `records`, and those whose database is `missing` because a restored backup lacked it."""
 
     async def read_both(tx: Transaction) -> tuple[dict[str, Record], dict[str, Record]]:
         return await read(tx), await _read_missing(tx)
 
     controller = databases.database(CONTROLLER)
     present, missing = await controller.run(read_both, read_only=True, deadline_seconds=_DEADLINE_SECONDS)
-    return {"records": _of_applications(present), "missing": _of_applications(missing)}
+    return {"records": _filter_applications(present), "missing": _filter_applications(missing)}
 
 
-def _of_applications(found: Mapping[str, Record]) -> list[Record]:
-    return [record for name, record in sorted(found.items()) if name.startswith(PREFIX)]
+def _filter_applications(by_name: Mapping[str, Record]) -> list[Record]:
+    return [record for name, record in sorted(by_name.items()) if name.startswith(PREFIX)]
 
 
 async def update(databases: Databases, changes: Sequence[Change]) -> None:
-    """Give whole databases other owners or details, all or none. Idempotent."""
+    """Atomically change the owners or details of complete databases. Idempotent."""
     for change in changes:
         if not change.before.is_whole or (change.after.name, change.after.state) != (change.before.name, "ready"):
             raise errors.Refused(f"database {change.before.name} is not ready to be assigned an owner")
@@ -89,7 +96,7 @@ async def update(databases: Databases, changes: Sequence[Change]) -> None:
 
 
 async def replace(tx: Transaction, change: Change) -> None:
-    """Make the change unless it is made. Raises Refused if the record is not the one on which the caller decided."""
+    """Apply the change unless it is already applied. Raises Refused if the record changed since the caller read it."""
     name = change.before.name
     current = (await read(tx)).get(name)
     if current is None and change.after.state == "dropping":
@@ -100,18 +107,18 @@ async def replace(tx: Transaction, change: Change) -> None:
 
 
 async def read(tx: Transaction) -> dict[str, Record]:
-    """Return a record for each database of the cluster, and for each name that a restore or a drop has taken."""
-    listed = {str(row[0]) for row in (await tx.query("SELECT namespace FROM namespace_list")).rows}
+    """Return a record for each database in the cluster, and for each name reserved by a restore or a drop."""
+    existing = {str(row[0]) for row in (await tx.query("SELECT namespace FROM namespace_list")).rows}
     owners = await _read_table(tx, _OWNERS)
     details = {name: decoding.from_json(text, Record) for name, text in (await _read_table(tx, _DETAILS)).items()}
-    found = {name: record for name, record in details.items() if not record.is_whole}
-    for name in listed:
+    by_name = {name: record for name, record in details.items() if not record.is_whole}
+    for name in existing:
         record = details.get(name)
         owner = owners.get(name, "")
         if record is None or record.state == "dropped" or record.owner != owner:
             record = Record(name=name, state="ready" if owner else "unrecorded", owner=owner)
-        found[name] = record
-    return found
+        by_name[name] = record
+    return by_name
 
 
 async def _read_missing(tx: Transaction) -> dict[str, Record]:
@@ -137,20 +144,20 @@ async def write(tx: Transaction, record: Record) -> None:
 
 
 def read_from_backup(file: Path) -> dict[str, Record]:
-    """Return the records in a backup, as far as it has any. This blocks."""
-    found: dict[str, Record] = {}
+    """Return the records in a backup, if it has any. This call blocks."""
+    by_name: dict[str, Record] = {}
     with (
         contextlib.suppress(archive.BadArchive, OSError, sqlite3.Error, msgspec.DecodeError),
-        archive.scratch_folder() as folder,
+        archive.scratch_folder() as scratch_dir,
     ):
-        _, files = archive.unpack(file, Path(folder), only=CONTROLLER, skims=True)
+        _, files = archive.unpack(file, Path(scratch_dir), only=CONTROLLER, skims=True)
         if CONTROLLER in files:
-            with contextlib.closing(archive.open_database(files[CONTROLLER])) as saved:
-                for name, owner in saved.execute(f"SELECT namespace, owner FROM {_OWNERS}"):
-                    found[name] = Record(name=name, owner=owner)
-                for name, text in saved.execute(f"SELECT namespace, record FROM {_DETAILS}"):
-                    found[name] = decoding.from_json(text, Record)
-    return found
+            with contextlib.closing(archive.open_database(files[CONTROLLER])) as connection:
+                for name, owner in connection.execute(f"SELECT namespace, owner FROM {_OWNERS}"):
+                    by_name[name] = Record(name=name, owner=owner)
+                for name, text in connection.execute(f"SELECT namespace, record FROM {_DETAILS}"):
+                    by_name[name] = decoding.from_json(text, Record)
+    return by_name
 
 
 async def _read_table(tx: Transaction, table: str) -> dict[str, str]:
@@ -160,6 +167,6 @@ async def _read_table(tx: Transaction, table: str) -> dict[str, str]:
 
 
 async def _find_owner(tx: Transaction, name: str) -> str | None:
-    """Return the owner, "" if the database is no application's, and None if the name is free."""
+    """Return the owner, "" if the database does not belong to an application, or None if the name is free."""
     record = (await read(tx)).get(name)
     return None if record is None else record.owner

@@ -1,7 +1,8 @@
 """Measures, restores and drops the databases of applications for the operator.
 
-A restore and a drop first record their state, in which no application can get the database. So after a kill at any
-step, an incomplete database is listed as such, and a drop removes it. A restore never writes to an existing database.
+Restores and drops first record a state that keeps the database from being handed to an application. If the process is
+killed at any step, the database is therefore listed as incomplete, and can be dropped. A restore never writes to an
+existing database.
 """
 
 from __future__ import annotations
@@ -30,12 +31,12 @@ _SIZE: Final = (
 
 
 async def sizes(databases: Databases) -> dict[str, int]:
-    """Return the bytes of each application's database, without the free pages, which new rows reuse."""
-    found = {}
+    """Return the size of each application database in bytes, excluding free pages, which new rows will reuse."""
+    size_by_name = {}
     for record in await application_databases.records(databases):
         if record.state != "dropped":
-            found[record.name] = int(await databases.unlisted(record.name).scalar(_SIZE))
-    return found
+            size_by_name[record.name] = int(await databases.unlisted(record.name).scalar(_SIZE))
+    return size_by_name
 
 
 async def restore(databases: Databases, file: str, database: str, name: str, confirm: str = "") -> Record:
@@ -48,29 +49,33 @@ async def restore(databases: Databases, file: str, database: str, name: str, con
         raise errors.Refused(f"{database} is not an application database: the name must begin with {PREFIX}")
     controller = databases.database(CONTROLLER)
     async with loading.open_source(Path(file), database) as source:
-        saved = await asyncio.to_thread(application_databases.read_from_backup, Path(file))
-        if not saved:
-            saved = _infer_records(await application_databases.records(databases), database, source.manifest.made)
-        begun = choose_source(saved, database, confirm).copied(name, source.manifest.made)
-        await controller.run(lambda tx: _reserve(tx, begun))
-        await databases.create(name, provided=lambda tx: application_databases.replace(tx, Change(begun, begun)))
+        backup_records = await asyncio.to_thread(application_databases.read_from_backup, Path(file))
+        if not backup_records:
+            backup_records = _infer_records(
+                await application_databases.records(databases), database, source.manifest.made
+            )
+        restoring = choose_source(backup_records, database, confirm).copied(name, source.manifest.made)
+        await controller.run(lambda tx: _reserve(tx, restoring))
+        await databases.create(
+            name, provided=lambda tx: application_databases.replace(tx, Change(restoring, restoring))
+        )
         await source.load(databases.connector, name)
-    done = msgspec.structs.replace(begun, state="ready")
-    await controller.run(lambda tx: application_databases.replace(tx, Change(begun, done)), deadline_seconds=60)
-    return done
+    restored = msgspec.structs.replace(restoring, state="ready")
+    await controller.run(lambda tx: application_databases.replace(tx, Change(restoring, restored)), deadline_seconds=60)
+    return restored
 
 
-def _infer_records(today: Iterable[Record], database: str, made: str) -> dict[str, Record]:
-    """Return records for the backup of a single database, which has none.
+def _infer_records(current: Iterable[Record], database: str, backup_time: str) -> dict[str, Record]:
+    """Infer the records for a single-database backup, which contains none.
 
-    The database counts as abandoned only if its successor is older than the backup. The name of a copy has its time.
+    The database counts as abandoned only if its successor predates the backup. A copy's name ends in a timestamp.
     """
-    found = {record.name: record for record in today}
-    record = found.get(database, Record(name=database))
-    copied = re.search(r"\.(\d{8})t(\d{6})$", record.successor)
-    was_abandoned = copied is not None and copied[1] + copied[2] < re.sub(r"\D", "", made)[:14]
-    found[database] = msgspec.structs.replace(record, state="ready", note=record.note if was_abandoned else "")
-    return found
+    records = {record.name: record for record in current}
+    record = records.get(database, Record(name=database))
+    stamp = re.search(r"\.(\d{8})t(\d{6})$", record.successor)
+    was_abandoned = stamp is not None and stamp[1] + stamp[2] < re.sub(r"\D", "", backup_time)[:14]
+    records[database] = msgspec.structs.replace(record, state="ready", note=record.note if was_abandoned else "")
+    return records
 
 
 def choose_source(saved: Mapping[str, Record], database: str, confirm: str) -> Record:
@@ -100,11 +105,12 @@ async def _reserve(tx: Transaction, record: Record) -> None:
 
 
 async def drop(databases: Databases, record: Record) -> None:
-    """Delete the database if its record still is the one that the caller has checked, and free its memory."""
+    """Delete the database and free its memory, provided that its record still matches the one the caller checked."""
     name = record.name
     if record.state == "unrecorded" or not name.startswith(PREFIX):
         raise errors.Refused(f"{name} never belonged to an application, and a worker may be using it")
-    note = record.note if record.successor else ""  # An earlier database may find its last successor through this one.
+    # An earlier database's chain of successors may pass through this one.
+    note = record.note if record.successor else ""
     dropping = Record(name=name, state="dropping", note=note)
     dropped = Record(name=name, state="dropped", note=note)
     controller = databases.database(CONTROLLER)

@@ -1,7 +1,7 @@
 """The domain-schema manifold: brings the schema of the controller database up to date, then offers the databases.
 
-Every worker that uses a database has this manifold as an input. So these workers start only when the node serves and
-their tables exist. They never use a database that only a newer version of this program understands.
+Every worker that uses a database has this manifold as an input, so it starts only once the node is serving and its
+tables exist. It also never sees a schema that only a newer version of this program understands.
 """
 
 from __future__ import annotations
@@ -26,8 +26,8 @@ log = logging.getLogger(__name__)
 
 NAME = "domain-schema"
 
-# After this pause, check again whether all controllers run the version that the next patch needs.
-_AGAIN_SECONDS = 30.0
+# How often to check whether all controllers run the version that the next patch needs.
+_RECHECK_SECONDS = 30.0
 
 
 async def bring_up_to_date(databases: Databases) -> tuple[Patch, ...]:
@@ -53,7 +53,7 @@ async def bring_up_to_date(databases: Databases) -> tuple[Patch, ...]:
 class Patched(Offer):
     """Offers the databases, and applies the `waiting` patches once all controllers run the version that they need.
 
-    `again` applies the patches that can be applied, and returns those that still wait. It is idempotent.
+    `again` applies whichever patches it can, and returns those that are still waiting. It must be idempotent.
     """
 
     def __init__(
@@ -61,14 +61,14 @@ class Patched(Offer):
     ) -> None:
         super().__init__(value)
         self._waiting = waiting
-        self._again = again
+        self._apply_patches = again
 
     async def run(self) -> None:
         while self._waiting:
             for patch in self._waiting:
                 log.info("schema patch %s is deferred until all controllers run version %d", patch.name, patch.needs)
-            await asyncio.sleep(_AGAIN_SECONDS)
-            self._waiting = await until_done(self._again)
+            await asyncio.sleep(_RECHECK_SECONDS)
+            self._waiting = await until_done(self._apply_patches)
         await super().run()
 
     def report(self) -> dict[str, Any]:

@@ -1,4 +1,4 @@
-"""The pruner, a worker on one controller of the cluster: deletes rows that deleted models have left.
+"""The pruner, a single-instance worker that deletes the rows left behind by deleted models.
 
 | row | database | condition |
 |---|---|---|
@@ -6,9 +6,9 @@
 | the heartbeat of a process that held leases | `leases` | no lease names the process |
 | the fence of a model's undertaker | `controller` | the model has no row |
 
-The rows of other leases stay, because they keep the last token, and the next holder needs a higher one. The lease of a
-deleted model has no next holder, because a model's uuid is random and never used again. If a controller died while it
-held such a lease, the pruner first takes over the lease, by the usual rules, and gives it up.
+Other lease rows are kept, because they store the last token, which the next holder must exceed. A deleted model's lease
+has no next holder, because model uuids are random and never reused. If a controller died while holding such a lease,
+the pruner first takes it over under the usual rules and then releases it.
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ _EVERY_SECONDS = 60.0
 # Each pass deletes at most this many leases and as many fences, so that it never delays lease renewals for long.
 _BATCH: Final = 100
 # Each pass takes over at most this many leases of dead holders, because each costs two writes: claim and release.
-_TAKEN_OVER: Final = 8
+_MAX_TAKEOVERS: Final = 8
 _DELETE_HEARTBEATS: Final = "DELETE FROM heartbeat WHERE incarnation NOT IN (SELECT incarnation FROM lease)"
 
 
@@ -53,20 +53,22 @@ class Pruner(Poller):
         rows = await self._table.read(
             "SELECT model, holder FROM lease WHERE namespace = ? AND model = name", (SINGULAR_CONTROLLER,)
         )
-        own = self._responsibility.key
-        in_use = {own.name, *(model.uuid for model in await self._models.all())}
-        gone = {str(model): str(holder) for model, holder in rows.rows if str(model) not in in_use}
-        for model in [model for model, holder in gone.items() if holder][:_TAKEN_OVER]:
-            await self._free(Key(SINGULAR_CONTROLLER, model, model))
-        leases = await self._table.run(lambda tx: _delete_leases(tx, list(gone)[:_BATCH], own)) if gone else 0
+        own_key = self._responsibility.key
+        in_use = {own_key.name, *(model.uuid for model in await self._models.all())}
+        orphaned = {str(model): str(holder) for model, holder in rows.rows if str(model) not in in_use}
+        for model in [model for model, holder in orphaned.items() if holder][:_MAX_TAKEOVERS]:
+            await self._release_stale_lease(Key(SINGULAR_CONTROLLER, model, model))
+        leases = (
+            await self._table.run(lambda tx: _delete_leases(tx, list(orphaned)[:_BATCH], own_key)) if orphaned else 0
+        )
         await self._table.run(lambda tx: tx.execute(_DELETE_HEARTBEATS))
-        fences = await self._controller.run(lambda tx: _delete_fences(tx, own.name))
+        fences = await self._controller.run(lambda tx: _delete_fences(tx, own_key.name))
         self._pruned = {"leases": self._pruned["leases"] + leases, "fences": self._pruned["fences"] + fences}
         if leases or fences:
             log.info("pruned %d leases and %d fences of deleted models", leases, fences)
         return leases + fences > 0
 
-    async def _free(self, key: Key) -> None:
+    async def _release_stale_lease(self, key: Key) -> None:
         self._responsibility.check()
         try:
             await self._leases.claim(key, self._leases.timing.duration_seconds)
@@ -80,8 +82,8 @@ class Pruner(Poller):
 
 async def _delete_leases(tx: Transaction, models: Collection[str], own: Key) -> int:
     """Delete the free leases on these models. `own` is the key of the cluster's own lease, which stays."""
-    # Controllers poll for leases whose `changed` is above the highest value that they have seen, so the table's maximum
-    # must never fall. A deleted row may hold that maximum, so first give the cluster's own lease a higher value.
+    # Controllers poll for leases whose `changed` exceeds the highest value they have seen, so the table's maximum must
+    # never decrease. A deleted row may hold that maximum, so first give the cluster's own lease a higher value.
     await tx.execute(
         "UPDATE lease SET changed = (SELECT max(changed) + 1 FROM lease)"
         " WHERE namespace = ? AND model = ? AND name = ?",
@@ -99,12 +101,12 @@ async def _delete_leases(tx: Transaction, models: Collection[str], own: Key) -> 
 
 async def _delete_fences(tx: Transaction, own: str) -> int:
     """Delete the rows of deleted models from the table `fence`. Keep the row of `own`, the cluster's own lease."""
-    there = {own, *(str(row[0]) for row in (await tx.query("SELECT uuid FROM model")).rows)}
+    existing = {own, *(str(row[0]) for row in (await tx.query("SELECT uuid FROM model")).rows)}
     fences = [str(row[0]) for row in (await tx.query("SELECT name FROM fence")).rows]
-    gone = [fence for fence in fences if (model := _model_of(fence)) and model not in there][:_BATCH]
-    for fence in gone:
+    orphaned = [fence for fence in fences if (model := _model_of(fence)) and model not in existing][:_BATCH]
+    for fence in orphaned:
         await tx.execute("DELETE FROM fence WHERE name = ?", (fence,))
-    return len(gone)
+    return len(orphaned)
 
 
 def _model_of(fence: str) -> str:

@@ -1,4 +1,4 @@
-"""The settings of a cluster's controllers, in the table controller_config. hactl and API clients read and write them.
+"""Reads and writes the cluster-wide settings in the controller_config table, for hactl and API clients.
 
 To add a setting, add a line to KEYS.
 """
@@ -26,15 +26,15 @@ def _check_space(value: str) -> None:
         raise ValueError(problem)
 
 
-# For each setting, the function that checks a value, and raises ValueError if the value is invalid.
+# Maps each setting to its validator, which raises ValueError for an invalid value.
 KEYS: Final[Mapping[str, Callable[[str], object]]] = {
     LOCAL_PROVIDER: local.parse_url,  # The address of the service that starts machines.
-    LOCAL_PROVIDER_CA: local.parse_ca,  # The authorities that signed the provider's certificate, as PEM.
+    LOCAL_PROVIDER_CA: local.parse_ca,  # The CAs that signed the provider's certificate, in PEM format.
     MANAGEMENT_SPACE: _check_space,  # The space whose addresses agents dial.
 }
 
 
-def _check(key: str, value: str) -> None:
+def _check_setting(key: str, value: str) -> None:
     """Raise Refused if there is no such key, or if the value is not valid. The value "" unsets the key."""
     if key not in KEYS:
         raise errors.Refused(f"there is no setting {key}; valid settings: {', '.join(KEYS)}")
@@ -50,17 +50,17 @@ class ControllerConfig:
 
     def __init__(self, database: Transactor) -> None:
         self._database = database
-        # Concurrent callers share one query, because the provisioners of hundreds of models may ask at once.
+        # Concurrent callers share one query, because the provisioners of hundreds of models may all ask together.
         self._rows = SharedQuery(
             lambda: database.run(lambda tx: tx.query('SELECT "key", value FROM controller_config'), read_only=True)
         )
 
     async def all(self) -> dict[str, str]:
         """Return every known key with its value, "" if it is not set."""
-        found = await self._rows.answer()
-        kept = {str(key): str(value) for key, value in found.rows}
+        result = await self._rows.answer()
+        stored = {str(key): str(value) for key, value in result.rows}
         # The table also has internal rows, such as the cluster's uuid. They are not settings, so leave them out.
-        return {key: kept.get(key, "") for key in KEYS}
+        return {key: stored.get(key, "") for key in KEYS}
 
     async def config(self) -> Mapping[str, str]:
         return {key: value for key, value in (await self.all()).items() if value}
@@ -68,7 +68,7 @@ class ControllerConfig:
     async def set(self, changes: Mapping[str, str]) -> None:
         """Set each key, or unset it with "". Safe to retry. If it raises Refused, nothing has changed."""
         for key, value in changes.items():
-            _check(key, value)
+            _check_setting(key, value)
 
         async def change(tx: Transaction) -> None:
             if MANAGEMENT_SPACE in changes:

@@ -30,7 +30,7 @@ _REVISION: Final = "SELECT revision, notes FROM api_servers WHERE audience = ?"
 
 
 class Watcher:
-    """Waits for changes of the agents' list. A slow watcher misses no change, but sees several changes as one."""
+    """Waits for changes to the agents' list. A slow watcher misses nothing, but may see several changes as one."""
 
     def __init__(self, watchers: set[Watcher]) -> None:
         self.due = asyncio.Event()
@@ -60,10 +60,13 @@ class PublishedAddresses:
         self._port = port
         self._watchers: set[Watcher] = set()
         self._revision: object = None
-        # The notes for the operator about the agents' list, as `run` last read them. For example, a controller may have
-        # no address in the management space.
+        # Operator notes about the agents' list, as last read by `run`. For example, a controller may have no address in
+        # the management space.
         self.notes: tuple[str, ...] = ()
-        self._lists = {audience: SharedQuery(lambda a=audience: self._servers(a)) for audience in (AGENTS, CLIENTS)}  # type: ignore[misc]
+        self._lists = {
+            audience: SharedQuery(lambda a=audience: self._read_servers(a))  # type: ignore[misc]
+            for audience in (AGENTS, CLIENTS)
+        }
 
     async def for_agents(self) -> Servers:
         """Return the addresses that agents should dial, one tuple for each controller."""
@@ -85,21 +88,21 @@ class PublishedAddresses:
             await ticks.next_tick(_POLL_SECONDS)
 
     async def _poll(self) -> None:
-        # Ask only the leader: a linearizable read would contact every voter. A stale answer only delays the watchers
+        # Ask only the leader: a linearizable read would contact every voter. A stale result only delays the watchers
         # until the next poll, half a second later.
-        found = await self._database.read(
+        result = await self._database.read(
             _REVISION, (AGENTS,), consistency="leader", deadline_seconds=_DEADLINE_SECONDS
         )
-        revision, notes = found.rows[0] if found.rows else (0, "[]")
+        revision, notes = result.rows[0] if result.rows else (0, "[]")
         self.notes = tables.notes(notes)
         if revision != self._revision:
             for watcher in self._watchers:
                 watcher.due.set()
         self._revision = revision
 
-    async def _servers(self, audience: str) -> Servers:
+    async def _read_servers(self, audience: str) -> Servers:
         read = functools.partial(self._database.read, deadline_seconds=_DEADLINE_SECONDS)
         if (published := tables.as_published(await read(tables.PUBLISHED, (audience,)))) is not None:
             return tuple(published.servers.values())
-        found = await read("SELECT dqlite_bind_address FROM controller_node ORDER BY controller_id")
-        return tuple((HostPort(str(row[0]), self._port),) for row in found.rows if row[0])
+        nodes = await read("SELECT dqlite_bind_address FROM controller_node ORDER BY controller_id")
+        return tuple((HostPort(str(row[0]), self._port),) for row in nodes.rows if row[0])

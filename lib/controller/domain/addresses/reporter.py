@@ -1,7 +1,7 @@
 """Reports the addresses at which other machines can dial this controller. It runs on every controller.
 
-Four times a second, the reporter asks the kernel for the addresses, in two requests. After a change, it writes the
-addresses to the database. It may miss an address that exists for less than a quarter of a second. That is welcome:
+The reporter polls the kernel for its addresses four times a second (two requests per poll), and writes any change to
+the database. It may miss an address that exists for less than a quarter of a second. That is harmless, because
 reporting such an address would only send every agent a useless update.
 """
 
@@ -39,7 +39,7 @@ def local_endpoints(conf: ControllerConf | None) -> Endpoints:
 
 
 class AddressReporter(Poller):
-    """The worker. `own` returns the addresses and the port at which this controller can be dialled now."""
+    """Writes this controller's addresses to the database. `own` returns its current addresses and API port."""
 
     without = "cannot report this controller's addresses"
     # Poll often: an address change must reach the agents within five seconds, and later steps add their own delays.
@@ -48,14 +48,14 @@ class AddressReporter(Poller):
     def __init__(self, database: Database, controller_id: str, own: Callable[[], Endpoints]) -> None:
         self._database = database
         self._controller_id = controller_id
-        self._own = own
+        self._get_endpoints = own
         self._written: Endpoints = ((), 0)
         self._confirm_at = 0.0
 
     async def poll(self) -> bool:
         now = asyncio.get_running_loop().time()
-        addresses, port = own = self._own()
-        if not addresses or (own == self._written and now < self._confirm_at):
+        addresses, port = endpoints = self._get_endpoints()
+        if not addresses or (endpoints == self._written and now < self._confirm_at):
             return False
 
         async def write(tx: Transaction) -> bool:
@@ -64,7 +64,7 @@ class AddressReporter(Poller):
         changed = await self._database.run(write, deadline_seconds=DEADLINE_SECONDS)
         if changed:
             log.info("this controller is reachable at %s", ", ".join(addresses))
-        self._written, self._confirm_at = own, now + _CONFIRM_SECONDS
+        self._written, self._confirm_at = endpoints, now + _CONFIRM_SECONDS
         return changed
 
     def report(self) -> dict[str, Any]:

@@ -1,7 +1,7 @@
-"""Computes the lists for agents and for clients from the addresses that controllers reported. Pure.
+"""Pure functions that compute the address lists for agents and clients from the controllers' reported addresses.
 
-docs/explanation/controller-ha.md says which addresses each list has, and in which order. The lists have loopback
-addresses only if all nodes bind loopback addresses, because then the cluster runs on one machine.
+docs/explanation/controller-ha.md describes the contents and order of each list. The lists include loopback addresses
+only if all nodes bind to loopback, which means that the cluster runs on one machine.
 """
 
 from __future__ import annotations
@@ -29,22 +29,22 @@ class Spaces:
     def of(self, address: str) -> str:
         """Return the space of the narrowest subnet that contains the address. Host names are in the default space."""
         ip = scopes.parse(address)
-        around = [network for network in self.of_subnet if ip is not None and ip in network]
-        if not around:
+        containing = [network for network in self.of_subnet if ip is not None and ip in network]
+        if not containing:
             return DEFAULT_SPACE
-        return self.of_subnet[max(around, key=lambda network: network.prefixlen)]
+        return self.of_subnet[max(containing, key=lambda network: network.prefixlen)]
 
     def subnets(self, space: str) -> frozenset[Network]:
         return frozenset(network for network, name in self.of_subnet.items() if name == space)
 
     def within(self, space: str, networks: Iterable[Network]) -> list[Network]:
-        """Return those of `networks` that lie inside a subnet of this space."""
+        """Return the `networks` that are contained in a subnet of this space."""
         pairs = itertools.product(networks, self.subnets(space))
-        inside = {n for n, own in pairs if n.network_address in own and n.prefixlen >= own.prefixlen}
+        inside = {n for n, subnet in pairs if n.network_address in subnet and n.prefixlen >= subnet.prefixlen}
         return sorted(inside, key=str)
 
     def overriding(self, space: str) -> list[Network]:
-        """Return the subnets of other spaces that lie inside a subnet of this space, and so take addresses from it."""
+        """Return the subnets of other spaces that are nested in a subnet of this space, and so take precedence."""
         return self.within(space, (network for network, name in self.of_subnet.items() if name != space))
 
     def knows(self, space: str) -> bool:
@@ -84,37 +84,39 @@ def select(controllers: Iterable[Controller], spaces: Spaces, management_space: 
     """Return the lists for agents and for clients. The order of controllers and addresses in the input is ignored."""
     controllers = sorted(controllers, key=lambda c: natural_order.key(c.controller_id))
     on_one_machine = all(scopes.scope_of(c.bind_address) is Scope.LOCAL_MACHINE for c in controllers)
-    near, far = (Purpose.MACHINE_OR_CLOUD_LOCAL,) * 2 if on_one_machine else (Purpose.CLOUD_LOCAL, Purpose.PUBLIC)
+    agent_purpose, client_purpose = (
+        (Purpose.MACHINE_OR_CLOUD_LOCAL,) * 2 if on_one_machine else (Purpose.CLOUD_LOCAL, Purpose.PUBLIC)
+    )
     agents: dict[str, tuple[HostPort, ...]] = {}
     clients: dict[str, tuple[HostPort, ...]] = {}
     fallbacks: list[str] = []
     skipped: list[str] = []
     notes: list[str] = []
     for controller in controllers:
-        usable = _usable(controller, on_one_machine)
+        usable = _usable_addresses(controller, on_one_machine)
         if not usable:
             skipped.append(controller.controller_id)
             continue
-        inside = [a for a in usable if spaces.of(a) == management_space]
-        if management_space and not inside:
+        in_space = [a for a in usable if spaces.of(a) == management_space]
+        if management_space and not in_space:
             fallbacks.append(controller.controller_id)
-            notes.append(_why(controller, spaces, management_space))
-        agents[controller.controller_id] = _servers(controller, inside or usable, near)
-        clients[controller.controller_id] = _servers(controller, usable, far)
+            notes.append(_describe_fallback(controller, spaces, management_space))
+        agents[controller.controller_id] = _prioritise_addresses(controller, in_space or usable, agent_purpose)
+        clients[controller.controller_id] = _prioritise_addresses(controller, usable, client_purpose)
     if agents:
         notes += [f"controller {i} has no address that another machine can dial, so it is not listed" for i in skipped]
     else:
-        none = f"none of the controllers {', '.join(skipped)}" if skipped else "no controller"
-        notes = [f"{none} has an address that another machine can dial; keeping the last published list"]
+        subject = f"none of the controllers {', '.join(skipped)}" if skipped else "no controller"
+        notes = [f"{subject} has an address that another machine can dial; keeping the last published list"]
     return Selection(agents, clients, tuple(fallbacks), tuple(skipped), tuple(dict.fromkeys(notes)))
 
 
 def same(one: Servers, other: Servers) -> bool:
-    """Return whether both lists have the same addresses of the same controllers, in any order."""
+    """Return whether both lists contain the same addresses for the same controllers, ignoring order."""
     return {i: frozenset(servers) for i, servers in one.items()} == {i: frozenset(s) for i, s in other.items()}
 
 
-def _usable(controller: Controller, on_one_machine: bool) -> list[str]:
+def _usable_addresses(controller: Controller, on_one_machine: bool) -> list[str]:
     def is_usable(address: str) -> bool:
         return scopes.can_be_dialled(address) or (on_one_machine and scopes.scope_of(address) is Scope.LOCAL_MACHINE)
 
@@ -122,11 +124,11 @@ def _usable(controller: Controller, on_one_machine: bool) -> list[str]:
     return natural_order.sort({str(scopes.parse(address) or address) for address in usable})
 
 
-def _servers(controller: Controller, addresses: Iterable[str], purpose: Purpose) -> tuple[HostPort, ...]:
+def _prioritise_addresses(controller: Controller, addresses: Iterable[str], purpose: Purpose) -> tuple[HostPort, ...]:
     return scopes.prioritised((HostPort(address, controller.port) for address in addresses), purpose)
 
 
-def _why(controller: Controller, spaces: Spaces, space: str) -> str:
+def _describe_fallback(controller: Controller, spaces: Spaces, space: str) -> str:
     if not spaces.knows(space):
         return f"juju-mgmt-space is {space}, but no such space exists: agents get all addresses"
     return (

@@ -1,4 +1,4 @@
-"""controllerd's answers to hactl about spaces. hactl loads this module, so it imports no database code."""
+"""controllerd's responses to hactl's space requests. hactl loads this module, so it imports no database code."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ class Space(msgspec.Struct, frozen=True):
 
 
 class Answer(msgspec.Struct, frozen=True, rename="kebab"):
-    """The answer to every request about spaces: all spaces, and the published addresses of each controller.
+    """The response to any space request: all spaces, and each controller's published addresses.
 
     `charm_space` names the space that the charm has set, which only the charm can change. The `notes` tell the
     operator, for example, which controller has no address in the management space.

@@ -1,9 +1,9 @@
 """Copies the charm's management space into the database, on the primary controller.
 
-The updater always compares the whole management space in controller.conf with the rows, so it does not need to see
-every change. Each unit has its own controller.conf. If the rows come from another unit's newer file, the updater leaves
-the rows unchanged: the charm will soon update this unit's file, too. hactl and the API can change all spaces except the
-one that the charm has set (`CharmSpace`).
+The updater always compares the entire management space in controller.conf with the database, so it can safely miss
+intermediate changes. Each unit has its own controller.conf. If the rows came from another unit's newer file, the
+updater leaves them alone, because the charm will soon update this unit's file too. hactl and the API can change any
+space except the one that the charm has set (`CharmSpace`).
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ _KEY: Final = "charm-space"
 
 
 class CharmSpace(msgspec.Struct, frozen=True, rename="kebab"):
-    """The management space that the charm set last, or "". The other fields identify the controller.conf it is from."""
+    """The management space last set by the charm, or "". The other fields identify the controller.conf it came from."""
 
     space: str = ""
     generation: int = 0
@@ -56,38 +56,39 @@ async def charm_space(tx: Transaction) -> CharmSpace:
 
 
 async def refuse_setting(tx: Transaction) -> None:
-    found = await charm_space(tx)
-    if found.space:
+    """Raise Refused if the charm manages the management space setting."""
+    charm = await charm_space(tx)
+    if charm.space:
         raise errors.Refused(
-            f"{MANAGEMENT_SPACE} is {found.space}, and is managed by the charm's {MANAGEMENT_SPACE} option: "
-            f"{found.set_space}"
+            f"{MANAGEMENT_SPACE} is {charm.space}, and is managed by the charm's {MANAGEMENT_SPACE} option: "
+            f"{charm.set_space}"
         )
 
 
 async def refuse_space(tx: Transaction, name: str, subnets: Iterable[str] = ()) -> None:
-    """Raise Refused if `name` is the charm's space, or if one of `subnets` lies in that space. May raise BadSpace."""
+    """Raise Refused if `name` is the charm's space, or that space contains one of `subnets`. May raise BadSpace."""
     charm = await charm_space(tx)
     if not charm.space:
         return
     if name == charm.space:
         raise errors.Refused(f"the charm's {MANAGEMENT_SPACE} option manages space {name}: {charm.set_subnets}")
-    inside = (await tables.spaces(tx)).within(charm.space, tables.networks(subnets))
-    if inside:
+    overlapping = (await tables.spaces(tx)).within(charm.space, tables.networks(subnets))
+    if overlapping:
         raise errors.Refused(
-            f"{inside[0]} is in space {charm.space}, which the charm's {MANAGEMENT_SPACE} option manages: "
+            f"{overlapping[0]} is in space {charm.space}, which the charm's {MANAGEMENT_SPACE} option manages: "
             f"{charm.set_subnets}"
         )
 
 
 class SpaceUpdater(Poller):
-    """The worker. `conf` returns the current content of controller.conf."""
+    """Keeps the stored management space in sync with controller.conf, whose current contents `conf` returns."""
 
     without = "cannot copy the charm's management space to the database"
 
     def __init__(self, database: Transactor, conf: Callable[[], ControllerConf | None]) -> None:
         self._database = database
         self._conf = conf
-        self._seen: ControllerConf | None = None
+        self._applied_conf: ControllerConf | None = None
         self._confirm_at = 0.0
         self._changes = 0
 
@@ -95,37 +96,37 @@ class SpaceUpdater(Poller):
         """Apply controller.conf if it has changed, or if a periodic check is due. Return whether any row changed."""
         conf = self._conf()
         now = asyncio.get_running_loop().time()
-        if conf is None or (conf == self._seen and now < self._confirm_at):
+        if conf is None or (conf == self._applied_conf and now < self._confirm_at):
             return False
         changed = await self._database.run(lambda tx: apply(tx, conf), deadline_seconds=DEADLINE_SECONDS)
-        self._seen, self._confirm_at = conf, now + _CONFIRM_SECONDS
+        self._applied_conf, self._confirm_at = conf, now + _CONFIRM_SECONDS
         if changed:
             self._changes += 1
-            log.info("the charm's management space is now %s", _words(conf.management_space))
+            log.info("the charm's management space is now %s", _describe_space(conf.management_space))
         return changed
 
     def report(self) -> dict[str, Any]:
-        space = self._seen.management_space if self._seen is not None else None
-        return {"space": _words(space), "changes": self._changes, "problem": self.problem}
+        space = self._applied_conf.management_space if self._applied_conf is not None else None
+        return {"space": _describe_space(space), "changes": self._changes, "problem": self.problem}
 
 
 async def apply(tx: Transaction, conf: ControllerConf) -> bool:
     """Store the management space of `conf`, unless the stored one is from a newer file. Return whether rows changed."""
     before = await charm_space(tx)
-    wanted = conf.management_space
-    name = "" if wanted is None else wanted.name
+    space = conf.management_space
+    name = "" if space is None else space.name
     new = CharmSpace(name, conf.generation, conf.cluster_uuid, conf.application)
-    if before == CharmSpace() and wanted is None:
+    if before == CharmSpace() and space is None:
         return False  # The charm has never set a space, so leave the operator's spaces alone.
     if before.cluster_uuid == conf.cluster_uuid and before.generation > conf.generation:
         return False
     changed = before != new
     if before.space and before.space != name:
         await tables.remove_space(tx, before.space)
-    if wanted is not None:
-        changed |= await tables.set_space(tx, name, wanted.subnets)
-        # An address belongs to the narrowest subnet around it. So remove narrower subnets of other spaces, which would
-        # take addresses from this space.
+    if space is not None:
+        changed |= await tables.set_space(tx, name, space.subnets)
+        # An address belongs to the narrowest subnet that contains it, so remove any narrower subnets of other spaces.
+        # They would otherwise take addresses away from this space.
         for subnet in (await tables.spaces(tx)).overriding(name):
             await tables.remove_subnet(tx, subnet)
             changed = True
@@ -137,5 +138,5 @@ async def apply(tx: Transaction, conf: ControllerConf) -> bool:
     return changed
 
 
-def _words(space: ManagementSpace | None) -> str:
+def _describe_space(space: ManagementSpace | None) -> str:
     return "not set" if space is None else f"{space.name} ({', '.join(space.subnets) or 'no subnet'})"

@@ -1,4 +1,4 @@
-"""Lists, sets and removes spaces for hactl, on any controller. Every call may be repeated if its outcome is unknown."""
+"""Lists, sets and removes spaces for hactl, on any controller. Every call is safe to retry."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ class SpaceService:
         self._database = database
 
     async def all(self) -> Answer:
-        return await self._database.run(_read, read_only=True)
+        return await self._database.run(_read_spaces, read_only=True)
 
     async def set(self, name: str, subnets: tuple[str, ...]) -> Answer:
         """Create or update a space with these subnets, moving them out of any other space. Raises Refused."""
@@ -27,7 +27,7 @@ class SpaceService:
                 await tables.set_space(tx, name, subnets)
             except BadSpace as error:
                 raise errors.Refused(str(error)) from error
-            return await _read(tx)
+            return await _read_spaces(tx)
 
         return await run_idempotent(self._database, change)
 
@@ -43,12 +43,12 @@ class SpaceService:
             if await tables.setting(tx, MANAGEMENT_SPACE) == name:
                 raise errors.Refused(f"agents use space {name}: run `hactl controller-config juju-mgmt-space=` first")
             await tables.remove_space(tx, name)
-            return await _read(tx)
+            return await _read_spaces(tx)
 
         return await run_idempotent(self._database, change)
 
 
-async def _read(tx: Transaction) -> Answer:
+async def _read_spaces(tx: Transaction) -> Answer:
     spaces = await tables.spaces(tx)
     names = sorted({DEFAULT_SPACE, *spaces.names})
     agents = await tables.published(tx, tables.AGENTS)
@@ -57,11 +57,11 @@ async def _read(tx: Transaction) -> Answer:
         spaces=tuple(Space(name, tuple(sorted(map(str, spaces.subnets(name))))) for name in names),
         management_space=await tables.setting(tx, MANAGEMENT_SPACE),
         charm_space=(await space_updater.charm_space(tx)).space,
-        agents=_listed(agents),
-        clients=_listed(clients),
+        agents=_format_servers(agents),
+        clients=_format_servers(clients),
         notes=() if agents is None else agents.notes,
     )
 
 
-def _listed(published: Published | None) -> dict[str, tuple[str, ...]]:
+def _format_servers(published: Published | None) -> dict[str, tuple[str, ...]]:
     return {} if published is None else {i: tuple(map(str, s)) for i, s in published.servers.items()}

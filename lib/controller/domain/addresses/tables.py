@@ -1,6 +1,6 @@
 """Reads and writes the rows of API addresses, of spaces, and of the published lists.
 
-Each function is a step of its caller's transaction in the `controller` database.
+Each function runs inside its caller's transaction on the `controller` database.
 
 | table | content | written by |
 |---|---|---|
@@ -43,12 +43,12 @@ ALL: Final = (
 
 
 class BadSpace(ValueError):
-    """The name of a space, or a subnet, is not valid. The message names it and says what is allowed."""
+    """A space name or subnet is invalid. The message identifies it and explains what is allowed."""
 
 
 @dataclass(frozen=True)
 class Published:
-    """One published list. `revision` rises with every change of the addresses. `notes` are for the operator."""
+    """A published list. `revision` increases whenever the addresses change. `notes` are for the operator."""
 
     servers: Servers
     revision: int
@@ -58,17 +58,19 @@ class Published:
 async def report(tx: Transaction, controller_id: str, addresses: Iterable[str], port: int) -> bool:
     """Replace the addresses that this controller has reported. Return whether anything changed.
 
-    If `addresses` is empty, the old rows stay, because the network may be down only for a moment. If this controller
-    was removed from the cluster but still runs, its addresses are not written.
+    If `addresses` is empty, the old rows are kept, because the network may only be down briefly. Nothing is written for
+    a controller that is still running after its removal from the cluster.
     """
-    wanted = {(address, port) for address in addresses}
-    if not wanted or not (await tx.query(_IS_MEMBER, (controller_id,))).rows:
+    endpoints = {(address, port) for address in addresses}
+    if not endpoints or not (await tx.query(_IS_MEMBER, (controller_id,))).rows:
         return False
-    found = await tx.query("SELECT address, port FROM controller_api_address WHERE controller_id = ?", (controller_id,))
-    if set(found.rows) == wanted:
+    stored = await tx.query(
+        "SELECT address, port FROM controller_api_address WHERE controller_id = ?", (controller_id,)
+    )
+    if set(stored.rows) == endpoints:
         return False
     await tx.execute("DELETE FROM controller_api_address WHERE controller_id = ?", (controller_id,))
-    for address, number in sorted(wanted):
+    for address, number in sorted(endpoints):
         await tx.execute(
             "INSERT INTO controller_api_address (controller_id, address, port) VALUES (?, ?, ?)",
             (controller_id, address, number),
@@ -95,12 +97,12 @@ async def controllers(tx: Transaction, default_port: int) -> tuple[Controller, .
 
 
 async def setting(tx: Transaction, key: str) -> str:
-    found = await tx.query('SELECT value FROM controller_config WHERE "key" = ?', (key,))
-    return str(found.rows[0][0]) if found.rows else ""
+    result = await tx.query('SELECT value FROM controller_config WHERE "key" = ?', (key,))
+    return str(result.rows[0][0]) if result.rows else ""
 
 
 async def put_setting(tx: Transaction, key: str, value: str) -> None:
-    """Set a value of the table controller_config, or unset it with ""."""
+    """Set a key in the controller_config table, or unset it if `value` is ""."""
     await tx.execute('DELETE FROM controller_config WHERE "key" = ?', (key,))
     if value:
         await tx.execute('INSERT INTO controller_config ("key", value) VALUES (?, ?)', (key, value))
@@ -117,7 +119,7 @@ async def published(tx: Transaction, audience: str) -> Published | None:
 
 
 def as_published(found: Rows) -> Published | None:
-    """Convert the result of the query PUBLISHED."""
+    """Parse the result of the PUBLISHED query. Return None if the list has not been published."""
     if not found.rows:
         return None
     text, revision, notes_column = found.rows[0]
@@ -140,10 +142,10 @@ async def publish(tx: Transaction, audience: str, wanted: Published) -> None:
 
 
 async def spaces(tx: Transaction) -> Spaces:
-    found = await tx.query("SELECT cidr, space FROM subnet")
+    subnets = await tx.query("SELECT cidr, space FROM subnet")
     names = await tx.query("SELECT name FROM space")
     return Spaces(
-        {ipaddress.ip_network(str(cidr)): str(space) for cidr, space in found.rows},
+        {ipaddress.ip_network(str(cidr)): str(space) for cidr, space in subnets.rows},
         frozenset(str(row[0]) for row in names.rows),
     )
 
@@ -153,15 +155,15 @@ async def set_space(tx: Transaction, name: str, subnets: Iterable[str]) -> bool:
 
     A subnet that belongs to another space is moved to this one. Raises BadSpace before it changes anything.
     """
-    wanted = {str(network) for network in networks(subnets)}
+    cidrs = {str(network) for network in networks(subnets)}
     if problem := own_space_problem(name):
         raise BadSpace(problem)
     before = await spaces(tx)
-    if name in before.names and {str(n) for n in before.subnets(name)} == wanted:
+    if name in before.names and {str(n) for n in before.subnets(name)} == cidrs:
         return False
     await tx.execute("INSERT INTO space (name) VALUES (?) ON CONFLICT (name) DO NOTHING", (name,))
     await tx.execute("DELETE FROM subnet WHERE space = ?", (name,))
-    for cidr in sorted(wanted):
+    for cidr in sorted(cidrs):
         await tx.execute(
             "INSERT INTO subnet (cidr, space) VALUES (?, ?) ON CONFLICT (cidr) DO UPDATE SET space = excluded.space",
             (cidr, name),
@@ -181,10 +183,10 @@ async def remove_subnet(tx: Transaction, subnet: Network) -> None:
 
 def networks(subnets: Iterable[str]) -> Sequence[Network]:
     """Return the parsed subnets. Raises BadSpace, which names the invalid subnet."""
-    found = []
+    parsed = []
     for text in subnets:
         try:
-            found.append(ipaddress.ip_network(text))
+            parsed.append(ipaddress.ip_network(text))
         except ValueError as error:
             raise BadSpace(f"{text!r} is not a valid subnet, such as 10.1.0.0/16 or fd00:1::/64: {error}") from error
-    return found
+    return parsed

@@ -1,1 +1,1 @@
-"""What has happened in the cluster, for `hactl history`. No event waits for its record."""
+"""The cluster's event history, for `hactl history`. Operations never wait for their event to be recorded."""

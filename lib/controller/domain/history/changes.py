@@ -1,7 +1,7 @@
-"""Turns the difference between two states of the cluster, or of one controller, into events. Pure.
+"""Pure functions that turn the difference between two cluster or controller states into events.
 
-The database has the state that was recorded last, the *baseline*. So a change is recorded once, whichever controller
-finds it, and however often that controller restarts.
+The database stores the last recorded state, called the *baseline*. Each change is therefore recorded once, no matter
+which controller detects it or how often that controller restarts.
 """
 
 from __future__ import annotations
@@ -23,9 +23,10 @@ _ASIDE: Final = re.compile(r"-(\d{8}T\d{6}Z)")
 
 
 class ClusterState(msgspec.Struct, frozen=True):
-    """`roles` is by raft name. `is_forced`: the leader has begun this epoch by a forced reconfiguration.
+    """The cluster's epoch, leader and members, as seen by the leader.
 
-    `tenure` differs if the same controller leads again after a break.
+    `roles` is keyed by Raft name. `is_forced` means that the leader began this epoch with a forced reconfiguration.
+    `tenure` changes when the same controller regains the leadership.
     """
 
     epoch: Epoch
@@ -36,7 +37,10 @@ class ClusterState(msgspec.Struct, frozen=True):
 
 
 class ControllerState(msgspec.Struct, frozen=True):
-    """`code` is the charm's digest of code and options. `certificates` has a description for each file."""
+    """The state of one controller whose changes are recorded.
+
+    `code` is the charm's digest of its code and options. `certificates` maps each file name to a description.
+    """
 
     version: str
     code: str
@@ -65,11 +69,11 @@ def of_cluster(before: ClusterState | None, after: ClusterState) -> Iterator[Eve
         yield events.new(Kind.MEMBER, f"controller {controller_of(name)} {verb}")
     for name in natural_order.sort(after.roles):
         role = after.roles[name]
-        was = before.roles.get(name)
-        if was is None:
+        old_role = before.roles.get(name)
+        if old_role is None:
             yield events.new(Kind.MEMBER, f"controller {controller_of(name)} joined as a {role}")
-        elif was != role:
-            yield events.new(Kind.ROLE, f"controller {controller_of(name)} is now a {role} (was a {was})")
+        elif old_role != role:
+            yield events.new(Kind.ROLE, f"controller {controller_of(name)} is now a {role} (was a {old_role})")
 
 
 def of_controller(controller_id: str, before: ControllerState | None, after: ControllerState) -> Iterator[Event]:
@@ -78,18 +82,20 @@ def of_controller(controller_id: str, before: ControllerState | None, after: Con
         yield events.new(Kind.REFRESH, f"{name} runs {after.version}" + (f", after {before.version}" if before else ""))
     elif before.code != after.code:
         yield events.new(Kind.REFRESH, f"{name} runs changed code or options, still version {after.version}", "Juju")
-    known = before.certificates if before is not None else {}
-    for file in sorted({*known, *after.certificates}):
-        if known.get(file) != (description := after.certificates.get(file)):
-            news = f"a new {file}: {description}" if description else f"no {file} anymore"
-            yield events.new(Kind.CERTIFICATE, f"{name} has {news}")
-    for folder in after.aside:
-        if before is None or folder not in before.aside:
-            yield events.new(Kind.ASIDE, f"{name} put its data aside in aside/{folder}", time=_time_in(folder))
+    old_certificates = before.certificates if before is not None else {}
+    for file in sorted({*old_certificates, *after.certificates}):
+        if old_certificates.get(file) != (description := after.certificates.get(file)):
+            change = f"a new {file}: {description}" if description else f"no {file} anymore"
+            yield events.new(Kind.CERTIFICATE, f"{name} has {change}")
+    for directory in after.aside:
+        if before is None or directory not in before.aside:
+            yield events.new(
+                Kind.ASIDE, f"{name} put its data aside in aside/{directory}", time=_parse_aside_time(directory)
+            )
 
 
-def _time_in(folder: str) -> datetime.datetime | None:
+def _parse_aside_time(directory: str) -> datetime.datetime | None:
     try:
-        return datetime.datetime.fromisoformat(found[1]) if (found := _ASIDE.search(folder)) else None
+        return datetime.datetime.fromisoformat(match[1]) if (match := _ASIDE.search(directory)) else None
     except ValueError:
         return None

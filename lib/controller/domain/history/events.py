@@ -1,4 +1,4 @@
-"""The events of the history, and the spool in the state directory in which they wait for the database."""
+"""History events, and the spool in the state directory that holds them until they reach the database."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from dbaccessor.support.sanitize import plain
 log = logging.getLogger(__name__)
 
 SPOOL: Final = "history"
-CLUSTER: Final = "cluster"  # The actor of what happens by itself.
+CLUSTER: Final = "cluster"  # The actor for events that happen automatically.
 
 _MAX_SPOOLED: Final = 1000
 _MAX_CHARACTERS: Final = 500
@@ -42,7 +42,7 @@ class Kind(enum.StrEnum):
 
 
 class Event(msgspec.Struct, frozen=True, rename="kebab"):
-    """`time` is by the clock of `controller_id`, the controller that has recorded the event."""
+    """An entry in the history. `time` comes from the clock of `controller_id`, the controller that recorded it."""
 
     id: str
     time: str
@@ -63,24 +63,24 @@ def timestamp(time: datetime.datetime) -> str:
 
 
 def spool(state_dir: Path, event: Event) -> None:
-    """Leave the event for the recorder. It is not synced, and an error or a full spool only costs the event."""
-    folder = state_dir / SPOOL
+    """Queue the event for the recorder. The file is not synced, and an error or a full spool only loses the event."""
+    directory = state_dir / SPOOL
     try:
-        folder.mkdir(mode=0o700, exist_ok=True)
-        if sum(1 for _ in folder.iterdir()) >= _MAX_SPOOLED:
-            raise OSError(f"{folder} is full")
-        (folder / event.id).write_bytes(msgspec.json.encode(event))
-        (folder / event.id).rename(folder / f"{event.id}.json")
+        directory.mkdir(mode=0o700, exist_ok=True)
+        if sum(1 for _ in directory.iterdir()) >= _MAX_SPOOLED:
+            raise OSError(f"{directory} is full")
+        (directory / event.id).write_bytes(msgspec.json.encode(event))
+        (directory / event.id).rename(directory / f"{event.id}.json")
     except OSError as error:
         log.warning("cannot record a %s event: %s", event.kind, error)
 
 
 def spooled(state_dir: Path) -> dict[Path, Event]:
-    """Return the waiting events by their files. Delete files that a power cut has torn. Raises OSError."""
-    found = {}
+    """Return the spooled events by path, deleting any file left incomplete by a power failure. Raises OSError."""
+    events = {}
     for path in (state_dir / SPOOL).glob("*.json"):
         try:
-            found[path] = decoding.from_json(path.read_bytes(), Event)
+            events[path] = decoding.from_json(path.read_bytes(), Event)
         except msgspec.DecodeError:
             path.unlink()
-    return found
+    return events

@@ -1,4 +1,4 @@
-"""The history worker: writes the spooled events, and the changes that it finds, into the controller database."""
+"""The history worker, which writes spooled events and detected state changes to the controller database."""
 
 from __future__ import annotations
 
@@ -39,7 +39,10 @@ _State = TypeVar("_State", ClusterState, ControllerState)
 
 
 class Recorder(Poller):
-    """Runs on every controller. Only the leader's records the cluster. `status` returns the status document."""
+    """Records events on every controller. Only the leader records changes to the cluster itself.
+
+    `status` returns the current status document.
+    """
 
     without = "cannot update the history"
     poll_seconds = 0.5
@@ -56,42 +59,44 @@ class Recorder(Poller):
         self._recorded: tuple[ClusterState | None, ControllerState] | None = None
 
     async def events(self, limit: int, since: str, kind: str) -> list[Event]:
-        """Return the newest events, the oldest first. "" for `since` or `kind` selects all."""
-        wanted = {"since": since, "kind": kind, "limit": limit}
-        rows = await self._database.run(lambda tx: tx.query(_SELECT, wanted), read_only=True)
+        """Return the most recent events in chronological order. An empty `since` or `kind` matches all events."""
+        params = {"since": since, "kind": kind, "limit": limit}
+        rows = await self._database.run(lambda tx: tx.query(_SELECT, params), read_only=True)
         return [Event(*row) for row in reversed(rows.rows)]
 
     async def poll(self) -> bool:
-        cluster = self._cluster()
-        own = self._controller()
+        cluster = self._read_cluster_state()
+        controller = self._read_controller_state()
         spooled = events.spooled(self._state_dir)
-        if (cluster, own) == self._recorded and not spooled:
+        if (cluster, controller) == self._recorded and not spooled:
             return False
 
         async def record(tx: Transaction) -> ClusterState | None:
-            found = sorted(spooled.values(), key=lambda event: event.time)
-            before = await _replace_baseline(tx, f"controller {self._controller_id}", own)
+            new_events = sorted(spooled.values(), key=lambda event: event.time)
+            before = await _replace_baseline(tx, f"controller {self._controller_id}", controller)
             # Read the cluster again, because this node may have lost the leadership while the transaction waited.
-            if (led := self._cluster()) is not None:
-                found += changes.of_cluster(await _replace_baseline(tx, "cluster", led), led)
-            await self._insert(tx, [*found, *changes.of_controller(self._controller_id, before, own)])
-            return led
+            if (current_cluster := self._read_cluster_state()) is not None:
+                new_events += changes.of_cluster(
+                    await _replace_baseline(tx, "cluster", current_cluster), current_cluster
+                )
+            await self._insert(tx, [*new_events, *changes.of_controller(self._controller_id, before, controller)])
+            return current_cluster
 
-        if cluster is not None or spooled or self._recorded is None or own != self._recorded[1]:
+        if cluster is not None or spooled or self._recorded is None or controller != self._recorded[1]:
             cluster = await self._database.run(record, deadline_seconds=DEADLINE_SECONDS)
-        self._recorded = cluster, own
+        self._recorded = cluster, controller
         for path in spooled:
             path.unlink()
         return True
 
-    async def _insert(self, tx: Transaction, found: Iterable[Event]) -> None:
-        for event in found:
+    async def _insert(self, tx: Transaction, new_events: Iterable[Event]) -> None:
+        for event in new_events:
             await tx.execute(_INSERT, (event.id, event.time, event.kind, event.actor, event.text, self._controller_id))
         trim = "DELETE FROM controller_event WHERE number <= (SELECT max(number) FROM controller_event) - ?"
         await tx.execute(trim, (MAX_EVENTS,))
 
-    def _cluster(self) -> ClusterState | None:
-        """Return the cluster if this node leads it."""
+    def _read_cluster_state(self) -> ClusterState | None:
+        """Return the cluster's state, or None if this node is not the leader."""
         cluster = self._status().cluster or Cluster()
         if cluster.leader != self._controller_id or not cluster.members:
             self._tenure = secrets.token_hex(4)
@@ -99,23 +104,23 @@ class Recorder(Poller):
         roles = {member.name: member.role for member in cluster.members}
         return ClusterState(cluster.epoch, self._controller_id, roles, cluster.log_ended_at > 0, self._tenure)
 
-    def _controller(self) -> ControllerState:
+    def _read_controller_state(self) -> ControllerState:
         paths = (self._state_dir / cert_files.DIRECTORY / name for name in (cert_files.CERTIFICATE, cert_files.API))
         certificates = {path.name: _describe(path, stamp) for path in paths if (stamp := files.stamp(path))}
-        aside = tuple(sorted(folder.name for folder in (self._state_dir / ASIDE).glob("*")))
+        aside = tuple(sorted(directory.name for directory in (self._state_dir / ASIDE).glob("*")))
         return ControllerState(__version__, self._code, certificates, aside)
 
 
 async def _replace_baseline(tx: Transaction, subject: str, state: _State) -> _State | None:
     """Store the state, and return the previous one."""
-    found = await tx.query("SELECT state FROM controller_event_baseline WHERE subject = ?", (subject,))
+    previous = await tx.query("SELECT state FROM controller_event_baseline WHERE subject = ?", (subject,))
     await tx.execute(
         "INSERT INTO controller_event_baseline (subject, state) VALUES (?, ?)"
         " ON CONFLICT (subject) DO UPDATE SET state = excluded.state",
         (subject, msgspec.json.encode(state).decode()),
     )
     try:
-        return decoding.from_json(found.scalar(), type(state)) if found.rows else None
+        return decoding.from_json(previous.scalar(), type(state)) if previous.rows else None
     except msgspec.DecodeError:
         return None
 

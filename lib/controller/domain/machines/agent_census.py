@@ -1,7 +1,8 @@
-"""Counts each model's agents by their presence, for the metrics and the status. It runs on the primary controller.
+"""Counts each model's agents by presence, for the metrics and the status. Runs on the primary controller.
 
-Only a model's own database says which agents should exist, and there may be a thousand models. So the census keeps each
-model's list, and reads it again after an announced change, while machines start, and otherwise rarely.
+Only a model's own database lists the agents that should exist, and there may be a thousand models. The census therefore
+caches each model's list. It rereads the list after an announced change and while machines are starting, but otherwise
+only rarely.
 """
 
 from __future__ import annotations
@@ -28,16 +29,16 @@ log = logging.getLogger(__name__)
 
 NAME: Final = "agent-census"
 
-# A change of machines is announced first, and is written within this time.
-_AGAIN_SECONDS: Final = 15.0
+# A change to a model's machines is announced first, and is committed within this time.
+_RECHECK_SECONDS: Final = 15.0
 _IDLE_SECONDS: Final = 600.0
-_MAX_MODELS_AT_ONCE: Final = 20
+_MAX_MODELS_PER_POLL: Final = 20
 # An agent whose controller has stopped finds another one within this time.
 _RECONNECT_SECONDS: Final = 60.0
 
 
 class _Expected(NamedTuple):
-    """The agents that a model should have, its count of announced changes at the read, and when to read again."""
+    """A model's expected agents, its change counter when they were read, and when to read them again."""
 
     tags: frozenset[str] = frozenset()
     machine_changes: int = 0
@@ -45,7 +46,7 @@ class _Expected(NamedTuple):
 
 
 class AgentCensus(Poller):
-    """The worker. It also deletes the presence of removed machines and models from `database`."""
+    """Counts agents, and deletes the presence rows of removed machines and models from `database`."""
 
     without = "cannot count agents"
     poll_seconds = 5.0
@@ -65,7 +66,7 @@ class AgentCensus(Poller):
         alive = {uuid: entry for uuid, entry in (await self._models.watched()).items() if entry.model.life == ALIVE}
         await self._refresh(alive)
         self._counts = {alive[uuid].model.name: self._count(uuid) for uuid, e in self._expected.items() if e.tags}
-        self.note = _describe(self._count_long_lost(alive))
+        self.note = _describe_lost(self._count_long_lost(alive))
         lost = (agent for agent, controller in self._sightings.controllers.items() if not controller)
         if removed := [agent for agent in lost if self._is_removed(agent, alive)]:
             await self._database.run(lambda tx: presence.forget(tx, removed))
@@ -81,34 +82,36 @@ class AgentCensus(Poller):
         return count, await presence.sightings(tx)
 
     async def _refresh(self, alive: Watched) -> None:
-        """Read the lists that are due, the most overdue first. A model without an announcement has no machines."""
+        """Reread the lists that are due, most overdue first. A model that never announced a change has no machines."""
         now = asyncio.get_running_loop().time()
-        known = {uuid: self._expected.get(uuid, _Expected()) for uuid, entry in alive.items() if entry.machine_changes}
-        self._expected = known
-        due = [uuid for uuid, e in known.items() if e.due <= now or e.machine_changes != alive[uuid].machine_changes]
-        for uuid in sorted(due, key=lambda uuid: known[uuid].due)[:_MAX_MODELS_AT_ONCE]:
-            known[uuid] = await self._read_expected(alive[uuid], known[uuid])
+        expected = {
+            uuid: self._expected.get(uuid, _Expected()) for uuid, entry in alive.items() if entry.machine_changes
+        }
+        self._expected = expected
+        due = [uuid for uuid, e in expected.items() if e.due <= now or e.machine_changes != alive[uuid].machine_changes]
+        for uuid in sorted(due, key=lambda uuid: expected[uuid].due)[:_MAX_MODELS_PER_POLL]:
+            expected[uuid] = await self._read_expected(alive[uuid], expected[uuid])
 
     async def _read_expected(self, entry: Entry, before: _Expected) -> _Expected:
         now = asyncio.get_running_loop().time()
 
         async def read(tx: Transaction) -> _Expected:
             is_changing = entry.machine_changes != before.machine_changes or bool(await tables.to_do(tx))
-            due = now + (_AGAIN_SECONDS if is_changing else _IDLE_SECONDS)
+            due = now + (_RECHECK_SECONDS if is_changing else _IDLE_SECONDS)
             return _Expected(await tables.expected_agents(tx), entry.machine_changes, due)
 
         try:
             return await self._models.database(entry.model).run(read, read_only=True, deadline_seconds=DEADLINE_SECONDS)
         except errors.Refused as error:  # One model's missing database must not hide the agents of the others.
             log.debug("model %s: cannot read its machines: %s", entry.model.name, error)
-            return before._replace(due=now + _AGAIN_SECONDS)
+            return before._replace(due=now + _RECHECK_SECONDS)
 
     def _count(self, model_uuid: str) -> dict[str, int]:
-        found = Counter(self._sightings.presence(Agent(model_uuid, tag)) for tag in self._expected[model_uuid].tags)
-        return {state.value: found[state] for state in Presence}
+        counts = Counter(self._sightings.presence(Agent(model_uuid, tag)) for tag in self._expected[model_uuid].tags)
+        return {state.value: counts[state] for state in Presence}
 
     def _count_long_lost(self, alive: Watched) -> Counter[str]:
-        """Return the number of agents that have had their time to reconnect, by the name of their model."""
+        """Count the agents that have failed to reconnect in time, by model name."""
         now = asyncio.get_running_loop().time()
         agents = (Agent(uuid, tag) for uuid, expected in self._expected.items() for tag in expected.tags)
         lost = (agent for agent in agents if self._sightings.presence(agent) is Presence.LOST)
@@ -123,7 +126,7 @@ class AgentCensus(Poller):
         return expected.machine_changes == alive[agent.model_uuid].machine_changes and agent.tag not in expected.tags
 
 
-def _describe(lost: Counter[str]) -> str | None:
+def _describe_lost(lost: Counter[str]) -> str | None:
     if not lost:
         return None
     agents = "1 agent is" if lost.total() == 1 else f"{lost.total()} agents are"

@@ -1,4 +1,4 @@
-"""The files of a new machine: agentd's code, its service, and the machine's identity.
+"""Builds the files for a new machine: agentd's code, its systemd service, and the machine's identity.
 
 The code is a copy of this controller's own, so an agent has the version of the controller that started its machine. To
 give every agent an additional file, add a `File` here. `controller.domain.machines.enrolment` creates the agent's
@@ -27,7 +27,7 @@ SERVICE = "ha-agentd.service"
 _LIB = "/var/lib/ha-agent/lib"
 # Fails if a container cannot import the agent, for example because its C library is too old.
 SELF_TEST = ("env", f"PYTHONPATH={_LIB}", lxd.PYTHON, "-c", "import controller.agentd")
-# What agentd imports. Some versions of the others do without typing_extensions, so it may be absent.
+# agentd's third-party imports. typing_extensions may be absent, because some versions of the others don't need it.
 _DEPENDENCIES = ("filelock", "msgspec", "typing_extensions", "websockets", "yaml")
 _UNIT = """\
 [Unit]
@@ -50,16 +50,16 @@ WantedBy=multi-user.target
 
 
 def spec(machine: Machine, model: str) -> Spec:
-    """Return what the machine's instance should have at its provider. `model` is the model's uuid."""
+    """Return the specification of the machine's instance. `model` is the model's uuid."""
     is_container = machine.provider.startswith(lxd.NAME_PREFIX)
     python = lxd.PYTHON if is_container else local.PYTHON
     archives = (code(), _dependencies()) if is_container else (code(),)
-    about = local_machine.Machine(uuid=machine.uuid, number=machine.number, model=model)
+    identity = local_machine.Machine(uuid=machine.uuid, number=machine.number, model=model)
     unit = _UNIT.format(number=machine.number, python=python, state_dir=local_machine.STATE_DIR, lib=_LIB)
     return Spec(
         hostname=f"machine-{machine.number}",
         files=(
-            File(f"{local_machine.STATE_DIR}/{local_machine.MACHINE}", msgspec.json.encode(about).decode()),
+            File(f"{local_machine.STATE_DIR}/{local_machine.MACHINE}", msgspec.json.encode(identity).decode()),
             File(f"/etc/systemd/system/{SERVICE}", unit, 0o644),
         ),
         archives=tuple(Archive(_LIB, content) for content in archives),
@@ -75,22 +75,22 @@ def prepare() -> None:
 
 @functools.cache
 def code() -> bytes:
-    """Return our own packages as a tar archive, which has the same bytes as long as the code is the same."""
+    """Return our own packages as a tar archive. The same code always produces the same bytes."""
     lib = Path(controller.__file__).parents[1]
     return _pack((lib, path) for name in ("controller", "dbaccessor") for path in sorted((lib / name).rglob("*.py")))
 
 
 @functools.cache
 def _dependencies() -> bytes:
-    return _pack(file for name in _DEPENDENCIES for file in _files_of(name))
+    return _pack(file for name in _DEPENDENCIES for file in _find_module_files(name))
 
 
-def _files_of(module: str) -> Iterator[tuple[Path, Path]]:
-    found = importlib.util.find_spec(module)
-    if found is None or found.origin is None:
+def _find_module_files(module: str) -> Iterator[tuple[Path, Path]]:
+    module_spec = importlib.util.find_spec(module)
+    if module_spec is None or module_spec.origin is None:
         return
-    origin = Path(found.origin)
-    if found.submodule_search_locations is None:
+    origin = Path(module_spec.origin)
+    if module_spec.submodule_search_locations is None:
         yield origin.parent, origin
         return
     for path in sorted(origin.parent.rglob("*")):
@@ -99,13 +99,13 @@ def _files_of(module: str) -> Iterator[tuple[Path, Path]]:
 
 
 def _pack(files: Iterable[tuple[Path, Path]]) -> bytes:
-    """Return a tar archive. Each file is given as the folder that its name is relative to, and its path."""
-    packed = io.BytesIO()
-    with tarfile.open(fileobj=packed, mode="w:xz", preset=1) as archive:
-        for folder, path in files:
+    """Return a tar archive of `files`, which are pairs of a base directory and a path below it."""
+    buffer = io.BytesIO()
+    with tarfile.open(fileobj=buffer, mode="w:xz", preset=1) as archive:
+        for base, path in files:
             content = path.read_bytes()
-            entry = tarfile.TarInfo(str(path.relative_to(folder)))
+            entry = tarfile.TarInfo(str(path.relative_to(base)))
             entry.size = len(content)
             entry.mode = 0o644
             archive.addfile(entry, io.BytesIO(content))
-    return packed.getvalue()
+    return buffer.getvalue()

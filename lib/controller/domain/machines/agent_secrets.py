@@ -1,8 +1,7 @@
-"""Stores the hashes of agents' secrets, in the table agent_secret of each model's own database.
+"""Stores the hashes of agents' secrets in the agent_secret table of each model's database.
 
-This database also has the rows of the machines. So one transaction can record a machine's start and add its first
-secret, or store a new secret and mark a manual machine as started. An agent without a model belongs to the model
-`controller`.
+The machines are in the same database, so one transaction can record a machine's start and add its first secret, or
+store a new secret and mark a manual machine as started. An agent without a model belongs to the `controller` model.
 """
 
 from __future__ import annotations
@@ -21,13 +20,13 @@ from controller.transactor import run_idempotent
 from dbaccessor.client.aio.database import Database, Transaction
 from dbaccessor.client.aio.shared_query import SharedQuery
 
-# The name of the change counter of this table. Triggers raise the counter with every change.
+# The name of this table's change counter, which triggers increment on every change.
 SUBJECT: Final = "agent-secret"
 _ALL: Final = "SELECT tag, secret_hash FROM agent_secret"
 
 
 async def set_secret(tx: Transaction, tag: str, secret_hash: str) -> None:
-    """Replace this agent's secret, as a step of a transaction in the model's database."""
+    """Replace this agent's secret, within a transaction on the model's database."""
     await tx.execute(
         "INSERT INTO agent_secret (tag, secret_hash) VALUES (?, ?)"
         " ON CONFLICT (tag) DO UPDATE SET secret_hash = excluded.secret_hash",
@@ -39,58 +38,58 @@ class AgentSecrets:
     def __init__(self, models: Models) -> None:
         self._models = models
         # A cache for each model: the table's change counter at the last read, and the secret hashes by agent tag.
-        self._known: dict[str, tuple[int, dict[str, str]]] = {}
+        self._cache: dict[str, tuple[int, dict[str, str]]] = {}
         # For each model: the tags of the agents that are logging in, and the one query that reads all their hashes. A
         # query is dropped when no login waits for it.
-        self._asked: dict[str, set[str]] = {}
+        self._pending_tags: dict[str, set[str]] = {}
         self._queries: WeakValueDictionary[str, SharedQuery[dict[str, str]]] = WeakValueDictionary()
 
     async def secret_hash(self, model_uuid: str, tag: str) -> str | None:
-        """Return the hash of this agent's secret, or None. When many agents log in at once, they share one query."""
+        """Return the hash of this agent's secret, or None. Concurrent logins share one query."""
         query = self._queries.get(model_uuid)
         if query is None:
-            query = self._queries[model_uuid] = SharedQuery(lambda: self._hashes_of_asked(model_uuid))
-        self._asked.setdefault(model_uuid, set()).add(tag)
+            query = self._queries[model_uuid] = SharedQuery(lambda: self._read_pending_hashes(model_uuid))
+        self._pending_tags.setdefault(model_uuid, set()).add(tag)
         return (await query.answer()).get(tag)
 
-    async def _hashes_of_asked(self, model_uuid: str) -> dict[str, str]:
-        tags = msgspec.json.encode(tuple(self._asked.pop(model_uuid, ()))).decode()
+    async def _read_pending_hashes(self, model_uuid: str) -> dict[str, str]:
+        tags = msgspec.json.encode(tuple(self._pending_tags.pop(model_uuid, ()))).decode()
         database = await self._database(model_uuid)
         if database is None:
             return {}
-        found = await database.read(f"{_ALL} WHERE tag IN (SELECT value FROM json_each(?))", (tags,))
-        return {str(tag): str(kept) for tag, kept in found.rows}
+        result = await database.read(f"{_ALL} WHERE tag IN (SELECT value FROM json_each(?))", (tags,))
+        return {str(tag): str(secret_hash) for tag, secret_hash in result.rows}
 
     async def secret_hashes(self, model_uuid: str) -> dict[str, str]:
         """Return the hashes of all agents' secrets in this model, by tag. Read them again only after a change."""
         database = await self._database(model_uuid)
         if database is None:
-            self._known.pop(model_uuid, None)
+            self._cache.pop(model_uuid, None)
             return {}
-        known = self._known.get(model_uuid)
+        cached = self._cache.get(model_uuid)
 
         async def read(tx: Transaction) -> tuple[int, dict[str, str]]:
             count = await changes.count(tx.query, SUBJECT)
-            if known is not None and known[0] == count:
-                return known
-            return count, {str(tag): str(kept) for tag, kept in (await tx.query(_ALL)).rows}
+            if cached is not None and cached[0] == count:
+                return cached
+            return count, {str(tag): str(secret_hash) for tag, secret_hash in (await tx.query(_ALL)).rows}
 
-        self._known[model_uuid] = await database.run(read, read_only=True)
-        return self._known[model_uuid][1]
+        self._cache[model_uuid] = await database.run(read, read_only=True)
+        return self._cache[model_uuid][1]
 
     async def set_secret_hash(self, model_uuid: str, tag: str, hash: str, address: str, *, instead_of: str) -> bool:
-        """Replace the stored hash `instead_of` by `hash`, and return whether `hash` is stored now. May be repeated.
+        """Replace the stored hash `instead_of` with `hash`, and return whether `hash` is now stored. Idempotent.
 
-        If a different hash is stored, keep it: the agent has got a newer secret since the caller read `instead_of`.
-        `address` is the address of the agent's machine.
+        If a different hash is stored, it is kept, because the agent has received a newer secret since the caller read
+        `instead_of`. `address` is the address of the agent's machine.
         """
         model = await self._models.of(model_uuid)
         if model is None or model.life != ALIVE:
             return False
 
         async def change(tx: Transaction) -> bool:
-            found = await tx.query("SELECT secret_hash FROM agent_secret WHERE tag = ?", (tag,))
-            if not found.rows or found.rows[0][0] not in (instead_of, hash):
+            stored = await tx.query("SELECT secret_hash FROM agent_secret WHERE tag = ?", (tag,))
+            if not stored.rows or stored.rows[0][0] not in (instead_of, hash):
                 return False
             await set_secret(tx, tag, hash)
             await tables.agent_logged_in(tx, tag, str(scopes.parse(address) or ""))

@@ -1,10 +1,10 @@
 """Starts and stops instances for a model's machines. Only the responsible controller runs it.
 
-When another controller becomes responsible, this controller's writes to the database fail (`controller.leases.fence`).
-Its last requests may still reach the provider. docs/explanation/engine.md says why they do no harm, and why the new
+When another controller becomes responsible, this controller's database writes fail (`controller.leases.fence`), but its
+last requests may still reach the provider. docs/explanation/engine.md explains why they are harmless, and why the new
 responsible controller may repeat them.
 
-An instance is stopped only if its row says that the machine was removed. A missing row is no reason.
+An instance is stopped only if its row shows that the machine was removed, never just because the row is missing.
 """
 
 from __future__ import annotations
@@ -38,7 +38,7 @@ ANOTHER_LXD = "LXD may have an instance for this machine: set lxd-url={} lxd-pro
 LOST = "the provider no longer lists instance {}: if it is gone for good, remove the machine and add another"
 UNREACHABLE = "unreachable: the provider cannot tell the state of instance {}: check the host that it runs on"
 
-_COUNTED = ("started", "adopted", "failed-starts", "stopped", "failed-stops", "unknown-stopped", "lost")
+_COUNTER_NAMES = ("started", "adopted", "failed-starts", "stopped", "failed-stops", "unknown-stopped", "lost")
 
 
 class ComputeProvisioner:
@@ -71,13 +71,13 @@ class ComputeProvisioner:
         self._is_unused = is_unused
         self._schedule = Schedule(self._pace, wake)
         self._busy: dict[str, asyncio.Task[None]] = {}
-        # For each machine that waits for a retry: the number of the last attempt, and the time of the next attempt.
+        # For each machine awaiting a retry, the number of its last attempt and the time of the next one.
         self._due: dict[str, tuple[int, float]] = {}
-        self._unswept = False
-        # The provider, if there is nothing to do, and the last sweep found no instance missing or left to stop.
-        self._settled: Provider | None = None
+        self._needs_sweep = False
+        # Set to the provider when no work is pending and the last sweep found no missing or leftover instances.
+        self._settled_provider: Provider | None = None
         self._seen_started: frozenset[str] = frozenset()
-        self._end: Exception | None = None
+        self._fatal_error: Exception | None = None
         self._trouble = ""
         self._machines: dict[State, int] = dict.fromkeys(State, 0)
         self._waiting = 0
@@ -87,7 +87,7 @@ class ComputeProvisioner:
         self._unreachable: set[str] = set()
         # The ids of the instances without a row, by uuid.
         self._unknown: dict[str, str] = {}
-        self._counters = Counter(dict.fromkeys(_COUNTED, 0))
+        self._counters = Counter(dict.fromkeys(_COUNTER_NAMES, 0))
 
     async def run(self) -> None:
         """Start and stop instances until cancelled. Raises Lost or Fenced if the model's lease is lost."""
@@ -104,12 +104,12 @@ class ComputeProvisioner:
                     self._trouble = ""
                 except (errors.DbAccessorError, ProviderError) as error:
                     self._log_trouble(error)
-                if self._end is not None:
-                    raise self._end
+                if self._fatal_error is not None:
+                    raise self._fatal_error
                 if self._trouble:
                     await asyncio.sleep(self._pace.trouble)
-                elif self._settled is not None:
-                    await schedule.until_changed(self._settled, self._listed, self._unreachable)
+                elif self._settled_provider is not None:
+                    await schedule.until_changed(self._settled_provider, self._listed, self._unreachable)
                 else:
                     await schedule.rest(seconds)
         finally:
@@ -126,31 +126,31 @@ class ComputeProvisioner:
         }
 
     async def _poll(self) -> float:
-        self._settled = None
+        self._settled_provider = None
         # Hundreds of provisioners may wake at once, for example after a takeover. They take turns, so that agents'
         # logins do not wait behind them. This also spreads their requests to the provider, now and at later sweeps.
         async with self._turns:
-            todo = await self._to_do()
+            todo = await self._read_pending()
         provider = await self._find_provider()
         now = asyncio.get_running_loop().time()
-        unheard = None
-        agrees = False
+        sweep_error = None
+        is_in_sync = False
         if provider is None:
             self._unknown = {}
-        elif now >= self._schedule.next_sweep or self._unswept:
-            self._unswept = False
+        elif now >= self._schedule.next_sweep or self._needs_sweep:
+            self._needs_sweep = False
             self._schedule.plan_sweep()
             try:
                 await self._sweep(provider)
-                agrees = self._listed - self._unknown.keys() == self._seen_started
+                is_in_sync = self._listed - self._unknown.keys() == self._seen_started
             except ProviderError as error:
-                unheard = error  # Raised below. First try the starts and stops, so that their rows show the error.
-            todo = await self._to_do()
-        await self._let_wait([m for m in todo if provider is None or not m.is_for(provider.name)])
+                sweep_error = error  # Raised below. First try the starts and stops, so that their rows show the error.
+            todo = await self._read_pending()
+        await self._record_missing_provider([m for m in todo if provider is None or not m.is_for(provider.name)])
         if provider is None:
             return min(self._pace.sweep, self._schedule.pause()) if todo else self._schedule.pause()
-        if agrees and not todo:
-            self._settled = provider
+        if is_in_sync and not todo:
+            self._settled_provider = provider
         todo = tuple(m for m in todo if m.is_for(provider.name))
         next_due = min(self._schedule.next_sweep, now + self._schedule.pause())
         to_start: list[Machine] = []
@@ -161,14 +161,14 @@ class ComputeProvisioner:
             elif machine.wants is Want.START and machine.uuid not in self._busy:
                 to_start.append(machine)
             elif machine.wants is Want.STOP:
-                self._begin(machine.uuid, lambda m=machine: self._stop(provider, m))  # type: ignore[misc]
+                self._start_task(machine.uuid, lambda m=machine: self._stop(provider, m))  # type: ignore[misc]
         self._due = {m.uuid: self._due[m.uuid] for m in todo if m.uuid in self._due}
-        # `_draft` fails while no controller has an address. Only starts need it, so the stops were begun above.
+        # `_draft` fails until some controller has an address. Only starts need it, so the stops have already begun.
         draft = await self._draft() if to_start else None
         for machine in to_start:
-            self._begin(machine.uuid, lambda m=machine: self._start(provider, m, draft))  # type: ignore[misc]
-        if unheard is not None:
-            raise unheard
+            self._start_task(machine.uuid, lambda m=machine: self._start(provider, m, draft))  # type: ignore[misc]
+        if sweep_error is not None:
+            raise sweep_error
         return max(0.0, next_due - now)
 
     def _due_at(self, machine: Machine) -> float:
@@ -185,8 +185,8 @@ class ComputeProvisioner:
 
     # Each machine has at most one request at a time. Requests for different machines run concurrently.
 
-    def _begin(self, uuid: str, step: Callable[[], Coroutine[Any, Any, None]]) -> bool:
-        """Start a task for `step`. Return False if one runs for this uuid already, or if too many run."""
+    def _start_task(self, uuid: str, step: Callable[[], Coroutine[Any, Any, None]]) -> bool:
+        """Start a task for `step`. Return False if this uuid already has a task, or too many are running."""
         if uuid in self._busy or len(self._busy) >= self._pace.calls:
             return False
         self._busy[uuid] = asyncio.get_running_loop().create_task(self._execute(uuid, step))
@@ -196,49 +196,50 @@ class ComputeProvisioner:
         try:
             await step()
         except (errors.DbAccessorError, ProviderError) as error:
-            # `run` retries the step as soon as this task ends. Pause, so that a lasting error causes no busy loop.
+            # `run` retries the step as soon as this task ends. Pause, so that a persistent error can't cause a busy
+            # loop.
             self._log_trouble(error)
             await asyncio.sleep(self._pace.trouble)
         except Exception as error:  # noqa: BLE001 - A lost lease or a bug. Keep the error for run() to raise.
-            self._end = self._end or error
+            self._fatal_error = self._fatal_error or error
         finally:
             self._busy.pop(uuid, None)
             self._wake.set()
 
     async def _start(self, provider: Provider, machine: Machine, draft: Draft | None) -> None:
-        intended = lifecycle.about_to_start(machine, provider.name)
+        starting = lifecycle.about_to_start(machine, provider.name)
 
-        async def intend(tx: Transaction) -> str | None:
-            """Record that the start begins. Return the agent's first secret, or None if the row has changed."""
-            if not await tables.replace(tx, machine, intended):
+        async def record_intent(tx: Transaction) -> str | None:
+            """Record the start attempt. Return the agent's first secret, or None if the row has changed."""
+            if not await tables.replace(tx, machine, starting):
                 return None
-            return "" if draft is None else await enrolment.secret_of(tx, intended)
+            return "" if draft is None else await enrolment.secret_of(tx, starting)
 
-        secret = await self._database.run(intend)
+        secret = await self._database.run(record_intent)
         if secret is None:
             return
-        spec = self._spec(intended)
+        spec = self._spec(starting)
         if draft is not None:
             spec = replace(spec, files=(*spec.files, draft.file(machine, secret)))
         self._check()
         try:
             instance = await provider.start(machine.uuid, spec)
         except ProviderError as error:
-            after = lifecycle.failed(intended, str(error), again=isinstance(error, TryAgain))
+            after = lifecycle.failed(starting, str(error), again=isinstance(error, TryAgain))
             if isinstance(error, (NotDone, Refused)):
-                # The provider has created no instance. So another provider may start the machine, for example after an
-                # operator has corrected the provider's address.
+                # The provider did not create an instance, so another provider may start the machine, for example after
+                # an operator corrects the provider's address.
                 after = replace(after, provider=machine.provider)
             self._counters["failed-starts"] += 1
             log.warning("machine %d failed to start: %s", machine.number, error)
         else:
-            after = lifecycle.started(intended, instance.id, instance.address)
+            after = lifecycle.started(starting, instance.id, instance.address)
             adopted = machine.uuid in self._listed
             self._listed.add(machine.uuid)
             self._counters["adopted" if adopted else "started"] += 1
-            how = "was already started" if adopted else "has started"
-            log.info("machine %d %s: instance %s at %s", machine.number, how, instance.id, instance.address)
-        await self._write(intended, after)
+            outcome = "was already started" if adopted else "has started"
+            log.info("machine %d %s: instance %s at %s", machine.number, outcome, instance.id, instance.address)
+        await self._write(starting, after)
 
     async def _stop(self, provider: Provider, machine: Machine) -> None:
         self._check()
@@ -254,7 +255,7 @@ class ComputeProvisioner:
             log.info("machine %d is stopped", machine.number)
 
     async def _stop_late(self, provider: Provider, machine: Machine) -> None:
-        """Stop an instance that a paused controller has created after the removal of its machine."""
+        """Stop an instance that a paused controller created after its machine was removed."""
         self._check()
         log.warning("machine %d was removed but still has an instance: deleting it", machine.number)
         await provider.stop(machine.uuid)
@@ -262,13 +263,13 @@ class ComputeProvisioner:
 
     async def _write(self, before: Machine, after: Machine) -> bool:
         async def write(tx: Transaction) -> bool:
-            done = await tables.replace(tx, before, after)
-            # A started machine has its files, so the clear text of its agent's first secret is not needed any more.
-            if done and after.state is State.STARTED:
+            is_written = await tables.replace(tx, before, after)
+            # A started machine has its files, so the plaintext of its agent's first secret is no longer needed.
+            if is_written and after.state is State.STARTED:
                 await enrolment.forget_secret(tx, after)
-            elif done and after.state is State.STOPPED:
+            elif is_written and after.state is State.STOPPED:
                 await enrolment.revoke_login(tx, after)
-            return done
+            return is_written
 
         return await self._database.run(write)
 
@@ -286,9 +287,9 @@ class ComputeProvisioner:
         self._schedule.has_instances = bool(rows or listed)
         self._note_unknown([listed[uuid] for uuid in listed.keys() - rows.keys() - removed.keys()])
         for uuid in removed.keys() - self._unreachable:
-            if not self._begin(uuid, lambda m=removed[uuid]: self._stop_late(provider, m)):  # type: ignore[misc]
-                self._unswept = True  # This stop cannot begin yet. Sweep again when a running request ends.
-        await self._compare(provider, rows, listed)
+            if not self._start_task(uuid, lambda m=removed[uuid]: self._stop_late(provider, m)):  # type: ignore[misc]
+                self._needs_sweep = True  # This stop can't start yet. Sweep again when a running request finishes.
+        await self._sync_rows(provider, rows, listed)
         # A row is the only record of a removal, so it must stay until the instance is gone.
         if self._machines[State.STOPPED] > 2 * self._pace.keep and not removed:
             await self._database.run(lambda tx: tables.forget_stopped(tx, self._pace.keep))
@@ -299,8 +300,8 @@ class ComputeProvisioner:
             log.warning("instance %s (%s) does not belong to any machine: keeping it", unknown[uuid], uuid)
         self._unknown = unknown
 
-    async def _compare(self, provider: Provider, rows: Mapping[str, Machine], listed: Mapping[str, Instance]) -> None:
-        """Write into the rows of started and lost machines what the provider reports about their instances now."""
+    async def _sync_rows(self, provider: Provider, rows: Mapping[str, Machine], listed: Mapping[str, Instance]) -> None:
+        """Update the rows of started and lost machines with the provider's current view of their instances."""
         running = [m for m in rows.values() if m.state in (State.STARTED, State.LOST) and m.is_for(provider.name)]
         present = [listed[machine.uuid] for machine in running if machine.uuid in listed]
         addresses = await instance_addresses.current(provider, present, self._pace.calls)
@@ -322,19 +323,19 @@ class ComputeProvisioner:
         if after != machine and await self._write(machine, after):
             level = logging.WARNING if reason else logging.INFO
             log.log(level, "machine %d: %s", machine.number, reason or f"{machine.instance} is running at {address}")
-            self._wake.set()  # Look again soon, because an instance that boots gets one address after the other.
+            self._wake.set()  # Check again soon, because a booting instance gets its addresses one at a time.
 
-    async def _to_do(self) -> tuple[Machine, ...]:
-        async def ask(tx: Transaction) -> tuple[tuple[Machine, ...], dict[State, int]]:
+    async def _read_pending(self) -> tuple[Machine, ...]:
+        async def read(tx: Transaction) -> tuple[tuple[Machine, ...], dict[State, int]]:
             return await tables.to_do(tx), await tables.counted(tx)
 
-        todo, self._machines = await self._database.run(ask, read_only=True)
+        todo, self._machines = await self._database.run(read, read_only=True)
         self._waiting = len(todo)
         return todo
 
-    async def _let_wait(self, waiting: Iterable[Machine]) -> None:
+    async def _record_missing_provider(self, waiting: Iterable[Machine]) -> None:
         """Record in each machine's row that its provider is not set. Skip machines with a request in progress."""
-        after = {m: lifecycle.waits(m, _missing_provider(m)) for m in waiting if m.uuid not in self._busy}
+        after = {m: lifecycle.waits(m, _describe_missing_provider(m)) for m in waiting if m.uuid not in self._busy}
 
         async def record_reason(tx: Transaction) -> None:
             for machine in outdated:
@@ -350,15 +351,15 @@ class ComputeProvisioner:
             log.warning("%s", reason)
 
     async def _cancel_all(self) -> None:
-        """Cancel all requests to the provider when the provisioner ends. The provider may still carry them out."""
+        """Cancel all requests to the provider when the provisioner stops. The provider may still carry them out."""
         tasks = list(self._busy.values())
         for task in tasks:
             task.cancel()
         await asyncio.gather(*tasks, return_exceptions=True)
 
 
-def _missing_provider(machine: Machine) -> str:
-    """Return which provider the machine waits for, and how to set it."""
+def _describe_missing_provider(machine: Machine) -> str:
+    """Return a message that names the provider the machine is waiting for, and explains how to set it."""
     if machine.provider.startswith(lxd.NAME_PREFIX):
         url, _, project = machine.provider.removeprefix(lxd.NAME_PREFIX).rpartition("/")
         return ANOTHER_LXD.format(url, project)

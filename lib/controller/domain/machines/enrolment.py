@@ -1,8 +1,8 @@
 """Creates the first agent.conf of a new machine, with its first secret.
 
-The secret is created only once, in the transaction which records that the machine's start begins. If this start is
-repeated, the provider keeps the files of the first request, which contain the secret. The database keeps the clear text
-until the machine has started, or until its agent has replaced the secret at the first login.
+The secret is created only once, in the transaction that records the start attempt. If the start is retried, the
+provider keeps the files from the first request, which contain the secret. The database keeps the plaintext until the
+machine has started, or until its agent replaces the secret at its first login.
 """
 
 from __future__ import annotations
@@ -37,9 +37,9 @@ def tag_of(machine: Machine) -> str:
 
 async def secret_of(tx: Transaction, machine: Machine) -> str:
     """Return the first secret of this machine's agent, or "" if the agent has replaced it. Create it if necessary."""
-    found = await tx.query("SELECT secret FROM machine_enrolment WHERE uuid = ?", (machine.uuid,))
-    if found.rows:
-        return str(found.rows[0][0])
+    stored = await tx.query("SELECT secret FROM machine_enrolment WHERE uuid = ?", (machine.uuid,))
+    if stored.rows:
+        return str(stored.rows[0][0])
     secret = passwords.new_secret()
     await tx.execute("INSERT INTO machine_enrolment (uuid, secret) VALUES (?, ?)", (machine.uuid, secret))
     await agent_secrets.set_secret(tx, tag_of(machine), passwords.hashed_secret(secret))
@@ -47,19 +47,19 @@ async def secret_of(tx: Transaction, machine: Machine) -> str:
 
 
 async def forget_secret(tx: Transaction, machine: Machine) -> None:
-    """Delete the clear text of the agent's first secret. Its hash stays, so the agent can still log in."""
+    """Delete the plaintext of the agent's first secret. Its hash is kept, so the agent can still log in."""
     await tx.execute("DELETE FROM machine_enrolment WHERE uuid = ?", (machine.uuid,))
 
 
 async def replace_secret(tx: Transaction, number: int, secret_hash: str) -> Machine:
-    """Let this machine's agent log in only with the new secret from now on. Return the machine. Raises Refused."""
-    found = (await tables.of_numbers(tx, [number])).get(number)
-    if found is None:
+    """Replace the secret of this machine's agent, invalidating the old one. Return the machine. Raises Refused."""
+    machine = (await tables.of_numbers(tx, [number])).get(number)
+    if machine is None:
         raise errors.Refused(f"there is no machine {number} in this model: see `hactl machines`")
-    if reason := lifecycle.why_no_new_file(found):
+    if reason := lifecycle.why_no_new_file(machine):
         raise errors.Refused(reason)
-    await agent_secrets.set_secret(tx, tag_of(found), secret_hash)
-    return found
+    await agent_secrets.set_secret(tx, tag_of(machine), secret_hash)
+    return machine
 
 
 async def revoke_login(tx: Transaction, machine: Machine) -> None:
@@ -69,7 +69,7 @@ async def revoke_login(tx: Transaction, machine: Machine) -> None:
 
 @dataclass(frozen=True)
 class Draft:
-    """What the agent.conf files of a model's new agents have in common: everything except the tag and the secret."""
+    """A template for the agent.conf files of a model's new agents, with everything except the tag and the secret."""
 
     model_uuid: str
     controller_uuid: str

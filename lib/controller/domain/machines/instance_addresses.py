@@ -1,4 +1,4 @@
-"""Asks a provider for the current addresses of instances. An instance may get its address late, or get another one."""
+"""Asks a provider for instances' current addresses, which may be assigned late or change over time."""
 
 from __future__ import annotations
 
@@ -10,24 +10,24 @@ from typing import Final
 
 from controller.domain.providers.interface import Instance, Provider, ProviderError
 
-# The provisioner begins no start and no stop meanwhile.
-_SECONDS: Final = 3.0
+# Kept short, because the provisioner can't begin any starts or stops during the lookup.
+_TIMEOUT_SECONDS: Final = 3.0
 
 
 async def current(provider: Provider, instances: Collection[Instance], calls: int) -> dict[str, str]:
-    """Return the addresses by uuid, with at most `calls` requests at a time. Leave out those that are not known."""
-    found = {instance.uuid: instance.address for instance in instances}
-    waiting = [instance.uuid for instance in instances if not instance.address and not instance.is_unreachable]
-    random.shuffle(waiting)  # If the time does not suffice for all, the next call begins with other instances.
+    """Return the known addresses by uuid, making at most `calls` concurrent requests."""
+    addresses = {instance.uuid: instance.address for instance in instances}
+    pending = [instance.uuid for instance in instances if not instance.address and not instance.is_unreachable]
+    random.shuffle(pending)  # If time runs out, the next call starts with different instances.
 
-    async def ask() -> None:
-        while waiting:
-            uuid = waiting.pop()
+    async def look_up() -> None:
+        while pending:
+            uuid = pending.pop()
             with contextlib.suppress(ProviderError):
-                found[uuid] = await provider.address(uuid)
+                addresses[uuid] = await provider.address(uuid)
 
     with contextlib.suppress(TimeoutError):
-        async with asyncio.timeout(_SECONDS), asyncio.TaskGroup() as group:
-            for _ in range(min(calls, len(waiting))):
-                group.create_task(ask())
-    return {uuid: address for uuid, address in found.items() if address}
+        async with asyncio.timeout(_TIMEOUT_SECONDS), asyncio.TaskGroup() as group:
+            for _ in range(min(calls, len(pending))):
+                group.create_task(look_up())
+    return {uuid: address for uuid, address in addresses.items() if address}

@@ -1,7 +1,7 @@
-"""The states of a machine, and the changes that each state allows. Pure.
+"""Machine states and the transitions between them, as pure functions.
 
-docs/explanation/engine.md says what each state means. Each function returns the machine after one change, and raises
-NotNow if the machine's state does not allow that change.
+docs/explanation/engine.md describes each state. Each function returns the machine after one transition, and raises
+NotNow if its current state does not allow that transition.
 
 Before the provisioner asks a provider to start a machine, it writes the provider's name into the machine's row. From
 then on, it asks only this provider about the machine, because any other provider would report the machine as gone.
@@ -33,7 +33,7 @@ class State(enum.StrEnum):
 
 
 class Machine(msgspec.Struct, frozen=True, rename="kebab"):
-    """One row of the table `machine`. hactl receives machines in this form too.
+    """A row of the `machine` table. hactl also receives machines in this form.
 
     `provider` is the only provider that may have an instance of the machine. It is "" if no provider has one. It is
     also "" in rows from earlier releases, whose machines belong to the currently configured provider.
@@ -56,7 +56,7 @@ class Machine(msgspec.Struct, frozen=True, rename="kebab"):
 
     @property
     def wants(self) -> Want:
-        """What a provider must do for the machine, either now or after the delay before a retry."""
+        """The action that a provider must take for the machine, either now or after the retry delay."""
         if self.manual:
             return Want.NOTHING
         match self.state:
@@ -73,7 +73,7 @@ class Machine(msgspec.Struct, frozen=True, rename="kebab"):
 
 
 class ListedMachine(Machine, frozen=True, rename="kebab"):
-    """A machine with its agent's presence, "" if no agent is expected, and the id of a connected agent's controller."""
+    """A machine with its agent's presence ("" if no agent is expected) and the controller the agent is connected to."""
 
     agent: str = ""
     agent_controller: str = ""
@@ -124,10 +124,10 @@ def why_no_new_file(machine: Machine) -> str | None:
 
 
 def failed(machine: Machine, reason: str, *, again: bool) -> Machine:
-    """Return the machine with the failure recorded, after a provider has refused a request or not answered it.
+    """Return the machine with a failure recorded, after a provider rejected a request or did not respond.
 
-    If `again` is true, the request is repeated, after a delay that grows with each attempt. A stop is always repeated,
-    because the instance may still run.
+    If `again` is true, the request is retried after a delay that grows with each attempt. A stop is always retried,
+    because the instance may still be running.
     """
     _require(machine, machine.state in (State.STARTING, State.STOPPING), "fail")
     seconds = BACK_OFF[min(max(machine.attempts, 1), len(BACK_OFF)) - 1]
@@ -154,9 +154,9 @@ def lost(machine: Machine, reason: str) -> Machine:
 
 
 def reported(machine: Machine, address: str, reason: str) -> Machine:
-    """Return a machine whose instance the provider lists. It is `started`, even if it was lost before.
+    """Return the machine updated from the provider's listing. It becomes `started`, even if it was lost.
 
-    An unreachable machine has only a `reason`, and no state of its own, because earlier releases read the row too.
+    Being unreachable is recorded in `reason` rather than as a state, because earlier releases also read the row.
     """
     _require(
         machine,
@@ -167,6 +167,7 @@ def reported(machine: Machine, address: str, reason: str) -> Machine:
 
 
 def waits(machine: Machine, reason: str) -> Machine:
+    """Return the machine with the `reason` why its start or stop has to wait."""
     _require(machine, machine.wants is not Want.NOTHING, "wait")
     return replace(machine, reason=reason)
 
@@ -186,6 +187,6 @@ def stopped(machine: Machine) -> Machine:
     return replace(machine, state=State.STOPPED, reason="", retry_seconds=None)
 
 
-def _require(machine: Machine, condition: bool, what: str) -> None:
+def _require(machine: Machine, condition: bool, action: str) -> None:
     if not condition:
-        raise NotNow(f"machine {machine.number} is {machine.state} and cannot {what}")
+        raise NotNow(f"machine {machine.number} is {machine.state} and cannot {action}")

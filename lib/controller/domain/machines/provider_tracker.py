@@ -1,6 +1,7 @@
-"""The worker that gives the provisioners their provider, and tells the status whether this controller can use LXD.
+"""The worker that supplies provisioners with their provider, and reports whether this controller can use LXD.
 
-`local-provider` wins over LXD. Controllers of release 0.4.0 know only that setting, so all controllers agree.
+`local-provider` takes precedence over LXD. Controllers on release 0.4.0 know only that setting, so this order makes all
+controllers choose the same provider.
 """
 
 from __future__ import annotations
@@ -32,12 +33,12 @@ log = logging.getLogger(__name__)
 NAME: Final = "provider-tracker"
 OVERRIDDEN: Final = "LXD is not used while local-provider is set: run hactl controller-config local-provider="
 
-_FILE_SECONDS = 1.0
+_FILE_POLL_SECONDS = 1.0
 _CHECK_SECONDS = 15.0
 
 
 class ProviderTracker:
-    """Follows lxd.json, and checks LXD. It runs on every controller, because each may become responsible."""
+    """Watches lxd.json and checks LXD. It runs on every controller, because any of them may become responsible."""
 
     def __init__(self, state_dir: Path, databases: Databases, config: ControllerConfig) -> None:
         self.note: str | None = None
@@ -53,7 +54,7 @@ class ProviderTracker:
 
     @property
     def problem(self) -> str | None:
-        """Why this controller cannot use the LXD that is set, or None."""
+        """Why this controller cannot use the configured LXD, or None."""
         return self._file_problem or self._lxd_problem
 
     def report(self) -> dict[str, str]:
@@ -80,7 +81,7 @@ class ProviderTracker:
         async with asyncio.TaskGroup() as group:
             group.create_task(self._keep_checking())
             while True:
-                await ticks.next_tick(_FILE_SECONDS)
+                await ticks.next_tick(_FILE_POLL_SECONDS)
                 if await self._load():
                     self._changed.set()
                     await until_done(lambda: self._databases.database(CONTROLLER).run(store.announce_machine_changes))
@@ -94,13 +95,13 @@ class ProviderTracker:
                 self._project = None
             elif settings != previous:
                 settings.check()
-                # Packing takes a second, during which the event loop must go on renewing leases.
+                # Packing takes about a second, and the event loop must keep renewing leases in the meantime.
                 await asyncio.to_thread(agent_files.prepare)
                 self._project = Project(Rest(settings))
             self._settings = settings
             self._file_problem = None
         except (lxd_settings.Invalid, OSError) as error:
-            self._file_problem = _logged(error, self._file_problem)
+            self._file_problem = _log_if_new(error, self._file_problem)
         return self._settings != previous
 
     async def _keep_checking(self) -> None:
@@ -110,7 +111,7 @@ class ProviderTracker:
                 await self._check()
                 self._lxd_problem = None
             except ProviderError as error:
-                self._lxd_problem = _logged(error, self._lxd_problem)
+                self._lxd_problem = _log_if_new(error, self._lxd_problem)
             except errors.DbAccessorError as error:
                 log.debug("cannot check LXD: %s", error)
             with contextlib.suppress(TimeoutError):
@@ -126,11 +127,11 @@ class ProviderTracker:
             self.note = OVERRIDDEN
         else:
             self.note = None
-            await project.containers()  # A credential may see the images, and yet not open the project.
+            await project.containers()  # A credential may be able to list images without having access to the project.
             await project.fingerprint(settings.image)
 
 
-def _logged(error: Exception, previous: str | None) -> str:
+def _log_if_new(error: Exception, previous: str | None) -> str:
     if str(error) != previous:
         log.warning("%s", error)
     return str(error)

@@ -1,7 +1,8 @@
-"""Decides when a provisioner reads its model's machines, and when it asks the provider.
+"""Decides when a provisioner reads its model's machines, and when it polls the provider.
 
-A read of an idle model's database needs a new connection, and a controller may be responsible for a thousand models. So
-the reads become rarer the longer nothing changes. A change of the machines is announced, which wakes the provisioner.
+Reading an idle model's database needs a new connection, and a controller may be responsible for a thousand models.
+Reads therefore become less frequent the longer nothing changes. Changes to machines are announced, which wakes the
+provisioner.
 """
 
 from __future__ import annotations
@@ -20,7 +21,7 @@ log = logging.getLogger(__name__)
 
 # Models that never had a machine poll the provider in this many time slots. The models in one slot wake up together,
 # so they can share one read of the controller's settings.
-_GROUPS = 40
+_TIME_SLOTS = 40
 
 
 @dataclass(frozen=True)
@@ -36,7 +37,7 @@ class Pace:
 
 
 class Schedule:
-    """The waits of one provisioner. Each of them ends early if `wake` is set."""
+    """Times one provisioner's waits. Any wait ends early when `wake` is set."""
 
     def __init__(self, pace: Pace, wake: asyncio.Event) -> None:
         self.next_sweep = 0.0
@@ -48,8 +49,8 @@ class Schedule:
 
     def begin(self) -> None:
         self.next_sweep = _now()
-        # Backdate the last wake-up, so that `pause` starts at a full sweep interval. Many provisioners may start at
-        # once, and must not all query again a second later.
+        # Backdate the last wake-up, so that `pause` starts at a full sweep interval. Many provisioners may start
+        # together, and must not all query again a second later.
         self._woken_at = self.next_sweep - self._pace.sweep
 
     def take_wake_up(self) -> None:
@@ -62,11 +63,11 @@ class Schedule:
     def pause(self) -> float:
         """Return the pause before the machines are read again. It grows with the time since the last wake-up.
 
-        The reads go on because a wake-up only announces a change, which may be written later. After two sweep intervals
-        that is very unlikely, so the pause then grows faster.
+        Reads continue because a wake-up only announces a change, which may be committed later. That is very unlikely
+        after two sweep intervals, so from then on the pause grows faster.
         """
-        waited = _now() - self._woken_at
-        return min(max(self._pace.again, waited if waited < 2 * self._pace.sweep else 4 * waited), self._pace.idle)
+        elapsed = _now() - self._woken_at
+        return min(max(self._pace.again, elapsed if elapsed < 2 * self._pace.sweep else 4 * elapsed), self._pace.idle)
 
     def plan_sweep(self) -> None:
         """Set `next_sweep`. Without instances, the interval grows as `pause` does."""
@@ -78,12 +79,12 @@ class Schedule:
                 await self._wake.wait()
 
     async def until_changed(self, provider: Provider, listed: set[str], unreachable: set[str]) -> None:
-        """Wait until the provider reports other uuids than these, at most for `pause`. A sweep is due afterwards."""
-        end = _now() + self.pause()
+        """Wait up to `pause` seconds for the provider's listing to differ from these uuids. A sweep is then due."""
+        deadline = _now() + self.pause()
         while True:
-            self.next_sweep = min(self.next_sweep, end)
+            self.next_sweep = min(self.next_sweep, deadline)
             await self.rest(self.next_sweep - _now())
-            if self._wake.is_set() or self.next_sweep >= end:
+            if self._wake.is_set() or self.next_sweep >= deadline:
                 return
             try:
                 instances = await provider.list()
@@ -100,7 +101,7 @@ class Schedule:
         seconds = random.uniform(0, interval)
         while not self._wake.is_set():
             now = _now()
-            spacing = interval / _GROUPS
+            spacing = interval / _TIME_SLOTS
             await self.rest((now + seconds) // spacing * spacing - now)
             try:
                 provider = await find_provider()

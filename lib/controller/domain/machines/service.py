@@ -1,4 +1,4 @@
-"""Lists, adds, removes, retries and enrols machines, on any controller. Every call may be repeated."""
+"""Lists, adds, removes, retries and enrols machines, on any controller. Every call is safe to retry."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ from dbaccessor.client import retry
 from dbaccessor.client.aio.database import Transaction
 from dbaccessor.client.aio.namespaces import CONTROLLER
 
-# The maximum number of machines that one request may add, so that a typing mistake cannot create a thousand.
+# The maximum number of machines that one request may add, so that a typo cannot create a thousand.
 MAX_MACHINES_AT_ONCE = 100
 _DEADLINE_SECONDS = 10.0
 
@@ -39,24 +39,24 @@ class Machines:
 
     async def with_agents(self, model: str) -> tuple[ListedMachine, ...]:
         """Return the same machines as `all`, each with the presence of its agent. Raises Refused."""
-        found = await self._find(model, asyncio.get_running_loop().time() + _DEADLINE_SECONDS)
+        model_row = await self._find(model, asyncio.get_running_loop().time() + _DEADLINE_SECONDS)
 
         async def read(tx: Transaction) -> tuple[tuple[Machine, ...], frozenset[str]]:
             return await tables.listed(tx), await tables.expected_agents(tx)
 
-        machines, expected = await self._run(found.uuid, read)
+        machines, expected = await self._run(model_row.uuid, read)
         database = self._models.databases.database(CONTROLLER)
-        sightings = await database.run(lambda tx: presence.sightings(tx, found.uuid), read_only=True)
+        sightings = await database.run(lambda tx: presence.sightings(tx, model_row.uuid), read_only=True)
 
-        def listed(machine: Machine) -> ListedMachine:
+        def with_presence(machine: Machine) -> ListedMachine:
             fields = msgspec.structs.asdict(machine)
-            agent = presence.Agent(found.uuid, enrolment.tag_of(machine))
+            agent = presence.Agent(model_row.uuid, enrolment.tag_of(machine))
             if agent.tag not in expected:
                 return ListedMachine(**fields)
             controller_id = sightings.controllers.get(agent, "")
             return ListedMachine(**fields, agent=sightings.presence(agent), agent_controller=controller_id)
 
-        return tuple(map(listed, machines))
+        return tuple(map(with_presence, machines))
 
     async def add(self, model: str, uuids: Sequence[str], *, manual: bool = False) -> tuple[Machine, ...]:
         """Return the machines with these uuids, and add those that do not exist. Raises Refused."""
@@ -97,8 +97,8 @@ class Machines:
 
     async def enrol(self, model: str, number: int) -> str:
         """Return a new agent.conf for a machine. All earlier secrets of its agent become invalid. Raises Refused."""
-        found = await self._find(model, asyncio.get_running_loop().time() + _DEADLINE_SECONDS)
-        draft = await self._enrolment.draft(found.uuid)
+        model_row = await self._find(model, asyncio.get_running_loop().time() + _DEADLINE_SECONDS)
+        draft = await self._enrolment.draft(model_row.uuid)
         if draft is None:
             raise errors.Refused("agents cannot log in: the API is disabled because TLS is off")
         secret = passwords.new_secret()
@@ -106,7 +106,7 @@ class Machines:
         async def enrol(tx: Transaction) -> Machine:
             return await enrolment.replace_secret(tx, number, passwords.hashed_secret(secret))
 
-        return draft.text(await self._run(found.uuid, enrol, revokes=True), secret)
+        return draft.text(await self._run(model_row.uuid, enrol, revokes=True), secret)
 
     async def _run(
         self,
@@ -121,15 +121,15 @@ class Machines:
         read_only = not (provisions or revokes)
 
         async def attempt() -> _T:
-            found = await self._find(model, deadline, announce=provisions)
-            database = self._models.database(found)
+            model_row = await self._find(model, deadline, announce=provisions)
+            database = self._models.database(model_row)
             try:
                 result = await database.run(fn, read_only=read_only, deadline_seconds=retry.left(deadline))
             except errors.NoDatabase:  # The model is new, and its workers have not created the database yet.
-                await self._models.make_database(found, deadline_seconds=retry.left(deadline))
+                await self._models.make_database(model_row, deadline_seconds=retry.left(deadline))
                 result = await database.run(fn, read_only=read_only, deadline_seconds=retry.left(deadline))
             if revokes:
-                await self._models.announce_revoked_login(found)
+                await self._models.announce_revoked_login(model_row)
             return result
 
         return await retry.run_idempotent(attempt, deadline)
@@ -137,22 +137,22 @@ class Machines:
     async def _find(self, model: str, deadline: float, *, announce: bool = False) -> Model:
         """Return the model. With `announce`, also tell its provisioner that machines are about to change.
 
-        The announcement is in the database `controller`, and the machines are in the model's own database. One
-        transaction cannot write to both. So the announcement is written first: if this process wrote the machines first
-        and was killed then, the provisioner would not notice them for a long time.
+        The announcement goes in the `controller` database and the machines are in the model's own, so one transaction
+        cannot write both. The announcement comes first: if this process wrote the machines first and was then killed,
+        the provisioner would not notice them for a long time.
         """
 
         async def find(tx: Transaction) -> Model | None:
-            found = await store.find(tx, model)
-            if found is not None and announce:
-                await store.announce_machine_changes(tx, found.uuid)
-            return found
+            model_row = await store.find(tx, model)
+            if model_row is not None and announce:
+                await store.announce_machine_changes(tx, model_row.uuid)
+            return model_row
 
         database = self._models.databases.database(CONTROLLER)
-        found = await database.run(find, read_only=not announce, deadline_seconds=retry.left(deadline))
-        if found is None:
+        model_row = await database.run(find, read_only=not announce, deadline_seconds=retry.left(deadline))
+        if model_row is None:
             raise errors.Refused(f"there is no model {model}")
-        return found
+        return model_row
 
 
 async def remove_all(tx: Transaction) -> int:

@@ -19,11 +19,12 @@ MACHINE_TAG = "machine-"
 
 
 async def listed(tx: Transaction) -> tuple[Machine, ...]:
+    """Return all machines, ordered by number."""
     return await _select(tx, "ORDER BY number")
 
 
 async def to_do(tx: Transaction) -> tuple[Machine, ...]:
-    """Return the machines for which a provider has something to do, now or after a delay."""
+    """Return the machines that a provider must start or stop, now or after a delay."""
     return await _select(
         tx,
         "WHERE state IN ('pending', 'starting', 'stopping', 'error') AND manual = 0"
@@ -37,8 +38,10 @@ async def of_uuid(tx: Transaction, uuid: str) -> Machine | None:
 
 async def of_numbers(tx: Transaction, numbers: Sequence[int]) -> dict[int, Machine]:
     """Return the machines with these numbers, by number. Unknown numbers are left out."""
-    found = await _select(tx, "WHERE number IN (SELECT value FROM json_each(?))", msgspec.json.encode(numbers).decode())
-    return {machine.number: machine for machine in found}
+    machines = await _select(
+        tx, "WHERE number IN (SELECT value FROM json_each(?))", msgspec.json.encode(numbers).decode()
+    )
+    return {machine.number: machine for machine in machines}
 
 
 async def provided(tx: Transaction) -> dict[str, Machine]:
@@ -47,26 +50,26 @@ async def provided(tx: Transaction) -> dict[str, Machine]:
 
 
 async def stopped_among(tx: Transaction, uuids: Collection[str]) -> dict[str, Machine]:
-    """Return those of these machines that were removed and are stopped, by uuid."""
-    wanted = "WHERE state = 'stopped' AND uuid IN (SELECT value FROM json_each(?))"
-    found = await _select(tx, wanted, msgspec.json.encode(list(uuids)).decode()) if uuids else ()
-    return {machine.uuid: machine for machine in found}
+    """Return the stopped machines among `uuids`, by uuid."""
+    where = "WHERE state = 'stopped' AND uuid IN (SELECT value FROM json_each(?))"
+    machines = await _select(tx, where, msgspec.json.encode(list(uuids)).decode()) if uuids else ()
+    return {machine.uuid: machine for machine in machines}
 
 
 async def counted(tx: Transaction) -> dict[State, int]:
     """Return the number of machines in each state, 0 for a state without machines."""
-    found = (await tx.query("SELECT state, count(*) FROM machine GROUP BY state")).rows
-    return dict.fromkeys(State, 0) | {State(state): count for state, count in found}
+    rows = (await tx.query("SELECT state, count(*) FROM machine GROUP BY state")).rows
+    return dict.fromkeys(State, 0) | {State(state): count for state, count in rows}
 
 
 async def expected_agents(tx: Transaction) -> frozenset[str]:
-    """Return the tags of the agents that should be connected: they have a secret, and their machine should run."""
-    found = await tx.query(
+    """Return the tags of the agents that should be connected: those with a secret and a machine that should be up."""
+    result = await tx.query(
         "SELECT tag FROM machine JOIN agent_secret ON tag = ? || number"
         " WHERE state IN ('started', 'lost') OR (state = 'pending' AND manual)",
         (MACHINE_TAG,),
     )
-    return frozenset(tag for (tag,) in found.rows)
+    return frozenset(tag for (tag,) in result.rows)
 
 
 async def forget_stopped(tx: Transaction, keep: int) -> None:
@@ -79,9 +82,9 @@ async def forget_stopped(tx: Transaction, keep: int) -> None:
 
 
 async def add(tx: Transaction, uuids: Sequence[str], *, manual: bool = False) -> tuple[Machine, ...]:
-    """Return the machines with these uuids, and add those that do not exist. This may be repeated."""
-    found = [await of_uuid(tx, uuid) for uuid in uuids]
-    missing = [uuid for uuid, machine in zip(uuids, found, strict=True) if machine is None]
+    """Return the machines with these uuids, adding any that do not exist. Idempotent."""
+    existing = [await of_uuid(tx, uuid) for uuid in uuids]
+    missing = [uuid for uuid, machine in zip(uuids, existing, strict=True) if machine is None]
     (first,) = (await tx.query("SELECT numbers_used FROM machine_count WHERE id = 1")).one()
     added = {uuid: lifecycle.new(uuid, first + i, manual=manual) for i, uuid in enumerate(missing)}
     for machine in added.values():
@@ -90,26 +93,26 @@ async def add(tx: Transaction, uuids: Sequence[str], *, manual: bool = False) ->
     if added:
         # A number is never reused, even after its machine was removed.
         await tx.execute("UPDATE machine_count SET numbers_used = ? WHERE id = 1", (first + len(added),))
-    return tuple(machine or added[uuid] for uuid, machine in zip(uuids, found, strict=True))
+    return tuple(machine or added[uuid] for uuid, machine in zip(uuids, existing, strict=True))
 
 
 async def remove(tx: Transaction, numbers: Sequence[int]) -> tuple[Machine, ...]:
     """Mark these machines as stopping or stopped, and return them. Raises Refused, which names any unknown numbers."""
-    return await _change(tx, await _numbered(tx, numbers), lifecycle.removed)
+    return await _apply_transition(tx, await _require_machines(tx, numbers), lifecycle.removed)
 
 
 async def retry(tx: Transaction, numbers: Sequence[int]) -> tuple[Machine, ...]:
     """Mark these machines for an immediate retry, and return them. Raises Refused if one cannot be retried."""
-    found = await _numbered(tx, numbers)
+    machines = await _require_machines(tx, numbers)
     try:
-        return await _change(tx, found, lifecycle.retried)
+        return await _apply_transition(tx, machines, lifecycle.retried)
     except NotNow:
-        others = [m for m in found if m.state is not State.ERROR and m.wants is not Want.START]
-        states = ", ".join(f"machine {m.number} is {'manual' if m.manual else m.state}" for m in others)
+        ineligible = [m for m in machines if m.state is not State.ERROR and m.wants is not Want.START]
+        states = ", ".join(f"machine {m.number} is {'manual' if m.manual else m.state}" for m in ineligible)
         raise errors.Refused(f"only machines in the error state can be retried: {states}") from None
 
 
-async def _numbered(tx: Transaction, numbers: Sequence[int]) -> list[Machine]:
+async def _require_machines(tx: Transaction, numbers: Sequence[int]) -> list[Machine]:
     by_number = await of_numbers(tx, numbers)
     unknown = [number for number in numbers if number not in by_number]
     if unknown:
@@ -117,14 +120,14 @@ async def _numbered(tx: Transaction, numbers: Sequence[int]) -> list[Machine]:
     return [by_number[number] for number in dict.fromkeys(numbers)]
 
 
-async def _change(
-    tx: Transaction, found: Sequence[Machine], change: Callable[[Machine], Machine]
+async def _apply_transition(
+    tx: Transaction, machines: Sequence[Machine], transition: Callable[[Machine], Machine]
 ) -> tuple[Machine, ...]:
-    afters = [change(before) for before in found]
-    for before, after in zip(found, afters, strict=True):
+    updated = [transition(before) for before in machines]
+    for before, after in zip(machines, updated, strict=True):
         if after != before:
             await replace(tx, before, after)
-    return tuple(afters)
+    return tuple(updated)
 
 
 async def agent_logged_in(tx: Transaction, tag: str, address: str) -> None:
@@ -158,8 +161,8 @@ async def replace(tx: Transaction, before: Machine, after: Machine) -> bool:
     return result.rows_affected > 0
 
 
-async def _select(tx: Transaction, rest: str, *params: str | int) -> tuple[Machine, ...]:
-    rows: Sequence[Sequence[Any]] = (await tx.query(f"SELECT {_COLUMNS} FROM machine {rest}", params)).rows
+async def _select(tx: Transaction, clauses: str, *params: str | int) -> tuple[Machine, ...]:
+    rows: Sequence[Sequence[Any]] = (await tx.query(f"SELECT {_COLUMNS} FROM machine {clauses}", params)).rows
     return tuple(
         Machine(uuid, number, State(state), reason, bool(manual), *others)
         for uuid, number, state, reason, manual, *others in rows

@@ -1,4 +1,4 @@
-"""A controller's copy of the table of models, for workers that look for changes every second."""
+"""A per-controller cache of the model table, for workers that poll for changes every second."""
 
 from __future__ import annotations
 
@@ -14,15 +14,15 @@ from dbaccessor.client.aio.database import Database
 from dbaccessor.client.aio.shared_query import SharedQuery
 from dbaccessor.support import decoding
 
-# The counter of changes may be outdated, because it is read from a node that may no longer be the leader. So read the
-# rows this often, even if the counter has not changed.
+# The change counter may be stale, because it is read from a node that may no longer be the leader. Reread the rows at
+# this interval even if the counter has not changed.
 _LIST_SECONDS = 300.0
 
 _Row = tuple[str, str, str, str, str, int]
 
 
 class Entry(NamedTuple):
-    """A model, and a counter that rises before its machines change, and after a login of its agents is revoked."""
+    """A model, with a counter that increases before its machines change and after an agent's login is revoked."""
 
     model: Model
     machine_changes: int
@@ -44,7 +44,7 @@ class ModelList:
         self._due = 0.0
 
     async def current(self) -> Watched:
-        """Return the copy, after checking the counter. Raises DbAccessorError."""
+        """Return the cached models, refreshing them if the counter has changed. Raises DbAccessorError."""
         return await self._query.answer()
 
     async def _poll(self) -> Watched:

@@ -1,4 +1,4 @@
-"""A model, and the rules for its name and uuid. Pure."""
+"""The model type, and the validation of model names and uuids."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ class Model:
 
 
 def check_name(name: str) -> str:
-    """Return the name if a model may have it. Raises Refused."""
+    """Return `name` if it is a valid model name. Raises Refused otherwise."""
     if not _NAME.fullmatch(name):
         raise errors.Refused(
             f"{name!r} is not a valid model name: use up to 63 characters from a-z, 0-9 and '-', starting with a "
@@ -48,13 +48,14 @@ def check_name(name: str) -> str:
 
 
 def check_uuid(uuid: str) -> str:
-    """Return the uuid if its form is valid. Raises Refused."""
+    """Return `uuid` if it is a canonical UUID. Raises Refused otherwise."""
     if not _is_uuid(uuid):
         raise errors.Refused(f"{uuid!r} is not a valid UUID: expected 32 lowercase hexadecimal digits and four hyphens")
     return uuid
 
 
 def no_such(name_or_uuid: str) -> str:
+    """Return the error message for an unknown model."""
     return f"there is no model {name_or_uuid}"
 
 

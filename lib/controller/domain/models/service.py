@@ -34,11 +34,11 @@ class Models:
 
     async def of(self, uuid: str) -> Model | None:
         """Return the model with this uuid, None if there is none. The uuid "" means the controllers' own model."""
-        found = store.models(await self._database.read(store.ONE, ("" if uuid else OWN_MODEL, uuid)))
-        return found[0] if found else None
+        models = store.models(await self._database.read(store.ONE, ("" if uuid else OWN_MODEL, uuid)))
+        return models[0] if models else None
 
     async def watched(self) -> Watched:
-        """Return all models, perhaps as they were a moment ago. While none changes, return the same object."""
+        """Return all models, possibly slightly stale. The same object is returned until a model changes."""
         return await self._list.current()
 
     async def announce_revoked_login(self, model: Model) -> None:
@@ -63,19 +63,19 @@ class Models:
         model = await run_idempotent(self._database, lambda tx: store.add(tx, uuid, name, owner), deadline_seconds)
         try:
             await self.make_database(model, deadline_seconds=retry.left(deadline))
-        except errors.LATER as error:  # These errors would say that nothing was done.
+        except errors.LATER as error:  # Raised as they are, these errors would imply that nothing was done.
             raise errors.Indefinite(f"model {name} was added, but its database is not ready yet: {error}") from error
         return model
 
     async def destroy(self, model: str) -> Model:
-        """Begin to destroy a model, given by name or uuid, and return its new state. Raises Refused."""
-        doubt: list[Model] = []
+        """Start destroying a model, given by name or uuid, and return its new state. Raises Refused."""
+        in_doubt: list[Model] = []
 
         async def begin(tx: Transaction) -> Model:
-            if doubt and await store.find(tx, doubt[0].uuid) is None:
-                return Model(doubt[0].uuid, doubt[0].name, doubt[0].owner, DEAD, doubt[0].created)
-            dying = await store.begin_to_destroy(tx, doubt[0].uuid if doubt else model)
-            doubt[:] = [dying]  # A retry must use this uuid: by then, the name may belong to a new model.
+            if in_doubt and await store.find(tx, in_doubt[0].uuid) is None:
+                return Model(in_doubt[0].uuid, in_doubt[0].name, in_doubt[0].owner, DEAD, in_doubt[0].created)
+            dying = await store.begin_to_destroy(tx, in_doubt[0].uuid if in_doubt else model)
+            in_doubt[:] = [dying]  # A retry must use this uuid: by then, the name may belong to a new model.
             return dying
 
         return await run_idempotent(self._database, begin)

@@ -1,7 +1,7 @@
 """The rows of models in the controller database. Each function is part of its caller's transaction.
 
-A model's name is unique. If two callers add the same name with different uuids, the second caller gets Refused. Each
-change of a model raises the counter that the model-worker-managers watch (`controller.changes`).
+Model names are unique. If two callers add the same name with different uuids, the second gets Refused. Every change to
+a model increments the counter that the model-worker-managers watch (`controller.changes`).
 """
 
 from __future__ import annotations
@@ -35,12 +35,12 @@ async def find(tx: Transaction, name_or_uuid: str) -> Model | None:
 
 async def add(tx: Transaction, uuid: str, name: str, owner: str) -> Model:
     """Add a model. Idempotent for the same name and uuid. Raises Refused if another model has the name or the uuid."""
-    for found in (await find(tx, name), await find(tx, uuid)):
-        if found is None:
+    for existing in (await find(tx, name), await find(tx, uuid)):
+        if existing is None:
             continue
-        if (found.uuid, found.name) != (uuid, name):
-            raise errors.Refused(f"model {found.name} already exists ({found.uuid}, {found.life})")
-        return found
+        if (existing.uuid, existing.name) != (uuid, name):
+            raise errors.Refused(f"model {existing.name} already exists ({existing.uuid}, {existing.life})")
+        return existing
     created = datetime.datetime.now(datetime.UTC).isoformat(timespec="seconds")
     model = Model(uuid, name, owner, ALIVE, created)
     await tx.execute(f"INSERT INTO model ({_COLUMNS}) VALUES (?, ?, ?, ?, ?)", (uuid, name, owner, ALIVE, created))
@@ -49,7 +49,10 @@ async def add(tx: Transaction, uuid: str, name: str, owner: str) -> Model:
 
 
 async def announce_machine_changes(tx: Transaction, uuid: str = "") -> None:
-    """Tell the workers that this model's machines or their logins change. Without a uuid: all that had machines."""
+    """Notify workers of a change to this model's machines or their logins.
+
+    Without a uuid, this applies to every model that has ever had machines.
+    """
     await tx.execute(
         "UPDATE model SET machine_changes = machine_changes + 1 WHERE uuid = ? OR (? = '' AND machine_changes > 0)",
         (uuid, uuid),

@@ -1,1 +1,1 @@
-"""Which agents are connected, and to which controllers (docs/explanation/agent-connections.md)."""
+"""Tracks which agents are connected to which controllers (docs/explanation/agent-connections.md)."""

@@ -1,10 +1,10 @@
-"""Writes to the database which agents this controller serves, and hands some over if it has too many.
+"""Records which agents this controller serves, and hands some over if it has too many.
 
-Pings cause no write. The reporter writes at most once a second, after agents have come or gone, and otherwise a
-heartbeat every five seconds. In a cluster without agents, it writes nothing.
+Pings don't cause writes. The reporter writes at most once a second when agents connect or disconnect, and otherwise
+writes a heartbeat every five seconds. In a cluster without agents, it writes nothing.
 
-It measures time in successful polls. So an agent's grace time pauses while this controller is frozen, or has no quorum:
-the agent could not log in then.
+Time is measured in successful polls. An agent's grace period is therefore suspended while this controller is frozen or
+has no quorum, when the agent could not log in anyway.
 """
 
 from __future__ import annotations
@@ -25,13 +25,13 @@ from dbaccessor.client.aio.database import Database, Transaction
 
 log = logging.getLogger(__name__)
 
-# An agent that has left stays in the report this long, so that it can log in to another controller first.
+# A disconnected agent stays in the report this long, so that it can log in to another controller first.
 _GRACE_POLLS: Final = 25
 _HEARTBEAT_POLLS: Final = 5
 
 
 class PresenceReporter(Poller):
-    """The worker, which runs as long as this controller serves the API.
+    """Reports this controller's agents for as long as it serves the API.
 
     `connected` returns this controller's agents. `hand_over` asks a number of them to move to an address.
     """
@@ -61,20 +61,20 @@ class PresenceReporter(Poller):
         heartbeats = await tables.heartbeats(lambda sql: self._database.read(sql, deadline_seconds=DEADLINE_SECONDS))
         if (stored := heartbeats.get(self._controller_id)) != self._heartbeat:
             await self._adopt(stored)
-        written = await self._report(await self._agents(), heartbeats)
+        written = await self._report(await self._list_agents(), heartbeats)
         self._polls += 1
         if (move := self._balancer.decide(heartbeats, self._polls)) is not None:
             await self._move(move)
         return written
 
     async def _adopt(self, stored: Heartbeat | None) -> None:
-        """Continue from the stored rows: after a restart, an expiry, or a write whose answer was lost."""
+        """Resume from the stored rows after a restart, an expiry, or a write whose response was lost."""
         agents = await self._database.run(lambda tx: tables.connected_to(tx, self._controller_id), read_only=True)
         self._reported = {agent: self._reported.get(agent, self._polls) for agent in agents}
         self._heartbeat = stored
 
-    async def _agents(self) -> set[Agent]:
-        """Return the connected agents. An agent that names no model belongs to the controllers' own."""
+    async def _list_agents(self) -> set[Agent]:
+        """Return the connected agents. An agent without a model belongs to the `controller` model."""
         agents = self._connected()
         if all(agent.model_uuid for agent in agents):
             return agents
@@ -113,12 +113,12 @@ class PresenceReporter(Poller):
     def _needs_heartbeat(self, agents: int, heartbeats: Mapping[str, Heartbeat]) -> bool:
         if self._heartbeat is not None and self._heartbeat.agents != agents:
             return True
-        # A controller without agents writes heartbeats too, so that the others hand some of theirs over.
+        # A controller without agents also writes heartbeats, so that the others hand some of theirs over.
         has_agents = bool(self._reported) or any(heartbeat.agents for heartbeat in heartbeats.values())
         return has_agents and self._polls >= self._heartbeat_due
 
     async def _move(self, move: Move) -> None:
         published = await self._database.run(lambda tx: addresses.published(tx, addresses.AGENTS), read_only=True)
-        if published is not None and (found := published.servers.get(move.controller_id)):
+        if published is not None and (servers := published.servers.get(move.controller_id)):
             log.info("asking %d of this controller's agents to move to controller %s", move.agents, move.controller_id)
-            self._hand_over(move.agents, str(found[0]))
+            self._hand_over(move.agents, str(servers[0]))

@@ -1,8 +1,8 @@
 """Reads and writes the presence of agents in the `controller` database, inside the caller's transaction.
 
-`controller_agent` has a row for each agent and the controller that serves it. An agent that has just moved has two.
-The row of a lost agent stays, which tells it from an agent that never came. `controller_agent_heartbeat` has a row for
-each controller that reports its agents. No row contains a time, so the controllers' clocks may differ.
+`controller_agent` has a row for each agent and the controller that serves it, so an agent that has just moved has two.
+A lost agent's row is kept, to distinguish it from an agent that never connected. `controller_agent_heartbeat` has a row
+for each controller that reports its agents. No row contains a timestamp, so clock skew doesn't matter.
 """
 
 from __future__ import annotations
@@ -21,9 +21,9 @@ from dbaccessor.support import decoding
 
 # The name of the change counter of `controller_agent`.
 SUBJECT: Final = "agent-presence"
-# Controllers report their agents since this `controller.schema.VERSION`.
+# The first `controller.schema.VERSION` in which controllers report their agents.
 _FIRST_VERSION: Final = 3
-_LISTED: Final = "(model, tag) IN (SELECT value->>0, value->>1 FROM json_each(?))"
+_IN_AGENT_LIST: Final = "(model, tag) IN (SELECT value->>0, value->>1 FROM json_each(?))"
 
 
 class Presence(enum.StrEnum):
@@ -39,7 +39,7 @@ class Agent(NamedTuple):
 
 
 class Heartbeat(NamedTuple):
-    """A controller's sign of life. `token` is random, and new at each write. `agents` counts its connected agents."""
+    """A controller's heartbeat. `token` is a new random value on each write. `agents` counts its connected agents."""
 
     token: str
     agents: int
@@ -47,10 +47,10 @@ class Heartbeat(NamedTuple):
 
 @dataclass(frozen=True)
 class Sightings:
-    """What the controllers have reported.
+    """The agent connections that the controllers have reported.
 
-    `controllers` has the id of each agent's controller, "" for a lost agent. `is_complete` is false while a controller
-    runs a version that reports nothing.
+    `controllers` maps each agent to its controller's id, or to "" if it is lost. `is_complete` is false while any
+    controller runs a version that does not report agents.
     """
 
     controllers: Mapping[Agent, str]
@@ -67,31 +67,31 @@ class Sightings:
 async def sightings(tx: Transaction, model_uuid: str = "") -> Sightings:
     """Return what is known about the agents of one model, or of all models."""
     select = "SELECT json_group_array(json_array(connected, id, model, tag, controller_id)) FROM controller_agent"
-    found = await (tx.query(f"{select} WHERE model = ?", (model_uuid,)) if model_uuid else tx.query(select))
-    # Of an agent's rows, the last one in this order counts: the latest of those that are connected.
-    rows = sorted(decoding.from_json(found.scalar(), list[tuple[int, int, str, str, str]]))
+    result = await (tx.query(f"{select} WHERE model = ?", (model_uuid,)) if model_uuid else tx.query(select))
+    # If an agent has several rows, the last in this order wins, which is the newest connected one.
+    rows = sorted(decoding.from_json(result.scalar(), list[tuple[int, int, str, str, str]]))
     controllers = {Agent(model, tag): controller if connected else "" for connected, _, model, tag, controller in rows}
     return Sightings(controllers, await is_complete(tx))
 
 
 async def is_complete(tx: Transaction) -> bool:
     """Return whether every controller's version reports agents. A joining controller has version 0, and no agents."""
-    older = "SELECT count(*) FROM controller_node WHERE application > 0 AND application < ?"
-    return not (await tx.query(older, (_FIRST_VERSION,))).scalar()
+    count_outdated = "SELECT count(*) FROM controller_node WHERE application > 0 AND application < ?"
+    return not (await tx.query(count_outdated, (_FIRST_VERSION,))).scalar()
 
 
 async def heartbeats(query: Callable[[str], Awaitable[Rows]]) -> dict[str, Heartbeat]:
     """Return the heartbeats by controller id."""
-    found = await query("SELECT controller_id, token, agents FROM controller_agent_heartbeat")
-    return {controller_id: Heartbeat(token, agents) for controller_id, token, agents in found.rows}
+    result = await query("SELECT controller_id, token, agents FROM controller_agent_heartbeat")
+    return {controller_id: Heartbeat(token, agents) for controller_id, token, agents in result.rows}
 
 
 async def connected_to(tx: Transaction, controller_id: str) -> set[Agent]:
-    found = await tx.query(
+    result = await tx.query(
         "SELECT json_group_array(json_array(model, tag)) FROM controller_agent WHERE controller_id = ? AND connected",
         (controller_id,),
     )
-    return decoding.from_json(found.scalar(), set[Agent])
+    return decoding.from_json(result.scalar(), set[Agent])
 
 
 async def report(
@@ -111,7 +111,7 @@ async def report(
         )
     if gone:
         await tx.execute(
-            f"UPDATE controller_agent SET connected = 0 WHERE controller_id = ? AND {_LISTED}",
+            f"UPDATE controller_agent SET connected = 0 WHERE controller_id = ? AND {_IN_AGENT_LIST}",
             (controller_id, _as_json(gone)),
         )
     if arrived or gone:
@@ -119,7 +119,7 @@ async def report(
 
 
 async def expire(tx: Transaction, controller_id: str, heartbeat: Heartbeat) -> None:
-    """Withdraw all that a controller has reported, unless it has written another heartbeat than this one."""
+    """Mark all of a controller's agents as disconnected, unless it has written a newer heartbeat than this one."""
     deleted = await tx.execute(
         "DELETE FROM controller_agent_heartbeat WHERE controller_id = ? AND token = ?", (controller_id, heartbeat.token)
     )
@@ -129,8 +129,10 @@ async def expire(tx: Transaction, controller_id: str, heartbeat: Heartbeat) -> N
 
 
 async def forget(tx: Transaction, agents: Collection[Agent]) -> None:
-    """Delete the rows of these agents' ended connections."""
-    deleted = await tx.execute(f"DELETE FROM controller_agent WHERE NOT connected AND {_LISTED}", (_as_json(agents),))
+    """Delete the rows for these agents' closed connections."""
+    deleted = await tx.execute(
+        f"DELETE FROM controller_agent WHERE NOT connected AND {_IN_AGENT_LIST}", (_as_json(agents),)
+    )
     if deleted.rows_affected:
         await changes.bump(tx, SUBJECT)
 

@@ -1,7 +1,7 @@
 """The interface of a provider, which is a cloud that starts and stops instances for machines.
 
-Each request names a machine by its uuid, and may be repeated: if a controller is killed before it records the result of
-a request, the next responsible controller sends the same request again. A provider promises:
+Each request identifies a machine by its uuid, and may be repeated: if a controller is killed before it records a
+request's result, the next responsible controller sends the same request again. A provider guarantees the following:
 
 - A uuid has at most one instance at a time, however often it is started, and by however many callers at once.
 - A repeated start completes a half-made instance, and leaves the files of a complete one alone.
@@ -25,11 +25,11 @@ class ProviderError(Exception):
 
 
 class TryAgain(ProviderError):
-    """There was no answer, or no room for an instance. The request may have been carried out. Repeat it later."""
+    """There was no response, or no capacity for an instance. The request may have been carried out. Retry later."""
 
 
 class NotDone(TryAgain):
-    """The request was certainly not carried out. Repeat it later, or ask another provider."""
+    """The request was definitely not carried out. Retry later, or use another provider."""
 
 
 class Gone(ProviderError):
@@ -37,11 +37,11 @@ class Gone(ProviderError):
 
 
 class Refused(ProviderError):
-    """The request is invalid, and was not carried out. Repeating it does not help."""
+    """The request is invalid and was not carried out. Retrying will not help."""
 
 
 class File(msgspec.Struct, frozen=True):
-    """One file of a new instance, below /var/lib or /etc/systemd/system."""
+    """A file to write on a new instance, under /var/lib or /etc/systemd/system."""
 
     path: str
     text: str
@@ -56,7 +56,7 @@ class Archive(msgspec.Struct, frozen=True):
 
 
 class Spec(msgspec.Struct, frozen=True):
-    """What a new instance should have: a host name, files, and services that start at every boot."""
+    """The specification of a new instance: its host name, its files, and the services to start at every boot."""
 
     hostname: str
     files: tuple[File, ...] = ()
@@ -67,8 +67,8 @@ class Spec(msgspec.Struct, frozen=True):
 class Instance(msgspec.Struct, frozen=True):
     """The instance that runs the machine with this `uuid`. `id` is the provider's own name for the instance.
 
-    A list of instances may leave out their addresses. `is_unreachable` says that the instance exists, but that the
-    provider cannot tell its state, for example because its host is down.
+    A listing may omit addresses. `is_unreachable` means that the instance exists but the provider cannot determine its
+    state, for example because its host is down.
     """
 
     uuid: str
@@ -78,7 +78,7 @@ class Instance(msgspec.Struct, frozen=True):
 
 
 class Provider(Protocol):
-    """The part of a cloud that belongs to one model. Every call has a deadline, which the provider sets.
+    """One model's view of a cloud. The provider sets a deadline on every call.
 
     `name` identifies the cloud. It is stored in a machine's row, so that later requests go to the same cloud.
     """

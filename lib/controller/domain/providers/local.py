@@ -1,6 +1,6 @@
-"""The provider `local`, a client of a service that creates hosts on one machine.
+"""The `local` provider, a client for a service that creates hosts on a single machine.
 
-Each connection carries one request. The answer's size is limited, and one deadline covers the whole exchange.
+Each connection carries one request. The response size is limited, and one deadline covers the whole exchange.
 """
 
 from __future__ import annotations
@@ -26,17 +26,17 @@ from dbaccessor.support.text import pem
 # Python in the image of new instances. It has the packages that agentd needs (docs/contribute/localjuju.md).
 PYTHON = "/var/lib/cloud/python3"
 
-# The timeouts of requests. After a timeout, an instance keeps starting, and a repeated request waits for it.
+# Request timeouts. After a timeout the instance continues to start, and a retried request waits for it.
 START_SECONDS = 20.0
 STOP_SECONDS = 20.0
 LIST_SECONDS = 5.0
 
 _T = TypeVar("_T")
 
-# A change of the system's authorities takes effect within this time.
+# A change to the system's trusted CAs takes effect within this time.
 _CONTEXT_SECONDS = 60.0
-_HEAD_BYTES = 64 << 10
-_ANSWER_BYTES = 8 << 20
+_MAX_HEADER_BYTES = 64 << 10
+_MAX_RESPONSE_BYTES = 8 << 20
 _MAX_URL_CHARACTERS = 500
 _REFUSALS: dict[int, type[ProviderError]] = {400: Refused, 410: Gone, 507: NotDone}
 
@@ -52,7 +52,7 @@ class Endpoint:
 
 
 def parse_url(url: str) -> Endpoint:
-    """Parse the address of a provider. Raises ValueError, which gives the valid forms."""
+    """Parse a provider's address. Raises ValueError with a message that lists the valid forms."""
     if not url.isprintable() or len(url) > _MAX_URL_CHARACTERS:
         raise ValueError(f"an address must consist of at most {_MAX_URL_CHARACTERS} printable characters")
     try:
@@ -62,8 +62,8 @@ def parse_url(url: str) -> Endpoint:
         raise ValueError(f"{url}: {error}") from None
     if parts.scheme == "unix" and not parts.netloc and parts.path.startswith("/"):
         return Endpoint(path=parts.path)
-    tcp = parts.scheme in ("http", "https") and parts.path in ("", "/") and "@" not in parts.netloc
-    if tcp and parts.hostname and port:
+    is_tcp = parts.scheme in ("http", "https") and parts.path in ("", "/") and "@" not in parts.netloc
+    if is_tcp and parts.hostname and port:
         return Endpoint(host=parts.hostname, port=port, tls=parts.scheme == "https")
     raise ValueError(
         f"{url!r} is not a valid provider address: use https://HOST:PORT, http://HOST:PORT or unix:///PATH"
@@ -81,25 +81,25 @@ def parse_ca(text: str) -> ssl.SSLContext:
 
 
 @functools.lru_cache(maxsize=2)
-def _context(ca: str, _period: float) -> ssl.SSLContext:
-    """Return the same context for all requests of one period: loading the system's authorities takes very long."""
+def _tls_context(ca: str, _period: float) -> ssl.SSLContext:
+    """Return a TLS context that is cached for one period, because loading the system's CAs is very slow."""
     return parse_ca(ca)
 
 
 def warning_for(url: str) -> str | None:
-    """Return a warning if the first secrets of new machines would go to this address without encryption, else None."""
-    end = parse_url(url)
-    if end.tls or end.path or scopes.scope_of(end.host) is scopes.Scope.LOCAL_MACHINE:
+    """Return a warning if new machines' initial secrets would be sent to this address unencrypted, else None."""
+    endpoint = parse_url(url)
+    if endpoint.tls or endpoint.path or scopes.scope_of(endpoint.host) is scopes.Scope.LOCAL_MACHINE:
         return None
     return f"{url}: the initial secrets of new machines are sent unencrypted; use https:// if the provider supports TLS"
 
 
-class _Tagged(Instance, frozen=True):
+class _TaggedInstance(Instance, frozen=True):
     tags: dict[str, str] = msgspec.field(default_factory=dict)
 
 
-class _Listed(msgspec.Struct, frozen=True):
-    instances: tuple[_Tagged, ...]
+class _InstanceList(msgspec.Struct, frozen=True):
+    instances: tuple[_TaggedInstance, ...]
 
 
 class _Refusal(msgspec.Struct, frozen=True):
@@ -123,36 +123,38 @@ class LocalProvider:
 
     async def start(self, uuid: str, spec: Spec) -> Instance:
         document = {**msgspec.structs.asdict(spec), "tags": self._tags}
-        return _plain(_decoded(await self._ask("PUT", f"/{uuid}", START_SECONDS, document), Instance))
+        return _sanitize(_decode(await self._request("PUT", f"/{uuid}", START_SECONDS, document), Instance))
 
     async def stop(self, uuid: str) -> None:
         # The tags protect another cluster's instances. A restored backup of that cluster contains their uuids.
-        await self._ask("DELETE", f"/{uuid}?{urllib.parse.urlencode(self._tags)}", STOP_SECONDS)
+        await self._request("DELETE", f"/{uuid}?{urllib.parse.urlencode(self._tags)}", STOP_SECONDS)
 
     async def list(self) -> tuple[Instance, ...]:
-        return tuple(map(_plain, await self._list(self._tags)))
+        return tuple(map(_sanitize, await self._list(self._tags)))
 
     async def list_by_model(self) -> Mapping[str, Sequence[Instance]]:
-        found = defaultdict(list)
+        by_model = defaultdict(list)
         for instance in await self._list({key: value for key, value in self._tags.items() if key != "model"}):
             if "model" in instance.tags:
-                found[instance.tags["model"]].append(_plain(instance))
-        return found
+                by_model[instance.tags["model"]].append(_sanitize(instance))
+        return by_model
 
     async def address(self, uuid: str) -> str:
         """Return "", because this service reports addresses only in its list."""
         return ""
 
-    async def _list(self, tags: Mapping[str, str]) -> tuple[_Tagged, ...]:
-        return _decoded(await self._ask("GET", f"?{urllib.parse.urlencode(tags)}", LIST_SECONDS), _Listed).instances
+    async def _list(self, tags: Mapping[str, str]) -> tuple[_TaggedInstance, ...]:
+        return _decode(
+            await self._request("GET", f"?{urllib.parse.urlencode(tags)}", LIST_SECONDS), _InstanceList
+        ).instances
 
-    async def _ask(self, method: str, target: str, limit_seconds: float, document: object = None) -> bytes:
+    async def _request(self, method: str, target: str, limit_seconds: float, document: object = None) -> bytes:
         failure: type[TryAgain] = NotDone
         try:
             async with asyncio.timeout(limit_seconds):
-                reader, writer = await self._connected()
+                reader, writer = await self._connect()
                 failure = TryAgain  # From here on, the service may receive the request.
-                status, body = await self._converse(reader, writer, method, target, document)
+                status, body = await self._exchange(reader, writer, method, target, document)
         except TimeoutError:
             raise failure(f"{self._url} did not respond within {limit_seconds:g} s") from None
         except (OSError, EOFError, ValueError, asyncio.LimitOverrunError) as error:
@@ -162,21 +164,21 @@ class LocalProvider:
         try:
             refusal = decoding.from_json(body, _Refusal)
         except msgspec.DecodeError:
-            # Another service may have this address. Keep retrying, because an operator can correct the address.
-            kind = NotDone if status == 404 else TryAgain
-            raise kind(
+            # Some other service may be listening at this address. Keep retrying, because an operator can correct it.
+            error_class = NotDone if status == 404 else TryAgain
+            raise error_class(
                 f"{self._url} returned {status}, which is not a provider's response: check the address"
             ) from None
         raise _REFUSALS.get(status, TryAgain)(plain(refusal.reason, MAX_REASON_CHARACTERS))
 
-    async def _connected(self) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
-        end = self._endpoint
-        if end.path:
-            return await asyncio.open_unix_connection(end.path, limit=_HEAD_BYTES)
-        context = _context(self._ca, time.monotonic() // _CONTEXT_SECONDS) if end.tls else None
-        return await asyncio.open_connection(end.host, end.port, limit=_HEAD_BYTES, ssl=context)
+    async def _connect(self) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
+        endpoint = self._endpoint
+        if endpoint.path:
+            return await asyncio.open_unix_connection(endpoint.path, limit=_MAX_HEADER_BYTES)
+        context = _tls_context(self._ca, time.monotonic() // _CONTEXT_SECONDS) if endpoint.tls else None
+        return await asyncio.open_connection(endpoint.host, endpoint.port, limit=_MAX_HEADER_BYTES, ssl=context)
 
-    async def _converse(
+    async def _exchange(
         self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter, method: str, target: str, document: object
     ) -> tuple[int, bytes]:
         content = b"" if document is None else msgspec.json.encode(document)
@@ -188,12 +190,12 @@ class LocalProvider:
             )
             await writer.drain()
             head = (await reader.readuntil(b"\r\n\r\n")).decode("latin-1").lower()
-            first, *lines = head.split("\r\n")
+            status_line, *lines = head.split("\r\n")
             headers = {k.strip(): v.strip() for k, _, v in (line.partition(":") for line in lines)}
             length = int(headers["content-length"]) if "content-length" in headers else -1
-            if not 0 <= length <= _ANSWER_BYTES:
+            if not 0 <= length <= _MAX_RESPONSE_BYTES:
                 raise ValueError(f"invalid response length: {length} bytes")
-            return int(first.split(" ")[1]), await reader.readexactly(length)
+            return int(status_line.split(" ")[1]), await reader.readexactly(length)
         except (IndexError, KeyError) as error:
             raise ValueError(f"not HTTP: {error}") from None
         finally:
@@ -201,12 +203,12 @@ class LocalProvider:
             transports.abort(writer.transport)
 
 
-def _plain(instance: Instance) -> Instance:
+def _sanitize(instance: Instance) -> Instance:
     address = plain(instance.address, MAX_REASON_CHARACTERS)
     return Instance(instance.uuid, plain(instance.id, MAX_REASON_CHARACTERS), address)
 
 
-def _decoded(body: bytes, kind: type[_T]) -> _T:
+def _decode(body: bytes, kind: type[_T]) -> _T:
     try:
         return decoding.from_json(body, kind)
     except msgspec.DecodeError as error:

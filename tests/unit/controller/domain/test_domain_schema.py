@@ -58,7 +58,7 @@ def test_refused_patch_ends_the_worker_with_the_reason():
 
 
 def test_patches_are_read_once_per_process(monkeypatch: pytest.MonkeyPatch):
-    """Juju replaces the files of the charm while controllerd runs on."""
+    """Juju replaces the charm's files while controllerd is still running."""
     daemon._read_patches()
     monkeypatch.setattr("dbaccessor.schema.load", lambda _: pytest.fail("the files were read again"))
 

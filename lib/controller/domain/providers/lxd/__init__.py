@@ -1,1 +1,1 @@
-"""The provider `lxd`, which runs each machine in a container."""
+"""The `lxd` provider, which runs each machine in a container."""

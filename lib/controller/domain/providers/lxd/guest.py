@@ -1,7 +1,7 @@
 """The program that installs a `Spec` inside a new container. It uses only the standard library.
 
-Several controllers may run it at once, or an hour late. The files are written only once, because the agent replaces the
-secret in its agent.conf, and could not log in with the first one again.
+Several controllers may run it concurrently, or one may run it an hour late. The files are written only once, because
+the agent replaces the secret in its agent.conf and could not log in with the original one again.
 """
 
 from __future__ import annotations
@@ -19,38 +19,38 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Any
 
-# These files are all in FOLDER. /tmp and /run do not suit, because the booting container empties them.
+# These files all go in FOLDER. /tmp and /run are unsuitable, because the container empties them as it boots.
 FOLDER = "/var/lib"
 UPLOAD = "ha-install.{}.json"
 DONE = "ha-install.done"
 _LOCK = "ha-install.lock"
 
-UNFIT = 78  # The exit status if the image can never run the agent. The last line of output says why.
+UNFIT = 78  # The exit status if the image can never run the agent. The last line of output gives the reason.
 _BOOT_SECONDS = 60.0
 
 
 def install(upload: Path, self_test: Sequence[str]) -> None:
-    """Write the archives and files of the uploaded spec, unless an earlier run has finished that."""
-    folder = upload.parent
-    with (folder / _LOCK).open("w") as lock:
+    """Write the uploaded spec's archives and files, unless an earlier run has already done so."""
+    directory = upload.parent
+    with (directory / _LOCK).open("w") as lock:
         fcntl.flock(lock, fcntl.LOCK_EX)
-        if not (folder / DONE).exists():
+        if not (directory / DONE).exists():
             _write(json.loads(upload.read_bytes()), self_test)
-            (folder / DONE).touch()
-            _sync(folder / DONE)
-        for leftover in folder.glob(UPLOAD.format("*")):
+            (directory / DONE).touch()
+            _sync(directory / DONE)
+        for leftover in directory.glob(UPLOAD.format("*")):
             leftover.unlink()
 
 
 def _write(spec: dict[str, Any], self_test: Sequence[str]) -> None:
     for archive in spec["archives"]:
-        with tarfile.open(fileobj=io.BytesIO(base64.b64decode(archive["base64"]))) as packed:
-            packed.extraction_filter = getattr(tarfile, "data_filter", None)  # Python 3.11.2 has none.
-            packed.extractall(archive["folder"])
-    tested = subprocess.run(self_test, stdout=subprocess.DEVNULL, check=False)
-    if tested.returncode > 0:
+        with tarfile.open(fileobj=io.BytesIO(base64.b64decode(archive["base64"]))) as tar:
+            tar.extraction_filter = getattr(tarfile, "data_filter", None)  # Python 3.11.2 has none.
+            tar.extractall(archive["folder"])
+    test_result = subprocess.run(self_test, stdout=subprocess.DEVNULL, check=False)
+    if test_result.returncode > 0:
         sys.exit(UNFIT)
-    tested.check_returncode()  # A signal says nothing about the image.
+    test_result.check_returncode()  # A signal says nothing about the image.
     for file in spec["files"]:
         path = Path(file["path"])
         path.parent.mkdir(parents=True, exist_ok=True)

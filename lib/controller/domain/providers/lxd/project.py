@@ -17,12 +17,12 @@ from dbaccessor.support.sanitize import MAX_REASON_CHARACTERS, plain
 
 _POLL_SECONDS: Final = 0.5
 _INSTANCES: Final = "/1.0/instances"
-# A running container is "Ready" once a program in it has told LXD so.
+# A running container's status becomes "Ready" once a program inside it notifies LXD.
 _RUNNING: Final = ("Running", "Ready")
 
 
 class Container(msgspec.Struct, frozen=True):
-    """One instance of LXD. `config` has only its own keys, not those of its profiles."""
+    """An LXD instance. `config` contains only its own keys, not those inherited from its profiles."""
 
     name: str
     status: str
@@ -31,7 +31,7 @@ class Container(msgspec.Struct, frozen=True):
 
     @property
     def is_unreachable(self) -> bool:
-        """Whether LXD cannot tell the state. While a member of its cluster is down, it also leaves out `config`."""
+        """Whether LXD cannot determine the state. LXD also omits `config` while the hosting cluster member is down."""
         return self.status == "Error"
 
 
@@ -61,7 +61,10 @@ class _State(msgspec.Struct, frozen=True):
 
 
 class Project:
-    """The calls that the provider needs. They raise TryAgain, and the caller sets the deadline of those that wait."""
+    """The LXD calls that the provider needs.
+
+    They raise TryAgain, and the caller sets the deadline for any that wait.
+    """
 
     def __init__(self, rest: Rest) -> None:
         self._rest = rest
@@ -86,15 +89,15 @@ class Project:
         with contextlib.suppress(NotFound):
             target = (await self._rest.get(f"/1.0/images/aliases/{target}", _Alias)).target
         try:
-            found = await self._rest.get(f"/1.0/images/{target}", _Image)
-        except (NotFound, BadRequest):  # Since 5.21.4, LXD rejects a text that cannot be a fingerprint.
+            image_info = await self._rest.get(f"/1.0/images/{target}", _Image)
+        except (NotFound, BadRequest):  # Since 5.21.4, LXD rejects a string that cannot be a fingerprint.
             remedy = "copy it there with `lxc image copy`, or change lxd-image"
             raise TryAgain(f"LXD project {self._rest.project} has no image {image}: {remedy}") from None
-        actual = plain(f"{found.type} on {found.architecture}", MAX_REASON_CHARACTERS)
-        needed = f"container on {platform.machine()}"
-        if actual != needed:
-            raise TryAgain(f"the image {image} is for a {actual}, but the agent needs a {needed}: change lxd-image")
-        return found.fingerprint
+        actual = plain(f"{image_info.type} on {image_info.architecture}", MAX_REASON_CHARACTERS)
+        required = f"container on {platform.machine()}"
+        if actual != required:
+            raise TryAgain(f"the image {image} is for a {actual}, but the agent needs a {required}: change lxd-image")
+        return image_info.fingerprint
 
     async def create(self, name: str, fingerprint: str, description: str, config: Mapping[str, str]) -> None:
         source = {"type": "image", "fingerprint": fingerprint}
@@ -127,11 +130,11 @@ class Project:
                 raise TryAgain(f"LXD did not record the exit status of a command in {name}")
 
     async def address(self, name: str) -> str | None:
-        """Return the container's address, "" if it has none yet, and None if it does not run. IPv4 is preferred."""
+        """Return the container's address (preferably IPv4), "" if it has none yet, or None if it is not running."""
         state = await self._rest.get(f"{_INSTANCES}/{name}/state", _State)
         if state.status not in _RUNNING:
             return None
-        addresses = (address for card in (state.network or {}).values() for address in card.addresses or ())
+        addresses = (address for interface in (state.network or {}).values() for address in interface.addresses or ())
         if usable := [address for address in addresses if address.scope == "global"]:
             return plain(min(usable, key=lambda address: address.family != "inet").address, MAX_REASON_CHARACTERS)
         return ""

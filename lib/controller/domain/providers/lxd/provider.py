@@ -1,7 +1,7 @@
 """Starts, stops and lists the containers of one model.
 
-A start takes several requests: create, boot, install. Each step first looks at what exists, so a repeated start
-completes a half-made container. LXD refuses a second container of the same name.
+A start takes several requests: create, boot and install. Each step first checks what already exists, so a retried start
+completes a partly created container. LXD rejects a second container with the same name.
 """
 
 from __future__ import annotations
@@ -79,19 +79,26 @@ class LxdProvider:
         name = self._tags(uuid).name
         async with _step(f"LXD did not delete {name}", "see `lxc operation list`"):
             container = await self._find(name)
-            if container is not None and self._machine_of(container) == uuid:
+            if container is not None and self._machine_from_tags(container) == uuid:
                 await self.project.delete(container)
 
     async def list(self) -> tuple[Instance, ...]:
-        found = ((self._machine_of(each) or self._named_in(each), each) for each in await self.project.containers())
-        return tuple(Instance(uuid, each.name, is_unreachable=each.is_unreachable) for uuid, each in found if uuid)
+        pairs = (
+            (self._machine_from_tags(container) or self._machine_from_name(container), container)
+            for container in await self.project.containers()
+        )
+        return tuple(
+            Instance(uuid, container.name, is_unreachable=container.is_unreachable) for uuid, container in pairs if uuid
+        )
 
     async def list_by_model(self) -> Mapping[str, Sequence[Instance]]:
-        found = defaultdict(list)
+        by_model = defaultdict(list)
         for container in await self.project.containers():
-            if own := tags.of_own(container, self.cluster):
-                found[own.model].append(Instance(own.machine, container.name, is_unreachable=container.is_unreachable))
-        return found
+            if own_tags := tags.of_own(container, self.cluster):
+                by_model[own_tags.model].append(
+                    Instance(own_tags.machine, container.name, is_unreachable=container.is_unreachable)
+                )
+        return by_model
 
     async def address(self, uuid: str) -> str:
         return await self.project.address(self._tags(uuid).name) or ""
@@ -99,8 +106,8 @@ class LxdProvider:
     def _tags(self, uuid: str) -> Tags:
         return Tags(self.cluster, self.model, uuid)
 
-    def _named_in(self, container: Container) -> str | None:
-        """Return the machine in the name of a container whose tags LXD cannot read. That never permits a deletion."""
+    def _machine_from_name(self, container: Container) -> str | None:
+        """Return the machine uuid from the name of a container whose tags are unreadable. Never use it to delete."""
         uuid = container.name.removeprefix(self._tags("").name)
         return uuid if container.is_unreachable and uuid != container.name and _UUID.fullmatch(uuid) else None
 
@@ -111,25 +118,25 @@ class LxdProvider:
             raise TryAgain(f"LXD cannot determine the state of {name}: check its host with `lxc cluster list`")
         return container
 
-    def _machine_of(self, container: Container) -> str | None:
-        found = tags.of_own(container, self.cluster)
-        return found.machine if found is not None and found.model == self.model else None
+    def _machine_from_tags(self, container: Container) -> str | None:
+        own_tags = tags.of_own(container, self.cluster)
+        return own_tags.machine if own_tags is not None and own_tags.model == self.model else None
 
     async def _find_or_create(self, uuid: str, spec: Spec) -> Container:
-        wanted = self._tags(uuid)
+        expected = self._tags(uuid)
         try:
-            container = await self._find(wanted.name)
+            container = await self._find(expected.name)
             fingerprint = await self.project.fingerprint(self.image) if container is None else None
         except TryAgain as error:
             raise NotDone(str(error)) from None
         if fingerprint is not None:
-            await self.project.create(wanted.name, fingerprint, spec.hostname, wanted.config)
-            container = await self._find(wanted.name)
+            await self.project.create(expected.name, fingerprint, spec.hostname, expected.config)
+            container = await self._find(expected.name)
         if container is None:
-            raise TryAgain(f"the new container {wanted.name} was deleted")
-        if self._machine_of(container) != uuid:
+            raise TryAgain(f"the new container {expected.name} was deleted")
+        if self._machine_from_tags(container) != uuid:
             raise Refused(
-                f"container {wanted.name} exists without HA Controller's tags: rename it, then run hactl "
+                f"container {expected.name} exists without HA Controller's tags: rename it, then run hactl "
                 "retry-provisioning"
             )
         return container
@@ -137,7 +144,7 @@ class LxdProvider:
     async def _install(self, container: Container, spec: Spec) -> None:
         name = container.name
         upload = f"{guest.FOLDER}/{guest.UPLOAD.format(secrets.token_hex(8))}"
-        # The spec has the agent's secret. It travels as a file, because LXD logs the arguments of commands.
+        # The spec contains the agent's secret, so send it as a file: LXD logs command arguments.
         await self.project.push(name, upload, msgspec.json.encode(spec))
         arguments = json.dumps([upload, self.self_test, spec.services])
         status, reason = await self.project.run(name, "sh", "-c", _INSTALL, "sh", ABI, "-I", "-c", _GUEST, arguments)
@@ -146,11 +153,11 @@ class LxdProvider:
             remedy = "change lxd-image, then run hactl retry-provisioning"
             raise Refused(f"the image {self.image} is not suitable: {reason}; {remedy}")
         if status != 0:
-            await self.project.run(name, "rm", "-f", upload)  # Or else the retries would fill the disk.
+            await self.project.run(name, "rm", "-f", upload)  # Otherwise retries would fill the disk.
             raise TryAgain(f"cannot install the agent in {name}: {reason or f'exit status {status}'}")
 
     async def _discard(self, unfit: Container) -> None:
-        """Delete this container, but not one of the same name that another controller has created since."""
+        """Delete this container, but not one with the same name that another controller has since created."""
         current = await self.project.find(unfit.name)
         if current is not None and current.created_at == unfit.created_at:
             await self.project.delete(current)

@@ -1,6 +1,6 @@
 """Requests to LXD's REST API, over HTTPS with a pinned certificate.
 
-pylxd is not used because it blocks: its thread would go on sending requests after the provisioner has lost its lease.
+pylxd is not used because it blocks: its thread would keep sending requests after the provisioner lost its lease.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ REQUEST_SECONDS = 30.0
 
 _T = TypeVar("_T")
 _WAIT_SECONDS: Final = 10  # How long one request waits for an operation.
-_MAX_ANSWER_BYTES: Final = 32 << 20
+_MAX_RESPONSE_BYTES: Final = 32 << 20
 
 
 class NotFound(TryAgain):
@@ -33,11 +33,11 @@ class NotFound(TryAgain):
 
 
 class BadRequest(TryAgain):
-    """LXD rejects the request as it is."""
+    """LXD rejected the request as invalid."""
 
 
 class Operation(msgspec.Struct, frozen=True):
-    """Work that LXD does in the background. It goes on when the client disconnects."""
+    """A background operation in LXD. It continues even if the client disconnects."""
 
     id: str
     status: str
@@ -45,7 +45,7 @@ class Operation(msgspec.Struct, frozen=True):
     metadata: dict[str, Any] | None = None
 
 
-class _Answer(msgspec.Struct, frozen=True):
+class _Response(msgspec.Struct, frozen=True):
     type: str
     error: str = ""
     error_code: int = 0
@@ -64,29 +64,29 @@ class Rest:
 
     async def get(self, path: str, kind: type[_T]) -> _T:
         _, body = await self._exchange("GET", path)
-        return self._result(body, kind)
+        return self._parse_response(body, kind)
 
     async def download(self, path: str) -> bytes:
         status, body = await self._exchange("GET", path)
         if status != HTTPStatus.OK:
-            self._result(body, object)
+            self._parse_response(body, object)
         return body
 
     async def upload(self, path: str, content: bytes) -> None:
         """Write a file that only root can read."""
         headers = {"X-LXD-uid": "0", "X-LXD-gid": "0", "X-LXD-mode": "0600", "Content-Type": "application/octet-stream"}
         _, body = await self._exchange("POST", path, content, headers)
-        self._result(body, object)
+        self._parse_response(body, object)
 
     async def operate(self, method: str, path: str, document: object = None) -> Operation:
-        """Begin an operation, and return it when it has succeeded. The caller sets the deadline."""
+        """Start an operation, and return it once it has succeeded. The caller sets the deadline."""
         content = b"" if document is None else msgspec.json.encode(document)
         _, body = await self._exchange(method, path, content, {"Content-Type": "application/json"})
-        operation = self._result(body, Operation)
+        operation = self._parse_response(body, Operation)
         while operation.status in ("Pending", "Running"):
             operation = await self._wait(operation)
         if operation.status != "Success":
-            raise TryAgain(self._quoting(operation.err or operation.status))
+            raise TryAgain(self._format_error(operation.err or operation.status))
         return operation
 
     async def _wait(self, operation: Operation) -> Operation:
@@ -94,28 +94,28 @@ class Rest:
         try:
             return await self.get(f"{path}/wait?timeout={_WAIT_SECONDS}", Operation)
         except TryAgain:
-            # LXD may report the end of the waiting time as an error. The operation itself tells whether it failed.
+            # LXD may report a wait timeout as an error, so fetch the operation to see whether it really failed.
             return await self.get(path, Operation)
 
-    def _result(self, body: bytes, kind: type[_T]) -> _T:
+    def _parse_response(self, body: bytes, kind: type[_T]) -> _T:
         try:
-            answer = decoding.from_json(body, _Answer)
-            if answer.type != "error":
-                return decoding.from_json(bytes(answer.metadata), kind)
+            response = decoding.from_json(body, _Response)
+            if response.type != "error":
+                return decoding.from_json(bytes(response.metadata), kind)
         except msgspec.DecodeError as error:
-            raise TryAgain(self._quoting(f"invalid response: {error}")) from None
-        reason = self._quoting(answer.error)
-        if answer.error_code == HTTPStatus.FORBIDDEN:
+            raise TryAgain(self._format_error(f"invalid response: {error}")) from None
+        reason = self._format_error(response.error)
+        if response.error_code == HTTPStatus.FORBIDDEN:
             raise TryAgain(
                 f"{reason}: check that `lxc config trust` grants access to project {self.project} for client-cert"
             )
-        if answer.error_code == HTTPStatus.NOT_FOUND:
+        if response.error_code == HTTPStatus.NOT_FOUND:
             raise NotFound(reason)
-        if answer.error_code == HTTPStatus.BAD_REQUEST:
+        if response.error_code == HTTPStatus.BAD_REQUEST:
             raise BadRequest(reason)
         raise TryAgain(reason)
 
-    def _quoting(self, text: str) -> str:
+    def _format_error(self, text: str) -> str:
         return f"LXD at {self.url}: {plain(text, MAX_REASON_CHARACTERS)}"
 
     async def _exchange(
@@ -123,14 +123,14 @@ class Rest:
     ) -> tuple[int, bytes]:
         target = f"{path}{'&' if '?' in path else '?'}project={self.project}"
         fields = {"Host": self._server, "Content-Length": len(content), **(headers or {})}
-        # With HTTP/1.0, an answer has no chunks, and ends with its connection.
+        # With HTTP/1.0, the response is not chunked, and ends when the connection closes.
         lines = [f"{method} {target} HTTP/1.0", *(f"{name}: {value}" for name, value in fields.items()), "", ""]
         try:
             async with asyncio.timeout(REQUEST_SECONDS):
-                answer = await self._send("\r\n".join(lines).encode() + content)
+                response = await self._send("\r\n".join(lines).encode() + content)
         except OSError as error:
-            raise TryAgain(f"cannot reach LXD at {self.url}: {_cause(error)}") from None
-        head, _, body = answer.partition(b"\r\n\r\n")
+            raise TryAgain(f"cannot reach LXD at {self.url}: {_describe_os_error(error)}") from None
+        head, _, body = response.partition(b"\r\n\r\n")
         status = head.partition(b" ")[2][:3]
         if not status.isdigit():
             raise TryAgain(f"cannot reach LXD at {self.url}: the connection closed without a response")
@@ -141,12 +141,12 @@ class Rest:
         try:
             self._require_pinned(writer.get_extra_info("ssl_object"))
             writer.write(request)
-            answer = bytearray()
-            while piece := await reader.read(_MAX_ANSWER_BYTES):
-                answer += piece
-                if len(answer) > _MAX_ANSWER_BYTES:
-                    raise TryAgain(self._quoting(f"the response is larger than {_MAX_ANSWER_BYTES >> 20} MiB"))
-            return bytes(answer)
+            response = bytearray()
+            while chunk := await reader.read(_MAX_RESPONSE_BYTES):
+                response += chunk
+                if len(response) > _MAX_RESPONSE_BYTES:
+                    raise TryAgain(self._format_error(f"the response is larger than {_MAX_RESPONSE_BYTES >> 20} MiB"))
+            return bytes(response)
         finally:
             transports.abort(writer.transport)
 
@@ -159,7 +159,7 @@ class Rest:
             )
 
 
-def _cause(error: OSError) -> str:
+def _describe_os_error(error: OSError) -> str:
     if isinstance(error, TimeoutError):
         return f"no response within {REQUEST_SECONDS:g} s"
     if isinstance(error, ConnectionError):

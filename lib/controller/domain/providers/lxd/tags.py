@@ -1,4 +1,4 @@
-"""Names and tags our containers, and tells them from all others in the project. Pure."""
+"""Names and tags our containers, to distinguish them from any others in the project."""
 
 from __future__ import annotations
 
@@ -31,10 +31,10 @@ class Tags:
 
 
 def of_own(container: Container, cluster: str) -> Tags | None:
-    """Return the container's tags if this cluster has created it, else None.
+    """Return the container's tags if this cluster created it, else None.
 
     The name must match too, because `lxc copy` copies the tags.
     """
     config = container.config or {}
-    found = Tags(*(config.get(_PREFIX + field.name, "") for field in fields(Tags)))
-    return found if found.cluster == cluster and found.name == container.name else None
+    tags = Tags(*(config.get(_PREFIX + field.name, "") for field in fields(Tags)))
+    return tags if tags.cluster == cluster and tags.name == container.name else None

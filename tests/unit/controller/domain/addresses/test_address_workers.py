@@ -1,4 +1,4 @@
-"""The address reporter and the address setter: which rows they write, and when revisions rise."""
+"""The address reporter and the address setter: which rows they write, and when revisions increase."""
 
 from __future__ import annotations
 
@@ -90,7 +90,7 @@ def test_setter_publishes_both_lists_and_skips_unchanged_ones():
     assert them.revisions() == (1, 1)
 
 
-def test_a_new_address_raises_the_revision_of_both():
+def test_new_address_increments_the_revision_of_both_lists():
     them = Controllers("1")
     them.poll()
 
@@ -233,7 +233,7 @@ def test_setter_survives_a_database_error_and_logs_it_once(caplog: pytest.LogCap
 
 
 class Fenced(Exception):
-    """As the leases raise it: another holder has raised the fence."""
+    """The error that a lease raises once another holder has advanced the fence."""
 
 
 def test_fenced_setter_ends_without_publishing():

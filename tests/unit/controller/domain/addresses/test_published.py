@@ -22,7 +22,7 @@ def short_looks(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 class Cluster:
-    """Two controllers that listen, and lists that the test publishes."""
+    """Two listening controllers, with address lists that the test publishes."""
 
     def __init__(self) -> None:
         self.database = SqliteDatabase(*CONTROLLER)

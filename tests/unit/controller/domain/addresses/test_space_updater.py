@@ -1,4 +1,4 @@
-"""The space keeper applies and removes the charm's management space, and protects it from other changes."""
+"""The space updater applies and removes the charm's management space, and protects it from other changes."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ _T = TypeVar("_T")
 
 
 class Rows:
-    """A database, and the keeper of one controller whose configuration the test sets."""
+    """A database, and the space updater of one controller whose configuration the test sets."""
 
     def __init__(self) -> None:
         self.database = SqliteDatabase(*PATCHES)
@@ -52,7 +52,7 @@ class Rows:
         return jumping_loop.run(self.database.run(step))
 
     def shown(self) -> tuple[str, dict[str, list[str]]]:
-        """The setting, and the spaces with their subnets."""
+        """Return the setting, and the spaces with their subnets."""
         found = jumping_loop.run(self.spaces.all())
         return found.management_space, {s.name: list(s.subnets) for s in found.spaces if s.name != "alpha"}
 
@@ -64,7 +64,7 @@ class Rows:
 NOTHING: tuple[str, dict[str, list[str]]] = ("", {})
 
 
-def test_keeper_applies_the_configured_space_and_skips_unchanged_rows():
+def test_updater_applies_the_configured_space_and_skips_unchanged_rows():
     them = Rows()
 
     assert them.configure(3, MGMT)
@@ -82,7 +82,7 @@ def test_keeper_applies_the_configured_space_and_skips_unchanged_rows():
     assert them.shown() == NOTHING
 
 
-def test_without_the_option_the_keeper_leaves_operator_spaces_alone():
+def test_without_the_option_the_updater_leaves_operator_spaces_alone():
     them = Rows()
     them.operator_sets("blue", "10.1.0.0/24")
     writes = them.database.writes
@@ -104,7 +104,7 @@ def test_option_overrides_the_operator_space_and_takes_its_subnets():
     assert them.do(tables.spaces).of("10.1.0.200") == "mgmt", "a narrower subnet would have kept it"
 
 
-def test_keeper_restores_deleted_rows():
+def test_updater_restores_deleted_rows():
     them = Rows()
     them.configure(3, MGMT)
     them.database.sqlite.execute("DELETE FROM subnet")
@@ -208,7 +208,7 @@ def test_charm_space_record_is_not_a_setting():
     assert them.do(space_updater.charm_space).space == "mgmt"
 
 
-def test_keeper_waits_for_a_configuration_and_survives_errors():
+def test_updater_waits_for_a_configuration_and_survives_errors():
     them = Rows()
 
     async def play() -> None:

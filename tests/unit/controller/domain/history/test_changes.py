@@ -1,4 +1,4 @@
-"""The events that follow from two states."""
+"""The events derived from the difference between two states."""
 
 from msgspec.structs import replace
 
@@ -53,7 +53,7 @@ def test_the_spool_is_bounded_and_survives_a_torn_file(tmp_path, monkeypatch):
     assert not (tmp_path / events.SPOOL / "torn.json").exists()
 
 
-def test_restored_controller_is_not_called_dropped():
+def test_restored_controller_is_not_reported_as_dropped():
     restored = ClusterState(Epoch(2, "b"), "0", {"controller-0-8": "voter"})
 
     dropped = [text for text in texts(changes.of_cluster(THREE, restored)) if "dropped" in text]

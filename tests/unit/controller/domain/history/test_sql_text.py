@@ -1,4 +1,4 @@
-"""The history keeps a statement's form, and none of its values."""
+"""The history keeps a statement's structure, but none of its values."""
 
 import pytest
 

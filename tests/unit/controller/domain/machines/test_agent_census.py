@@ -1,4 +1,4 @@
-"""The metrics and the list of machines show the same presence, and idle models are rarely read for it."""
+"""The metrics and the machine list show the same agent presence, and idle models are rarely read."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ AGENTS = [Agent("web-uuid", f"machine-{n}") for n in range(3)]
 
 
 class World:
-    """The model `web` has four machines: with a connected, a lost and an unseen agent, and one without a secret."""
+    """The `web` model has four machines: three with a connected, a lost and an unseen agent, and one with no secret."""
 
     def __init__(self, *, manual: bool = True) -> None:
         self.controller = presence_world.controller_database()

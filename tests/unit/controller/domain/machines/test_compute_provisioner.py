@@ -1,4 +1,4 @@
-"""The provisioner starts, adopts, stops and forgets machines, with a provider in memory."""
+"""The provisioner starts, adopts, stops and forgets machines, using an in-memory provider."""
 
 from __future__ import annotations
 
@@ -153,7 +153,7 @@ def test_try_again_is_retried_with_backoff_and_refused_is_not():
     jumping_loop.run(story())
 
 
-def test_a_new_holder_counts_the_delay_from_when_it_saw_it():
+def test_new_holder_counts_the_retry_delay_from_when_it_first_saw_the_failure():
     async def story() -> None:
         world = World()
         world.cloud.start_troubles = {"": [TryAgain("no room")]}
@@ -169,7 +169,7 @@ def test_a_new_holder_counts_the_delay_from_when_it_saw_it():
     jumping_loop.run(story())
 
 
-def test_a_stop_that_fails_is_repeated_until_it_is_done():
+def test_failed_stop_is_retried_until_it_succeeds():
     async def story() -> None:
         world = World()
         world.cloud.stop_troubles = [TryAgain("no answer"), Refused("not today")]

@@ -37,7 +37,7 @@ PATH = "/var/lib/ha-agent/agent.conf"
 
 
 class Killed(Exception):
-    """The process ends here."""
+    """Simulates the process being killed at this point."""
 
 
 class World:
@@ -165,7 +165,7 @@ def test_a_secret_that_the_agent_has_replaced_is_left_alone():
     jumping_loop.run(story())
 
 
-def test_replace_secret_voids_the_old_one_of_a_started_machine():
+def test_replace_secret_invalidates_the_old_secret_of_a_started_machine():
     async def story() -> None:
         world = World()
         await world.apart(lambda tx: tables.add(tx, [UUID]))

@@ -105,7 +105,7 @@ def test_backoff_grows_to_a_bound_and_permanent_errors_never_retry():
         lifecycle.about_to_start(lifecycle.failed(lifecycle.about_to_start(M), "wrong", again=False))
 
 
-def test_retried_machine_is_due_at_once_and_keeps_its_attempts():
+def test_retried_machine_is_due_immediately_and_keeps_its_attempts():
     again = lifecycle.retried(lifecycle.failed(lifecycle.about_to_start(M), "a bad name", again=False))
 
     assert (again.wants, again.retry_seconds, again.reason) == (Want.START, None, "")
@@ -128,7 +128,7 @@ def run(store: Store, body):
     return asyncio.run(FencedStore(store).run(body))
 
 
-def test_numbers_go_up_and_are_never_given_twice():
+def test_machine_numbers_increase_and_are_never_reused():
     store = Store("0002-machine.sql", "0005-machine-provider.sql")
 
     first = run(store, lambda tx: tables.add(tx, UUIDS[:2]))

@@ -1,4 +1,4 @@
-"""Which provider the provisioners get, and what the status says of LXD."""
+"""Which provider the provisioners get, and what the status reports about LXD."""
 
 import asyncio
 import contextlib
@@ -24,7 +24,7 @@ KNOWN = fresh()
 
 @pytest.fixture(autouse=True)
 def hurried(monkeypatch: pytest.MonkeyPatch):
-    monkeypatch.setattr(provider_tracker, "_FILE_SECONDS", 0.02)
+    monkeypatch.setattr(provider_tracker, "_FILE_POLL_SECONDS", 0.02)
     monkeypatch.setattr(provider_tracker, "_CHECK_SECONDS", 0.1)
     monkeypatch.setattr(agent_files, "prepare", lambda: None)
 
@@ -52,7 +52,7 @@ async def until(fact) -> None:
             await asyncio.sleep(0.01)
 
 
-def test_local_provider_wins_and_the_status_says_so(tmp_path: Path):
+def test_local_provider_takes_precedence_and_the_status_reports_it(tmp_path: Path):
     async def story():
         async with tracking(tmp_path) as (tracker, lxd, database):
             assert (await tracker.find(MODEL, "")).name == f"lxd+{lxd.settings.url}/machines"
@@ -92,7 +92,7 @@ def test_a_bad_file_keeps_the_settings_and_a_deleted_one_wakes_the_provisioners(
     asyncio.run(story())
 
 
-def test_containers_without_a_machine_or_a_model_are_kept_and_named(tmp_path: Path):
+def test_containers_without_a_machine_or_a_model_are_kept_and_reported(tmp_path: Path):
     async def story():
         async with tracking(tmp_path) as (tracker, lxd, database):
             await database.run(store.make_controller_model)

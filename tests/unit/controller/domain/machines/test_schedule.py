@@ -1,4 +1,4 @@
-"""When a provisioner reads its machines and asks the provider, and how seldom it does so for an idle model."""
+"""When a provisioner reads its machines and polls the provider, and how rarely it does so for an idle model."""
 
 from __future__ import annotations
 
@@ -111,7 +111,7 @@ def test_unused_model_is_polled_only_at_its_first_machine_or_sweep():
     jumping_loop.run(story())
 
 
-def test_many_unused_models_ask_the_provider_at_a_few_common_moments():
+def test_unused_models_poll_the_provider_in_a_few_shared_time_slots():
     async def story():
         moments = []
 

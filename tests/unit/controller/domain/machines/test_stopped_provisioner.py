@@ -15,8 +15,8 @@ from fakes.provisioner_world import STRANGER, UUIDS, World, working
 
 
 @contextlib.asynccontextmanager
-async def a_story(world: World) -> AsyncIterator[None]:
-    """Begin with three machines and an unknown instance. Once the three run, add a fourth and remove one."""
+async def scenario(world: World) -> AsyncIterator[None]:
+    """Start with three machines and an unknown instance. Once the three are running, add a fourth and remove one."""
 
     async def operator() -> None:
         await world.until(lambda: list(world.states().values()) == ["started"] * 3, "three machines")
@@ -34,7 +34,7 @@ async def a_story(world: World) -> AsyncIterator[None]:
         operating.cancel()
 
 
-def told(world: World) -> bool:
+def is_finished(world: World) -> bool:
     """Return whether the machines and instances are in their final state."""
     return list(world.states().values()) == ["started", "stopped", "started", "started"] and (
         sorted(world.cloud.instances) == [UUIDS[0], UUIDS[2], UUIDS[3], STRANGER]
@@ -42,7 +42,7 @@ def told(world: World) -> bool:
 
 
 def judge(world: World) -> None:
-    assert told(world)
+    assert is_finished(world)
     assert sorted(world.cloud.made) == sorted([STRANGER, *UUIDS[:4]]), "a machine had more than one instance"
     assert world.cloud.ended == [UUIDS[1]]
 
@@ -55,8 +55,8 @@ def _steps() -> list[str]:
             steps.append(what)
 
         world = World()
-        async with a_story(world), working(world.holder(step=count)):
-            await world.until(lambda: told(world), "the end of the story")
+        async with scenario(world), working(world.holder(step=count)):
+            await world.until(lambda: is_finished(world), "the end of the story")
             await asyncio.sleep(Pace().sweep)
         judge(world)
 
@@ -87,12 +87,12 @@ def test_next_holder_completes_work_stopped_at_any_step(at: int, wakes: bool):
                 stopped.set()
                 await awake.wait()
 
-        async with a_story(world):
+        async with scenario(world):
             # The worst case: its lease check never fails, and it is not cancelled.
             first = asyncio.create_task(world.holder(1, maybe_stop).run())
             await stopped.wait()
             async with working(world.holder(2)):
-                await world.until(lambda: told(world), "the next holder to have done everything")
+                await world.until(lambda: is_finished(world), "the next holder to have done everything")
                 if wakes:
                     awake.set()
                     (ended,) = await asyncio.gather(first, return_exceptions=True)

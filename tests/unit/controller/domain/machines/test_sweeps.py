@@ -14,7 +14,7 @@ from fakes.fake_provider import FakeCloud, FakeProvider
 from fakes.provisioner_world import STRANGER, UUIDS, World, working
 
 
-def test_instance_without_a_row_is_kept_and_named_once(caplog):
+def test_instance_without_a_row_is_kept_and_logged_once(caplog):
     async def story() -> None:
         world = World()
         await world.add(1)
@@ -83,7 +83,7 @@ def test_a_later_address_replaces_the_first(monkeypatch, is_listed):
     jumping_loop.run(story())
 
 
-def test_a_provider_that_tells_no_address_delays_no_start(monkeypatch):
+def test_provider_that_reports_no_address_does_not_delay_starts(monkeypatch):
     async def story() -> None:
         world = World()
         await world.add(1)

@@ -30,7 +30,7 @@ def test_check_name_refuses_other_names(name: str):
         model.check_name(name)
 
 
-def test_a_name_that_looks_like_a_uuid_is_refused_because_verbs_take_either():
+def test_name_that_looks_like_a_uuid_is_refused_because_commands_accept_either():
     with pytest.raises(errors.Refused, match="looks like a UUID"):
         model.check_name(model.new_uuid())
 

@@ -1,4 +1,4 @@
-"""Controllers even out their agents in small steps, and then leave them alone."""
+"""Controllers rebalance their agents in small steps, and then leave them alone."""
 
 from __future__ import annotations
 

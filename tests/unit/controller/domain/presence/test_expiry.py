@@ -36,7 +36,7 @@ def test_an_agent_that_leaves_a_frozen_controller_is_never_lost(world: World):
 
 
 @pytest.mark.parametrize(("agents", "shown"), [({AGENT}, "connected"), (set(), "lost")])
-def test_a_thawed_controller_reports_only_the_agents_that_it_still_has(world: World, agents, shown: str):
+def test_unfrozen_controller_reports_only_the_agents_that_it_still_has(world: World, agents, shown: str):
     frozen = world.reporters.pop("0")
     world.wait(60)
     world.reporters["0"] = frozen
@@ -45,7 +45,7 @@ def test_a_thawed_controller_reports_only_the_agents_that_it_still_has(world: Wo
     assert set(world.wait(60)) == {shown}
 
 
-def test_the_silence_begins_again_after_a_lost_quorum(world: World):
+def test_silence_count_is_reset_after_a_lost_quorum(world: World):
     del world.reporters["0"]
     world.wait(25)
     world.has_quorum = False

@@ -58,7 +58,7 @@ def test_an_agent_that_moves_is_never_lost(world: World):
     assert set(world.wait(60)) == {"connected"}
 
 
-def test_the_grace_time_pauses_without_a_quorum(world: World):
+def test_grace_period_is_suspended_without_a_quorum(world: World):
     world.agents["0"].clear()
     world.has_quorum = False
     world.wait(300)
@@ -67,13 +67,13 @@ def test_the_grace_time_pauses_without_a_quorum(world: World):
     assert world.wait(25) == ["connected"] * 24 + ["lost"]
 
 
-def test_a_restarted_controller_gives_its_former_agents_the_grace_time(world: World):
+def test_restarted_controller_gives_its_former_agents_a_grace_period(world: World):
     world.start("0")
 
     assert world.wait(26) == ["connected"] * 25 + ["lost"]
 
 
-def test_an_agent_from_a_write_without_an_answer_is_lost_too(monkeypatch: pytest.MonkeyPatch):
+def test_agent_reported_by_an_indefinite_write_is_still_marked_lost(monkeypatch: pytest.MonkeyPatch):
     world = World()
     run = world.database.run
 
@@ -93,7 +93,7 @@ def test_an_agent_from_a_write_without_an_answer_is_lost_too(monkeypatch: pytest
 
 
 @pytest.mark.parametrize(("version", "shown"), [(2, "unknown"), (0, "lost")], ids=["0.4.0", "joining"])
-def test_no_agent_is_lost_beside_a_controller_of_an_earlier_version(world: World, version: int, shown: str):
+def test_no_agent_is_lost_while_a_controller_runs_an_earlier_version(world: World, version: int, shown: str):
     del world.reporters["2"]
     world.database.sqlite.execute("UPDATE controller_node SET application = ? WHERE controller_id = '2'", (version,))
     world.agents["0"].clear()
@@ -101,7 +101,7 @@ def test_no_agent_is_lost_beside_a_controller_of_an_earlier_version(world: World
     assert set(world.wait(60)) == {"connected", shown}
 
 
-def test_an_agent_without_a_model_belongs_to_the_model_controller(world: World):
+def test_agent_without_a_model_belongs_to_the_controller_model(world: World):
     asyncio.run(world.database.run(store.make_controller_model))
     own = asyncio.run(store.find(world.database, "controller"))
     world.agents["1"].add(Agent("", "machine-7"))

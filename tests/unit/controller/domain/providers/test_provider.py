@@ -33,7 +33,7 @@ from localjuju.provider.cloud_log import read
 
 
 @pytest.mark.parametrize("check", provider_contract.LOCAL_CHECKS, ids=lambda c: c.__name__)
-def test_the_provider_in_memory_keeps_the_contract(check):
+def test_in_memory_provider_satisfies_the_contract(check):
     async def story() -> None:
         cloud = FakeCloud()
         cloud.start_seconds = 0.01
@@ -43,7 +43,7 @@ def test_the_provider_in_memory_keeps_the_contract(check):
 
 
 @pytest.mark.parametrize("check", provider_contract.LOCAL_CHECKS, ids=lambda c: c.__name__)
-def test_the_local_provider_keeps_the_contract(tmp_path: Path, check):
+def test_local_provider_satisfies_the_contract(tmp_path: Path, check):
     async def story() -> None:
         async with served(tmp_path / "cloud.log") as url:
             await check(lambda tag: LocalProvider(url, {"model": tag}, "the contract"))
@@ -51,7 +51,7 @@ def test_the_local_provider_keeps_the_contract(tmp_path: Path, check):
     asyncio.run(story())
 
 
-def test_the_whole_spec_arrives(tmp_path: Path):
+def test_provider_receives_the_whole_spec(tmp_path: Path):
     hosts = NoHosts()
     spec = Spec("m-1", (File("/var/lib/a", "ü\n", 0o644),), (Archive("/var/lib/b", b"\0\1"),), ("x.service",))
 
@@ -93,7 +93,7 @@ def test_full_cloud_and_failed_launch_are_retryable_and_logged(tmp_path: Path):
     assert {e["by"] for e in log if e["event"] == "asked-start"} == {"controller 1, token 0.7"}
 
 
-def test_an_instance_that_goes_down_by_itself_is_gone_for_good(tmp_path: Path):
+def test_instance_that_dies_is_permanently_gone(tmp_path: Path):
     hosts, one = NoHosts(), provider_contract.fresh()
 
     async def story() -> None:
@@ -145,7 +145,7 @@ def test_parse_url_refuses_other_forms(url: str):
     ("url", "warns"),
     [("http://10.77.0.1:1", True), ("https://10.77.0.1:1", False), ("http://127.0.0.1:1", False), ("unix:///x", False)],
 )
-def test_an_address_warns_if_secrets_cross_the_network_in_clear(url: str, warns: bool):
+def test_address_gets_a_warning_if_secrets_would_be_sent_unencrypted(url: str, warns: bool):
     assert ("unencrypted" in (warning_for(url) or "")) is warns
 
 
@@ -200,7 +200,7 @@ def test_https_provider_is_verified_against_the_ca(tmp_path: Path, monkeypatch):
         (b'HTTP/1.1 410 No\r\nContent-Length: 14\r\n\r\n{"reason":"x"}', Gone),
     ],
 )
-def test_bad_answers_map_to_provider_errors(answer: bytes, kind: type):
+def test_bad_responses_map_to_provider_errors(answer: bytes, kind: type):
     async def story() -> None:
         async def converse(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
             await reader.readuntil(b"\r\n\r\n")
@@ -304,7 +304,7 @@ async def _as_it_waits_for_the_rest(caller: socket.socket) -> None:
 
 
 @pytest.mark.parametrize("moment", [_as_it_is_accepted, _as_it_waits_for_the_rest])
-def test_a_service_that_ends_leaves_no_socket_open(
+def test_stopped_service_leaves_no_socket_open(
     tmp_path: Path, moment: Callable[[socket.socket], Coroutine[Any, Any, None]]
 ):
     async def story() -> None:

@@ -1,4 +1,4 @@
-"""The installation inside a container, played in a temporary folder."""
+"""The installation inside a container, simulated in a temporary directory."""
 
 import stat
 import sys

@@ -22,11 +22,11 @@ def play(story) -> None:
 
 
 @pytest.mark.parametrize("check", provider_contract.CHECKS, ids=lambda check: check.__name__)
-def test_the_lxd_provider_keeps_the_contract(check):
+def test_lxd_provider_satisfies_the_contract(check):
     play(lambda lxd: check(lambda tag: RetryingProvider(lxd.provider(tag))))
 
 
-def test_a_start_that_is_cut_at_any_request_is_completed():
+def test_start_interrupted_at_any_request_is_completed_by_a_retry():
     async def story(lxd):
         provider = lxd.provider()
         await provider.start(fresh(), SPEC)
@@ -80,7 +80,7 @@ def test_a_container_whose_host_is_down_is_listed_as_unreachable_and_its_request
     play(story)
 
 
-def test_a_container_that_lxd_still_creates_is_started_or_deleted_by_a_later_attempt():
+def test_container_still_being_created_is_started_or_deleted_by_a_later_attempt():
     async def story(lxd):
         provider = lxd.provider()
         kept, removed = Tags("cluster", "model", fresh()), Tags("cluster", "model", fresh())
@@ -162,7 +162,7 @@ def test_a_server_with_another_certificate_gets_no_request():
 
 
 @pytest.mark.parametrize("image", ["jammy", "2404", "ubuntu/jammy/cloud", "0123456789ab"])
-def test_a_missing_image_is_named(image):
+def test_missing_image_is_named_in_the_error(image):
     async def story(lxd):
         lxd.settings = replace(lxd.settings, image=image)
 
@@ -172,7 +172,7 @@ def test_a_missing_image_is_named(image):
     play(story)
 
 
-def test_an_image_is_found_by_the_beginning_of_its_fingerprint():
+def test_image_is_found_by_a_fingerprint_prefix():
     async def story(lxd):
         assert await lxd.provider().project.fingerprint(fake_lxd.FINGERPRINT[:12]) == fake_lxd.FINGERPRINT
 
@@ -180,7 +180,7 @@ def test_an_image_is_found_by_the_beginning_of_its_fingerprint():
 
 
 @pytest.mark.parametrize("other", [{"architecture": "mips"}, {"type": "virtual-machine"}])
-def test_an_image_of_another_kind_is_named(other):
+def test_image_of_the_wrong_kind_is_named_in_the_error(other):
     async def story(lxd):
         lxd.image |= other
 
@@ -191,7 +191,7 @@ def test_an_image_of_another_kind_is_named(other):
 
 
 @pytest.mark.parametrize(("status", "error", "left"), [(guest.UNFIT, Refused, 0), (1, TryAgain, 1)])
-def test_a_failed_installation_deletes_the_container_only_if_the_image_does_not_fit(status, error, left):
+def test_failed_installation_deletes_the_container_only_if_the_image_is_unsuitable(status, error, left):
     async def story(lxd):
         lxd.command_result = (status, "Traceback\nthe cause\n")
 
