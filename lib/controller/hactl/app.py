@@ -1,4 +1,4 @@
-"""hactl's command line: its options, and the table of its verbs."""
+"""hactl's command line: its global options and its table of subcommands."""
 
 from __future__ import annotations
 
@@ -34,15 +34,15 @@ from controller.hactl.verbs import (
 STATE_DIR = Path("/var/lib/ha-controller")
 
 
-class _ByPurpose(TyperGroup):
-    """Lists the verbs by purpose in `hactl --help`, one line each."""
+class _GroupedCommands(TyperGroup):
+    """Lists the subcommands by purpose in `hactl --help`, one per line."""
 
     def resolve_command(self, ctx: Any, args: list[str]) -> Any:
-        """Take a state directory right after the verb, as the command `dbaccessor` does."""
+        """Accept a state directory right after the subcommand, as the `dbaccessor` command does."""
         verb, first, second = [*args, "", ""][:3]
-        # A lone directory after `backup` or `restore` is a mistake for the file.
-        may_lead = verb in ("status", "sql") or (verb in ("backup", "restore") and second[:1] not in ("", "-"))
-        if may_lead and os.path.isdir(first):  # noqa: PTH112 -- Path.is_dir raises for a long statement.
+        # A lone directory after `backup` or `restore` is a mistaken file argument, not a state directory.
+        accepts_state_dir = verb in ("status", "sql") or (verb in ("backup", "restore") and second[:1] not in ("", "-"))
+        if accepts_state_dir and os.path.isdir(first):  # noqa: PTH112 -- Path.is_dir raises for a long statement.
             ctx.params["state_dir"], args = Path(first), [verb, *args[2:]]
         return super().resolve_command(ctx, args)
 
@@ -58,7 +58,7 @@ class _ByPurpose(TyperGroup):
 
 
 app = typer.Typer(
-    cls=_ByPurpose,
+    cls=_GroupedCommands,
     help="Manage an HA Controller cluster. Run hactl as root on a controller machine. On other machines, run "
     "`hactl register` first, and then `hactl status` works there too.",
     no_args_is_help=True,
@@ -68,14 +68,14 @@ app = typer.Typer(
 
 
 def run() -> None:
-    os.umask(0o077)  # Files of recovered and restored data are for their owner only.
+    os.umask(0o077)  # Recovered and restored data files must be accessible only to their owner.
     # Silence the API client's warnings: they are for programs that embed it, and hactl prints errors itself.
     logging.getLogger("controller.api").setLevel(logging.ERROR)
     app(prog_name="hactl")  # On a unit, this runs as `python -m controller.cli`.
 
 
-def _print_version(wanted: bool) -> None:
-    if wanted:
+def _print_version(is_requested: bool) -> None:
+    if is_requested:
         typer.echo(f"hactl {controller.__version__}")
         raise typer.Exit
 

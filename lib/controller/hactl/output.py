@@ -1,4 +1,4 @@
-"""Prints what hactl's verbs found, and ends the program with the right exit code."""
+"""Prints the results of hactl's subcommands, and exits with the right status."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ FormatOption = Annotated[Format, typer.Option("--format", help="The output forma
 
 
 def ends_program(verb: _F, codes: Mapping[type[Exception], int]) -> _F:
-    """Wrap the command `verb`, so that a Failure or an error in `codes` ends the program with its exit code."""
+    """Wrap the subcommand `verb`, so that a Failure or an error in `codes` exits with the corresponding status."""
 
     errors: tuple[type[Exception], ...] = (Failure, interrupts.Interrupted, Unreadable, *codes)
 
@@ -52,7 +52,7 @@ def ends_program(verb: _F, codes: Mapping[type[Exception], int]) -> _F:
 
 
 def print_json(document: Any, indent: int = 2) -> None:
-    """Print a document with indentation. A `msgspec.Raw` is text that is JSON already."""
+    """Print a document as indented JSON. A `msgspec.Raw` is treated as already encoded."""
     text = msgspec.json.format(msgspec.json.encode(document), indent=indent).decode()
     # JSON strings may contain some raw control characters. Escape them to protect the terminal; the value is the same.
     typer.echo("".join(c if c.isprintable() or c == "\n" else json.dumps(c)[1:-1] for c in text))

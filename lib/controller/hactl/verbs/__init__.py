@@ -1,1 +1,1 @@
-"""hactl's verbs, one module for each group. `controller.hactl.app` lists them."""
+"""hactl's subcommands, one module per group. `controller.hactl.app` lists them."""

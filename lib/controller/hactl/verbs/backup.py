@@ -110,18 +110,18 @@ def _write(state_dir: Path, file: Path, namespaces: list[str] | None, unlisted: 
         with (
             pipes.writing(file) as path,
             files.replacing(path) as out,
-            progress.on_terminal("copying from the leader") as shown,
+            progress.on_terminal("copying from the leader") as indicator,
         ):
 
             def write(part: bytes) -> None:
                 out.write(part)
-                shown.set("writing", out.tell())
+                indicator.set("writing", out.tell())
 
             _download(state_dir, {"databases": namespaces, "unlisted": unlisted}, write)
             out.flush()
-            shown.set("verifying the backup")
+            indicator.set("verifying the backup")
             manifest = _check(Path(out.name), path.parent)
-            if path == file:  # The reader of a stream may take any time.
+            if path == file:  # A stream's reader may take arbitrarily long, so don't defer Ctrl-C for it.
                 interrupts.defer()
                 earlier_file.keep_if_of_another_cluster(file, manifest)
             return manifest
@@ -129,10 +129,10 @@ def _write(state_dir: Path, file: Path, namespaces: list[str] | None, unlisted: 
         raise Failure(f"{pipes.output_name(file)} was not written: {error.strerror or error}") from error
 
 
-def _download(state_dir: Path, wanted: dict[str, Any], write: Callable[[bytes], object]) -> None:
+def _download(state_dir: Path, request: dict[str, Any], write: Callable[[bytes], object]) -> None:
     path = state_dir / unix_http.CONTROL
     try:
-        status, answer = unix_http.request(path, "POST", "/backup", msgspec.json.encode(wanted), _PART_SECONDS, write)
+        status, body = unix_http.request(path, "POST", "/backup", msgspec.json.encode(request), _PART_SECONDS, write)
     except unix_http.EndedEarly as error:
         # controllerd had already begun to send the archive, so only its log has the reason.
         raise Failure(
@@ -141,8 +141,8 @@ def _download(state_dir: Path, wanted: dict[str, Any], write: Callable[[bytes], 
     except (unix_http.NoSocket, unix_http.SocketTimeout) as error:
         raise control_client.unreachable(path, error) from error
     if status != 200:
-        code = control_client.refusal(status, answer).code
-        raise Failure(f"no backup was made: {control_client.refused(answer).reason}", code)
+        code = control_client.refusal(status, body).code
+        raise Failure(f"no backup was made: {control_client.refused(body).reason}", code)
 
 
 def _check(file: Path, scratch: Path | None = None) -> Manifest:
@@ -201,32 +201,32 @@ def restore(
     from dbaccessor.network.inquiry import Inquiry
 
     inquiry = Inquiry()
-    place = into if into is not None else context.obj
-    require_access([place])
+    state_dir = into if into is not None else context.obj
+    require_access([state_dir])
     source = Path(pipes.input_name(file))
     try:
         file = context.with_resource(pipes.reading(file))
-        # Find every reason to refuse before controllerd is stopped. Otherwise the restore's own checksums suffice.
-        skims = not (dry_run or unit_service.uses([place]))
-        manifest, where = restoring.prepare(
-            file, place, put_aside=put_aside, new_cluster=new_cluster, force=force, skims=skims, inquiry=inquiry
+        # If controllerd has to be stopped, run every check first. Otherwise the restore's own checksums are enough.
+        skims = not (dry_run or unit_service.uses([state_dir]))
+        manifest, target = restoring.prepare(
+            file, state_dir, put_aside=put_aside, new_cluster=new_cluster, force=force, skims=skims, inquiry=inquiry
         )
-        if workers := _workers_in(file):
+        if workers := _list_packages(file):
             output.warn(f"the backup contains workers, which every controller will run: {', '.join(workers)}")
-        present = _databases_of_cluster(place)
+        present = _list_cluster_databases(state_dir)
         effects = _effects_of_missing_databases(file, manifest)
         if dry_run:
             if not new_cluster and _has_models(file):
                 output.warn(UNKNOWN_INSTANCES)
-            removal = restoring.removal(manifest, where, present).with_effects(effects)
-            _print_plan(source, manifest, where, workers, removal, format)
+            removal = restoring.removal(manifest, target, present).with_effects(effects)
+            _print_plan(source, manifest, target, workers, removal, format)
             return
-        place.mkdir(mode=0o700, parents=True, exist_ok=True)
-        interrupts.describe(force_new_cluster.outcome_in(place))
-        with unit_service.stopped([place]), force_new_cluster.owning([place]):
-            done = restoring.restore(
+        state_dir.mkdir(mode=0o700, parents=True, exist_ok=True)
+        interrupts.describe(force_new_cluster.outcome_in(state_dir))
+        with unit_service.stopped([state_dir]), force_new_cluster.owning([state_dir]):
+            result = restoring.restore(
                 file,
-                place,
+                state_dir,
                 put_aside=put_aside,
                 new_cluster=new_cluster,
                 force=force,
@@ -236,35 +236,38 @@ def restore(
                 adjust=_pause_jobs_without_database,
             )
             text = f"restore {source.name}, made {manifest.made} by {manifest.version}"
-            events.spool(place, events.new(events.Kind.RESTORE, text, unix_http.actor()))
+            events.spool(state_dir, events.new(events.Kind.RESTORE, text, unix_http.actor()))
     except (force_new_cluster.CannotRecover, BadArchive) as error:
         raise Failure(str(error)) from error
     except OSError as error:
         raise Failure(f"nothing was changed: {error}") from error
-    removal = done.removal.with_effects(effects)
+    removal = result.removal.with_effects(effects)
     document: dict[str, Any] = {
-        "into": str(place),
-        "controller-id": done.identity.controller_id,
-        "cluster-uuid": done.identity.cluster_uuid,
-        "epoch": msgspec.to_builtins(done.identity.epoch),
-        "rows": {name: sum(tables.values()) for name, tables in done.rows.items()},
+        "into": str(state_dir),
+        "controller-id": result.identity.controller_id,
+        "cluster-uuid": result.identity.cluster_uuid,
+        "epoch": msgspec.to_builtins(result.identity.epoch),
+        "rows": {name: sum(tables.values()) for name, tables in result.rows.items()},
         **_removal_fields(removal),
     }
-    if not new_cluster and _MODELS in done.rows.get("controller", ()):
+    if not new_cluster and _MODELS in result.rows.get("controller", ()):
         output.warn(UNKNOWN_INSTANCES)
     head = (
-        f"restored into {place}: controller {document['controller-id']} alone, cluster {document['cluster-uuid']}, "
-        f"epoch {done.identity.epoch}"
+        f"restored into {state_dir}: controller {document['controller-id']} alone, cluster {document['cluster-uuid']}, "
+        f"epoch {result.identity.epoch}"
     )
     rows = (f"  {name}: {count} rows, matching the archive" for name, count in document["rows"].items())
     output.print_result(format, document, [head, *rows, *_removal_lines(removal), unit_service.next_step()])
 
 
-def _databases_of_cluster(state_dir: Path) -> tuple[str, ...] | None:
-    """Return the leader's list, or None without an answer. The files of a stand-by or a spare may be out of date."""
+def _list_cluster_databases(state_dir: Path) -> tuple[str, ...] | None:
+    """Return the leader's list of databases, or None if it is unavailable.
+
+    A stand-by's or spare's files may be stale.
+    """
     try:
-        answer = control_client.ask(state_dir, "GET", "/databases", {"deadline-seconds": _LIST_SECONDS})
-        return control_client.decoded(answer, dict[str, tuple[str, ...]])["databases"]
+        response = control_client.ask(state_dir, "GET", "/databases", {"deadline-seconds": _LIST_SECONDS})
+        return control_client.decoded(response, dict[str, tuple[str, ...]])["databases"]
     except Failure:
         return None
 
@@ -277,20 +280,20 @@ def _removal_lines(removal: Removal) -> list[str]:
     return [] if removal.warning is None else [f"  {removal.warning}"]
 
 
-def _workers_in(file: Path) -> list[str]:
-    """Return the packages that the backup brings. Ask its database, because the manifest could hide them."""
+def _list_packages(file: Path) -> list[str]:
+    """Return the packages in the backup. Query its database, because the manifest could hide them."""
     from controller.plugins import store
     from controller.scheduler.store import packages_in
 
-    with archive.scratch_folder() as folder:
-        database = archive.unpack(file, Path(folder), only="controller", skims=True)[1].get("controller")
+    with archive.scratch_folder() as scratch_dir:
+        database = archive.unpack(file, Path(scratch_dir), only="controller", skims=True)[1].get("controller")
         return [] if database is None else [*store.wheels_in(database), *packages_in(database)]
 
 
 def _effects_of_missing_databases(file: Path, manifest: Manifest) -> list[str]:
-    """Return what happens to the models, jobs and applications that the backup has without their databases."""
-    with archive.scratch_folder() as folder:
-        database = archive.unpack(file, Path(folder), only="controller", skims=True)[1].get("controller")
+    """Describe what happens to the models, jobs and applications whose databases are missing from the backup."""
+    with archive.scratch_folder() as scratch_dir:
+        database = archive.unpack(file, Path(scratch_dir), only="controller", skims=True)[1].get("controller")
         try:
             missing = () if database is None else database_list.missing(database, [e.name for e in manifest.databases])
         except sqlite3.Error as error:
@@ -310,8 +313,8 @@ def _pause_jobs_without_database(content: checking.Content) -> None:
 
 
 def _has_models(file: Path) -> bool:
-    with archive.scratch_folder() as folder:
-        database = archive.unpack(file, Path(folder), only="controller", skims=True)[1].get("controller")
+    with archive.scratch_folder() as scratch_dir:
+        database = archive.unpack(file, Path(scratch_dir), only="controller", skims=True)[1].get("controller")
         if database is None:
             return False
         with closing(archive.open_database(database)) as copy:
@@ -329,34 +332,34 @@ def require_access(directories: Iterable[Path]) -> None:
             pass  # The caller reports a path that is missing or is not a directory.
 
 
-def _lost_by_restore(manifest: Manifest, where: Target) -> str:
-    """Return which writes a restore discards. The backup's time is the limit only within the backup's own epoch."""
-    current = where.store.identity()
+def _describe_lost_writes(manifest: Manifest, target: Target) -> str:
+    """Describe the writes that a restore discards. The backup's time is the cutoff only within its own epoch."""
+    current = target.store.identity()
     later_writes = f"everything written after {manifest.made}"
-    if where.cluster_uuid == manifest.cluster_uuid:
+    if target.cluster_uuid == manifest.cluster_uuid:
         if current is None or current.epoch == manifest.epoch:
             return later_writes
         if current.epoch.number > manifest.epoch.number:
             return f"{later_writes}, and everything written in epochs after {manifest.epoch.number}"
-    return f"all current data of cluster {where.cluster_uuid}, because the backup is from another cluster or epoch"
+    return f"all current data of cluster {target.cluster_uuid}, because the backup is from another cluster or epoch"
 
 
 def _print_plan(
-    file: Path, manifest: Manifest, where: Target, workers: list[str], removal: Removal, format: Format
+    file: Path, manifest: Manifest, target: Target, workers: list[str], removal: Removal, format: Format
 ) -> None:
-    lost = _lost_by_restore(manifest, where)
+    lost = _describe_lost_writes(manifest, target)
     document = {
         "lost": lost,
         "workers": workers,
-        "into": str(where.store.state_dir),
-        "controller-id": where.controller_id,
-        "cluster-uuid": where.cluster_uuid,
+        "into": str(target.store.state_dir),
+        "controller-id": target.controller_id,
+        "cluster-uuid": target.cluster_uuid,
         "archive": msgspec.to_builtins(manifest),
         **_removal_fields(removal),
     }
     lines = [
-        f"would restore {file} into {where.store.state_dir}, in a new epoch:",
-        f"  controller {where.controller_id} alone, cluster {where.cluster_uuid}",
+        f"would restore {file} into {target.store.state_dir}, in a new epoch:",
+        f"  controller {target.controller_id} alone, cluster {target.cluster_uuid}",
         f"  {len(manifest.databases)} databases, saved {manifest.made} by controller {manifest.controller_id}",
         f"  lost: {lost}",
         *_removal_lines(removal),

@@ -1,4 +1,4 @@
-"""The verbs of hactl for users on any machine. They use the client's store and the controllers' API, without root."""
+"""The hactl subcommands that work on any machine without root, using the client store and the controllers' API."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ from controller.unit.failure import NO_QUORUM, REFUSED, UNREACHABLE, USAGE, Fail
 from dbaccessor.cli import interrupts
 from dbaccessor.support.text import reader
 
-# These timeouts are short, because a person waits for the answer. A running controller answers well within them.
+# These timeouts are short because a person is waiting. A healthy controller responds well within them.
 PACE = Pace(interval=0.25, attempt=3.5, total=3.5, retry=1.0)
 
 EXIT_CODES: dict[type[Exception], int] = {
@@ -59,11 +59,11 @@ def register(
             "other users on this machine can see command-line arguments: next time, omit the string and enter "
             "it at the prompt"
         )
-    lines = _input("registration string")
+    lines = _read_lines("registration string")
     if not (text := text or registrations.find(lines)):
         raise Failure("no registration string on stdin", USAGE)
     user = registrations.parse(text).user  # Report an invalid string before the user has to think of a password.
-    password = _password(f"new password for {user}", lines, twice=True)
+    password = _read_password(f"new password for {user}", lines, twice=True)
     if len(password) < passwords.SHORT:
         output.warn(f"this password is easy to guess: use at least {passwords.SHORT} characters")
 
@@ -83,19 +83,19 @@ def login(
 
     The password is stored for later commands. Without a terminal, it is read from stdin.
     """
-    known = Store().find(name)
-    user = user or (known.account.user if known.account is not None else "admin")
-    password = _password(f"password for {user} at {known.name}", _input("password"))
+    controller = Store().find(name)
+    user = user or (controller.account.user if controller.account is not None else "admin")
+    password = _read_password(f"password for {user} at {controller.name}", _read_lines("password"))
 
     async def log_in() -> str:
-        async with await Client.connect(Store(), known.name, user=user, password=password, pace=PACE) as client:
+        async with await Client.connect(Store(), controller.name, user=user, password=password, pace=PACE) as client:
             info = client.login.user_info
             return info.controller_access if info is not None else ""
 
     access = asyncio.run(log_in())
     interrupts.defer()
-    Store().set_account(known.name, Account(user, password, access))
-    output.print_lines(f"{user} is logged in to {known.name}")
+    Store().set_account(controller.name, Account(user, password, access))
+    output.print_lines(f"{user} is logged in to {controller.name}")
 
 
 def logout(name: _Name = "") -> None:
@@ -103,10 +103,12 @@ def logout(name: _Name = "") -> None:
 
     Removes your stored user name and password, but keeps the controller's addresses.
     """
-    known = Store().find(name)
+    controller = Store().find(name)
     interrupts.defer()
-    had = Store().set_account(known.name, None)
-    output.print_lines(f"you are logged out of {known.name}" if had else f"you were not logged in to {known.name}")
+    was_logged_in = Store().set_account(controller.name, None)
+    output.print_lines(
+        f"you are logged out of {controller.name}" if was_logged_in else f"you were not logged in to {controller.name}"
+    )
 
 
 def controllers(format: FormatOption = Format.TEXT) -> None:
@@ -114,19 +116,19 @@ def controllers(format: FormatOption = Format.TEXT) -> None:
 
     An asterisk marks the current controller.
     """
-    found = Store().controllers()
+    registry = Store().controllers()
     accounts = Store().accounts().entries
-    known = [Known(name, entry, accounts.get(name)) for name, entry in sorted(found.entries.items())]
+    registered = [Known(name, entry, accounts.get(name)) for name, entry in sorted(registry.entries.items())]
     rows = [
         (
-            f"{each.name}{'*' if each.name == found.current else ''}",
-            each.account.user if each.account is not None else "-",
-            each.entry.api_endpoints[0] if each.entry.api_endpoints else "-",
-            str(len(each.entry.api_endpoints)),
+            f"{controller.name}{'*' if controller.name == registry.current else ''}",
+            controller.account.user if controller.account is not None else "-",
+            controller.entry.api_endpoints[0] if controller.entry.api_endpoints else "-",
+            str(len(controller.entry.api_endpoints)),
         )
-        for each in known
+        for controller in registered
     ]
-    document = {"current": found.current, "controllers": [_document(each) for each in known]}
+    document = {"current": registry.current, "controllers": [_document(controller) for controller in registered]}
     output.print_result(format, document, columns(("CONTROLLER", "USER", "LAST GOOD ADDRESS", "ADDRESSES"), rows))
     if not rows and format is Format.TEXT:
         output.warn(f"no controllers are registered: {REGISTER}")
@@ -135,8 +137,8 @@ def controllers(format: FormatOption = Format.TEXT) -> None:
 def switch(name: Annotated[str, typer.Argument(help="The controller to switch to.")]) -> None:
     """Change the current controller."""
     interrupts.defer()
-    before = Store().switch(name)
-    output.print_lines(f"{before} -> {name}" if before and before != name else name)
+    previous = Store().switch(name)
+    output.print_lines(f"{previous} -> {name}" if previous and previous != name else name)
 
 
 def show_controller(
@@ -148,10 +150,10 @@ def show_controller(
 
     The password is not shown.
     """
-    known = Store().find(name)
+    controller = Store().find(name)
 
-    async def asked() -> dict[str, Any]:
-        async with await Client.connect(Store(), known.name, pace=PACE) as client:
+    async def fetch_details() -> dict[str, Any]:
+        async with await Client.connect(Store(), controller.name, pace=PACE) as client:
             login = client.login
             return {
                 "connected-to": str(client.connection.address),
@@ -161,12 +163,12 @@ def show_controller(
                 "access": login.user_info.controller_access if login.user_info is not None else "",
             }
 
-    document = {**_document(known), **(asyncio.run(asked()) if ask else {})}
+    document = {**_document(controller), **(asyncio.run(fetch_details()) if ask else {})}
     if format is Format.JSON:
         output.print_json(document)
         return
     for key, value in document.items():
-        lines = [_word(line) for line in value] if isinstance(value, list) else str(value).splitlines()
+        lines = [_format_value(line) for line in value] if isinstance(value, list) else str(value).splitlines()
         if len(lines) > 1:
             output.print_lines(f"{key}:", *(f"  {line}" for line in lines))
         else:
@@ -181,21 +183,21 @@ def is_current() -> bool:
 def ask_status(name: str) -> dict[str, Any]:
     """Return the status document of the controller with this name, or of the current one if `name` is ""."""
 
-    async def asked() -> dict[str, Any]:
+    async def fetch_status() -> dict[str, Any]:
         async with await Client.connect(Store(), name, pace=PACE) as client:
             try:
                 return await client.call("HighAvailability", 2, "Status", None, dict[str, Any])
             except RequestFailed as error:
                 raise ClientError(f"{client.name} did not return its status: {error}") from error
 
-    return asyncio.run(asked())
+    return asyncio.run(fetch_status())
 
 
-def _document(known: Known) -> dict[str, Any]:
-    entry = known.entry
+def _document(controller: Known) -> dict[str, Any]:
+    entry = controller.entry
     return {
-        "name": known.name,
-        "user": known.account.user if known.account is not None else "",
+        "name": controller.name,
+        "user": controller.account.user if controller.account is not None else "",
         "uuid": entry.uuid,
         "epoch": entry.epoch.number,
         "api-endpoints": list(entry.api_endpoints),
@@ -203,12 +205,12 @@ def _document(known: Known) -> dict[str, Any]:
     }
 
 
-def _word(value: object) -> str:
+def _format_value(value: object) -> str:
     return " ".join(map(str, value)) if isinstance(value, list) else str(value)
 
 
-def _input(prompt: str) -> Iterator[str]:
-    """Yield the lines of stdin. On a terminal, show the prompt before the first one, and end at a blank line."""
+def _read_lines(prompt: str) -> Iterator[str]:
+    """Yield the lines of stdin. On a terminal, show the prompt first, and stop at a blank line."""
     if not sys.stdin.isatty():
         yield from reader.lines(sys.stdin.buffer, "stdin")
         return
@@ -217,8 +219,8 @@ def _input(prompt: str) -> Iterator[str]:
         yield line
 
 
-def _password(prompt: str, lines: Iterator[str], *, twice: bool = False) -> str:
-    """Ask on the terminal. Without one, return the next line that is not blank."""
+def _read_password(prompt: str, lines: Iterator[str], *, twice: bool = False) -> str:
+    """Prompt for a password on the terminal. Without a terminal, return the next non-blank line."""
     if sys.stdin.isatty():
         password = str(typer.prompt(prompt, hide_input=True, confirmation_prompt=twice))
         if not reader.is_text(password):

@@ -1,4 +1,4 @@
-"""`hactl engine`: the workers of this controller, and why some of them do not run."""
+"""`hactl engine`: show this controller's workers, and why any of them are not running."""
 
 from __future__ import annotations
 
@@ -16,8 +16,8 @@ from controller.unit.failure import DEGRADED, HEALTHY
 from dbaccessor.cli import status_view
 from dbaccessor.support import decoding
 
-_FAILED = ("failed:", "fatal:")
-_HEAD = ("WORKER", "STATE", "SINCE", "STARTS", "NOTE")
+_FAILURE_PREFIXES = ("failed:", "fatal:")
+_HEADINGS = ("WORKER", "STATE", "SINCE", "STARTS", "NOTE")
 
 
 def engine(context: typer.Context, format: FormatOption = Format.TEXT) -> None:
@@ -43,7 +43,7 @@ class Manifold(msgspec.Struct, frozen=True, rename="kebab"):
 
     @property
     def failed(self) -> bool:
-        return self.why.startswith(_FAILED)
+        return self.why.startswith(_FAILURE_PREFIXES)
 
 
 class Plugin(msgspec.Struct, frozen=True):
@@ -55,7 +55,7 @@ class Plugin(msgspec.Struct, frozen=True):
 
 
 class Report(msgspec.Struct, frozen=True):
-    """The answer to GET /report. The report of a model's dependency engine also has the model's name and life."""
+    """The response to GET /report. The report of a model's dependency engine also has the model's name and life."""
 
     state: str
     manifolds: dict[str, Manifold]
@@ -66,16 +66,16 @@ class Report(msgspec.Struct, frozen=True):
 
 def models(report: Report) -> dict[str, Report]:
     """Return the reports of the models' dependency engines by uuid, from the model-worker-manager's report."""
-    return decoding.convert(_of_models(report, "models"), dict[str, Report])
+    return decoding.convert(_model_manager_section(report, "models"), dict[str, Report])
 
 
 def plugins(report: Report) -> dict[str, Plugin]:
     """Return the plugins of the controller and of its models, by name."""
-    found = decoding.convert(_of_models(report, "plugins"), dict[str, Plugin])
-    return {**report.plugins, **{f"{name} (models)": plugin for name, plugin in found.items()}}
+    model_plugins = decoding.convert(_model_manager_section(report, "plugins"), dict[str, Plugin])
+    return {**report.plugins, **{f"{name} (models)": plugin for name, plugin in model_plugins.items()}}
 
 
-def _of_models(report: Report, part: str) -> Any:
+def _model_manager_section(report: Report, part: str) -> Any:
     manager = report.manifolds.get("model-worker-manager")
     return (manager.report or {}).get(part, {}) if manager is not None else {}
 
@@ -89,24 +89,24 @@ def exit_code(report: Report) -> int:
 
 
 def lines(report: Report, now: datetime.datetime) -> Iterator[str]:
-    yield from _workers(report, now)
+    yield from _format_workers(report, now)
     for uuid, engine in sorted(models(report).items(), key=lambda item: item[1].name):
         yield ""
         yield f"model {engine.name} ({uuid}), {engine.life}"
-        yield from _workers(engine, now)
-    found = plugins(report)
-    if found:
+        yield from _format_workers(engine, now)
+    all_plugins = plugins(report)
+    if all_plugins:
         yield ""
-        rows = ((name, plugin.source, plugin.state, plugin.why) for name, plugin in sorted(found.items()))
+        rows = ((name, plugin.source, plugin.state, plugin.why) for name, plugin in sorted(all_plugins.items()))
         yield from columns(("PLUGIN", "SOURCE", "STATE", "WHY"), rows)
 
 
-def _workers(report: Report, now: datetime.datetime) -> Iterator[str]:
+def _format_workers(report: Report, now: datetime.datetime) -> Iterator[str]:
     rows = (
         (name, m.state, status_view.age(m.since, now), str(m.start_count), m.why or _note(m.report))
         for name, m in sorted(report.manifolds.items())
     )
-    return columns(_HEAD, rows)
+    return columns(_HEADINGS, rows)
 
 
 def _note(report: Any) -> str:
@@ -117,7 +117,7 @@ def _note(report: Any) -> str:
         case {"holds": False}:
             return "no"
         case {"spared": dict(spared)}:
-            named = ", ".join(map(str, spared.values()))
-            return f"keeping instances that belong to no machine: {named}"
+            instance_ids = ", ".join(map(str, spared.values()))
+            return f"keeping instances that belong to no machine: {instance_ids}"
         case _:
             return ""

@@ -1,4 +1,4 @@
-"""`hactl history`."""
+"""`hactl history`: show the cluster's event history."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from controller.hactl.output import Format, FormatOption, columns
 from controller.unit import control_client
 from controller.unit.failure import USAGE, Failure
 
-_AGO = re.compile(r"(\d{1,5}) ?(s|m|min|h|d)")
+_DURATION = re.compile(r"(\d{1,5}) ?(s|m|min|h|d)")
 _SECONDS = {"s": 1, "m": 60, "min": 60, "h": 3600, "d": 86400}
 
 
@@ -43,19 +43,19 @@ def history(
       hactl history --since 12h
       hactl history --kind leader
     """
-    wanted = {"limit": limit + 1, "since": since and events.timestamp(_time(since)), "kind": kind or ""}
-    answer = control_client.ask(context.obj, "GET", "/history", wanted, control_client.DATABASE_SECONDS)
-    found = control_client.decoded(answer, dict[str, list[Event]])["events"]
-    shown = found[-limit:]
-    rows = ((e.time[:19].replace("T", " "), e.controller_id, e.actor, e.kind, e.text) for e in shown)
+    query = {"limit": limit + 1, "since": since and events.timestamp(_parse_since(since)), "kind": kind or ""}
+    response = control_client.ask(context.obj, "GET", "/history", query, control_client.DATABASE_SECONDS)
+    fetched = control_client.decoded(response, dict[str, list[Event]])["events"]
+    recent = fetched[-limit:]
+    rows = ((e.time[:19].replace("T", " "), e.controller_id, e.actor, e.kind, e.text) for e in recent)
     table = columns(("TIME (UTC)", "ON", "ACTOR", "KIND", "EVENT"), rows)
-    output.print_result(format, {"events": shown, "truncated": len(found) > limit}, table)
-    if len(found) > limit and format is Format.TEXT:
+    output.print_result(format, {"events": recent, "truncated": len(fetched) > limit}, table)
+    if len(fetched) > limit and format is Format.TEXT:
         output.warn(f"only the last {limit} events are shown; use --limit to see more")
 
 
-def _time(text: str) -> datetime.datetime:
-    if ago := _AGO.fullmatch(text.strip().lower()):
+def _parse_since(text: str) -> datetime.datetime:
+    if ago := _DURATION.fullmatch(text.strip().lower()):
         return datetime.datetime.now(datetime.UTC) - datetime.timedelta(seconds=int(ago[1]) * _SECONDS[ago[2]])
     try:
         time = datetime.datetime.fromisoformat(text.strip())

@@ -1,4 +1,4 @@
-"""`hactl job-runs` and `run-job`: show a job's runs, and start one more."""
+"""`hactl job-runs` and `run-job`: show a job's runs, or request another."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ from controller.unit.failure import NO_QUORUM, UNREACHABLE, Failure
 from dbaccessor.cli import interrupts
 
 _POLL_SECONDS = 0.5
-# A new holder needs a moment for its lease, which is not worth a warning.
+# A new holder needs a moment to claim its lease, which is not worth a warning.
 _QUIET_SECONDS = 3.0
 
 
@@ -51,13 +51,11 @@ def job_runs(
       hactl job-runs census
       hactl job-runs census --outcome failed --limit 1 --output
     """
-    found = _runs(context.obj, name=name, model=model, outcome=outcome or "", limit=limit)
+    runs = _fetch_runs(context.obj, name=name, model=model, outcome=outcome or "", limit=limit)
     lines = (
-        _lines(found, with_output)
-        if found
-        else [f"no {'matching ' if outcome else ''}runs are recorded for job {name}"]
+        _lines(runs, with_output) if runs else [f"no {'matching ' if outcome else ''}runs are recorded for job {name}"]
     )
-    output.print_result(format, {"runs": found}, lines)
+    output.print_result(format, {"runs": runs}, lines)
 
 
 def run_job(
@@ -87,30 +85,33 @@ def run_job(
     state_dir = context.obj
     seconds = None if slot is None else jobs.parse_slot(slot).timestamp()
     if wait or slot is not None:
-        _runs(state_dir, name=name, model=model, limit=1)  # A controllerd of 0.4.0 fails here. It would ignore `slot`.
+        # controllerd 0.4.0 would ignore `slot`, so fail early on it.
+        _fetch_runs(state_dir, name=name, model=model, limit=1)
     if wait and any(job.schedule == "always" for job in jobs.ask(state_dir, "/jobs", name=name, model=model)):
         raise Failure(f"job {name} has no schedule, so its run never finishes: do not wait for it")
-    found = jobs.ask(state_dir, "/jobs/run", id=secrets.token_hex(8), name=name, model=model, slot=seconds, force=force)
-    if slot is None and (failed_slot := max((job.failed_slot for job in found), default="")):
+    statuses = jobs.ask(
+        state_dir, "/jobs/run", id=secrets.token_hex(8), name=name, model=model, slot=seconds, force=force
+    )
+    if slot is None and (failed_slot := max((job.failed_slot for job in statuses), default="")):
         output.warn(f"this run has no slot; to repeat the failed run, specify the slot {failed_slot}")
     if not wait:
-        jobs.print_jobs(found, format)
+        jobs.print_jobs(statuses, format)
         return
     interrupts.describe(lambda: f"the run was requested and has not been cancelled: see `hactl job-runs {name}`")
     deadline = time.monotonic() + timeout
-    ended = [_await_run(state_dir, job, deadline) for job in found]
-    output.print_result(format, {"runs": ended}, _lines(ended, with_output=True))
-    if bad := next((run for run in ended if run.outcome != "succeeded" or run.reason), None):
-        verb = TROUBLE_VERBS[bad.outcome]
-        raise Failure(f"job {name} {verb} on controller {bad.controller}: {bad.reason}")
+    runs = [_await_run(state_dir, job, deadline) for job in statuses]
+    output.print_result(format, {"runs": runs}, _lines(runs, with_output=True))
+    if failed_run := next((run for run in runs if run.outcome != "succeeded" or run.reason), None):
+        verb = TROUBLE_VERBS[failed_run.outcome]
+        raise Failure(f"job {name} {verb} on controller {failed_run.controller}: {failed_run.reason}")
 
 
 def _await_run(state_dir: Path, job: JobStatus, deadline: float) -> RunStatus:
     explain_at = min(deadline, time.monotonic() + _QUIET_SECONDS)
     while True:
         try:
-            found = _runs(state_dir, name=job.name, model=job.model, request=job.request)
-            if found and found[0].outcome == "requested" and time.monotonic() >= explain_at:
+            runs = _fetch_runs(state_dir, name=job.name, model=job.model, request=job.request)
+            if runs and runs[0].outcome == "requested" and time.monotonic() >= explain_at:
                 explain_at = math.inf
                 _explain_wait(state_dir, job)
         except Failure as error:
@@ -118,12 +119,12 @@ def _await_run(state_dir: Path, job: JobStatus, deadline: float) -> RunStatus:
                 raise
             state = f"cannot be read ({error})"  # The run may outlive a failover, or a restart of this controller.
         else:
-            if not found:
+            if not runs:
                 causes = "it was cancelled by a pause or a restore, or picked up by a controller with an older version"
                 raise Failure(f"the run of job {job.name} is not recorded: {causes}; see `hactl jobs`")
-            if found[0].outcome not in ("requested", "running"):
-                return found[0]
-            state = "is still in progress" if found[0].outcome == "running" else "has not started yet"
+            if runs[0].outcome not in ("requested", "running"):
+                return runs[0]
+            state = "is still in progress" if runs[0].outcome == "running" else "has not started yet"
         if time.monotonic() >= deadline:
             remedy = f"it has not been cancelled, so check `hactl job-runs {job.name}` later"
             raise Failure(f"timed out, and the run of job {job.name} {state}: {remedy}")
@@ -138,18 +139,18 @@ def _explain_wait(state_dir: Path, job: JobStatus) -> None:
             output.warn(f"job {job.name} has had a run in progress since {status.running_since}")
 
 
-def _runs(state_dir: Path, **document: Any) -> list[RunStatus]:
-    answer = control_client.ask(state_dir, "POST", "/jobs/runs", document, control_client.DATABASE_SECONDS)
-    return control_client.decoded(answer, dict[str, list[RunStatus]])["runs"]
+def _fetch_runs(state_dir: Path, **document: Any) -> list[RunStatus]:
+    response = control_client.ask(state_dir, "POST", "/jobs/runs", document, control_client.DATABASE_SECONDS)
+    return control_client.decoded(response, dict[str, list[RunStatus]])["runs"]
 
 
-def _lines(found: list[RunStatus], with_output: bool) -> Iterator[str]:
+def _lines(runs: list[RunStatus], with_output: bool) -> Iterator[str]:
     head = ("MODEL", "SLOT", "ATTEMPT", "CONTROLLER", "STARTED", "ENDED", "OUTCOME")
-    first = 0 if any(run.model for run in found) else 1
-    rows = ((r.model, r.slot, str(r.attempt or ""), r.controller, r.started, r.ended, r.outcome) for r in found)
-    heading, *lines = columns(head[first:], ([cell or "-" for cell in row[first:]] for row in rows))
+    first_column = 0 if any(run.model for run in runs) else 1
+    rows = ((r.model, r.slot, str(r.attempt or ""), r.controller, r.started, r.ended, r.outcome) for r in runs)
+    heading, *lines = columns(head[first_column:], ([cell or "-" for cell in row[first_column:]] for row in rows))
     yield heading
-    for run, line in zip(found, lines, strict=True):
+    for run, line in zip(runs, lines, strict=True):
         yield line
         if run.last_slot not in ("", run.slot):
             yield f"  and all slots up to {run.last_slot}: {run.reason}"

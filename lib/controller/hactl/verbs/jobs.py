@@ -63,8 +63,8 @@ def pause_job(
 
     Interrupts any run in progress, and returns once the job's process has exited.
     """
-    found = ask(context.obj, "/jobs/pause", name=name, model=model)
-    print_jobs(_await_end(context.obj, found, "stopping", name, model), format)
+    statuses = ask(context.obj, "/jobs/pause", name=name, model=model)
+    print_jobs(_wait_while_in_state(context.obj, statuses, "stopping", name, model), format)
 
 
 def resume_job(
@@ -89,12 +89,12 @@ def move_job(
     A scheduled run that is in progress finishes first. If that takes more than 30 seconds, the command returns before
     the job has moved. The job stays on the new controller until it fails or that controller stops.
     """
-    before = {job.model: job.holder for job in ask(context.obj, "/jobs", name=name, model=model)}
-    found = ask(context.obj, "/jobs/move", id=secrets.token_hex(8), name=name, model=model, to=to)
-    found = _await_end(context.obj, found, "moving", name, model)
-    print_jobs(found, format)
-    settled = [job for job in found if job.state != "moving"]
-    if any(job.holder != to if to else job.holder == before.get(job.model) for job in settled):
+    old_holders = {job.model: job.holder for job in ask(context.obj, "/jobs", name=name, model=model)}
+    statuses = ask(context.obj, "/jobs/move", id=secrets.token_hex(8), name=name, model=model, to=to)
+    statuses = _wait_while_in_state(context.obj, statuses, "moving", name, model)
+    print_jobs(statuses, format)
+    settled = [job for job in statuses if job.state != "moving"]
+    if any(job.holder != to if to else job.holder == old_holders.get(job.model) for job in settled):
         raise Failure(f"job {name} did not stay on the target controller: check that controller's log and try again")
 
 
@@ -115,13 +115,15 @@ def job_config(
       hactl job-config census
       hactl job-config census limit=20 --file token=token.txt
     """
-    document = {"name": name, "changes": _values(settings or (), file or ())}
-    found = control_client.post(context.obj, "/jobs/config", document, dict[str, list[SettingStatus]])
+    document = {"name": name, "changes": _parse_settings(settings or (), file or ())}
+    response = control_client.post(context.obj, "/jobs/config", document, dict[str, list[SettingStatus]])
     rows = [
         (s.key, "(secret)" if s.is_secret and s.source else s.value or "", s.source or "not set")
-        for s in found["settings"]
+        for s in response["settings"]
     ]
-    output.print_result(format, found, columns(("KEY", "VALUE", "FROM"), rows) if rows else [f"{name} has no settings"])
+    output.print_result(
+        format, response, columns(("KEY", "VALUE", "FROM"), rows) if rows else [f"{name} has no settings"]
+    )
 
 
 def try_job(
@@ -152,18 +154,20 @@ def try_job(
     from controller.jobs.testing import Harness
 
     has_slot = slot is None or slot.lower() != "none"
-    given = parse_slot(slot).astimezone(datetime.UTC) if slot is not None and has_slot else None
+    parsed_slot = parse_slot(slot).astimezone(datetime.UTC) if slot is not None and has_slot else None
     interrupts.describe(lambda: "the job was stopped")
     logging.basicConfig(level=logging.INFO, format="%(levelname)s %(message)s")
-    del sys.argv[1:]  # As on a controller. A job may parse them.
+    del sys.argv[1:]  # Match a run on a controller, because a job may parse its arguments.
     try:
-        values = {key: text for key, text in _values(settings or (), file or ()).items() if text}  # KEY= unsets a key.
-        harness = Harness(_load(target), values, database)
+        values = {
+            key: text for key, text in _parse_settings(settings or (), file or ()).items() if text
+        }  # KEY= unsets a key.
+        harness = Harness(_load_job(target), values, database)
     except ValueError as error:
         raise Failure(str(error)) from error
     with harness:
         try:
-            harness.run(slot=given, has_slot=has_slot)
+            harness.run(slot=parsed_slot, has_slot=has_slot)
         except SystemExit as error:
             if error.code not in (None, 0):
                 raise Failure(f"the job called sys.exit({error.code!r})") from error
@@ -173,7 +177,7 @@ def try_job(
 
 
 def parse_slot(text: str) -> datetime.datetime:
-    """Return the time that the operator has typed. It needs an offset, because a job's time zone may not be UTC."""
+    """Parse a slot typed by the operator. It must have a UTC offset, because a job's time zone may not be UTC."""
     try:
         slot = datetime.datetime.fromisoformat(text.strip())
     except ValueError:
@@ -183,35 +187,35 @@ def parse_slot(text: str) -> datetime.datetime:
     return slot
 
 
-def _load(target: str) -> Job:
+def _load_job(target: str) -> Job:
     from controller.jobs import Job
 
-    place, _, function = target.partition(":")
-    path = Path(place).absolute()
-    if place.endswith(".py") and not path.is_file():
-        raise Failure(f"file not found: {place}")
-    folder, name = (path.parent, path.stem) if place.endswith(".py") else (Path.cwd(), place)
-    while place.endswith(".py") and (folder / "__init__.py").exists() and folder.name:
-        folder, name = folder.parent, f"{folder.name}.{name}".removesuffix(".__init__")
-    sys.path.insert(0, str(folder))
+    location, _, function = target.partition(":")
+    path = Path(location).absolute()
+    if location.endswith(".py") and not path.is_file():
+        raise Failure(f"file not found: {location}")
+    directory, name = (path.parent, path.stem) if location.endswith(".py") else (Path.cwd(), location)
+    while location.endswith(".py") and (directory / "__init__.py").exists() and directory.name:
+        directory, name = directory.parent, f"{directory.name}.{name}".removesuffix(".__init__")
+    sys.path.insert(0, str(directory))
     try:
         module = importlib.import_module(name)
     except Exception as error:
         traceback.print_exception(error)
-        raise Failure(f"{place} cannot be imported: {error}") from error
-    found = {name: value for name, value in vars(module).items() if isinstance(value, Job)}
-    if not found:
-        raise Failure(f"{getattr(module, '__file__', place)} does not define a job: decorate a function with @job")
-    if function not in found and (function or len(found) > 1):
-        raise Failure(f"specify one of these jobs: {', '.join(f'{place}:{name}' for name in found)}", USAGE)
-    return found[function] if function else next(iter(found.values()))
+        raise Failure(f"{location} cannot be imported: {error}") from error
+    jobs_by_name = {name: value for name, value in vars(module).items() if isinstance(value, Job)}
+    if not jobs_by_name:
+        raise Failure(f"{getattr(module, '__file__', location)} does not define a job: decorate a function with @job")
+    if function not in jobs_by_name and (function or len(jobs_by_name) > 1):
+        raise Failure(f"specify one of these jobs: {', '.join(f'{location}:{name}' for name in jobs_by_name)}", USAGE)
+    return jobs_by_name[function] if function else next(iter(jobs_by_name.values()))
 
 
-def _values(settings: Sequence[str], files: Sequence[str]) -> dict[str, str]:
-    if any("=" not in each for each in (*settings, *files)):
-        raise Failure("specify each setting as KEY=VALUE or --file KEY=FILE", USAGE)  # It may be a secret.
-    values = dict(each.split("=", 1) for each in settings)
-    for key, path in (each.split("=", 1) for each in files):
+def _parse_settings(settings: Sequence[str], files: Sequence[str]) -> dict[str, str]:
+    if any("=" not in pair for pair in (*settings, *files)):
+        raise Failure("specify each setting as KEY=VALUE or --file KEY=FILE", USAGE)  # Don't quote a possible secret.
+    values = dict(pair.split("=", 1) for pair in settings)
+    for key, path in (pair.split("=", 1) for pair in files):
         try:
             text = reader.decode(sys.stdin.buffer.read(), "the input") if path == "-" else reader.read(Path(path))
         except OSError as error:
@@ -223,26 +227,29 @@ def _values(settings: Sequence[str], files: Sequence[str]) -> dict[str, str]:
 
 
 def ask(state_dir: Path, target: str, **document: object) -> list[JobStatus]:
+    """Send a job request to controllerd, and return the statuses in its response."""
     if target == "/jobs":
-        answer = control_client.ask(state_dir, "POST", target, document, control_client.DATABASE_SECONDS)
-        return control_client.decoded(answer, dict[str, list[JobStatus]])["jobs"]
+        response = control_client.ask(state_dir, "POST", target, document, control_client.DATABASE_SECONDS)
+        return control_client.decoded(response, dict[str, list[JobStatus]])["jobs"]
     return control_client.post(state_dir, target, document, dict[str, list[JobStatus]])["jobs"]
 
 
-def _await_end(state_dir: Path, found: list[JobStatus], state: str, name: str, model: str) -> list[JobStatus]:
+def _wait_while_in_state(
+    state_dir: Path, statuses: list[JobStatus], state: str, name: str, model: str
+) -> list[JobStatus]:
     interrupts.describe(lambda: "the command was stored, and the controllers will still carry it out: see `hactl jobs`")
-    began = time.monotonic()
-    end = began + _SETTLE_SECONDS
-    while any(job.state == state for job in found):
-        if all(_moves_after_run(job) for job in found if job.state == state):
-            if time.monotonic() >= began + _SETTLE_SECONDS:
+    started_at = time.monotonic()
+    deadline = started_at + _SETTLE_SECONDS
+    while any(job.state == state for job in statuses):
+        if all(_moves_after_run(job) for job in statuses if job.state == state):
+            if time.monotonic() >= started_at + _SETTLE_SECONDS:
                 break
-            end = time.monotonic() + _SETTLE_SECONDS  # The move itself begins only after the run.
-        elif time.monotonic() >= end:
+            deadline = time.monotonic() + _SETTLE_SECONDS  # The move itself begins only after the run.
+        elif time.monotonic() >= deadline:
             raise Failure(f"the command was stored, but job {name} is still {state}: see `hactl jobs`")
         time.sleep(_POLL_SECONDS)
-        found = ask(state_dir, "/jobs", name=name, model=model)
-    return found
+        statuses = ask(state_dir, "/jobs", name=name, model=model)
+    return statuses
 
 
 def _moves_after_run(job: JobStatus) -> bool:
@@ -253,12 +260,14 @@ def print_jobs(found: list[JobStatus], format: Format) -> None:
     output.print_result(format, {"jobs": found}, _lines(found) if found else ["no jobs are installed"])
 
 
-def _lines(found: list[JobStatus]) -> Iterator[str]:
+def _lines(statuses: list[JobStatus]) -> Iterator[str]:
     head = ("JOB", "MODEL", "SCHEDULE", "STATE", "HOLDER", "LAST SUCCESS", "LAST FAILURE", "NEXT RUN")
-    rows = ((j.name, j.model, j.schedule, j.state, j.holder, j.last_success, j.last_failure, j.next_run) for j in found)
+    rows = (
+        (j.name, j.model, j.schedule, j.state, j.holder, j.last_success, j.last_failure, j.next_run) for j in statuses
+    )
     yield from columns(head, ([cell or "-" for cell in row] for row in rows))
     reasons = []
-    for job in found:
+    for job in statuses:
         facts = [job.reason, job.running_since and f"running since {job.running_since}"]
         if any(facts):
             reasons.append(f"{job.name}{job.model and f' of model {job.model}'}: {'; '.join(filter(None, facts))}")

@@ -1,4 +1,4 @@
-"""`hactl leases`: which controller is responsible for what."""
+"""`hactl leases`: show which controller holds each lease."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from controller.hactl.output import Format, FormatOption, columns
 from controller.unit import control_client
 from controller.unit.failure import HEALTHY, NO_QUORUM, Failure
 
-_SET = "(controllers)"
+_CONTROLLER_SET = "(controllers)"
 
 
 def leases(context: typer.Context, format: FormatOption = Format.TEXT) -> None:
@@ -25,22 +25,22 @@ def leases(context: typer.Context, format: FormatOption = Format.TEXT) -> None:
     which is at most a few seconds old. Exits with status 4 if this controller cannot currently read the leases.
     """
     body = control_client.ask(context.obj, "GET", "/leases")
-    found = control_client.decoded(body, Leases)
+    snapshot = control_client.decoded(body, Leases)
     if format is Format.JSON:
         output.print_json(msgspec.Raw(body))
     else:
         cluster = control_client.parse_status(control_client.ask(context.obj, "GET", "/status")).cluster
-        output.print_lines(*lines(found, _names(context.obj), "" if cluster is None else cluster.uuid))
-    raise typer.Exit(NO_QUORUM if found.problem else HEALTHY)
+        output.print_lines(*lines(snapshot, _fetch_model_names(context.obj), "" if cluster is None else cluster.uuid))
+    raise typer.Exit(NO_QUORUM if snapshot.problem else HEALTHY)
 
 
-def _names(state_dir: Path) -> dict[str, str]:
+def _fetch_model_names(state_dir: Path) -> dict[str, str]:
     """Return the models' names by uuid. Without a leader the result is empty, so hactl shows the uuids."""
     try:
-        found = control_client.decoded(control_client.ask(state_dir, "GET", "/models"), dict[str, tuple[Model, ...]])
+        response = control_client.decoded(control_client.ask(state_dir, "GET", "/models"), dict[str, tuple[Model, ...]])
     except Failure:
         return {}
-    return {model.uuid: model.name for model in found["models"]}
+    return {model.uuid: model.name for model in response["models"]}
 
 
 class Lease(msgspec.Struct, frozen=True, rename="kebab"):
@@ -64,20 +64,20 @@ class Leases(msgspec.Struct, frozen=True, rename="kebab"):
 
 
 def lines(found: Leases, models: Mapping[str, str], cluster_uuid: str) -> Iterator[str]:
-    """Yield what `hactl leases` prints. A free lease of a deleted model is left out: the pruner deletes it soon."""
-    names = {**models, cluster_uuid: _SET}
+    """Yield the output of `hactl leases`. Free leases of deleted models are omitted, as they will soon be pruned."""
+    names = {**models, cluster_uuid: _CONTROLLER_SET}
     # `models` is empty only if the models cannot be read. Then no model counts as deleted.
-    shown = [lease for lease in found.leases if lease.holder or lease.model in names or not models]
+    visible = [lease for lease in found.leases if lease.holder or lease.model in names or not models]
     rows = (
         (
-            names.get(lease.name, lease.name) + _of_model(lease, models),
+            names.get(lease.name, lease.name) + _model_suffix(lease, models),
             lease.namespace,
             lease.holder or "free",
             lease.token,
             datetime.datetime.fromtimestamp(lease.since, datetime.UTC).strftime("%Y-%m-%d %H:%M:%S"),
             str(lease.late_renewals),
         )
-        for lease in sorted(shown, key=lambda lease: (lease.namespace, names.get(lease.name, lease.name)))
+        for lease in sorted(visible, key=lambda lease: (lease.namespace, names.get(lease.name, lease.name)))
     )
     yield from columns(("FOR", "NAMESPACE", "HOLDER", "TOKEN", "SINCE", "LATE RENEWALS"), rows)
     if found.problem:
@@ -85,5 +85,5 @@ def lines(found: Leases, models: Mapping[str, str], cluster_uuid: str) -> Iterat
         yield f"showing the last known state: {found.problem}"
 
 
-def _of_model(lease: Lease, models: Mapping[str, str]) -> str:
+def _model_suffix(lease: Lease, models: Mapping[str, str]) -> str:
     return f" of {models[lease.model]}" if lease.namespace == "job" and lease.model in models else ""

@@ -38,23 +38,23 @@ def machines(
     Shows what each machine is waiting for and whether its agent is connected. Instances that belong to no machine are
     listed below the table.
     """
-    answer = control_client.ask(context.obj, "POST", "/machines", {"model": model}, control_client.DATABASE_SECONDS)
-    found = control_client.decoded(answer, dict[str, tuple[ListedMachine, ...]])["machines"]
-    shown = tuple(machine for machine in found if all or machine.state != "stopped")
+    response = control_client.ask(context.obj, "POST", "/machines", {"model": model}, control_client.DATABASE_SECONDS)
+    all_machines = control_client.decoded(response, dict[str, tuple[ListedMachine, ...]])["machines"]
+    visible = tuple(machine for machine in all_machines if all or machine.state != "stopped")
     head = ("MACHINE", "STATE", "INSTANCE", "ADDRESS", "AGENT", "CONTROLLER", "REASON")
     unknown = _unknown_instances(context.obj, model)
-    lines = [*columns(head, map(_row, shown))]
+    lines = [*columns(head, map(_row, visible))]
     if unknown:
         lines += ["", _UNKNOWN, *(f"  {instance.id}" for instance in unknown)]
-    output.print_result(format, {"model": model, "machines": shown, "unknown-instances": unknown}, lines)
+    output.print_result(format, {"model": model, "machines": visible, "unknown-instances": unknown}, lines)
 
 
 def _unknown_instances(state_dir: Path, model: str) -> tuple[Instance, ...] | None:
-    """Return None if they cannot be listed. The table matters most just when the provider is down."""
+    """Return the instances without a machine, or None on failure. The table matters most when the provider is down."""
     try:
         body = {"model": model}
-        answer = control_client.ask(state_dir, "POST", "/machines/unknown", body, control_client.DATABASE_SECONDS)
-        return control_client.decoded(answer, dict[str, tuple[Instance, ...]])["instances"]
+        response = control_client.ask(state_dir, "POST", "/machines/unknown", body, control_client.DATABASE_SECONDS)
+        return control_client.decoded(response, dict[str, tuple[Instance, ...]])["instances"]
     except Failure as error:
         output.warn(f"cannot list the instances that belong to no machine: {error}")
         return None
@@ -80,9 +80,9 @@ def add_machine(
       hactl add-machine
       hactl add-machine -n 3 --model staging
     """
-    # Choose the uuids here. If the answer is lost, the repeated request then adds the same machines, and no others.
+    # Choose the uuids here, so that a retry after a lost response adds the same machines instead of new ones.
     body = {"uuids": [new_uuid() for _ in range(num_machines)], "model": model, "manual": manual}
-    added = _ask(context.obj, "/machines/add", body)
+    added = _post(context.obj, "/machines/add", body)
     _print(model, added, format, "added")
     if manual and format is Format.TEXT:
         option = "" if model == CONTROLLER else f" --model {model}"
@@ -105,8 +105,8 @@ def enrol_machine(
     Examples:
       (umask 077; hactl enrol-machine 3 > agent.conf)
     """
-    answer = control_client.post(context.obj, "/machines/enrol", {"number": number, "model": model}, dict[str, str])
-    typer.echo(answer["agent-conf"], nl=False)
+    response = control_client.post(context.obj, "/machines/enrol", {"number": number, "model": model}, dict[str, str])
+    typer.echo(response["agent-conf"], nl=False)
 
 
 def remove_machine(
@@ -119,7 +119,7 @@ def remove_machine(
 
     Returns immediately, and is safe to repeat.
     """
-    _print(model, _ask(context.obj, "/machines/remove", {"numbers": numbers, "model": model}), format, "removed")
+    _print(model, _post(context.obj, "/machines/remove", {"numbers": numbers, "model": model}), format, "removed")
 
 
 def retry_provisioning(
@@ -137,7 +137,7 @@ def retry_provisioning(
       hactl retry-provisioning 3
       hactl retry-provisioning --model staging 1 2
     """
-    _print(model, _ask(context.obj, "/machines/retry", {"numbers": numbers, "model": model}), format, "retried")
+    _print(model, _post(context.obj, "/machines/retry", {"numbers": numbers, "model": model}), format, "retried")
 
 
 def controller_config(
@@ -156,29 +156,31 @@ def controller_config(
       hactl controller-config local-provider=https://10.77.0.1:17999
       hactl controller-config "local-provider-ca=$(cat ca.pem)"
     """
-    key, sets, value = setting.partition("=")
-    if sets:
-        found = control_client.post(context.obj, "/controller-config", {"key": key, "value": value}, _Settings)[
+    key, separator, value = setting.partition("=")
+    if separator:
+        settings = control_client.post(context.obj, "/controller-config", {"key": key, "value": value}, _Settings)[
             "settings"
         ]
         if key == "local-provider" and value and (warning := local.warning_for(value)):
             output.warn(warning)
     else:
-        found = control_client.get(context.obj, "/controller-config", _Settings)["settings"]
-        if key and key not in found:
-            raise Failure(f"there is no setting {key}; valid settings: {', '.join(found)}")
-        found = {k: v for k, v in found.items() if key in ("", k)}
-    lines = () if sets else found[key].splitlines() or [""] if key else columns(("KEY", "VALUE"), found.items())
-    output.print_result(format, {"settings": found}, lines)
+        settings = control_client.get(context.obj, "/controller-config", _Settings)["settings"]
+        if key and key not in settings:
+            raise Failure(f"there is no setting {key}; valid settings: {', '.join(settings)}")
+        settings = {k: v for k, v in settings.items() if key in ("", k)}
+    lines = (
+        () if separator else settings[key].splitlines() or [""] if key else columns(("KEY", "VALUE"), settings.items())
+    )
+    output.print_result(format, {"settings": settings}, lines)
 
 
-def _ask(state_dir: Path, target: str, document: dict[str, Any]) -> tuple[Machine, ...]:
+def _post(state_dir: Path, target: str, document: dict[str, Any]) -> tuple[Machine, ...]:
     return control_client.post(state_dir, target, document, dict[str, tuple[Machine, ...]])["machines"]
 
 
-def _print(model: str, found: tuple[Machine, ...], format: Format, done: str) -> None:
-    lines = (f"machine {m.number} {done}: {m.state}{f', {_reason(m)}' if _reason(m) else ''}" for m in found)
-    output.print_result(format, {"model": model, "machines": found}, lines)
+def _print(model: str, machines: tuple[Machine, ...], format: Format, action: str) -> None:
+    lines = (f"machine {m.number} {action}: {m.state}{f', {_reason(m)}' if _reason(m) else ''}" for m in machines)
+    output.print_result(format, {"model": model, "machines": machines}, lines)
 
 
 def _row(machine: ListedMachine) -> tuple[str, ...]:

@@ -21,9 +21,9 @@ _POLL_SECONDS = 0.2
 
 def models(context: typer.Context, format: FormatOption = Format.TEXT) -> None:
     """List the models."""
-    found = _models(context.obj)
-    rows = ((m.name, m.life, m.created, m.uuid) for m in found)
-    output.print_result(format, {"models": found}, columns(("MODEL", "LIFE", "CREATED", "UUID"), rows))
+    all_models = _fetch_models(context.obj)
+    rows = ((m.name, m.life, m.created, m.uuid) for m in all_models)
+    output.print_result(format, {"models": all_models}, columns(("MODEL", "LIFE", "CREATED", "UUID"), rows))
 
 
 def add_model(
@@ -38,7 +38,7 @@ def add_model(
       hactl add-model staging
       hactl add-model staging --format json
     """
-    # Choose the uuid here. If the answer is lost, the repeated request then adds the same model, and no other.
+    # Choose the uuid here, so that a retry after a lost response adds the same model instead of a new one.
     body = {"name": name, "uuid": new_uuid()}
     model = control_client.post(context.obj, "/models/add", body, Model)
     output.print_result(format, model, [f"model {model.name} added ({model.uuid})"])
@@ -63,44 +63,44 @@ def destroy_model(
     """
     if not yes and not typer.confirm(f"Destroy model {model} and everything in it?", err=True):
         raise Failure("nothing was changed")
-    dying = _begin_to_destroy(context.obj, model)
+    dying = _request_destruction(context.obj, model)
     if not wait:
         output.print_result(format, dying, [f"model {dying.name} is being destroyed"])
         return
     interrupts.describe(lambda: f"model {dying.name} is still being destroyed")
     deadline = time.monotonic() + timeout
-    while any(m.uuid == dying.uuid for m in _models(context.obj)):
+    while any(m.uuid == dying.uuid for m in _fetch_models(context.obj)):
         if time.monotonic() >= deadline:
             raise Failure(
                 f"model {dying.name} has not been destroyed yet; run `hactl engine` on each controller to see why"
             )
         time.sleep(_POLL_SECONDS)
-    output.print_result(format, _dead(dying), [f"model {dying.name} has been destroyed"])
+    output.print_result(format, _as_dead(dying), [f"model {dying.name} has been destroyed"])
 
 
-def _begin_to_destroy(state_dir: Path, name_or_uuid: str) -> Model:
-    """Begin to destroy a model, and return it.
+def _request_destruction(state_dir: Path, name_or_uuid: str) -> Model:
+    """Start destroying a model, and return it.
 
     The request names the model by uuid. Otherwise a retry could destroy a new model that has taken the same name.
     """
-    found = next((m for m in _models(state_dir) if name_or_uuid in (m.name, m.uuid)), None)
-    if found is None:
+    model = next((m for m in _fetch_models(state_dir) if name_or_uuid in (m.name, m.uuid)), None)
+    if model is None:
         raise Failure(no_such(name_or_uuid))
     try:
-        return control_client.post(state_dir, "/models/destroy", {"model": found.uuid}, Model)
+        return control_client.post(state_dir, "/models/destroy", {"model": model.uuid}, Model)
     except control_client.AfterDoubt as failure:
-        if failure.reason != no_such(found.uuid):
+        if failure.reason != no_such(model.uuid):
             raise
-        return _dead(found)  # The first request has deleted the model, and only its repetition was refused.
+        return _as_dead(model)  # The first request deleted the model, and only the retry was refused.
     except Failure as failure:
-        if str(failure) != no_such(found.uuid):
+        if str(failure) != no_such(model.uuid):
             raise
         raise Failure(no_such(name_or_uuid)) from failure
 
 
-def _dead(model: Model) -> Model:
+def _as_dead(model: Model) -> Model:
     return dataclasses.replace(model, life=DEAD)
 
 
-def _models(state_dir: Path) -> tuple[Model, ...]:
+def _fetch_models(state_dir: Path) -> tuple[Model, ...]:
     return control_client.get(state_dir, "/models", dict[str, tuple[Model, ...]])["models"]

@@ -1,4 +1,4 @@
-"""`hactl recover`: continue with the newest data when the quorum is lost for good. Works without controllerd."""
+"""`hactl recover`: continue with the newest data after a permanent loss of quorum. Works without controllerd."""
 
 from __future__ import annotations
 
@@ -60,7 +60,7 @@ def recover(
       hactl recover $dir /mnt/1 /mnt/2 --into $dir
       hactl recover $dir/aside/dqlite-… --into $dir --apply
     """
-    # Import here, so that other verbs start without loading the C library.
+    # Import here, so that other subcommands start without loading the C library.
     from dbaccessor.backup.recover import force_new_cluster
     from dbaccessor.cli import recovery
 

@@ -18,8 +18,8 @@ def spaces(context: typer.Context, format: FormatOption = Format.TEXT) -> None:
 
     Also shows the addresses that are given to agents and clients. An asterisk marks the space set in `juju-mgmt-space`.
     """
-    found = control_client.get(context.obj, "/spaces", Answer)
-    output.print_result(format, found, _lines(found))
+    response = control_client.get(context.obj, "/spaces", Answer)
+    output.print_result(format, response, _lines(response))
 
 
 def add_space(
@@ -37,8 +37,8 @@ def add_space(
       hactl add-space management 10.1.0.0/16 fd00:1::/64
       hactl controller-config juju-mgmt-space=management
     """
-    found = control_client.post(context.obj, "/spaces", {"name": name, "subnets": subnets}, Answer)
-    output.print_result(format, found, _lines(found))
+    response = control_client.post(context.obj, "/spaces", {"name": name, "subnets": subnets}, Answer)
+    output.print_result(format, response, _lines(response))
 
 
 def remove_space(
@@ -50,19 +50,19 @@ def remove_space(
 
     Its subnets return to the alpha space. The command is safe to repeat.
     """
-    found = control_client.post(context.obj, "/spaces/remove", {"name": name}, Answer)
-    output.print_result(format, found, _lines(found))
+    response = control_client.post(context.obj, "/spaces/remove", {"name": name}, Answer)
+    output.print_result(format, response, _lines(response))
 
 
-def _lines(found: Answer) -> Iterator[str]:
+def _lines(response: Answer) -> Iterator[str]:
     rows = [
-        (f"{space.name}{'*' if space.name == found.management_space else ''}", " ".join(space.subnets) or "-")
-        for space in found.spaces
+        (f"{space.name}{'*' if space.name == response.management_space else ''}", " ".join(space.subnets) or "-")
+        for space in response.spaces
     ]
     yield from columns(("SPACE", "SUBNETS"), rows)
     yield ""
-    lists = [(i, " ".join(found.agents.get(i, ())), " ".join(found.clients[i])) for i in found.clients]
+    lists = [(i, " ".join(response.agents.get(i, ())), " ".join(response.clients[i])) for i in response.clients]
     yield from columns(("CONTROLLER", "AGENTS", "CLIENTS"), lists)
-    if found.charm_space:
-        yield f"space {found.charm_space} is set by the charm's juju-mgmt-space option"
-    yield from (f"note: {note}" for note in found.notes)
+    if response.charm_space:
+        yield f"space {response.charm_space} is set by the charm's juju-mgmt-space option"
+    yield from (f"note: {note}" for note in response.notes)

@@ -33,12 +33,12 @@ Ctrl-C cancels a statement, and Ctrl-D exits the shell.
 .cluster        show the members and the leader
 .quit           exit the shell"""
 
-# hactl waits this much longer than the deadline in the request, because the answer may be on its way.
+# hactl waits this much longer than the request's deadline, because the response may still be in transit.
 _GRACE_SECONDS = 5.0
-_MAX_STATEMENT_CHARACTERS = 4 << 20  # control.socket takes no larger request.
+_MAX_STATEMENT_CHARACTERS = 4 << 20  # control.socket rejects larger requests.
 _TABLES = "SELECT type, name, tbl_name FROM sqlite_schema WHERE name NOT LIKE 'sqlite_%' ORDER BY type, name"
-# A spreadsheet takes a cell that begins with one of these for a formula. An apostrophe before it keeps it text.
-_FORMULA = ("=", "+", "-", "@", "\t", "\r", "\n", "'")
+# A spreadsheet treats a cell that starts with one of these as a formula. A leading apostrophe keeps it as text.
+_FORMULA_PREFIXES = ("=", "+", "-", "@", "\t", "\r", "\n", "'")
 
 
 class SqlFormat(enum.StrEnum):
@@ -64,7 +64,7 @@ _T = TypeVar("_T")
 
 @dataclass
 class Shell:
-    """One run of `hactl sql`: the back end that sends statements to controllerd. With `indent` 0, JSON is one line."""
+    """The `hactl sql` shell's back end, which sends statements to controllerd. With `indent` 0, JSON is one line."""
 
     rules: ClassVar[loop.Rules] = loop.Rules(
         max_statement_characters=_MAX_STATEMENT_CHARACTERS,
@@ -94,14 +94,18 @@ class Shell:
                 self.namespace = rest or self.namespace
             case ".cluster":
                 body = control_client.ask(self.state_dir, "GET", "/status")
-                found = status_view.lines(control_client.parse_status(body), datetime.datetime.now(datetime.UTC))
-                self.print_result(msgspec.Raw(body), (line.plain for line in found))
+                status_lines = status_view.lines(control_client.parse_status(body), datetime.datetime.now(datetime.UTC))
+                self.print_result(msgspec.Raw(body), (line.plain for line in status_lines))
             case ".tables":
                 _show(self, self.read(_TABLES))
             case ".ddl" | ".schema":
-                named = f" AND (name = {_literal(rest)} OR tbl_name = {_literal(rest)})" if rest else ""
-                made = self.read(f"SELECT sql FROM sqlite_schema WHERE sql IS NOT NULL{named} ORDER BY rowid")
-                self.print_result(made, (line for (sql,) in made.rows for line in f"{sql};".expandtabs().splitlines()))
+                name_filter = f" AND (name = {_literal(rest)} OR tbl_name = {_literal(rest)})" if rest else ""
+                definitions = self.read(
+                    f"SELECT sql FROM sqlite_schema WHERE sql IS NOT NULL{name_filter} ORDER BY rowid"
+                )
+                self.print_result(
+                    definitions, (line for (sql,) in definitions.rows for line in f"{sql};".expandtabs().splitlines())
+                )
             case _ if word.startswith("."):
                 raise Failure(f"unknown command {word}; .help lists all commands", USAGE)
             case _:
@@ -124,8 +128,8 @@ class Shell:
         return self._ask("POST", "/sql/write", self._request(statement) | {"apply": apply}, Outcome, changes=apply)
 
     def namespaces(self) -> Answer:
-        found = self._ask("GET", "/databases", {"deadline-seconds": self.seconds}, dict[str, list[str]])
-        return Answer(("namespace",), tuple((name,) for name in found["databases"]))
+        response = self._ask("GET", "/databases", {"deadline-seconds": self.seconds}, dict[str, list[str]])
+        return Answer(("namespace",), tuple((name,) for name in response["databases"]))
 
     def print_result(self, document: object, lines: Iterable[str]) -> None:
         output.print_result(Format.JSON if self.format is SqlFormat.JSON else Format.TEXT, document, lines, self.indent)
@@ -141,8 +145,8 @@ class Shell:
 
     def _ask(self, method: str, target: str, document: object, kind: type[_T], *, changes: bool = False) -> _T:
         seconds = self.seconds + _GRACE_SECONDS
-        answer = control_client.ask(self.state_dir, method, target, document, seconds, changes=changes)
-        return control_client.decoded(answer, kind)
+        response = control_client.ask(self.state_dir, method, target, document, seconds, changes=changes)
+        return control_client.decoded(response, kind)
 
 
 def sql(
@@ -183,7 +187,7 @@ def sql(
             _check_text(statement)
             loop.run_one(shell, statement)
         elif sys.stdin.isatty():
-            _interactive(shell)
+            _run_interactive(shell)
         else:
             shell.indent = 0
             try:
@@ -193,28 +197,28 @@ def sql(
 
 
 def _write(shell: Shell, statement: str, yes: bool) -> None:
-    tried = shell.write(statement, apply=False)
-    what = _effect(tried)
-    output.warn(f"in {shell.namespace}, as one transaction on the leader, this changes {what}: {statement.strip()}")
+    preview = shell.write(statement, apply=False)
+    effect = _describe_effect(preview)
+    output.warn(f"in {shell.namespace}, as one transaction on the leader, this changes {effect}: {statement.strip()}")
     if not yes and not (sys.stdin.isatty() and typer.confirm("commit this change?", err=True)):
         raise Failure("nothing was changed: add --yes to commit the change")
-    done = shell.write(statement, apply=True)
-    document = {"rows-affected": done.rows_affected, **({"schema": True} if done.schema else {})}
-    shell.print_result(document, [f"done: {'schema' if done.schema else _rows(done)} changed"])
+    outcome = shell.write(statement, apply=True)
+    document = {"rows-affected": outcome.rows_affected, **({"schema": True} if outcome.schema else {})}
+    shell.print_result(document, [f"done: {'schema' if outcome.schema else _format_row_count(outcome)} changed"])
 
 
-def _effect(tried: Outcome) -> str:
-    if not tried.schema:
-        return _rows(tried)
+def _describe_effect(preview: Outcome) -> str:
+    if not preview.schema:
+        return _format_row_count(preview)
     # Say "deletes", because for a schema change `rows_affected` counts only the rows of dropped tables.
-    return f"the schema and deletes {_rows(tried)}" if tried.rows_affected else "the schema"
+    return f"the schema and deletes {_format_row_count(preview)}" if preview.rows_affected else "the schema"
 
 
-def _rows(outcome: Outcome) -> str:
+def _format_row_count(outcome: Outcome) -> str:
     return "1 row" if outcome.rows_affected == 1 else f"{outcome.rows_affected} rows"
 
 
-def _interactive(shell: Shell) -> None:
+def _run_interactive(shell: Shell) -> None:
     output.print_lines("this shell is read-only; .help lists its commands")
     loop.run_terminal(shell)
     output.print_lines()
@@ -231,23 +235,23 @@ def _show(shell: Shell, answer: Answer) -> None:
 
 
 def csv(answer: Answer) -> Iterator[str]:
-    """Yield the records of RFC 4180. Only text is quoted, so 7 differs from "7", and NULL from ""."""
+    """Yield RFC 4180 records. Only strings are quoted, so 7 differs from "7", and NULL from ""."""
     for row in (answer.columns, *answer.rows):
-        yield ",".join(map(_field, row))
+        yield ",".join(map(_format_csv_field, row))
 
 
-def _field(value: object) -> str:
+def _format_csv_field(value: object) -> str:
     if not isinstance(value, str):
-        return "" if value is None else _cell(value)
-    is_formula = value.startswith(_FORMULA) or value.lstrip().startswith(_FORMULA)
+        return "" if value is None else _format_cell(value)
+    is_formula = value.startswith(_FORMULA_PREFIXES) or value.lstrip().startswith(_FORMULA_PREFIXES)
     return '"{}"'.format((f"'{value}" if is_formula else value).replace('"', '""'))
 
 
 def table(answer: Answer) -> Iterator[str]:
-    return columns(answer.columns, [[_cell(value) for value in row] for row in answer.rows], underlined=True)
+    return columns(answer.columns, [[_format_cell(value) for value in row] for row in answer.rows], underlined=True)
 
 
-def _cell(value: object) -> str:
+def _format_cell(value: object) -> str:
     match value:
         case None:
             return "NULL"

@@ -1,4 +1,4 @@
-"""`hactl status` and `hactl switchover`: how the cluster fares, and which controller leads it."""
+"""`hactl status` and `hactl switchover`: show the cluster's health, or change its leader."""
 
 from __future__ import annotations
 
@@ -51,7 +51,7 @@ def status(
       hactl status --controller prod
     """
     if not watch:
-        raise typer.Exit(_show(_ask(context.obj, controller), format, verbose))
+        raise typer.Exit(_show(_fetch_status(context.obj, controller), format, verbose))
     with contextlib.suppress(KeyboardInterrupt):
         while True:
             _refresh(context.obj, controller, format, verbose)
@@ -82,8 +82,8 @@ def switchover(
     output.print_result(format, {"result": result}, [result])
 
 
-def _ask(state_dir: Path, controller: str) -> bytes:
-    if controller or (not _is_here(state_dir) and client.is_current()):
+def _fetch_status(state_dir: Path, controller: str) -> bytes:
+    if controller or (not _has_local_controller(state_dir) and client.is_current()):
         return msgspec.json.encode(client.ask_status(controller))
     return control_client.ask(state_dir, "GET", "/status", instead=f"Or log in from this machine: {REGISTER}")
 
@@ -99,9 +99,9 @@ def _show(body: bytes, format: Format, verbose: bool, indent: int = 2) -> int:
 
 
 def _refresh(state_dir: Path, controller: str, format: Format, verbose: bool) -> None:
-    """Show the status once, as one line if it is JSON. A controller that does not answer does not end the watch."""
+    """Show the status once, on a single line if it is JSON. An unresponsive controller does not stop the watch."""
     try:
-        body: bytes | Exception = _ask(state_dir, controller)
+        body: bytes | Exception = _fetch_status(state_dir, controller)
     except (Failure, NotNow, Unavailable) as error:
         if isinstance(error, Failure) and error.code != UNREACHABLE:
             raise
@@ -115,7 +115,7 @@ def _refresh(state_dir: Path, controller: str, format: Format, verbose: bool) ->
         output.warn(str(body))
 
 
-def _is_here(state_dir: Path) -> bool:
+def _has_local_controller(state_dir: Path) -> bool:
     try:
         return control_client.is_controller(state_dir)
     except PermissionError:

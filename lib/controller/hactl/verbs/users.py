@@ -1,4 +1,4 @@
-"""`hactl users`, `add-user`, `registration`, `disable-user`, `enable-user` and `remove-user`: who can log in."""
+"""`hactl users`, `add-user`, `registration`, `disable-user`, `enable-user` and `remove-user`: manage users."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from controller.unit import control_client
 _User = Annotated[str, typer.Argument(help="The user's name.")]
 
 
-class _Opened(msgspec.Struct, frozen=True, rename="kebab"):
+class _Registration(msgspec.Struct, frozen=True, rename="kebab"):
     user: str
     registration: str
     valid_seconds: int
@@ -22,9 +22,9 @@ class _Opened(msgspec.Struct, frozen=True, rename="kebab"):
 
 def users(context: typer.Context, format: FormatOption = Format.TEXT) -> None:
     """List the users."""
-    found = control_client.get(context.obj, "/users", dict[str, list[dict[str, str]]])["users"]
-    rows = ((user["name"], user["access"], user["state"], user["created"]) for user in found)
-    output.print_result(format, {"users": found}, columns(("USER", "ACCESS", "STATE", "CREATED"), rows))
+    all_users = control_client.get(context.obj, "/users", dict[str, list[dict[str, str]]])["users"]
+    rows = ((user["name"], user["access"], user["state"], user["created"]) for user in all_users)
+    output.print_result(format, {"users": all_users}, columns(("USER", "ACCESS", "STATE", "CREATED"), rows))
 
 
 def add_user(
@@ -45,7 +45,7 @@ def add_user(
       hactl add-user ann --superuser
     """
     access = "superuser" if superuser else "login"
-    _print(control_client.post(context.obj, "/users/add", {"user": user, "access": access}, _Opened), format)
+    _print(control_client.post(context.obj, "/users/add", {"user": user, "access": access}, _Registration), format)
 
 
 def registration(
@@ -62,19 +62,19 @@ def registration(
       hactl registration
       hactl registration admin
     """
-    _print(control_client.post(context.obj, "/registration", {"user": user}, _Opened), format)
+    _print(control_client.post(context.obj, "/registration", {"user": user}, _Registration), format)
 
 
-def _print(opened: _Opened, format: Format) -> None:
+def _print(issued: _Registration, format: Format) -> None:
     if format is Format.JSON:
-        output.print_json(opened)
+        output.print_json(issued)
         return
-    hours = opened.valid_seconds // 3600
+    hours = issued.valid_seconds // 3600
     output.warn(
-        f"this string can be used once, to set the password for {opened.user} within {hours} hours: protect it "
+        f"this string can be used once, to set the password for {issued.user} within {hours} hours: protect it "
         "like a password"
     )
-    output.print_lines(opened.registration)
+    output.print_lines(issued.registration)
 
 
 def disable_user(context: typer.Context, user: _User, format: FormatOption = Format.TEXT) -> None:

@@ -1,4 +1,4 @@
-"""`hactl workers`, `install-workers` and `remove-workers`: the operator's own packages on all controllers."""
+"""`hactl workers`, `install-workers` and `remove-workers`: manage the operator's packages on all controllers."""
 
 from __future__ import annotations
 
@@ -19,8 +19,8 @@ from controller.unit.failure import Failure
 from dbaccessor.cli import interrupts
 from dbaccessor.support import natural_order
 
-# controllerd checks the import and stores the wheels before it answers.
-_ANSWER_SECONDS = 160.0
+# controllerd checks the imports and stores the wheels before it responds.
+_RESPONSE_SECONDS = 160.0
 _POLL_SECONDS = 0.5
 
 _Wait = Annotated[bool, typer.Option(help="Wait until all controllers have restarted.")]
@@ -75,21 +75,21 @@ def remove_workers(
 
 def _change(state_dir: Path, target: str, body: dict[str, Any], wait_seconds: float | None, format: Format) -> None:
     release_id = secrets.token_hex(8)
-    changed = control_client.post(state_dir, target, {"id": release_id, **body}, Changed, _ANSWER_SECONDS)
+    changed = control_client.post(state_dir, target, {"id": release_id, **body}, Changed, _RESPONSE_SECONDS)
     interrupts.describe(lambda: "the change was stored, and the controllers will still apply it: see `hactl workers`")
     rollout: Rollout = changed
     if wait_seconds is not None and changed.restarts:
-        rollout = _await_end(state_dir, rollout, release_id, wait_seconds)
+        rollout = _await_rollout(state_dir, rollout, release_id, wait_seconds)
     _print(state_dir, rollout, format)
 
 
 def _print(state_dir: Path, rollout: Rollout, format: Format) -> None:
     try:
-        with_jobs = control_client.get(state_dir, "/jobs/packages", dict[str, list[Wheel]])["packages"]
-    except Failure as error:  # This controller restarts, or has an earlier version.
-        with_jobs = []
+        job_packages = control_client.get(state_dir, "/jobs/packages", dict[str, list[Wheel]])["packages"]
+    except Failure as error:  # This controller is restarting, or runs an earlier version.
+        job_packages = []
         output.warn(f"cannot list the packages that contain jobs: {error}")
-    installed = sorted([*rollout.installed.wheels, *with_jobs], key=lambda wheel: wheel.name)
+    installed = sorted([*rollout.installed.wheels, *job_packages], key=lambda wheel: wheel.name)
     document = _document(rollout, installed)
     lines = list(_lines(rollout, installed))
     if isinstance(rollout, Changed) and rollout.next_runs:
@@ -99,9 +99,9 @@ def _print(state_dir: Path, rollout: Rollout, format: Format) -> None:
     output.print_result(format, document, lines)
 
 
-def _await_end(state_dir: Path, rollout: Rollout, release_id: str, seconds: float) -> Rollout:
-    began = time.monotonic()
-    shown = set[str]()
+def _await_rollout(state_dir: Path, rollout: Rollout, release_id: str, seconds: float) -> Rollout:
+    started_at = time.monotonic()
+    printed_lines = set[str]()
     while True:
         if rollout.rejection is not None and rollout.rejection.release.id == release_id:
             raise Failure(f"{rollout.rejection}; all controllers keep {rollout.installed}")
@@ -113,17 +113,17 @@ def _await_end(state_dir: Path, rollout: Rollout, release_id: str, seconds: floa
         summary = "; ".join(f"controller {i}: {state}" for i, state in pending.items())
         if all(rollout.controllers[i].has_failed for i in pending):
             raise Failure(f"{rollout.installed} is installed, but {summary}")
-        if time.monotonic() - began >= seconds:
+        if time.monotonic() - started_at >= seconds:
             raise Failure(f"the change was stored but has not completed after {seconds:g} s: {summary}")
         for line in (f"controller {i}: {state}" for i, state in pending.items() if state != "waits for its turn"):
-            if line not in shown:
-                shown.add(line)
+            if line not in printed_lines:
+                printed_lines.add(line)
                 output.warn(line)
         time.sleep(_POLL_SECONDS)
         try:
             rollout = control_client.get(state_dir, "/workers", Rollout)
         except Failure:
-            continue  # This controller restarts too.
+            continue  # This controller also restarts during the rollout.
 
 
 def _states(rollout: Rollout) -> dict[str, str]:

@@ -36,7 +36,7 @@ def short() -> Iterator[Path]:
 
 
 @pytest.mark.parametrize("sent", [(), (512,), (512, 1 << 20)])
-def test_torn_backup_names_the_journal_and_leaves_no_file(short: Path, tmp_path: Path, sent: tuple[int, ...]):
+def test_truncated_backup_points_to_the_journal_and_leaves_no_file(short: Path, tmp_path: Path, sent: tuple[int, ...]):
     def torn(_: bytes) -> unix_http.Response:
         def parts() -> Iterator[bytes]:
             yield from (bytes(size) for size in sent)
@@ -149,7 +149,7 @@ def test_dry_run_names_the_leaders_databases_that_the_backup_lacks(short: Path, 
     assert document["removed"] == ["app-blog"]
 
 
-def test_dry_run_says_what_stays_if_the_clusters_databases_are_unknown(tmp_path: Path):
+def test_dry_run_reports_what_is_kept_if_the_clusters_databases_are_unknown(tmp_path: Path):
     file = small_archive(tmp_path / "b.tar", names=("app-shop",), left_out=("app-blog",))
 
     done = CliRunner().invoke(app, ["restore", str(file), "--into", str(tmp_path / "state"), "--dry-run"])

@@ -1,4 +1,4 @@
-"""controller.cli: hactl against a real unix socket that answers as controllerd does."""
+"""controller.cli: hactl against a real Unix socket that responds like controllerd."""
 
 from __future__ import annotations
 
@@ -57,7 +57,7 @@ def state_dir() -> Iterator[Path]:
 
 @contextlib.contextmanager
 def controllerd(state_dir: Path, body: bytes, code: int = 200) -> Iterator[list[str]]:
-    """Answer every GET on control.socket with `body`; yield the list of targets that were asked for."""
+    """Respond to every GET on control.socket with `body`. Yield the list of requested targets."""
     asked: list[str] = []
 
     class Handler(http.server.BaseHTTPRequestHandler):
@@ -104,7 +104,7 @@ def test_status_asks_control_socket_once_and_prints_whole_lines(state_dir: Path)
     assert "\x1b" not in done.stdout
 
 
-def test_directory_and_database_may_be_spelt_as_for_the_command_dbaccessor(state_dir: Path):
+def test_directory_and_database_arguments_match_the_dbaccessor_command(state_dir: Path):
     with controllerd(state_dir, status_document()) as asked:
         status = hactl("status", state_dir, "-v")
         sql = hactl("sql", state_dir, "--database", "shop", ".cluster")
@@ -138,7 +138,7 @@ def test_no_daemon_is_exit_5_and_names_the_socket(state_dir: Path):
 def test_status_uses_the_api_only_without_a_local_controller(
     state_dir: Path, monkeypatch: pytest.MonkeyPatch, left: tuple[str, ...]
 ):
-    """A registered user has a current controller. Status asks it only on a machine without a local controller."""
+    """A registered user has a current controller, which `status` queries only if there is no local one."""
     asked: list[str] = []
 
     def ask(name: str) -> dict[str, Any]:
@@ -156,7 +156,7 @@ def test_status_uses_the_api_only_without_a_local_controller(
 
 
 @pytest.mark.parametrize(("body", "code"), [(b"not json", 200), (b"no such request", 404)])
-def test_invalid_status_answer_is_exit_1(state_dir: Path, body: bytes, code: int):
+def test_invalid_status_response_is_exit_1(state_dir: Path, body: bytes, code: int):
     with controllerd(state_dir, body, code):
         done = hactl("--state-dir", state_dir, "status")
 
@@ -169,7 +169,7 @@ def test_usage_errors_are_exit_2(state_dir: Path):
     assert hactl("no-such-verb").returncode == 2
 
 
-def test_help_has_one_whole_line_for_each_verb_and_fits_80_columns():
+def test_help_has_one_whole_line_for_each_subcommand_and_fits_80_columns():
     shown = CliRunner().invoke(app, ["--help"], terminal_width=80).stdout.splitlines()
 
     for purpose, verbs in VERBS.items():
@@ -187,8 +187,8 @@ def test_unencrypted_provider_is_set_with_a_warning(monkeypatch: pytest.MonkeyPa
     assert (done.exit_code, "are sent unencrypted" in done.stderr) == (0, warns)
 
 
-def test_no_verb_needs_a_secret_among_its_arguments():
-    """Every account on the machine can read them. `register STRING` is an old form, which hides the string."""
+def test_no_subcommand_needs_a_secret_in_its_arguments():
+    """Every account on the machine can read arguments. `register STRING` is an old form, and masks the string."""
     verbs = get_command(app).commands  # type: ignore[attr-defined]
     words = re.compile("password|secret|registration string|private key", re.IGNORECASE)
     taking = {name for name, verb in verbs.items() for p in verb.params if words.search(f"{p.name} {p.help}")}
@@ -198,7 +198,7 @@ def test_no_verb_needs_a_secret_among_its_arguments():
 
 
 @pytest.mark.parametrize("verb", [verb for verbs in VERBS.values() for verb in verbs])
-def test_the_help_of_each_verb_fits_80_columns(verb: Callable[..., None]):
+def test_help_of_each_subcommand_fits_80_columns(verb: Callable[..., None]):
     done = CliRunner().invoke(app, [verb.__name__.replace("_", "-"), "--help"], terminal_width=80)
 
     assert done.exit_code == 0
@@ -214,7 +214,7 @@ def test_usage_says_hactl_when_run_as_a_module():
 
 
 @pytest.mark.parametrize(("words", "offered"), [("hactl inst", "install-workers"), ("hactl status --wa", "--watch")])
-def test_bash_completes_verbs_and_options(words: str, offered: str):
+def test_bash_completes_subcommands_and_options(words: str, offered: str):
     asked = {"_HACTL_COMPLETE": "complete_bash", "COMP_WORDS": words, "COMP_CWORD": str(words.count(" "))}
 
     done = preloaded.Run("controller.cli", [], preloaded.environment(**asked)).end(60)
@@ -222,7 +222,7 @@ def test_bash_completes_verbs_and_options(words: str, offered: str):
     assert done.stdout.split() == [offered]
 
 
-def test_watch_outlasts_a_restart_of_controllerd_and_ends_at_control_c(monkeypatch: pytest.MonkeyPatch):
+def test_watch_survives_a_restart_of_controllerd_and_stops_on_ctrl_c(monkeypatch: pytest.MonkeyPatch):
     body = json.dumps({"state": "starting"}).encode()
     answers = iter([(200, body), unix_http.ConnectionLost("it ended"), (200, body), KeyboardInterrupt()])
 

@@ -80,7 +80,7 @@ def test_failed_workers_are_degraded_and_waiting_ones_are_not(manifolds: Any, pl
     assert engine.exit_code(parsed(manifolds, plugins=plugins)) == code
 
 
-def test_instances_that_a_provisioner_spares_are_named():
+def test_instances_that_a_provisioner_keeps_are_listed():
     report = parsed(in_models(**{"compute-provisioner": manifold(calls=0, spared={"uuid-1": "i-7", "uuid-2": "i-9"})}))
 
     (line,) = [line for line in engine.lines(report, NOW) if "compute-provisioner" in line]

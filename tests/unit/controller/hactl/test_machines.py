@@ -1,4 +1,4 @@
-"""What `hactl machines` says about instances that belong to no machine."""
+"""What `hactl machines` shows for instances that don't belong to any machine."""
 
 import tempfile
 from pathlib import Path
@@ -21,7 +21,7 @@ from controller.unit import unix_http
         ),
     ],
 )
-def test_unknown_instances_follow_the_table_which_needs_no_provider(status, answer, said):
+def test_unknown_instances_are_listed_below_the_table_which_works_without_the_provider(status, answer, said):
     machines = b'{"machines": [{"uuid": "m", "number": 0, "state": "started", "instance": "ha-known"}]}'
     routes = {
         ("POST", "/machines"): lambda _: (200, "application/json", machines),

@@ -21,7 +21,7 @@ from fakes.sqlite_database import SqliteDatabase
 from samples.statuses import typed
 
 
-def test_csv_keeps_text_apart_from_numbers_nulls_and_formulas():
+def test_csv_distinguishes_strings_from_numbers_nulls_and_formulas():
     rows = ((7, "7"), (None, ""), (-1.5, 'a "b",\nc'), ({"blob": "00"}, "=1+1"), (" @x", "'y"))
 
     assert list(sql.csv(Answer(("n", "-t"), rows))) == [
@@ -67,7 +67,7 @@ def test_shell_discards_pending_input_on_ctrl_c_an_error_and_ctrl_d(monkeypatch)
     monkeypatch.setattr("builtins.input", keyboard)
     monkeypatch.setattr("controller.unit.unix_http.request", request)
 
-    sql._interactive(sql.Shell(Path("/nowhere"), "controller", sql.SqlFormat.TEXT, 10, 1.0, False))
+    sql._run_interactive(sql.Shell(Path("/nowhere"), "controller", sql.SqlFormat.TEXT, 10, 1.0, False))
 
     assert asked == ["SELECT 1;"]
     assert list(typed) == []
@@ -159,7 +159,7 @@ ANSWERS: dict[str, object] = {
 
 @pytest.fixture
 def ask(monkeypatch: pytest.MonkeyPatch) -> Callable[..., str]:
-    """Run hactl sql --format json beside a controllerd that answers everything, and return what it prints."""
+    """Run hactl sql --format json against a fake controllerd that accepts every request, and return the output."""
 
     def request(path: Path, method: str, target: str, body: bytes, timeout_seconds: float) -> tuple[int, bytes]:
         return 200, json.dumps(ANSWERS[target], indent=4).encode()

@@ -1,4 +1,4 @@
-"""hactl stops the service of its unit while it replaces the data, and hooks cannot start it meanwhile."""
+"""hactl stops its unit's service while it replaces the data, and hooks cannot start it in the meantime."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from controller.unit import hold
 
 
 class Unit:
-    """A state directory that is a unit's, and a systemctl that records its calls."""
+    """A unit's state directory, and a systemctl that records its calls."""
 
     def __init__(self, folder: Path, monkeypatch: pytest.MonkeyPatch) -> None:
         self.state_dir = folder / "state"

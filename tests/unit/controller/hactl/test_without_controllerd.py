@@ -1,4 +1,4 @@
-"""hactl without a reachable controllerd: each verb gives the reason, the remedy and the documented exit code."""
+"""hactl without a reachable controllerd: each subcommand gives the reason, the remedy and the documented exit code."""
 
 from __future__ import annotations
 
@@ -71,7 +71,7 @@ def hactl(state_dir: Path, words: str) -> Result:
 
 
 @pytest.mark.parametrize("words", [*ON_A_CONTROLLER, "status"])
-def test_on_a_machine_without_a_controller_a_verb_says_where_to_run_it(place: Path, words: str):
+def test_subcommand_on_a_machine_without_a_controller_explains_where_to_run_it(place: Path, words: str):
     done = hactl(place / "none", words)
 
     assert done.exit_code == 5
@@ -82,7 +82,7 @@ def test_on_a_machine_without_a_controller_a_verb_says_where_to_run_it(place: Pa
 
 @pytest.mark.parametrize("words", ["status", "status --watch"])
 @pytest.mark.parametrize("content", [b"controllers: [", b"controllers: 7", b"\xff\xfe\0"])
-def test_away_from_a_controller_status_names_a_store_that_is_not_valid(place: Path, words: str, content: bytes):
+def test_status_without_a_local_controller_reports_an_invalid_client_store(place: Path, words: str, content: bytes):
     (place / "data").mkdir()
     (place / "data" / "controllers.yaml").write_bytes(content)
 
@@ -92,7 +92,7 @@ def test_away_from_a_controller_status_names_a_store_that_is_not_valid(place: Pa
 
 
 @pytest.mark.parametrize("words", [*ON_A_CONTROLLER, "status"])
-def test_where_controllerd_is_stopped_a_verb_names_the_service(place: Path, words: str):
+def test_subcommand_names_the_service_if_controllerd_is_stopped(place: Path, words: str):
     (place / "controller.conf").touch()
 
     done = hactl(place, words)
@@ -103,7 +103,7 @@ def test_where_controllerd_is_stopped_a_verb_names_the_service(place: Path, word
 
 @pytest.mark.skipif(os.geteuid() != 0, reason="only root can become another user")
 @pytest.mark.parametrize("words", [*ON_A_CONTROLLER, "status", "recover", "recover --apply", "restore /dev/null"])
-def test_without_root_on_a_controller_a_verb_asks_for_sudo(place: Path, words: str):
+def test_subcommand_without_root_on_a_controller_suggests_sudo(place: Path, words: str):
     (place / "unit").mkdir(mode=0o700)
     os.seteuid(65534)
     try:
@@ -117,7 +117,7 @@ def test_without_root_on_a_controller_a_verb_asks_for_sudo(place: Path, words: s
 
 
 @pytest.mark.skipif(os.geteuid() != 0, reason="only root can become another user")
-def test_without_root_on_a_controller_a_registered_user_asks_over_the_api(place: Path, monkeypatch: pytest.MonkeyPatch):
+def test_registered_user_without_root_on_a_controller_uses_the_api(place: Path, monkeypatch: pytest.MonkeyPatch):
     (place / "unit").mkdir(mode=0o700)
     monkeypatch.setattr(client, "is_current", lambda: True)
     monkeypatch.setattr(client, "ask_status", lambda *_: {"state": "waiting", "reason": "asked over the API"})
@@ -149,14 +149,14 @@ def test_unreachable_registered_controller_is_exit_5(place: Path, monkeypatch: p
     assert has_facts(done.stderr, "log in", "prod", "127.0.0.1:1", "connection refused")
 
 
-def test_a_wrong_registration_string_is_refused_before_a_password_is_asked_for(place: Path):
+def test_invalid_registration_string_is_refused_before_the_password_prompt(place: Path):
     done = CliRunner().invoke(app, ["register", "hello"], input="")
 
     assert (done.exit_code, "hac1_" in done.stderr) == (1, True)
 
 
 @pytest.mark.parametrize(("password", "warns"), [("seven 7", True), ("eight  8", False)])
-def test_a_short_new_password_is_taken_with_a_warning(
+def test_short_new_password_is_accepted_with_a_warning(
     place: Path, monkeypatch: pytest.MonkeyPatch, password: str, warns: bool
 ):
     monkeypatch.setattr(client, "PACE", Pace(interval=0.1, attempt=0.5, total=0.5))
@@ -176,7 +176,7 @@ def test_a_short_new_password_is_taken_with_a_warning(
 
 
 @pytest.mark.parametrize("words", [*ON_A_CONTROLLER, "status"])
-def test_on_a_blocked_unit_a_verb_points_to_juju_status(place: Path, monkeypatch: pytest.MonkeyPatch, words: str):
+def test_subcommand_on_a_blocked_unit_points_to_juju_status(place: Path, monkeypatch: pytest.MonkeyPatch, words: str):
     monkeypatch.setenv("HA_CONTROLLER_STATE_DIR", str(place))
     monkeypatch.setenv("HA_CONTROLLER_UNIT", "controller/1")
 
