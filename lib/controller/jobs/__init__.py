@@ -2,9 +2,9 @@
 
 An operator marks a function with `job`, and installs it as a wheel. docs/how-to/run-a-job.md shows how.
 
-Each run has two processes of its own, and this package is their code. The `supervisor` enforces the run's limits, and
-starts the `runner`, which calls the function. `controller.scheduler` is the part in controllerd that decides when a job
-runs. `messages` has the protocol between the three.
+Each run has two processes of its own, and this package contains their code. The `supervisor` enforces the run's limits
+and starts the `runner`, which calls the function. In controllerd, `controller.scheduler` decides when a job runs.
+`messages` defines the protocol between the three.
 
 These two processes may import only the standard library and our own code. Any other package on their path belongs to
 the job, in the version that the job has chosen. Only `schedule`, `cron` and `testing` run elsewhere, and are exempt.

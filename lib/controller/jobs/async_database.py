@@ -16,14 +16,14 @@ from dbaccessor.dqlite.protocol.results import Result
 from dbaccessor.sql.parameters import Parameters
 from dbaccessor.sql.rows import Row, Rows
 
-# At most this many statements run at once outside a transaction. Further ones wait.
+# The maximum number of concurrent statements outside a transaction. Any others wait.
 _MAX_CONNECTIONS: Final = 16
 
 _T = TypeVar("_T")
 
 
 class _Statements:
-    """The methods that both a database and a transaction have. They raise the errors of `dbaccessor.dbapi`.
+    """The methods shared by a database and a transaction. They raise the errors of `dbaccessor.dbapi`.
 
     `controller.jobs.run` recognizes a forgotten `await` by the name of this class in Python's warning.
     """
@@ -57,7 +57,7 @@ class _Statements:
 
 
 class AsyncTransaction(_Statements):
-    """One connection with its thread. The database also borrows such objects for statements outside a transaction.
+    """A connection and its thread. The database also borrows these objects for statements outside a transaction.
 
     Because there is only one thread, the calls run in order, even if the task that made one of them was cancelled.
     """
@@ -78,7 +78,7 @@ class AsyncTransaction(_Statements):
 
 
 class AsyncDatabase(_Statements):
-    """A job's database for coroutines. Each statement is committed by itself, except in `transaction`."""
+    """A job's database for coroutines. Outside `transaction`, each statement is committed automatically."""
 
     def __init__(self, connect: Callable[[], Connection]) -> None:
         self._connect = connect

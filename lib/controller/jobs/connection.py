@@ -1,7 +1,7 @@
 """The DB-API connection through which a job uses its database.
 
-It is the ordinary connection of `dbaccessor.dbapi`, with another session below it. A job has no key to the cluster, so
-that session cannot dial the leader. Instead, it passes each step of a transaction to a `Channel`.
+It is the ordinary `dbaccessor.dbapi` connection on top of a different session. A job has no key for the cluster, so its
+session cannot dial the leader. Instead, it passes each step of a transaction to a `Channel`.
 """
 
 from __future__ import annotations
@@ -57,7 +57,7 @@ class JobSession:
         self.lock_seconds: float | None = None
         """This has no effect, because controllerd queues the transactions of a job."""
         self.uncommitted: set[object] = set()
-        """All sessions of a run share this set. It has a mark for each one with writes that are not committed yet."""
+        """Shared by all of a run's sessions. It contains a marker for each session that has uncommitted writes."""
         self._channel = channel
         self._mark = object()
 
@@ -73,7 +73,7 @@ class JobSession:
     def begin(self) -> None:
         if self.transaction.is_open:
             raise errors.Refused("cannot start a transaction within a transaction", code=errors.ERROR)
-        if self.transaction.is_sent:  # An exception has interrupted the end of the last transaction.
+        if self.transaction.is_sent:  # An exception interrupted the end of the previous transaction.
             self.abandon()
         self.transaction = _Transaction(is_open=True)
 
@@ -95,7 +95,7 @@ class JobSession:
             self._end("rollback")
 
     def abandon(self) -> None:
-        # One line, so that an exception cannot come between the two.
+        # A single statement, so that an exception cannot come between the two assignments.
         self.transaction.is_open = self.transaction.is_sent = False
         self._channel.close()
 

@@ -1,4 +1,4 @@
-"""Translates a cron expression and a time zone, as people write them, into the spelling of cronsim and zoneinfo. Pure.
+"""Translates cron expressions and time zones, as people write them, into the syntax of cronsim and zoneinfo.
 
 Operators paste expressions from other schedulers, whose dialects differ. This module accepts each spelling that has
 only one possible meaning. `cron_advice` explains the others.
@@ -63,7 +63,7 @@ class Field:
         return word
 
     def _expand_wrapping_range(self, term: str) -> str:
-        """Turn a range that passes the field's end, such as SAT-SUN or 22-2, into a list. Leave other terms alone."""
+        """Expand a range that wraps around, such as SAT-SUN or 22-2, into a list. Leave other terms alone."""
         match = _RANGE.fullmatch(term)
         if match is None:
             return term
@@ -76,7 +76,7 @@ class Field:
         return ",".join(self._format_value(value) for value in values[::step])
 
     def _parse_value(self, word: str) -> int | None:
-        """Return the value of a number or of a name with three letters, or None if this field has no such value."""
+        """Return the value of a number or a three-letter name, or None if this field has no such value."""
         if word.isdecimal():
             number = int(word)
             return number if number in self.values or number == _SUNDAY_AS_SEVEN else None
@@ -129,7 +129,7 @@ def is_accepted(text: str) -> bool:
 
 
 def explain(text: str) -> str:
-    """Return the meaning of an accepted expression in English words."""
+    """Return a plain English description of an accepted expression."""
     return CronSim(text, _ANY_TIME).explain()
 
 
@@ -160,14 +160,14 @@ def zone_name(text: str) -> str:
     """Return the name of a time zone as zoneinfo spells it. Case does not matter. Raises ValueError."""
     with contextlib.suppress(KeyError, ValueError, OSError):
         return zoneinfo.ZoneInfo(text).key
-    wanted = "_".join(text.lower().split())
+    key = "_".join(text.lower().split())
     zones = {name.lower(): name for name in sorted(zoneinfo.available_timezones())}
     zones["z"] = "UTC"
-    if wanted in zones:
-        return zones[wanted]
+    if key in zones:
+        return zones[key]
     advice = f"{text!r} is not a valid time zone: use a location, such as"
-    if wanted.isidentifier():  # It may be a city without its continent.
+    if key.isidentifier():  # It may be a city without its continent.
         for lowercase_name, name in zones.items():
-            if lowercase_name.endswith(f"/{wanted}"):
+            if lowercase_name.endswith(f"/{key}"):
                 raise ValueError(f"{advice} {name!r}")
     raise ValueError(f"{advice} 'Europe/Berlin'; an offset or abbreviation does not specify when the clocks change")

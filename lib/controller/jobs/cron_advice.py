@@ -1,4 +1,4 @@
-"""Recognizes cron expressions that are wrong or easy to misread, and tells the operator what to write instead. Pure."""
+"""Recognizes cron expressions that are wrong or easy to misread, and tells the operator what to write instead."""
 
 from __future__ import annotations
 
@@ -14,13 +14,13 @@ _AMBIGUOUS_ZONES: Final = {
     "MST": "it has no daylight saving time; write 'America/Denver', or 'America/Phoenix' for UTC-7 all year",
     "localtime": "it may differ between controllers; use a location, such as 'Europe/Berlin'",
 }
-# This tells a sixth or seventh field from the command that follows the five fields in a line of a crontab.
+# Distinguishes a sixth or seventh field from the command that follows the five fields in a crontab line.
 _LOOKS_LIKE_A_FIELD: Final = re.compile(r"[\d*?][\d*?,/#L-]*|[A-Za-z]{3}([,#-].*)?")
 _RANDOM_TIME: Final = re.compile(r"\bH\b|~")  # Jenkins writes H, and OpenBSD writes ~.
 
 
 def problem(text: str, zone: str) -> str | None:
-    """Return why an expression may not mean what its author meant, with the remedy, or None if nothing shows that.
+    """Return why an expression may not mean what its author intended, with a remedy, or None if it looks fine.
 
     `text` and `zone` must have been translated by `cron`.
     """
@@ -57,7 +57,7 @@ def _field_problem(field: cron.Field, word: str) -> str | None:
 
 
 def _explain_extra_fields(words: list[str]) -> str:
-    """Return the message for six or seven fields. It offers the five fields for each way in which they can be read."""
+    """Return the message for an expression with six or seven fields, with a five-field form for each reading."""
     readings = {}
     if words[0].isdecimal():
         readings["the first field is seconds, as in Spring and Quartz"] = words[1:6]

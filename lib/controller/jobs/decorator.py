@@ -1,4 +1,4 @@
-"""The decorator `job`, which checks its arguments, and attaches them to a function as the job's `Definition`."""
+"""The `job` decorator, which validates its arguments and attaches them to a function as the job's `Definition`."""
 
 from __future__ import annotations
 
@@ -132,7 +132,7 @@ def _to_seconds(argument_name: str, duration: object) -> float | None:
 
 
 def _read_patches(schema: str | Sequence[str] | Path) -> tuple[tuple[str, str], ...]:
-    """Return the file name and the SQL of each patch. A patch that is given as a text gets a numbered name."""
+    """Return the file name and SQL of each patch. A patch given as a string gets a numbered name."""
     if isinstance(schema, Path):
         from dbaccessor.support.text import reader
 

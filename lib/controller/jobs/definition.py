@@ -1,6 +1,6 @@
-"""The definition of a job: its schedule, schema, settings and limits, as its author has declared them. Pure.
+"""A job's definition: the schedule, schema, settings and limits that its author declared.
 
-controllerd stores definitions as JSON, and other versions read them. So the names of the fields must not change.
+controllerd stores definitions as JSON, which other versions also read, so field names must not change.
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ _MAX_SECONDS: Final = 10 * 366 * _DAY_SECONDS
 
 @dataclass(frozen=True)
 class Definition:
-    """The arguments of the decorator `job`. The constructor raises ValueError if they do not fit together.
+    """The arguments of the `job` decorator. The constructor raises ValueError if they are invalid or inconsistent.
 
     `patches` has the file name and the SQL of each schema patch. `settings` maps each key to its default, or to None if
     the operator must set it. `secrets` are further keys, which have no default and are never shown.
@@ -81,15 +81,15 @@ class Definition:
             if spellings.count(hyphenated(key)) > 1:
                 raise ValueError(f"the setting {key} is declared twice")
         for key, default in self.settings.items():
-            is_beyond_json = isinstance(default, float) and not math.isfinite(default)
-            if is_beyond_json or type(default) not in (str, int, float, bool, type(None)):
+            is_non_finite = isinstance(default, float) and not math.isfinite(default)
+            if is_non_finite or type(default) not in (str, int, float, bool, type(None)):
                 raise ValueError(
                     f"the default for {key} must be a string, a number or a bool, or None for a required setting"
                 )
 
     @property
     def is_scheduled(self) -> bool:
-        """Whether the job runs at certain times. Any other job runs all the time, and is restarted when it ends."""
+        """Whether the job has a schedule. Any other job runs continuously, and is restarted when it exits."""
         return self.every_seconds is not None or self.cron is not None
 
     @property
@@ -137,7 +137,7 @@ class Definition:
 
 
 def hyphenated(name: str) -> str:
-    """Return a name with hyphens for underscores. Operators type that form, because Juju's secrets allow no other."""
+    """Replace underscores with hyphens. Operators use this form, because Juju's secrets allow no other."""
     return name.replace("_", "-")
 
 
@@ -158,7 +158,7 @@ def _parse_int(key: str, text: str) -> int:
 def _parse_float(key: str, text: str) -> float:
     with contextlib.suppress(ValueError):
         number = float(text)
-        # NaN differs from itself. The setting would seem to change all the time, and each change restarts the job.
+        # NaN is not equal to itself, so the setting would always appear changed, and each change restarts the job.
         if not math.isnan(number):
             return number
     raise ValueError(f"the setting {key} must be a number")

@@ -1,4 +1,4 @@
-"""Collects what a run prints: masks its secrets, writes each line to the journal, and keeps the end for `job-runs`."""
+"""Collects a run's output: masks its secrets, writes each line to the journal, and keeps the tail for `job-runs`."""
 
 from __future__ import annotations
 
@@ -49,7 +49,7 @@ class JobLog:
             self._add("\n")
 
     def append(self, lines: Iterable[str], priority: int) -> None:
-        """Add the supervisor's own lines, with a priority of the journal. Call this only after `finish`."""
+        """Add the supervisor's own lines at the given journal priority. Call this only after `finish`."""
         for line in lines:
             self._add(f"{self._redactor.redact(line)}\n", priority)
 

@@ -1,4 +1,4 @@
-"""Writes the lines of a job's output to systemd's journal, or to standard error if systemd does not collect that."""
+"""Writes a job's output lines to systemd's journal, or to standard error if that is not connected to the journal."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from typing import Final
 
 from dbaccessor.support.sanitize import plain
 
-# These are the priorities of syslog.
+# Syslog priorities.
 CRITICAL: Final = 2
 ERROR: Final = 3
 WARNING: Final = 4
@@ -36,14 +36,14 @@ class Journal:
         self._is_in_traceback = False
 
     def write(self, line: str, priority: int | None = None) -> None:
-        """Write one line. Without a `priority`, it gets that of the log level with which it begins."""
+        """Write one line. Without a `priority`, it is inferred from the log level at the start of the line."""
         message = f"{_timestamp()} {self._title}: {plain(line.rstrip())}\n"
         if self._uses_journal:
             entry = f"{self._fields}PRIORITY={priority or self._guess_priority(line)}\nMESSAGE={message}"
             with contextlib.suppress(OSError), socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as journal:
                 journal.sendto(entry.encode(), _SOCKET)
                 return
-        with contextlib.suppress(OSError):  # A full disk must not end the run.
+        with contextlib.suppress(OSError):  # A full disk must not fail the run.
             os.write(_STDERR, message.encode())
 
     def _guess_priority(self, line: str) -> int:
@@ -60,7 +60,7 @@ class Journal:
 
 
 def _is_stderr_the_journal() -> bool:
-    """systemd sets JOURNAL_STREAM to the device and the inode of the stream that it has connected to the journal."""
+    """Return whether standard error is the journal stream, whose device and inode systemd puts in JOURNAL_STREAM."""
     stderr = os.fstat(_STDERR)
     return os.environ.get("JOURNAL_STREAM") == f"{stderr.st_dev}:{stderr.st_ino}"
 

@@ -2,14 +2,15 @@
 
 **controllerd and the supervisor** share a Unix socket, which is the supervisor's standard input. controllerd first
 sends one byte with two file descriptors: a file that contains the `Order`, and the dial socket. It then sends lines,
-each with a new deadline or with `STOP`. The supervisor answers with one `Ending` when all of the job's processes are
+each with a new deadline or with `STOP`. The supervisor responds with one `Ending` when all of the job's processes are
 gone.
 
-**The dial socket** lets the job open connections to its database. For each, the job creates a pair of sockets, and
-sends one of them to controllerd over the dial socket. So controllerd has no address that another process could dial.
+**The dial socket** lets the job open connections to its database. For each connection, the job creates a socket pair
+and sends one end to controllerd over the dial socket. This way, controllerd has no address that another process could
+dial.
 
 **On such a connection**, the job sends one line for each step of a transaction (`controller.jobs.connection`).
-controllerd answers with lines that contain rows, and then with one line that has the result or the error.
+controllerd responds with lines that contain rows, and then with one line that has the result or the error.
 
 The messages are JSON rather than pickles, because controllerd must not trust what it reads from a job. During a
 refresh, the processes may have different versions, so the names of fields must not change.
@@ -28,8 +29,8 @@ from typing import Any, Final, Literal
 from controller.jobs.definition import DEFAULT_MEMORY_MIB
 
 STOP: Final = b"stop\n"
-# The supervisor sends this before the `Ending` if a scheduled run has succeeded, but its process has not ended yet.
-# It is white space, so a controllerd that does not know it reads it as part of the `Ending`'s JSON.
+# The supervisor sends this before the `Ending` if a scheduled run has succeeded but its process has not exited yet. It
+# is whitespace, so an older controllerd reads it as part of the `Ending`'s JSON.
 RETURNED: Final = b" "
 # A job has this long between SIGTERM and SIGKILL, unless its lease ends first.
 GRACE_SECONDS: Final = 3.0
@@ -46,7 +47,7 @@ class Order:
     - `entry_points`: the `MODULE:FUNCTION` of each job, by the job's name
     - `name`: the job to run. Without a name, the order is the trial of a new package: the process only imports the
       entry points, and returns their definitions as its result.
-    - `hidden`: the texts that must not appear in any log
+    - `hidden`: the strings that must not appear in any log
     - `environment`: additional environment variables
     - `timeout_seconds` and `memory_mib`: the limits that the supervisor enforces
 
@@ -71,14 +72,14 @@ class Order:
     def ends_at_return(self) -> bool:
         """Whether the run has succeeded when the function returns.
 
-        That is true of every order with a timeout. A job without a schedule has none, and may go on in its threads.
+        This is true of every order with a timeout. A job without a schedule has none, and its threads may keep running.
         """
         return self.timeout_seconds is not None
 
 
 @dataclass(frozen=True)
 class Ending:
-    """How a run has ended.
+    """The outcome of a run.
 
     - `error`: why the run has not succeeded, or None if its function has returned
     - `was_stopped`: True if the run was ended from outside, so that the error is not the job's fault
@@ -100,18 +101,18 @@ def encode_line(message: object) -> bytes:
 
 
 def read_order(descriptor: int) -> Order:
-    """Return the Order in an open file. This leaves the file's position alone, because two processes share it."""
+    """Return the Order in an open file, without moving the file offset, which two processes share."""
     content = os.pread(descriptor, os.fstat(descriptor).st_size, 0)
     return Order(**json.loads(content))
 
 
 def deadline_line(boottime: float) -> bytes:
-    """Return the line that lets the job run until this time on the clock CLOCK_BOOTTIME."""
+    """Return the line that lets the job run until this CLOCK_BOOTTIME time."""
     return f"{boottime!r}\n".encode()
 
 
 def encode_values(values: Iterable[object]) -> list[object]:
-    """Prepare SQLite's values for JSON, which has no type for a blob. A blob becomes a list with one text in base64."""
+    """Prepare SQLite values for JSON, which has no blob type. A blob becomes a list holding one base64 string."""
     return [[base64.b64encode(value).decode()] if isinstance(value, bytes) else value for value in values]
 
 

@@ -16,7 +16,7 @@ import time
 from pathlib import Path
 from typing import Final, NamedTuple
 
-_NOBODY: Final = 65534  # This is the id of the user and of the group without any rights.
+_NOBODY: Final = 65534  # The ids of the unprivileged user and group.
 _PR_SET_CHILD_SUBREAPER: Final = 36
 _PR_SET_NO_NEW_PRIVS: Final = 38
 _SIGEV_SIGNAL: Final = 0
@@ -39,18 +39,18 @@ class _Process(NamedTuple):
 
 
 def boottime() -> float:
-    """Return the time on the clock of all deadlines. Every process has the same, and it runs during a suspend too."""
+    """Return the time on the clock used for all deadlines. It is system-wide, and keeps running during suspend."""
     return time.clock_gettime(time.CLOCK_BOOTTIME)
 
 
 def confine() -> None:
-    """Give up root permanently, and adopt every descendant whose own parent ends. Raises OSError."""
+    """Drop root permanently, and adopt any descendant whose parent exits. Raises OSError."""
     if os.geteuid() == 0:
         os.setgroups([])
         os.setgid(_NOBODY)
         os.setuid(_NOBODY)
-    _switch_on(_PR_SET_NO_NEW_PRIVS)
-    _switch_on(_PR_SET_CHILD_SUBREAPER)
+    _enable_prctl(_PR_SET_NO_NEW_PRIVS)
+    _enable_prctl(_PR_SET_CHILD_SUBREAPER)
 
 
 class KillTimer:
@@ -64,7 +64,7 @@ class KillTimer:
         _check(self._library.timer_create(time.CLOCK_BOOTTIME, event, ctypes.byref(self._id)))
 
     def set(self, boottime: float) -> None:
-        """Let the timer expire at this time, instead of at the time that was set before."""
+        """Arm the timer for this time, replacing any earlier setting."""
         seconds = int(boottime)
         nanoseconds = int(boottime % 1 * 1e9)
         expiry = _ITIMERSPEC.pack(0, 0, seconds, nanoseconds)
@@ -79,14 +79,14 @@ def kill_group_at_hangup(pipe: int) -> None:
     fcntl.fcntl(pipe, fcntl.F_SETOWN, -os.getpgrp())
     fcntl.fcntl(pipe, fcntl.F_SETSIG, signal.SIGKILL)
     fcntl.fcntl(pipe, fcntl.F_SETFL, os.O_ASYNC | os.O_NONBLOCK)
-    # Nothing is ever written to the pipe. So this read returns only if the other end was closed before the calls above.
+    # Nothing is ever written to the pipe, so this read succeeds only if the other end closed before the calls above.
     with contextlib.suppress(BlockingIOError):
         os.read(pipe, 1)
         os.killpg(0, signal.SIGKILL)
 
 
 def reap_orphans(except_pid: int) -> None:
-    """Reap the adopted processes that have ended, so that they do not pile up as zombies during a long run."""
+    """Reap adopted processes that have exited, so that zombies don't pile up during a long run."""
     while True:
         ended = os.waitid(os.P_ALL, 0, os.WEXITED | os.WNOHANG | os.WNOWAIT)
         if ended is None or ended.si_pid == except_pid:
@@ -95,7 +95,7 @@ def reap_orphans(except_pid: int) -> None:
 
 
 def kill_descendants() -> None:
-    """Kill and reap this process's children until it has none. After `confine`, it adopts the children of each."""
+    """Kill and reap this process's children until it has none. After `confine`, it inherits their children too."""
     with contextlib.suppress(ChildProcessError):  # `waitpid` raises this when no child is left.
         while True:
             reaped_pid, _ = os.waitpid(-1, os.WNOHANG)
@@ -114,7 +114,7 @@ def use_more_memory_than(limit_bytes: int) -> bool:
         return False
     if _exact_bytes(descendants) <= limit_bytes:
         return False
-    # A second measurement must confirm it, because a new child appears to have its parent's memory until its `exec`.
+    # Confirm with a second measurement, because a new child appears to have its parent's memory until it calls `exec`.
     return _exact_bytes(descendants) > limit_bytes
 
 
@@ -123,8 +123,8 @@ def _exact_bytes(processes: list[_Process]) -> int:
 
 
 def _proportional_bytes(pid: int) -> int:
-    """Return the resident memory of a process. A page that several processes share counts only in proportion."""
-    with contextlib.suppress(OSError, IndexError):  # The process has ended.
+    """Return a process's proportional set size, in which each shared page is divided among the processes using it."""
+    with contextlib.suppress(OSError, IndexError):  # The process has exited.
         _, _, after_label = Path(f"/proc/{pid}/smaps_rollup").read_text().partition("Pss:")
         return int(after_label.split()[0]) * 1024
     return 0
@@ -145,7 +145,7 @@ def _children_by_parent() -> dict[int, list[_Process]]:
     """Return all processes of the machine, grouped by the id of their parent."""
     children = collections.defaultdict(list)
     for name in filter(str.isdigit, os.listdir("/proc")):  # noqa: PTH208 - Paths would triple the time.
-        with contextlib.suppress(OSError, IndexError):  # The process has ended.
+        with contextlib.suppress(OSError, IndexError):  # The process has exited.
             # The program's name is in parentheses, and may itself contain spaces and parentheses.
             _, _, after_name = Path(f"/proc/{name}/stat").read_bytes().rpartition(b")")
             fields = after_name.split()
@@ -154,7 +154,7 @@ def _children_by_parent() -> dict[int, list[_Process]]:
     return children
 
 
-def _switch_on(option: int) -> None:
+def _enable_prctl(option: int) -> None:
     unused = ctypes.c_ulong(0)
     _check(_libc.prctl(option, ctypes.c_ulong(1), unused, unused, unused))
 

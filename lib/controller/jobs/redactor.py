@@ -1,4 +1,4 @@
-"""Replaces a job's secrets with a mask, wherever they appear in the job's output or in its error. Pure."""
+"""Masks a job's secrets wherever they appear in its output or its error message."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ _PASSWORD_IN_URL: Final = re.compile(r"(?:^|://)[^/:@\s]*:([^/\s]+)@")
 
 
 class Redactor:
-    """Masks each secret as it is, and as Python's `repr`, JSON, URLs and base64 write it. It misses other encodings."""
+    """Masks each secret verbatim and in its `repr`, JSON, URL and base64 encodings. Other encodings are missed."""
 
     def __init__(self, secrets: Iterable[str]) -> None:
         self._spellings: set[str] = set()
@@ -40,9 +40,9 @@ class Redactor:
         return self._pattern.sub(MASK, text)
 
     def redact_stream(self, text: str) -> tuple[str, str]:
-        """Redact a text that is not complete yet, and may end in the middle of a secret.
+        """Redact a chunk of a stream, which may end in the middle of a secret.
 
-        Return the part that is safe to show, and the rest. The caller must put the rest before the next text.
+        Return the part that is safe to show, and the remainder, which the caller must prepend to the next chunk.
         """
         if self._pattern is None:
             return text, ""
@@ -64,7 +64,7 @@ def passwords_in(url: str) -> list[str]:
 
 
 def _start_of_unfinished(spelling: str, text: str) -> int:
-    """Return the first position from which the rest of `text` is the beginning of `spelling`, or else `len(text)`."""
+    """Return the start of the longest suffix of `text` that is a proper prefix of `spelling`, or `len(text)`."""
     earliest = max(0, len(text) - len(spelling) + 1)
     start = text.find(spelling[0], earliest)
     while start >= 0:
@@ -101,13 +101,13 @@ def _spellings_of(text: str) -> Iterator[str]:
 
 
 def _base64_spellings_of(data: bytes) -> Iterator[str]:
-    """Yield how these bytes look within a longer text in base64, such as a header for basic authentication.
+    """Yield the forms that these bytes take inside a longer base64 string, such as a basic authentication header.
 
     base64 encodes groups of three bytes, so the result depends on the number of bytes before the secret, modulo 3.
     """
     for bytes_before in range(3):
         encoded = base64.b64encode(bytes(bytes_before) + data).decode()
-        # A character encodes six bits. Only those characters count whose bits all belong to the secret.
+        # A character encodes six bits. Keep only the characters whose bits all come from the secret.
         start = (bytes_before * 8 + 5) // 6
         end = (bytes_before + len(data)) * 8 // 6
         if end - start >= MIN_PIECE_CHARACTERS:

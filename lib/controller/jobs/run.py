@@ -17,7 +17,7 @@ if TYPE_CHECKING:
 
 Outcome = Literal["succeeded", "failed", "interrupted"]
 
-# Python warns with these words if a job calls a method of `run.async_db` without `await`.
+# The warning that Python issues if a job calls a `run.async_db` method without `await`.
 _NEVER_AWAITED: Final = r"coroutine '_Statements\.(\w+)' was never awaited"
 
 

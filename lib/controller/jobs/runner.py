@@ -1,4 +1,4 @@
-"""The program of a job's process: imports the job, calls its function once, and reports how the call has ended.
+"""The main program of a job's process: imports the job, calls its function once, and reports the outcome.
 
 The supervisor starts this module with the numbers of five file descriptors. They are the arguments of `main`.
 """
@@ -34,7 +34,8 @@ from controller.jobs.run import Run
 from controller.jobs.socket_channel import SocketChannel
 
 _NICE: Final = 5
-# This limit is high, because a cut could divide a secret. The supervisor masks the secrets, and then shortens the text.
+# This limit is high, because truncation could split a secret. The supervisor masks secrets first, and then shortens the
+# text.
 _MAX_ERROR_CHARACTERS: Final = 200_000
 
 
@@ -139,7 +140,7 @@ class _Runner:
         await task
         if has_committed_all():
             self.report(Ending())  # The work is done, and must not be repeated if the run is stopped from now on.
-        # The other tasks are ended here, so that `checking_writes` notices the writes that they leave uncommitted.
+        # Cancel the other tasks here, so that `checking_writes` notices any writes that they leave uncommitted.
         other_tasks = asyncio.all_tasks() - {asyncio.current_task()}
         for other in other_tasks:
             other.cancel()
@@ -168,7 +169,7 @@ def _raise_stopped(*_: object) -> None:
 
 
 def _flush_standard_streams() -> None:
-    """Our own streams have no buffer, but the job may have replaced them."""
+    """Flush stdout and stderr. Our own are unbuffered, but the job may have replaced them."""
     for stream in (sys.stdout, sys.stderr):
         with contextlib.suppress(Exception):
             stream.flush()

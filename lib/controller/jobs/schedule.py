@@ -1,6 +1,6 @@
-"""Computes the slots of a job: the times at which its schedule asks for a run, in seconds since 1970. Pure.
+"""Computes a job's slots, the times at which it is scheduled to run, as Unix timestamps.
 
-This module needs the package cronsim. So it runs in controllerd, in hactl and in tests, but never in a job's process.
+This module needs cronsim, so it runs in controllerd, hactl and tests, but never in a job's process.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ from controller.jobs.definition import Definition
 
 
 class Ambiguous(ValueError):
-    """The schedule works, but it may not mean what its author meant."""
+    """The schedule is valid, but it may not mean what its author intended."""
 
 
 def normalized(definition: Definition) -> Definition:
@@ -88,8 +88,8 @@ def due_slot(definition: Definition, after: float, now: float) -> float | None:
     interval = definition.every_seconds
     if interval is not None:
         return now // interval * interval
-    # cronsim can search backwards, but may then loop forever where the clocks change. And a search forwards from
-    # `after` may have to pass millions of slots. So this loop first finds a recent slot, in a window that doubles.
+    # cronsim can search backwards, but may then loop forever at a clock change, and a forward search from `after` may
+    # have to step through millions of slots. So first find a recent slot, using a window that doubles in size.
     slot = first_slot
     window_seconds = 1.0
     while now - window_seconds > after:

@@ -1,4 +1,4 @@
-"""Cleans the text of a setting, so that a file, a Juju secret and the command line all give the same value. Pure."""
+"""Normalizes a setting's text, so that a file, a Juju secret and the command line all give the same value."""
 
 from __future__ import annotations
 

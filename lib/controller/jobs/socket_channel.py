@@ -32,35 +32,35 @@ class SocketChannel:
         if len(request) > messages.MAX_LINE_BYTES:
             raise errors.Refused(f"the statement and its parameters exceed {messages.MAX_LINE_BYTES >> 20} MiB")
         try:
-            answer, rows = self._exchange(request)
+            response, rows = self._exchange(request)
         except (OSError, ValueError) as error:
             self.close()
             interruptions.pass_on(error)
             message = f"the connection to controllerd was closed: {error}"
-            if step in ("alone", "commit"):  # These steps commit, and controllerd may have done so.
+            if step in ("alone", "commit"):  # These steps commit, and controllerd may already have done so.
                 raise errors.Indefinite(message) from error
             raise errors.NotReady(message) from error
         except BaseException:  # Closing rolls the transaction back, which would otherwise keep the write lock.
             self.close()
             raise
-        if "error" in answer:
-            error_class = errors.class_named(answer["error"])
-            raise error_class(answer["reason"], code=answer["code"])
-        returned = Rows(columns=tuple(answer["columns"]), rows=tuple(rows))
-        return Result(last_insert_id=answer["id"], rows_affected=answer["count"], returned=returned)
+        if "error" in response:
+            error_class = errors.class_named(response["error"])
+            raise error_class(response["reason"], code=response["code"])
+        returned = Rows(columns=tuple(response["columns"]), rows=tuple(rows))
+        return Result(last_insert_id=response["id"], rows_affected=response["count"], returned=returned)
 
     def _exchange(self, request: bytes) -> tuple[dict[str, Any], list[tuple[Value, ...]]]:
-        """Send a request. Return the last line of the answer, and the rows from the lines before it."""
-        if self._is_exchanging:  # An exception has interrupted the last exchange, whose answer may still arrive.
+        """Send a request. Return the last line of the response, and the rows from the lines before it."""
+        if self._is_exchanging:  # An exception interrupted the last exchange, whose response may still arrive.
             self.close()
         self._is_exchanging = True
         stream, reader = self._connection or self._connect()
         stream.sendall(request)
         rows: list[tuple[Value, ...]] = []
-        while isinstance(answer := json.loads(reader.readline()), list):
-            rows += map(messages.decode_values, answer)
+        while isinstance(response := json.loads(reader.readline()), list):
+            rows += map(messages.decode_values, response)
         self._is_exchanging = False
-        return answer, rows
+        return response, rows
 
     def _connect(self) -> tuple[socket.socket, BinaryIO]:
         local_end, remote_end = socket.socketpair()

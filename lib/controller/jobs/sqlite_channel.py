@@ -1,6 +1,6 @@
-"""Runs a job's statements on a local SQLite file instead of the cluster: for tests, and for the trial of a package.
+"""Runs a job's statements on a local SQLite file instead of the cluster, for tests and package trials.
 
-Only the channel differs from a real run. So a statement passes the same checks as on the cluster.
+Only the channel differs from a real run, so a statement goes through the same checks as on the cluster.
 """
 
 from __future__ import annotations
@@ -78,7 +78,7 @@ def _run_statement(connection: sqlite3.Connection, sql: str, values: tuple[Value
 
 
 def apply_patches(file: Path, patches: tuple[tuple[str, str], ...]) -> None:
-    """Run the patches that this file lacks, all or none. Raises ValueError with the name of the patch."""
+    """Apply the patches that this file lacks, in one transaction. Raises ValueError with the failing patch's name."""
     connection = JobConnection(JobSession(SqliteChannel(file, foreign_keys=False)), autocommit=True)
     name = str(file)  # An error's message names the file at first, and later the patch that is running.
     try:

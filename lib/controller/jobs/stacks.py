@@ -20,7 +20,7 @@ MAX_DUMP_BYTES: Final = 1 << 20
 
 # This is less than the size of a run's recorded output, so that some of what the job has printed remains.
 _MAX_SUMMARY_CHARACTERS: Final = 3000
-# The summary leaves out the middle of a deep stack, and keeps so many frames at each end.
+# The summary omits the middle of a deep stack, and keeps this many frames at each end.
 _OUTER_FRAMES: Final = 5
 _INNER_FRAMES: Final = 8
 # These frames are the same in every run, and would tell the job's author nothing.
@@ -41,7 +41,7 @@ def dump_at_signal(file: int) -> None:
 def summary(dump: str, folder: str) -> list[str]:
     """Return the lines that say where the run was. The main thread comes last, and equal stacks appear only once.
 
-    `folder` has the job's package. It is removed from the paths of the files.
+    `folder` is the directory that contains the job's package. It is stripped from file paths.
     """
     stacks = [_format_stack(owner, frames) for owner, frames in _parse(dump.replace(f"{folder}/", ""))]
     lines: list[str] = []

@@ -1,4 +1,4 @@
-"""The supervisor of one run: starts the job's process without privileges, and ends it with all its descendants.
+"""The supervisor of a run, which starts the job's process without privileges and kills it and all its descendants.
 
 A job may run only while its controller holds the job's lease, because another controller starts it afterwards. So
 controllerd keeps sending the lease's deadline, and the job must be gone by then, whichever process hangs or dies:
@@ -11,8 +11,8 @@ controllerd keeps sending the lease's deadline, and the job must be gone by then
 | this process hangs | the kernel kills this process at the deadline (`processes.KillTimer`) |
 | this process dies | the kernel kills the job's process group, and systemd kills the processes that have left it |
 
-A scheduled run has succeeded once its function has returned, so that it is not repeated. Its threads and exit handlers
-have the rest of its timeout. If its process does not end by itself and in order, the run is also reported as cut off.
+A scheduled run counts as succeeded once its function returns, so that it is not repeated. Its threads and exit handlers
+get the rest of its timeout. If its process does not exit cleanly on its own, the run is also reported as cut off.
 
 `controller.jobs.messages` describes the protocol. All times in this module are those of `processes.boottime`.
 """
@@ -54,7 +54,7 @@ _TOLD_TO_STOP: Final = Ending(error="it was told to stop", was_stopped=True)
 
 
 class Supervisor:
-    """Starts the process of one run, enforces its limits, and ends it. `control` is the socket to controllerd."""
+    """Starts a run's process, enforces its limits, and stops it. `control` is the socket to controllerd."""
 
     def __init__(self, control: socket.socket, order: Order) -> None:
         self._control = control
@@ -70,7 +70,7 @@ class Supervisor:
         self._lease_deadline = 0.0  # It is 0 until controllerd has sent the first one.
         self._timeout_at = math.inf
         self._has_announced_return = False
-        # Once the supervisor has decided to end the job, these three say why, and when it sends each signal.
+        # Once the supervisor has decided to stop the job, these three record why, and when to send each signal.
         self._stop_reason: Ending | None = None
         self._sigterm_at = math.inf
         self._sigkill_at = math.inf
@@ -104,7 +104,7 @@ class Supervisor:
     def _run_process(self, home: str, order_file: int, dial: int) -> int:
         """Start the job's process, watch it, and kill what is left of it. Return its exit status."""
         output, output_write_end = os.pipe()
-        # The write end stays open until this process ends. That is how the job learns of this process's death.
+        # The write end stays open until this process exits, which is how the job detects that it has died.
         lifeline, _lifeline_write_end = os.pipe()
         descriptors = (order_file, dial, self._ending_file, self._stacks_file, lifeline)
         process = subprocess.Popen(
@@ -145,7 +145,7 @@ class Supervisor:
         }
 
     def _watch(self, pid: int, output: int) -> None:
-        """Log the job's output, and enforce its limits. Return when its process has ended, or must be killed now."""
+        """Log the job's output and enforce its limits. Return when its process has exited or must be killed now."""
         control = self._control.fileno()
         process_ended = linux.pidfd_open(pid)
         started_at = processes.boottime()
@@ -182,7 +182,7 @@ class Supervisor:
         return now >= self._lease_deadline - _EARLY_SECONDS
 
     def _enforce_time_limits(self, pid: int, now: float) -> None:
-        """Begin to stop a job that has exceeded its timeout, and send SIGTERM when that is due."""
+        """Start stopping a job that has exceeded its timeout, and send SIGTERM when it is due."""
         if now >= self._timeout_at and self._stop_reason is None:
             os.kill(pid, stacks.SIGNAL)
             timed_out = Ending(error=f"it did not finish within its timeout of {self._order.timeout_seconds:g} s")
@@ -235,7 +235,7 @@ class Supervisor:
         return None
 
     def _has_succeeded(self) -> bool:
-        """Return whether a scheduled run has returned by itself. If it returns after SIGTERM, it may be half done."""
+        """Return whether a scheduled run returned on its own. A run that returns after SIGTERM may be incomplete."""
         if not self._order.ends_at_return or self._got_sigterm_before_return:
             return False
         reported = self._read_reported_ending()
@@ -254,7 +254,7 @@ class Supervisor:
         return unclean_end
 
     def _log_cause(self, outcome: str, cause: str, priority: int) -> str:
-        """Log the stacks of a run that has not ended well, and the cause. Return the cause without secrets."""
+        """Log the stacks and the cause of a run that did not end cleanly. Return the cause with secrets masked."""
         dump = os.pread(self._stacks_file, stacks.MAX_DUMP_BYTES, 0).decode(errors="replace")
         self._log.append(stacks.summary(dump, self._order.folder), journal.ERROR)
         cause = plain(self._redactor.redact(cause), MAX_REASON_CHARACTERS)
@@ -269,12 +269,12 @@ def _describe_exit(status: int) -> str:
 
 
 def main() -> None:
-    """Receive an order on standard input, which is a socket. Carry it out, and answer with its ending."""
+    """Receive an order on standard input, which is a socket. Carry it out, and respond with its ending."""
     control = socket.socket(fileno=0)
     control.settimeout(_ORDER_SECONDS)
     _, descriptors, _, _ = socket.recv_fds(control, bufsize=1, maxfds=2)
     if len(descriptors) != 2:
-        return  # controllerd has ended meanwhile.
+        return  # controllerd has exited in the meantime.
     order_file, dial = descriptors
     order = messages.read_order(order_file)
     try:

@@ -106,7 +106,7 @@ class Harness:
             while self._channels:
                 self._channels.pop().close()
         self._previous = "succeeded"
-        if names := sorted(each.name for each in set(threading.enumerate()) - earlier_threads if not each.daemon):
+        if names := sorted(thread.name for thread in set(threading.enumerate()) - earlier_threads if not thread.daemon):
             log.warning(_THREADS_LEFT, ", ".join(names))
 
     def _open_session(self) -> JobSession:
@@ -116,5 +116,5 @@ class Harness:
 
 
 async def _as_coroutine(result: Awaitable[object]) -> None:
-    """`asyncio.run` accepts only a coroutine, but a job may return any awaitable."""
+    """Wrap an awaitable for `asyncio.run`, which accepts only coroutines."""
     await result

@@ -9,7 +9,7 @@ from samples import job_files
 
 
 class Controllers(Cluster):
-    """A cluster with the commands about jobs."""
+    """A cluster with helpers for the job commands."""
 
     def ready(self, count):
         self.form(count)

@@ -1,4 +1,4 @@
-"""Jobs on one real controller: their database, settings and failures, and which packages are refused."""
+"""Jobs on one real controller: their databases, settings and failures, and which packages are rejected."""
 
 import importlib.metadata
 import json
@@ -36,7 +36,7 @@ def test_the_database_behaves_as_under_the_harness(single):
     assert single.rows("job-forgetful", "SELECT count(*) FROM parent") == [[0]]
 
 
-def test_settings_restart_the_job_and_its_secret_shows_nowhere(single):
+def test_changed_settings_restart_the_job_and_its_secret_is_never_shown(single):
     secret, pid = "not-a-real-token", single.pid(0)
     program = """
         @job(settings={"mode": "idle"}, secrets=["token"], schema="CREATE TABLE seen (mode, token, proxy)")
@@ -132,7 +132,7 @@ def test_failed_trial_changes_nothing(single):
         pytest.param(RELEASED / "a271cc13" / "run-a-job.md", 9, id="0.5.0", marks=pytest.mark.long),
     ],
 )
-def test_the_how_to_as_typed(single, tmp_path, path, commands):
+def test_how_to_guide_works_as_written(single, tmp_path, path, commands):
     page = path.read_text()
     program, test = re.findall(r"```python\n(.*?)```", page, re.DOTALL)[:2]
     (tmp_path / "census.py").write_text(program)
@@ -198,7 +198,7 @@ def test_sqlalchemy_runs_on_the_jobs_database(single):
 
 
 @pytest.mark.long
-def test_longest_statement_costs_no_lease(single):
+def test_longest_statement_does_not_cause_a_lost_lease(single):
     program = """
         @job(cron="@yearly", schema="CREATE TABLE bulk (a, b, c)")
         def bulk(run):
@@ -213,7 +213,7 @@ def test_longest_statement_costs_no_lease(single):
 
 
 @pytest.mark.long
-def test_job_of_each_model_has_a_database_that_goes_with_the_model(cluster):
+def test_per_model_job_database_is_deleted_with_its_model(cluster):
     cluster.constants["controller.scheduler.pruning._EVERY_SECONDS"] = 0.5
     program = """
         @job(every=1, per_model=True, schema="CREATE TABLE seen (model)")

@@ -126,14 +126,14 @@ AFTER_A_RESTORE = """
 
 
 def run_scenario(steps, folder, source, packages, hosts):
-    """Start the sample's units, run the steps, and return their variable `found`."""
+    """Start the sample's units, run the steps, and return the steps' `found` variable."""
     named = ", ".join(f"{name} 1" for name in sorted(packages))
     output = private_network.run_isolated(f"{START}{steps}print(found)", RELEASED / folder, source, named, *hosts)
     return ast.literal_eval(output.splitlines()[-1])
 
 
 def play(further_steps, folder, source, packages, hosts):
-    """Return all that the scenario has found, after checking what the samples of 0.5.0 and 0.6.0 share."""
+    """Return the scenario's results, after checking what the 0.5.0 and 0.6.0 samples have in common."""
     found = run_scenario(MODELS_AND_JOBS + further_steps, folder, source, packages, hosts)
 
     assert found["packages"] == packages
@@ -156,7 +156,7 @@ def outcomes(found, job):
 
 @pytest.mark.long
 @pytest.mark.parametrize("source", ["disks", "backup"])
-def test_units_of_0_5_0_continue_with_all_that_they_stored(source):
+def test_units_from_0_5_0_keep_all_their_data(source):
     found = play("", "format-5", source, PACKAGES, hosts=(10, 11, 12))
 
     assert found["released"] == {"controller": VALUES, "app-shop": VALUES}
@@ -177,7 +177,7 @@ def test_units_of_0_5_0_continue_with_all_that_they_stored(source):
 
 @pytest.mark.long
 @pytest.mark.parametrize(("source", "minutes", "lingered"), [("disks", (44, 45, 46), 2), ("backup", (44, 45), 1)])
-def test_units_of_0_6_0_continue_with_all_that_they_stored(source, minutes, lingered):
+def test_units_from_0_6_0_keep_all_their_data(source, minutes, lingered):
     packages = PACKAGES | {"linger": "615e69b399fd4b47"}
     owned = {
         "app-shop.20261231t234301": ("ready", "shop", "shop"),
@@ -214,7 +214,7 @@ def test_units_of_0_6_0_continue_with_all_that_they_stored(source, minutes, ling
 
 @pytest.mark.long
 @pytest.mark.parametrize("source", ["disks", "backup"])
-def test_units_of_0_7_0_continue_with_all_that_they_stored(source):
+def test_units_from_0_7_0_keep_all_their_data(source):
     wheel = RELEASED / "format-7" / "cutoff-1-py3-none-any.whl"
     packages = {"cutoff": hashlib.sha256(wheel.read_bytes()).hexdigest()[:16]}
     dropped, owned, restored = (f"app-shop.20270102t00{time}" for time in ("2242", "2259", "2611"))

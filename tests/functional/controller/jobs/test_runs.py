@@ -1,4 +1,4 @@
-"""The runs of jobs on real controllers: their rows, retries and repeats, also beside release 0.4.0 and on its data."""
+"""Job runs on real controllers: rows, retries and repeats, including alongside release 0.4.0 and on its data."""
 
 import datetime
 import gzip
@@ -173,7 +173,7 @@ def test_jobs_of_format_4_keep_their_schedules_settings_and_pauses(cluster):
 
 
 @pytest.mark.long
-def test_job_goes_on_through_a_rollback_to_release_0_4_0_and_back(cluster, tmp_path):
+def test_job_keeps_running_through_a_rollback_to_release_0_4_0_and_back(cluster, tmp_path):
     program = """
         @job(every=2, schema="CREATE TABLE tick (slot, is_new)")
         def ticker(run):

@@ -1,4 +1,4 @@
-"""Jobs on three real controllers that stop, freeze and die. They note their steps in files, which no fence guards."""
+"""Jobs on three real controllers that stop, freeze and die. The jobs log their steps to unfenced files."""
 
 import itertools
 import signal
@@ -40,7 +40,7 @@ def steps(cluster, name):
 
 
 def runner(cluster, name, *, other_than=None):
-    """Wait for a new step of the job on another controller than this one. Return that controller."""
+    """Wait for the job to log a new step on a different controller, and return that controller."""
     before = len(steps(cluster, name))
     cluster.wait(lambda: [s for s in steps(cluster, name)[before:] if int(s[1]) != other_than], f"a step of {name}", 40)
     return int(steps(cluster, name)[-1][1])
@@ -63,7 +63,7 @@ def three(cluster):
 
 
 @pytest.mark.slow
-def test_jobs_outlive_a_frozen_and_a_stopped_controller_and_obey_without_it(three):
+def test_jobs_and_commands_work_despite_a_frozen_and_a_stopped_controller(three):
     first = runner(three, "steady")
     three.ask("move-job", "ticker", "--to", first)
     runner(three, "ticker")
@@ -90,7 +90,7 @@ def test_jobs_outlive_a_frozen_and_a_stopped_controller_and_obey_without_it(thre
 
 
 @pytest.mark.long
-def test_killed_controllers_run_is_known_as_interrupted_and_a_failing_job_moves(three):
+def test_run_on_a_killed_controller_is_interrupted_and_a_failing_job_moves(three):
     first = runner(three, "ticker")
     three.kill(first)
     other = runner(three, "ticker", other_than=first)

@@ -1,4 +1,4 @@
-"""A job's connection after a transaction has ended badly."""
+"""A job's connection after a transaction has failed."""
 
 import contextlib
 from unittest import mock

@@ -26,7 +26,7 @@ from controller.jobs import job
         ({"schema": [1]}, "list of SQL strings"),
     ],
 )
-def test_wrong_arguments_are_refused_at_import(arguments, reason):
+def test_invalid_arguments_are_refused_at_import(arguments, reason):
     with pytest.raises((TypeError, ValueError), match=reason):
         job(**arguments)
 
@@ -46,7 +46,7 @@ def test_scheduled_job_has_a_timeout_and_stays_callable():
     assert (doubled.definition.every_seconds, doubled.definition.timeout_seconds, doubled(2)) == (300, 3600, 4)
 
 
-def test_schema_is_read_from_a_folder(tmp_path):
+def test_schema_is_read_from_a_directory(tmp_path):
     with pytest.raises(ValueError, match="the directory is included in the wheel"):
         job(schema=tmp_path)
     (tmp_path / "0001-a.sql").write_bytes("\ufeffCREATE TABLE a (n);\r\n".encode())

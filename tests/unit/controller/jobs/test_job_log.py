@@ -55,7 +55,7 @@ def tail_of(text, secrets, chunk_bytes=4096):
 
 
 @pytest.mark.parametrize("secret", [SECRET, "abab", "pin\n123", "BEGIN KEY\nAw==\nEND KEY"])
-def test_secret_is_masked_across_every_border_of_chunks(secret, capfd):
+def test_secret_is_masked_across_any_chunk_boundary(secret, capfd):
     for chunk_bytes in range(1, 60):
         assert tail_of(f"<{secret}{secret}> {secret}", [secret], chunk_bytes) == "<******> ***\n"
         assert capfd.readouterr().err.endswith("job work: <******> ***\n")

@@ -44,7 +44,7 @@ def test_each_entry_has_its_job_and_the_priority_of_its_level(journald, monkeypa
         }
 
 
-def test_line_goes_to_stderr_if_the_journal_does_not_take_it(journald, monkeypatch, capfd):
+def test_line_goes_to_stderr_if_the_journal_rejects_it(journald, monkeypatch, capfd):
     journald.close()
 
     under_systemd(monkeypatch).write("counted")

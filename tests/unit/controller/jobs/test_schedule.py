@@ -63,7 +63,7 @@ def test_each_slot_is_due_once_when_the_clocks_change(day, cron, count):
         ({"cron": "@every 24h", "timezone": "Europe/Berlin"}, "ignores the time zone"),
     ],
 )
-def test_wrong_schedule_is_refused(arguments, reason):
+def test_invalid_schedule_is_refused(arguments, reason):
     with pytest.raises(ValueError, match=reason):
         schedule.check(Definition(**arguments), 0)
 
@@ -94,7 +94,7 @@ def test_slot_that_is_overdue_in_a_repeated_hour_is_the_latest():
         ("*/60  */24 L * thu#2", "UTC", "*/60  */24 L * thu#2 UTC"),
     ],
 )
-def test_common_spelling_is_stored_in_one_that_every_release_reads(cron, zone, stored):
+def test_common_spellings_are_stored_in_a_form_that_every_release_reads(cron, zone, stored):
     definition = Definition(cron=cron, timezone=zone)
 
     schedule.check(definition, 0)

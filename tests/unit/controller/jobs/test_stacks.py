@@ -7,7 +7,7 @@ def thread(name, depth):
     return f"Thread 0x1 (most recent call first):\n{''.join(frames)}\n"
 
 
-def test_both_ends_of_the_main_thread_fit_beside_many_deep_threads():
+def test_both_ends_of_the_main_thread_are_shown_despite_many_deep_threads():
     dump = "".join(thread(f"other{n}", 100) for n in range(99)) + thread("main", 100)
 
     lines = stacks.summary(dump, "/package")
