@@ -1,1 +1,1 @@
-"""Installs the operator's packages of workers on all controllers. Begin with `controller.plugins.installer`."""
+"""Installs the operator's worker packages on all controllers. Start with `controller.plugins.installer`."""

@@ -1,7 +1,7 @@
 """Decides which plugin packages may run their manifolds in this process.
 
-A process cannot unload code, and its restart may have to wait. So a package runs only while the database says that its
-wheels are installed, or on trial here, and that it has not crashed the controllers too often.
+A process cannot unload code, and its restart may be delayed. A package therefore runs only while the database shows
+that its wheels are installed (or on trial here), and that it has not crashed the controllers too often.
 """
 
 from __future__ import annotations
@@ -30,7 +30,8 @@ log = logging.getLogger(__name__)
 
 _T = TypeVar("_T")
 
-# No manifold starts on an older reading of the rollout: this controller may have been cut off during a change.
+# A manifold starts only if the rollout was read this recently, because this controller may have been cut off during a
+# change.
 _FRESH_SECONDS = 3.0
 _UNKNOWN = "the installed release is not known yet"
 
@@ -52,15 +53,15 @@ class Admission(Poller):
         self._rollout = Rollout()
 
     def prepare(self) -> None:
-        """Learn from the previous process's crash, and watch for one of this process."""
-        points = [point for group in loader.GROUPS for point in metadata.entry_points(group=group)]
-        names = set(map(loader.package_of, points))
-        places = {**loader.places(points), **{Isolation(name).file: name for name in names}}
+        """Examine the previous process's crash dump, if any, and arrange to record a crash of this process."""
+        entry_points = [point for group in loader.GROUPS for point in metadata.entry_points(group=group)]
+        names = set(map(loader.package_of, entry_points))
+        path_prefixes = {**loader.places(entry_points), **{Isolation(name).file: name for name in names}}
         if len(self._dependencies) == 1:
-            places[f"{self._folder.loaded_path}/"] = next(iter(self._dependencies))
-        self._crashes.examine({} if self._folder.has_lost_trial else places)
-        if points:
-            self._crashes.watch(places)
+            path_prefixes[f"{self._folder.loaded_path}/"] = next(iter(self._dependencies))
+        self._crashes.examine({} if self._folder.has_lost_trial else path_prefixes)
+        if entry_points:
+            self._crashes.watch(path_prefixes)
 
     def isolation(self, name: str) -> Isolation:
         if name not in self._packages:
@@ -68,7 +69,7 @@ class Admission(Poller):
             if are_too_many(self._crashes.times.get(name, ())):
                 remedy = f"to re-enable it, delete {self._crashes.file} and restart controllerd"
                 problem = f"it was disabled after crashing controllerd {MAX_CRASHES} times: {remedy}"
-            patcher = Patcher(self._is_settled, self._note) if name in self._dependencies else None
+            patcher = Patcher(self._is_settled, self._record_patch_note) if name in self._dependencies else None
             self._packages[name] = _Package(name, problem, patcher)
         return self._packages[name]
 
@@ -96,13 +97,13 @@ class Admission(Poller):
         return True
 
     def _decide(self) -> None:
-        """Stop and start the packages' manifolds, by the rollout that was just read."""
+        """Stop and start the packages' manifolds according to the rollout that was just read."""
         fresh_until = asyncio.get_running_loop().time() + _FRESH_SECONDS
         rollout = self._rollout
         trial = self._folder.trial
         wheels = self._folder.wheels
-        is_tried = trial is not None and rollout.candidate == trial
-        allowed = (rollout.target if is_tried else rollout.installed).wheels
+        is_on_trial = trial is not None and rollout.candidate == trial
+        allowed = (rollout.target if is_on_trial else rollout.installed).wheels
         outdated = self.affected_by(self._dependencies if wheels is None else [w.name for w in {*wheels} - {*allowed}])
         crashing = {w.name for w in wheels or () if are_too_many(rollout.crashes.get(w.sha256, ()))}
         for name, package in self._packages.items():
@@ -123,7 +124,7 @@ class Admission(Poller):
     def _is_settled(self) -> bool:
         return self._rollout.installed.digest == self._folder.loaded and not self._rollout.behind
 
-    async def _note(self, subject: str, text: str | None) -> None:
+    async def _record_patch_note(self, subject: str, text: str | None) -> None:
         trial = self._folder.trial
         if trial is not None and self._rollout.note_patch(trial.id, subject, text) != self._rollout:
             self._rollout = await self._store.change(lambda r: r.note_patch(trial.id, subject, text))
@@ -132,7 +133,7 @@ class Admission(Poller):
 class _Package(Isolation):
     """The Isolation of one package, which starts its manifolds only while it is admitted.
 
-    A package from controllerd's own environment has no `patcher`, and is no part of any release.
+    A package from controllerd's own environment has no `patcher`, and is not part of any release.
     """
 
     def __init__(self, name: str, import_problem: str | None, patcher: Patcher | None) -> None:

@@ -1,7 +1,7 @@
-"""Finds out which plugin package has crashed controllerd, and remembers that until the database knows it.
+"""Identifies the plugin package that crashed controllerd, and keeps a record until it is stored in the database.
 
-The only evidence is the stack of the thread that has crashed or called `os._exit`. So a kill, a power loss or a crash
-of the node counts against no package.
+The only evidence is the stack of the thread that crashed or called `os._exit`, so a kill, a power loss or a crash in
+the node is not blamed on any package.
 """
 
 from __future__ import annotations
@@ -26,19 +26,19 @@ log = logging.getLogger(__name__)
 _STACK: Final = re.compile(r"^Current thread .*\n((?:  .*\n?)*)", re.MULTILINE)
 
 
-class _Noted(msgspec.Struct, frozen=True):
+class _CrashRecord(msgspec.Struct, frozen=True):
     """The content of crashes.json."""
 
-    digest: str = ""  # Of the release that was loaded.
+    digest: str = ""  # The digest of the release that was loaded.
     times: dict[str, tuple[float, ...]] = {}
 
 
 def culprit(dump: str, places: Mapping[str, str]) -> str | None:
-    """Return the package of the innermost frame that has one. `places` maps beginnings of file names to packages."""
+    """Return the package that owns the innermost plugin frame. `places` maps path prefixes to packages."""
     stack = _STACK.search(dump)
     for file in re.findall(r'File "(.*)", line', stack[1] if stack else ""):
-        for place, package in places.items():
-            if file.startswith(place):
+        for prefix, package in places.items():
+            if file.startswith(prefix):
                 return package
     return None
 
@@ -46,7 +46,7 @@ def culprit(dump: str, places: Mapping[str, str]) -> str | None:
 class Crashes:
     """This controller's record of the crashes that plugins have caused.
 
-    `times` has the crashes of each package in the release `digest`. A disk error only costs this knowledge.
+    `times` holds each package's crash times for the release `digest`. A disk error only loses this record.
     """
 
     def __init__(self, folder: Path, digest: str) -> None:
@@ -54,10 +54,10 @@ class Crashes:
         self._dump = folder / "crash.txt"
         self._digest = digest
         try:
-            noted = decoding.from_json(self.file.read_bytes(), _Noted)
+            record = decoding.from_json(self.file.read_bytes(), _CrashRecord)
         except (OSError, msgspec.DecodeError):
-            noted = _Noted()
-        self.times = noted.times if noted.digest == digest else {}
+            record = _CrashRecord()
+        self.times = record.times if record.digest == digest else {}
 
     def examine(self, places: Mapping[str, str]) -> None:
         """Copy the previous process's dump into the log, and count it against its culprit."""
@@ -84,17 +84,17 @@ class Crashes:
             log.warning("cannot disable plugins that crash controllerd: %s", error)
             return
         pid = os.getpid()
-        original = os._exit
+        original_exit = os._exit
 
-        def leave(status: int) -> NoReturn:
+        def dump_and_exit(status: int) -> NoReturn:
             stack = (frame.f_code.co_filename for frame, _ in traceback.walk_stack(sys._getframe()))
             if os.getpid() == pid and any(name.startswith(tuple(places)) for name in stack):
                 faulthandler.dump_traceback(file)
-            original(status)
+            original_exit(status)
 
         faulthandler.enable(file)
         os.register_at_fork(after_in_child=faulthandler.disable)
-        os._exit = leave
+        os._exit = dump_and_exit
 
     def forget(self, package: str) -> None:
         del self.times[package]
@@ -102,6 +102,6 @@ class Crashes:
 
     def _save(self) -> None:
         try:
-            files.replace(self.file, msgspec.json.encode(_Noted(self._digest, self.times)))
+            files.replace(self.file, msgspec.json.encode(_CrashRecord(self._digest, self.times)))
         except OSError as error:
             log.warning("cannot record plugin crashes: %s", error)

@@ -1,4 +1,4 @@
-"""The unpacked releases in `<state dir>/workers/`, and which of them controllerd loads at its start.
+"""Manages the unpacked releases in `<state dir>/workers/`, and chooses the one that controllerd loads at startup.
 
 A new release is first loaded on trial. If the process crashes or hangs before the trial has ended, the next process
 loads the previous release.
@@ -38,7 +38,7 @@ class _State(msgspec.Struct, frozen=True, rename="kebab"):
     trial: Release | None = None
     is_started: bool = False
     failed: tuple[str, str] | None = None  # A release's id, and the reason.
-    wheels: tuple[Wheel, ...] | None = None  # Those of `current`. 0.3.0 did not record them.
+    wheels: tuple[Wheel, ...] | None = None  # The wheels of `current`. 0.3.0 did not record them.
 
 
 class Folder:
@@ -46,7 +46,7 @@ class Folder:
 
     `loaded` is the digest of the release in this process, and `wheels` are its wheels if they are known.
 
-    `has_lost_trial` says whether the previous process has died during a trial. Methods that write raise OSError.
+    `has_lost_trial` is true if the previous process died during a trial. Methods that write raise OSError.
     """
 
     def __init__(self, state_dir: Path) -> None:
@@ -79,7 +79,7 @@ class Folder:
             self.wheels = self._state.wheels if self.trial is None else self.trial.wheels
 
     def close(self) -> None:
-        """Call this after an orderly stop, which does not count against a trial."""
+        """Record a clean shutdown, which does not count as a failed trial."""
         if self.trial is not None:
             faulthandler.cancel_dump_traceback_later()
             self._save(replace(self._state, is_started=False))
@@ -90,7 +90,7 @@ class Folder:
 
     @property
     def changed(self) -> set[str]:
-        """The names of the wheels that the trial brings."""
+        """The names of the wheels that are new or changed in the trial."""
         return {wheel.name for wheel in self.wheels or () if wheel not in (self._state.wheels or ())}
 
     @property
@@ -105,23 +105,23 @@ class Folder:
     @contextlib.contextmanager
     def scratch(self) -> Iterator[Path]:
         self.path.mkdir(mode=0o700, exist_ok=True)
-        with tempfile.TemporaryDirectory(prefix=".new-", dir=self.path, ignore_cleanup_errors=True) as folder:
-            yield Path(folder)
+        with tempfile.TemporaryDirectory(prefix=".new-", dir=self.path, ignore_cleanup_errors=True) as directory:
+            yield Path(directory)
 
     def unpack(self, release: Release, contents: list[bytes]) -> Path:
-        """Return the release's folder, which is complete and durable. Blocks. Raises Refused."""
+        """Unpack the release durably if necessary, and return its directory. This call blocks. Raises Refused."""
         target = self.path / release.digest
         if not target.exists():
-            with self.scratch() as folder:
-                wheels.unpack(contents, folder)
-                for path in (*folder.rglob("*"), folder):
+            with self.scratch() as scratch_dir:
+                wheels.unpack(contents, scratch_dir)
+                for path in (*scratch_dir.rglob("*"), scratch_dir):
                     files.sync(path)
-                folder.rename(target)
+                scratch_dir.rename(target)
             files.sync(self.path)
         return target
 
     def begin_trial(self, release: Release) -> None:
-        """Let the next process load this release."""
+        """Make the next process load this release on trial."""
         self._save(_State(self._state.current, release, wheels=self._current_wheels))
 
     def accept(self) -> None:

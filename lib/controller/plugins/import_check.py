@@ -1,4 +1,4 @@
-"""Imports the plugins in a folder of unpacked wheels, in a process of its own, which they may crash or hang."""
+"""Test-imports the plugins in a directory of unpacked wheels, in a separate process that they may crash or hang."""
 
 from __future__ import annotations
 
@@ -21,51 +21,53 @@ _MODULE = "controller.packages.importcheck"
 
 
 async def check(folder: Path, running: Path | None = None, *, needs_plugins: bool) -> None:
-    """Raise Refused if a plugin cannot be imported, unless it fails in the same way in the folder `running`."""
+    """Raise Refused if a plugin cannot be imported, unless it fails in the same way in the `running` directory."""
     problems = await _problems(folder)
     if problems is None and needs_plugins:
         raise errors.Refused(f"no wheel has an entry point: {compatibility.GROUP_REMEDY}")
-    known = await _problems(running) if problems and running is not None else None
-    if new := [problem for problem in problems or () if problem not in (known or ())]:
-        raise errors.Refused(plain("; ".join(new), MAX_REASON_CHARACTERS))
+    existing_problems = await _problems(running) if problems and running is not None else None
+    if new_problems := [problem for problem in problems or () if problem not in (existing_problems or ())]:
+        raise errors.Refused(plain("; ".join(new_problems), MAX_REASON_CHARACTERS))
 
 
-async def _problems(folder: Path) -> list[str] | None:
+async def _problems(directory: Path) -> list[str] | None:
     """Return why plugins cannot be imported, or None if there are no plugins."""
-    silent = asyncio.subprocess.DEVNULL
+    devnull = asyncio.subprocess.DEVNULL
     pipe = asyncio.subprocess.PIPE
-    # A manifold was promised root, and may need it already when it is imported.
-    command = confinement.outside((sys.executable, "-P", "-m", _MODULE, str(folder)), _LIMIT_SECONDS)
-    process = await asyncio.create_subprocess_exec(*command, stdin=silent, stdout=pipe, stderr=silent)
+    # Manifolds are guaranteed to run as root, and may rely on that at import time.
+    command = confinement.outside((sys.executable, "-P", "-m", _MODULE, str(directory)), _LIMIT_SECONDS)
+    process = await asyncio.create_subprocess_exec(*command, stdin=devnull, stdout=pipe, stderr=devnull)
     try:
         async with asyncio.timeout(_LIMIT_SECONDS):
-            said, _ = await process.communicate()
+            output, _ = await process.communicate()
     except TimeoutError:
         return [f"the import did not finish within {_LIMIT_SECONDS:g} s"]
     finally:
         if process.returncode is None:
             process.kill()
             await process.wait()
-    if process.returncode == _NO_PLUGINS and not said:
+    if process.returncode == _NO_PLUGINS and not output:
         return None
-    if process.returncode and not said:
+    if process.returncode and not output:
         return [f"the import caused its process to exit with status {process.returncode}"]
-    return said.decode(errors="replace").replace(f"{folder}/", "").split("\0") if said else []
+    return output.decode(errors="replace").replace(f"{directory}/", "").split("\0") if output else []
 
 
 def main(folder: str) -> None:
     logging.disable()
-    verdict = os.dup(1)
-    os.dup2(2, 1)  # The verdict must not mix with what a package prints.
+    result_fd = os.dup(1)
+    os.dup2(2, 1)  # Keep anything that a package prints out of the result.
     sys.path.append(folder)
-    found = [point for distribution in metadata.distributions(path=[folder]) for point in distribution.entry_points]
-    points = [point for point in found if point.group in loader.GROUPS]
-    refusals = loader.Plugins("", points).refusals()
-    os.write(verdict, "\0".join(refusals).replace("is not used", "cannot be imported").encode(errors="replace"))
+    all_entry_points = [
+        point for distribution in metadata.distributions(path=[folder]) for point in distribution.entry_points
+    ]
+    plugin_entry_points = [point for point in all_entry_points if point.group in loader.GROUPS]
+    refusals = loader.Plugins("", plugin_entry_points).refusals()
+    os.write(result_fd, "\0".join(refusals).replace("is not used", "cannot be imported").encode(errors="replace"))
     # An ordinary exit would wait for the threads that a package may have started.
     if refusals:
         os._exit(1)
-    os._exit(0 if points else _NO_PLUGINS)
+    os._exit(0 if plugin_entry_points else _NO_PLUGINS)
 
 
 if __name__ == "__main__":

@@ -1,10 +1,11 @@
-"""The worker that brings this controller to the release in the database, by a restart when its turn has come.
+"""The worker that updates this controller to the release in the database, restarting it when its turn comes.
 
-The first controller tries a candidate. A restarted controller holds no lease, so it would never start a single-instance
-worker. The others therefore step aside for some seconds, and it becomes responsible. If no worker of a plugin then
-fails, the candidate counts as installed, and the others follow one by one. Otherwise it goes back.
+The first controller tries a candidate release. A restarted controller holds no leases, so it would never start a
+single-instance worker. The others therefore step aside for a few seconds to let it become responsible. If no plugin
+worker then fails, the candidate counts as installed, and the others follow one at a time. Otherwise the first
+controller rolls back.
 
-A controller that lacks installed wheels leaves the leases to one that has them, so that their workers run.
+A controller that is missing installed wheels leaves the leases to one that has them, so that their workers run.
 """
 
 from __future__ import annotations
@@ -61,10 +62,10 @@ class Health(Protocol):
 
 
 class Installer(Poller):
-    """The worker that brings this controller to the release in the database.
+    """Updates this controller to the release in the database.
 
-    `status` returns the status document. `restart` makes controllerd stop in order, and start again. `drain`
-    announces that, and returns why it must wait for a scheduled run.
+    `status` returns the status document. `restart` makes controllerd shut down cleanly and start again. `drain`
+    announces the restart, and returns a reason if it has to wait for a scheduled run.
     """
 
     without = "cannot update the installed workers"
@@ -98,7 +99,7 @@ class Installer(Poller):
 
     @property
     def workers(self) -> Workers:
-        """What the status says about the rollout."""
+        """The rollout's entry in the status document."""
         local_progress = self._rollout.controllers.get(self._id, Progress())
         rejection = self._rollout.rejection
         if local_progress.note is not None:
@@ -114,7 +115,7 @@ class Installer(Poller):
         return Workers()
 
     async def run(self) -> None:
-        async with asyncio.TaskGroup() as group:  # One `poll` may take a minute, which the admission must not wait for.
+        async with asyncio.TaskGroup() as group:  # One `poll` may take a minute, which must not delay admission.
             group.create_task(self._admission.follow(self._store))
             await super().run()
 
@@ -128,7 +129,7 @@ class Installer(Poller):
         self.poll_seconds = _IDLE_POLL_SECONDS if rollout.turn is None else _BUSY_POLL_SECONDS
         self._defer_to_current(rollout, now)
         if (trial := self._folder.trial) is not None:
-            await self._judge(trial)
+            await self._evaluate_trial(trial)
         elif rollout.turn not in (None, self._id):
             await self._yield_to(rollout, now)
         elif (reason := self._folder.failure_of(target)) is not None and rollout.candidate is not None:
@@ -145,14 +146,17 @@ class Installer(Poller):
         return True
 
     def _defer_to_current(self, rollout: Rollout, now: float) -> None:
+        """Leave the leases to an up-to-date controller while this one is missing installed wheels."""
         if (leases := self._health.leases) is None:
             return
-        lacks = self._folder.loaded != rollout.installed.digest and self._folder.trial is None
-        lacks = lacks and not {*rollout.installed.wheels} <= {*(self._folder.wheels or ())}
-        current = rollout.controllers.keys() - {*rollout.behind, self._id}
-        defers = lacks and any(member.answers and member.controller_id in current for member in self._cluster().members)
-        leases.defer_seconds = _DEFER_SECONDS if defers else 0.0
-        if defers and leases.holds_any and now >= self._hand_over_at:
+        lacks_wheels = self._folder.loaded != rollout.installed.digest and self._folder.trial is None
+        lacks_wheels = lacks_wheels and not {*rollout.installed.wheels} <= {*(self._folder.wheels or ())}
+        up_to_date = rollout.controllers.keys() - {*rollout.behind, self._id}
+        should_defer = lacks_wheels and any(
+            member.answers and member.controller_id in up_to_date for member in self._cluster().members
+        )
+        leases.defer_seconds = _DEFER_SECONDS if should_defer else 0.0
+        if should_defer and leases.holds_any and now >= self._hand_over_at:
             log.info("releasing all leases because other controllers already run %s", rollout.installed)
             self._hand_over_at = now + _RETRY_SECONDS
             leases.step_aside(_DEFER_SECONDS)
@@ -161,6 +165,7 @@ class Installer(Poller):
         return self._status().cluster or Cluster()
 
     async def _yield_to(self, rollout: Rollout, now: float) -> None:
+        """Step aside for the controller whose turn it is, and end its turn if it does not come back."""
         leases = self._health.leases
         other = rollout.turn
         if rollout.attempt not in (None, self._stepped_aside_for) and leases is not None:
@@ -173,7 +178,7 @@ class Installer(Poller):
 
     def _restart_problem(self) -> str | None:
         if (self._state_dir / hold.RESTART_DUE).exists():
-            return "a refresh is pending"  # A restart would also load the charm's new code, out of its turn.
+            return "a refresh is pending"  # A restart would also load the charm's new code, out of turn.
         cluster = self._cluster()
         return "there is no leader" if cluster.leader is None else cluster.restart_problem()
 
@@ -181,14 +186,14 @@ class Installer(Poller):
         if (reason := await self._drain()) is not None:  # A turn is too short to wait for a run.
             await self._report(reason)
             return
-        taken = await self._store.change(lambda r: replace(r, turn=r.turn or self._id) if r.target == target else r)
-        if taken.turn != self._id or taken.target != target:
+        claimed = await self._store.change(lambda r: replace(r, turn=r.turn or self._id) if r.target == target else r)
+        if claimed.turn != self._id or claimed.target != target:
             return
         try:
             if target.wheels:
                 contents = [await self._store.content(wheel) for wheel in target.wheels]
-                folder = await asyncio.to_thread(self._folder.unpack, target, contents)
-                await import_check.check(folder, self._folder.loaded_path, needs_plugins=False)
+                directory = await asyncio.to_thread(self._folder.unpack, target, contents)
+                await import_check.check(directory, self._folder.loaded_path, needs_plugins=False)
         except errors.LATER:
             raise
         except errors.Refused as error:
@@ -198,17 +203,15 @@ class Installer(Poller):
             self._retry_at = asyncio.get_running_loop().time() + _RETRY_SECONDS
             await self._report(str(error), has_failed=True)
             raise
-        present = await self._store.read()  # On a slow machine, the turn may have expired meanwhile.
-        if (present.turn, present.target) == (self._id, target) and not (
-            self._restart_problem() or await self._drain()
-        ):
+        latest = await self._store.read()  # On a slow machine, the turn may have expired in the meantime.
+        if (latest.turn, latest.target) == (self._id, target) and not (self._restart_problem() or await self._drain()):
             log.info("restarting with %s", target)
             self._folder.begin_trial(target)
             await self._restart_now()
 
-    async def _judge(self, trial: Release) -> None:
-        """End the trial of this process, unless its workers are still starting."""
-        # Only the packages that the trial changes count. So the outage of another package does not veto it.
+    async def _evaluate_trial(self, trial: Release) -> None:
+        """Accept or fail the release that this process has on trial, unless its workers are still starting."""
+        # Consider only the packages that the trial changes, so that a failure in another package can't veto it.
         changed = self._admission.affected_by(self._folder.changed)
         rollout = self._rollout
         problem = self._health.import_problem(changed)
@@ -217,7 +220,7 @@ class Installer(Poller):
             problem = "the change was abandoned in the meantime"
         if problem is None and not self._health.ready:
             return
-        # A removal, which 0.3.0 makes a candidate too, needs no probation.
+        # A removal needs no probation, although 0.3.0 makes it a candidate too.
         if problem is None and is_first and not {*trial.wheels} <= {*rollout.installed.wheels}:
             attempt = secrets.token_hex(4)
             await self._store.change(lambda r: replace(r, attempt=attempt) if r.candidate == trial else r)
@@ -232,16 +235,16 @@ class Installer(Poller):
         self._record(f"controller {self._id} runs {trial}")
 
     async def _watch_plugins(self, packages: set[str]) -> str | None:
-        """Return the first failure of a plugin, until the probation ends. It begins with the first lease."""
-        clock = asyncio.get_running_loop()
-        end = clock.time() + _LEASE_SECONDS
-        has_held = False
-        while (problem := self._health.plugin_problem(packages)) is None and clock.time() < end:
-            if not has_held and (leases := self._health.leases) is not None and leases.holds_any:
-                end = clock.time() + _PROBATION_SECONDS
-                has_held = True
+        """Return the first plugin failure during the probation period, which starts with the first lease held."""
+        loop = asyncio.get_running_loop()
+        deadline = loop.time() + _LEASE_SECONDS
+        has_held_lease = False
+        while (problem := self._health.plugin_problem(packages)) is None and loop.time() < deadline:
+            if not has_held_lease and (leases := self._health.leases) is not None and leases.holds_any:
+                deadline = loop.time() + _PROBATION_SECONDS
+                has_held_lease = True
             await asyncio.sleep(_BUSY_POLL_SECONDS)
-        if problem is None and not has_held:
+        if problem is None and not has_held_lease:
             return "no lease was released, so the workers could not be tried; all controllers must run 0.3.0 or later"
         return problem
 

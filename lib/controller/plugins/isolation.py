@@ -1,4 +1,4 @@
-"""Runs the manifolds of one plugin package, and contains as much of their faults as one process can.
+"""Runs a plugin package's manifolds, and contains their failures as far as a single process can.
 
 - An exit, such as `sys.exit`, is a failure of the worker.
 - `asyncio.to_thread` uses a thread pool of the package's own.
@@ -25,26 +25,26 @@ log = logging.getLogger(__name__)
 _T = TypeVar("_T")
 _F = TypeVar("_F", bound=Callable[..., Any])
 
-# A cancelled worker waits this long for its threads. Its lease is not freed meanwhile, but may expire.
+# A cancelled worker waits this long for its threads. Its lease is not released in the meantime, but may expire.
 _THREADS_SECONDS = 10.0
 
-# The Isolation whose code runs, and the calls that its worker has in threads. New tasks inherit both.
-_INSIDE: Final = contextvars.ContextVar[tuple["Isolation", set[Future[Any]]]]("isolation")
+# The Isolation whose code is running, and its worker's pending thread calls. New tasks inherit both.
+_CURRENT: Final = contextvars.ContextVar[tuple["Isolation", set[Future[Any]]]]("isolation")
 _ALL_CALLS: Final[set[Future[Any]]] = set()
 
 
 class Exited(Exception):
-    """A plugin has raised something that is no Exception, such as SystemExit."""
+    """A plugin raised something that is not an Exception, such as SystemExit."""
 
 
 class Isolation:
-    """Runs the code of one plugin package, and contains its faults. A subclass may keep a manifold from starting."""
+    """Runs one plugin package's code, and contains its failures. A subclass may keep a manifold from starting."""
 
     def __init__(self, package: str) -> None:
         self.package = package
         self.file = f"<plugin {package}>"
-        self._call = _in_file(_call, self.file)
-        self._run = _in_file(_run, self.file)
+        self._call = _with_filename(_call, self.file)
+        self._run = _with_filename(_run, self.file)
         self._pool = ThreadPoolExecutor(thread_name_prefix=f"plugin {package}")
 
     @property
@@ -61,38 +61,38 @@ class Isolation:
         """Raise Missing if no manifold of the package may start now."""
 
     def adapt(self, found: _T) -> _T:
-        """Return what the package gets for this output of another worker."""
+        """Return the value that the package receives in place of `found`, another worker's output."""
         return found
 
     def call(self, function: Callable[..., _T], *arguments: object) -> _T:
-        """Call a function of the package. Raises Exited instead of an exit."""
+        """Call one of the package's functions. An attempt to exit raises Exited."""
         with self._entered(set()):
             return self._call(function, *arguments)
 
     def house(self, manifold: Manifold) -> Manifold:
-        """Return the manifold, with all of its code inside this Isolation."""
+        """Return a copy of the manifold that runs all of its code inside this Isolation."""
 
         def start(get: Getter) -> Worker:
-            def adapted(name: str, kind: type[_T]) -> _T:
+            def get_adapted(name: str, kind: type[_T]) -> _T:
                 return self.adapt(get(name, kind))
 
             self.admit()
-            return _Housed(self, self.call(manifold.start, adapted))
+            return _IsolatedWorker(self, self.call(manifold.start, get_adapted))
 
-        housed = dataclasses.replace(
+        isolated = dataclasses.replace(
             manifold,
             start=start,
-            output=lambda housed: self.call(manifold.output, housed.worker),
+            output=lambda isolated: self.call(manifold.output, isolated.worker),
             filter=lambda error: self.call(manifold.filter, error),
         )
         if not manifold.constant:
-            return housed
+            return isolated
         # The dependency engine expects no error from a constant.
-        value = _Housed(self, self.call(manifold.start, _no_inputs))
-        return dataclasses.replace(housed, start=lambda _: value)
+        value = _IsolatedWorker(self, self.call(manifold.start, _no_inputs))
+        return dataclasses.replace(isolated, start=lambda _: value)
 
     async def run(self, worker: Worker) -> None:
-        # A single-instance worker offers this, so that its lease is not freed while its threads still work.
+        # Single-instance workers provide this, so that the lease is not released while their threads are still running.
         with getattr(worker, "keeping_lease", contextlib.nullcontext)():
             await self._run_with_threads(worker)
 
@@ -102,9 +102,9 @@ class Isolation:
             with self._entered(calls):
                 await self._run(worker)
         except asyncio.CancelledError:
-            clock = asyncio.get_running_loop()
-            deadline = clock.time() + _THREADS_SECONDS
-            while calls and clock.time() < deadline:  # noqa: ASYNC110 - The calls end in other threads.
+            loop = asyncio.get_running_loop()
+            deadline = loop.time() + _THREADS_SECONDS
+            while calls and loop.time() < deadline:  # noqa: ASYNC110 - The calls finish in other threads.
                 await asyncio.sleep(0.05)
             if calls:
                 log.warning(
@@ -121,7 +121,7 @@ class Isolation:
 
     @contextlib.contextmanager
     def _entered(self, calls: set[Future[Any]]) -> Iterator[None]:
-        before = _INSIDE.set((self, calls))
+        token = _CURRENT.set((self, calls))
         try:
             yield
         except (Exception, asyncio.CancelledError, GeneratorExit):
@@ -130,43 +130,46 @@ class Isolation:
             raise Exited(sentence(error)) from error
         finally:
             with contextlib.suppress(ValueError):  # The garbage collector closes a coroutine in another context.
-                _INSIDE.reset(before)
+                _CURRENT.reset(token)
 
 
 def run(main: Coroutine[Any, Any, _T]) -> _T:
-    """Like asyncio.run, with a thread pool for each Isolation. An exit in another task or a callback ends only that.
+    """Like asyncio.run, but with a thread pool for each Isolation.
+
+    An exit from another task or a callback stops only that task or callback. KeyboardInterrupt counts as such an exit,
+    so handle SIGINT yourself.
 
     Handle SIGINT yourself, because KeyboardInterrupt counts as such an exit.
     """
     with asyncio.Runner() as runner:
         loop = runner.get_loop()
-        loop.set_default_executor(_Pools(thread_name_prefix="asyncio"))
+        loop.set_default_executor(_DispatchingExecutor(thread_name_prefix="asyncio"))
         task = loop.create_task(main)
         while not task.done():
             try:
                 loop.run_until_complete(task)
-            except (SystemExit, KeyboardInterrupt) as error:  # asyncio lets these two leave the loop.
+            except (SystemExit, KeyboardInterrupt) as error:  # asyncio lets these two escape from the loop.
                 if not task.done():
                     log.exception("a task or callback tried to exit controllerd: %s", sentence(error))
         return task.result()
 
 
 def has_busy_threads() -> bool:
-    """Return whether a plugin's call still runs in a thread. Python's exit would wait for it."""
+    """Return whether a plugin's call is still running in a thread, which would block the interpreter's exit."""
     return bool(_ALL_CALLS)
 
 
-class _Pools(ThreadPoolExecutor):
+class _DispatchingExecutor(ThreadPoolExecutor):
     """The loop's default executor. It passes a plugin's calls to the thread pool of its package."""
 
     def submit(self, fn: Callable[..., _T], /, *args: Any, **kwargs: Any) -> Future[_T]:
-        inside = _INSIDE.get(None)
-        if inside is None:
+        current = _CURRENT.get(None)
+        if current is None:
             return super().submit(fn, *args, **kwargs)
-        return inside[0].submit(lambda: fn(*args, **kwargs), inside[1])
+        return current[0].submit(lambda: fn(*args, **kwargs), current[1])
 
 
-class _Housed:
+class _IsolatedWorker:
     """A plugin's worker, whose methods run inside the package's Isolation."""
 
     def __init__(self, isolation: Isolation, worker: Worker) -> None:
@@ -191,5 +194,5 @@ async def _run(worker: Worker) -> None:
     await worker.run()
 
 
-def _in_file(function: _F, file: str) -> _F:
+def _with_filename(function: _F, file: str) -> _F:
     return cast(_F, types.FunctionType(function.__code__.replace(co_filename=file), globals()))

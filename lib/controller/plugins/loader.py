@@ -1,6 +1,6 @@
 """Loads plugins: packages that add manifolds through an entry-point group. See docs/how-to/write-a-manifold.md.
 
-A plugin that cannot be used is left out, and the log and the dependency engine's report say why.
+A plugin that cannot be used is skipped, and the reason appears in the log and the dependency engine's report.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ GROUPS: Final = (CONTROLLER_GROUP, MODEL_GROUP)
 
 @dataclass
 class _Plugin:
-    """One entry point. `make` is None if the import failed. `why` is the reason why the plugin is not used, else ""."""
+    """One entry point. `make` is None if the import failed. `why` is the reason that it is not used, or ""."""
 
     name: str
     source: str
@@ -38,7 +38,8 @@ class _Plugin:
     make: Callable[..., Any] | None = None
     why: str = ""
     manifolds: tuple[str, ...] = ()
-    of_all_tables: set[str] = field(default_factory=set)  # Each model may have manifolds of other names.
+    # The manifold names across all models, since each model may have different ones.
+    of_all_tables: set[str] = field(default_factory=set)
     logged: str = ""
     is_in_conflict: bool = False
 
@@ -52,9 +53,9 @@ class Plugins:
         entry_points: Iterable[metadata.EntryPoint] | None = None,
         isolation: Callable[[str], Isolation] = Isolation,
     ) -> None:
-        found = metadata.entry_points(group=group) if entry_points is None else entry_points
+        points = metadata.entry_points(group=group) if entry_points is None else entry_points
         self._group = group
-        ordered = sorted(found, key=lambda point: (point.name, point.value))
+        ordered = sorted(points, key=lambda point: (point.name, point.value))
         self._plugins = [_load(point, isolation(package_of(point))) for point in ordered]
         for plugin in self._plugins:
             if plugin.why:
@@ -68,16 +69,21 @@ class Plugins:
         merged = dict(table)
         waiting = [(plugin, offered) for plugin in self._plugins if (offered := self._make(plugin, arguments))]
         while waiting:
-            still = [(plugin, offered) for plugin, offered in waiting if not self._fits(plugin, offered, merged)]
-            if len(still) == len(waiting):
-                for plugin, _ in still:
+            remaining = [
+                (plugin, offered) for plugin, offered in waiting if not self._try_merge(plugin, offered, merged)
+            ]
+            if len(remaining) == len(waiting):
+                for plugin, _ in remaining:
                     self._log_refusal(plugin)
                 break
-            waiting = still
+            waiting = remaining
         return merged
 
     def refusals(self, packages: Collection[str] | None = None) -> list[str]:
-        """Return why plugins are not used: all, or those of these packages and those that these may have displaced."""
+        """Return why plugins are not used.
+
+        With `packages`, cover only their plugins and any they may have displaced.
+        """
         return [
             f"plugin {plugin.name} is not used: {plugin.why}"
             for plugin in self._plugins
@@ -90,7 +96,9 @@ class Plugins:
         return [f"plugin {name} is disabled: {reason}" for name, reason in reasons if reason is not None]
 
     def manifolds(self, packages: Collection[str]) -> set[str]:
-        return {name for each in self._plugins if each.isolation.package in packages for name in each.of_all_tables}
+        return {
+            name for plugin in self._plugins if plugin.isolation.package in packages for name in plugin.of_all_tables
+        }
 
     def report(self) -> dict[str, dict[str, Any]]:
         return {
@@ -100,7 +108,7 @@ class Plugins:
                 "manifolds": list(plugin.manifolds),
                 **({"why": why} if why else {}),
             }
-            for plugin, why in ((each, each.isolation.switched_off or each.why) for each in self._plugins)
+            for plugin, why in ((entry, entry.isolation.switched_off or entry.why) for entry in self._plugins)
         }
 
     def _make(self, plugin: _Plugin, arguments: tuple[object, ...]) -> dict[str, Manifold] | None:
@@ -114,7 +122,7 @@ class Plugins:
                 raise TypeError(f"it returned {type(offered).__name__}, not a mapping of names to Manifolds")
             return {name: plugin.isolation.house(manifold) for name, manifold in offered.items()}
         except Exception as error:  # noqa: BLE001 - An error in a plugin leaves out only that plugin.
-            plugin.why = _sentence(error)
+            plugin.why = _describe_error(error)
             self._log_refusal(plugin, error)
             return None
 
@@ -125,7 +133,7 @@ class Plugins:
             log.error("%s %s is not used: %s", self._group, plugin.name, plugin.why, exc_info=error)
 
     @staticmethod
-    def _fits(plugin: _Plugin, offered: dict[str, Manifold], merged: dict[str, Manifold]) -> bool:
+    def _try_merge(plugin: _Plugin, offered: dict[str, Manifold], merged: dict[str, Manifold]) -> bool:
         """Add the plugin's manifolds to `merged` if their names are free and their inputs valid. Else set `why`."""
         taken = sorted(set(offered) & set(merged))
         try:
@@ -152,7 +160,7 @@ def package_of(entry_point: metadata.EntryPoint) -> str:
     return canonicalize_name(str(name or entry_point.name))
 
 
-def _sentence(error: Exception) -> str:
+def _describe_error(error: Exception) -> str:
     return str(error) if isinstance(error, Exited) else engine.sentence(error)
 
 
@@ -166,38 +174,38 @@ def _load(entry_point: metadata.EntryPoint, isolation: Isolation) -> _Plugin:
             raise TypeError(f"{entry_point.value} is not a function")
     except Exception as error:  # noqa: BLE001 - As above.
         plugin.make = None
-        plugin.why = _sentence(error)
+        plugin.why = _describe_error(error)
     return plugin
 
 
 def dependencies(folder: Path | None) -> dict[str, set[str]]:
-    """Return for each plugin package among these unpacked wheels the names of the wheels that it may use, and its own.
+    """Map each plugin package among these unpacked wheels to the names of the wheels it may use, including its own.
 
-    Wheels need not declare what they import. So every package may use a library that no package asks for.
+    Wheels need not declare what they import, so any package may use a library that no package requires.
     """
     if folder is None:
         return {}
-    found: dict[str, set[str]] = {}
+    requirements: dict[str, set[str]] = {}
     used: dict[str, list[str]] = {}
     for file in folder.glob("*.dist-info/METADATA"):
         fields = email.parser.HeaderParser().parsestr(file.read_text("utf-8-sig", "replace"))
         name: str = canonicalize_name(fields.get("Name", "").strip())
         lines = fields.get_all("Requires-Dist", [])
-        found[name] = {canonicalize_name(re.split(r"[^\w.-]", line.strip())[0]) for line in lines}
+        requirements[name] = {canonicalize_name(re.split(r"[^\w.-]", line.strip())[0]) for line in lines}
         if any(point.group in GROUPS for point in metadata.PathDistribution(file.parent).entry_points):
             used[name] = [name]
     for names in used.values():
-        for name in names:  # It grows.
-            names.extend(found.get(name, set()).difference(names))
-    unasked = set(found).difference(*used.values())
-    return {name: {*names, *unasked} for name, names in used.items()}
+        for name in names:  # The list grows during the loop.
+            names.extend(requirements.get(name, set()).difference(names))
+    unreferenced = set(requirements).difference(*used.values())
+    return {name: {*names, *unreferenced} for name, names in used.items()}
 
 
 def places(points: Iterable[metadata.EntryPoint]) -> dict[str, str]:
-    """Return the beginnings of the file names of these plugins' modules, each with its package."""
+    """Map the path prefixes of these plugins' modules to their packages."""
     return {
-        f"{point.dist.locate_file(re.split('[.:]', point.value)[0].strip())}{end}": package_of(point)
+        f"{point.dist.locate_file(re.split('[.:]', point.value)[0].strip())}{suffix}": package_of(point)
         for point in points
-        for end in ("/", ".py")
+        for suffix in ("/", ".py")
         if point.dist is not None
     }

@@ -1,4 +1,4 @@
-"""Which wheels are installed, and how far a change of them has come. Pure."""
+"""The shared state of the installed wheels, and of any change to them that is in progress."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ _CRASHES_SECONDS: Final = 3600.0
 
 
 def are_too_many(crashes: Sequence[float]) -> bool:
-    """Return whether crashes at these times switch a package off. Times are in seconds since 1970."""
+    """Return whether crashes at these Unix timestamps are frequent enough to disable a package."""
     last = sorted(crashes)[-MAX_CRASHES:]
     return len(last) == MAX_CRASHES and last[-1] - last[0] <= _CRASHES_SECONDS
 
@@ -33,14 +33,14 @@ class Wheel(msgspec.Struct, frozen=True):
 
 
 class Release(msgspec.Struct, frozen=True):
-    """All wheels that a controller loads. `id` names the command that asked for them, so a new command is a new try."""
+    """All the wheels that a controller loads. `id` identifies the requesting command, so a new command is a retry."""
 
     id: str = ""
     wheels: tuple[Wheel, ...] = ()
 
     @property
     def digest(self) -> str:
-        """Name the content, with "" for no wheels."""
+        """A hash of the wheels' contents, or "" if there are none."""
         sums = "".join(sorted(wheel.sha256 for wheel in self.wheels))
         return sums and hashlib.sha256(sums.encode()).hexdigest()[:16]
 
@@ -49,7 +49,7 @@ class Release(msgspec.Struct, frozen=True):
 
 
 class Rejection(msgspec.Struct, frozen=True, rename="kebab"):
-    """A candidate that has failed its trial. `time` is in seconds since 1970."""
+    """A candidate that failed its trial. `time` is a Unix timestamp."""
 
     release: Release
     controller_id: str
@@ -61,7 +61,7 @@ class Rejection(msgspec.Struct, frozen=True, rename="kebab"):
 
 
 class Progress(msgspec.Struct, frozen=True):
-    """What one controller has loaded. If that is not the installed release, `note` says why."""
+    """The release that one controller has loaded. If it is not the installed one, `note` gives the reason."""
 
     digest: str = ""
     note: str | None = None
@@ -121,12 +121,12 @@ class Rollout(msgspec.Struct, frozen=True, rename="kebab"):
     def add_crashes(self, wheel: Wheel, times: tuple[float, ...]) -> Rollout:
         """Return the rollout with these crashes added.
 
-        Idempotent. Once a wheel is switched off, later crashes change nothing.
+        Idempotent. Once a wheel is disabled, later crashes change nothing.
         """
-        known = self.crashes.get(wheel.sha256, ())
-        if wheel not in self.installed.wheels or are_too_many(known):
+        recorded = self.crashes.get(wheel.sha256, ())
+        if wheel not in self.installed.wheels or are_too_many(recorded):
             return self
-        return replace(self, crashes={**self.crashes, wheel.sha256: tuple(sorted({*known, *times})[-MAX_CRASHES:])})
+        return replace(self, crashes={**self.crashes, wheel.sha256: tuple(sorted({*recorded, *times})[-MAX_CRASHES:])})
 
     def report(self, controller_id: str, progress: Progress) -> Rollout:
         """Record a controller's progress, and end its turn."""

@@ -19,7 +19,8 @@ from dbaccessor import errors
 class Packages:
     """Installs and removes plugin packages.
 
-    Only control.socket offers this, never the API, because a package runs with controllerd's rights.
+    This is available only on control.socket, never through the API, because a package runs with controllerd's
+    privileges.
 
     The caller chooses the `id` of a change, so that a repeated request changes nothing. Methods raise Refused.
     """
@@ -32,7 +33,7 @@ class Packages:
         return await self._store.read()
 
     async def install(self, id: str, file: str) -> Rollout:
-        """Add the wheels in `file`. Each replaces the installed wheel of its name."""
+        """Add the wheels in `file`, replacing any installed wheel of the same name."""
         new = await asyncio.to_thread(wheels.read, Path(file))
         before = await self._store.read()
         by_name = {wheel.name: wheel for wheel in (*before.installed.wheels, *new)}
@@ -42,36 +43,36 @@ class Packages:
     async def remove(self, id: str, names: Sequence[str]) -> Rollout:
         before = await self._store.read()
         unwanted = {canonicalize_name(name.strip()) for name in names}
-        known = [wheel.name for wheel in (*before.installed.wheels, *before.target.wheels)]
-        if (unknown := sorted(unwanted.difference(known))) and not _has(before, id):
+        installed_names = [wheel.name for wheel in (*before.installed.wheels, *before.target.wheels)]
+        if (unknown := sorted(unwanted.difference(installed_names))) and not _has_release(before, id):
             raise errors.Refused(f"{', '.join(unknown)} is not installed; packages with manifolds: {before.installed}")
-        kept = tuple(wheel for wheel in before.installed.wheels if wheel.name not in unwanted)
-        return await self._propose(before, Release(id, kept), {})
+        remaining = tuple(wheel for wheel in before.installed.wheels if wheel.name not in unwanted)
+        return await self._propose(before, Release(id, remaining), {})
 
     async def _propose(self, before: Rollout, release: Release, new: Mapping[Wheel, bytes]) -> Rollout:
-        if _has(before, release.id):
+        if _has_release(before, release.id):
             return before
         if release.wheels:
             await self._check(before.installed, release, new)
 
-        # Installing a wheel again switches it on. One that is being replaced stays off.
+        # Reinstalling a disabled wheel re-enables it. One that is being replaced stays disabled.
         untouched = [wheel for wheel in before.installed.wheels if wheel not in new]
 
-        def propose(present: Rollout) -> Rollout:
-            if _has(present, release.id):
-                return present
-            if present.installed != before.installed or (present.candidate and present.turn is not None):
+        def propose(current: Rollout) -> Rollout:
+            if _has_release(current, release.id):
+                return current
+            if current.installed != before.installed or (current.candidate and current.turn is not None):
                 raise errors.Refused(
                     "another change to the workers is in progress: see `hactl workers` and try again later"
                 )
-            healthy = {i: Progress(progress.digest) for i, progress in present.controllers.items()}
-            crashes = {w.sha256: present.crashes[w.sha256] for w in untouched if w.sha256 in present.crashes}
-            present = replace(present, controllers=healthy, crashes=crashes, patches={})
-            # A removal needs no trial, so its manifolds stop even while no controller can restart. With the same
-            # wheels, the new id makes a controller that has failed try again.
-            if {*release.wheels} <= {*present.installed.wheels}:
-                return replace(present, installed=release, candidate=None, rejection=None)
-            return replace(present, candidate=release, rejection=None)
+            reset_progress = {i: Progress(progress.digest) for i, progress in current.controllers.items()}
+            crashes = {w.sha256: current.crashes[w.sha256] for w in untouched if w.sha256 in current.crashes}
+            current = replace(current, controllers=reset_progress, crashes=crashes, patches={})
+            # A removal needs no trial, so its manifolds stop even if no controller can restart. If the wheels are
+            # unchanged, the new id makes any controller that failed try again.
+            if {*release.wheels} <= {*current.installed.wheels}:
+                return replace(current, installed=release, candidate=None, rejection=None)
+            return replace(current, candidate=release, rejection=None)
 
         return await self._store.change(propose, new)
 
@@ -79,15 +80,15 @@ class Packages:
         contents = {wheel: new.get(wheel) or await self._store.content(wheel) for wheel in release.wheels}
         try:
             if new:
-                old = {wheel: contents.get(wheel) or await self._content_if_whole(wheel) for wheel in installed.wheels}
+                old = {wheel: contents.get(wheel) or await self._content_if_intact(wheel) for wheel in installed.wheels}
                 await asyncio.to_thread(self._check_compatibility, contents, {w: c for w, c in old.items() if c})
-            with self._folder.scratch() as folder:
-                await asyncio.to_thread(wheels.unpack, list(contents.values()), folder)
-                await import_check.check(folder, self._folder.loaded_path, needs_plugins=bool(new))
+            with self._folder.scratch() as scratch_dir:
+                await asyncio.to_thread(wheels.unpack, list(contents.values()), scratch_dir)
+                await import_check.check(scratch_dir, self._folder.loaded_path, needs_plugins=bool(new))
         except (errors.Refused, OSError) as error:
             raise errors.Refused(f"nothing was changed: with {release}, {error}") from error
 
-    async def _content_if_whole(self, wheel: Wheel) -> bytes | None:
+    async def _content_if_intact(self, wheel: Wheel) -> bytes | None:
         try:
             return await self._store.content(wheel)
         except errors.LATER:
@@ -108,6 +109,8 @@ def _has_plugins(content: bytes) -> bool:
     return not compatibility.entry_points(content).keys().isdisjoint(loader.GROUPS)
 
 
-def _has(rollout: Rollout, release_id: str) -> bool:
+def _has_release(rollout: Rollout, release_id: str) -> bool:
     rejected = rollout.rejection.release if rollout.rejection is not None else None
-    return any(each is not None and each.id == release_id for each in (rollout.installed, rollout.candidate, rejected))
+    return any(
+        release is not None and release.id == release_id for release in (rollout.installed, rollout.candidate, rejected)
+    )

@@ -1,4 +1,4 @@
-"""Keeps the rollout and the content of its wheels in the controller database."""
+"""Stores the rollout and the contents of its wheels in the controller database."""
 
 from __future__ import annotations
 
@@ -37,7 +37,7 @@ class RolloutStore:
         return await self._database.run(_read, read_only=True)
 
     async def change(self, change: Callable[[Rollout], Rollout], new: Mapping[Wheel, bytes] = {}) -> Rollout:
-        """Apply an idempotent change. Store the `new` wheels, and delete those that the result does not name."""
+        """Apply an idempotent change. Store the `new` wheels, and delete those that the result no longer references."""
 
         async def apply(tx: Transaction) -> Rollout:
             before = await _read(tx)
@@ -51,7 +51,7 @@ class RolloutStore:
         return await run_idempotent(self._database, apply, WHEEL_SECONDS if new else 10)
 
     async def content(self, wheel: Wheel) -> bytes:
-        """Return a wheel's file. Raises Refused if the database does not have all of it."""
+        """Return a wheel's contents. Raises Refused if the stored copy is incomplete."""
         return await _WHEELS.content(self._database, wheel)
 
 

@@ -1,4 +1,4 @@
-"""Stores the content of wheels in the controller database. Plugins and jobs each have a table for that."""
+"""Stores the contents of wheels in the controller database. Plugins and jobs each have their own table."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from controller.transactor import Transactor
 from dbaccessor import errors
 from dbaccessor.client.aio.database import Transaction
 
-# The deadline of a transaction that reads or writes wheels.
+# The deadline for a transaction that reads or writes wheels.
 WHEEL_SECONDS: Final = 60.0
 
 _PART_BYTES: Final = 1 << 20
@@ -36,12 +36,12 @@ class WheelTable:
         await tx.execute(f"DELETE FROM {self.name} WHERE sha256 NOT IN (SELECT value FROM json_each(?))", (digests,))
 
     async def content(self, database: Transactor, wheel: Wheel) -> bytes:
-        """Return a wheel's file. Raises Refused if the table does not have all of it."""
-        parts = f"SELECT content FROM {self.name} WHERE sha256 = ? ORDER BY part"
-        found = await database.run(
-            lambda tx: tx.query(parts, (wheel.sha256,)), read_only=True, deadline_seconds=WHEEL_SECONDS
+        """Return a wheel's contents. Raises Refused if the stored copy is incomplete."""
+        sql = f"SELECT content FROM {self.name} WHERE sha256 = ? ORDER BY part"
+        result = await database.run(
+            lambda tx: tx.query(sql, (wheel.sha256,)), read_only=True, deadline_seconds=WHEEL_SECONDS
         )
-        content = b"".join(part for (part,) in found.rows)
+        content = b"".join(part for (part,) in result.rows)
         if hashlib.sha256(content).hexdigest() != wheel.sha256:
             raise errors.Refused(f"the stored wheel for {wheel} is incomplete: {self.remedy}")
         return content

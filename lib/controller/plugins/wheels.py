@@ -19,14 +19,23 @@ from packaging.utils import canonicalize_name
 from controller.plugins.rollout import Wheel
 from dbaccessor import errors
 
-# For all installed wheels together. They are written in one transaction, and every snapshot and backup has them.
+# Limits for all installed wheels together. They are written in one transaction, and are included in every snapshot and
+# backup.
 MAX_BYTES = 32 << 20
 MAX_UNPACKED_BYTES = 256 << 20
 
 _METADATA: Final = re.compile(r"[^/]+\.dist-info/METADATA")
 _DATA: Final = re.compile(r"[^/]+\.data/(?:(purelib|platlib)/)?")
-# zipfile raises RuntimeError for encryption and for unknown methods of compression.
-_DAMAGED: Final = (zipfile.BadZipFile, tarfile.TarError, zlib.error, lzma.LZMAError, EOFError, OSError, RuntimeError)
+# zipfile raises RuntimeError for encrypted files and unknown compression methods.
+_ARCHIVE_ERRORS: Final = (
+    zipfile.BadZipFile,
+    tarfile.TarError,
+    zlib.error,
+    lzma.LZMAError,
+    EOFError,
+    OSError,
+    RuntimeError,
+)
 _REMEDY: Final = "build wheels with `pip wheel`, and pass either one wheel or a tar or zip archive of several"
 
 
@@ -40,15 +49,15 @@ def read(path: Path) -> dict[Wheel, bytes]:
         with path.open("rb") as file:
             content = file.read(MAX_BYTES + 1)
         check_size(len(content), str(path))
-        found = {_describe(wheel, name): wheel for name, wheel in _wheels(content, str(path))}
-    except (*_DAMAGED, ValueError) as error:
+        contents = {_describe(wheel, name): wheel for name, wheel in _extract_wheels(content, str(path))}
+    except (*_ARCHIVE_ERRORS, ValueError) as error:
         raise errors.Refused(f"{path} is not a wheel or an archive, or it is damaged: {_REMEDY}") from error
-    names = [wheel.name for wheel in found]
+    names = [wheel.name for wheel in contents]
     if not names:
         raise errors.Refused(f"{path} contains no wheels: {_REMEDY}")
-    if twice := next((name for name in names if names.count(name) > 1), None):
-        raise errors.Refused(f"{path} contains several wheels for {twice}: keep only one")
-    return found
+    if duplicate := next((name for name in names if names.count(name) > 1), None):
+        raise errors.Refused(f"{path} contains several wheels for {duplicate}: keep only one")
+    return contents
 
 
 def check_size(size: int, what: str) -> None:
@@ -59,25 +68,25 @@ def check_size(size: int, what: str) -> None:
 
 
 def metadata_file(content: bytes, name: str) -> str:
-    """Return a file of a wheel's .dist-info folder, or "" if there is none. Raises Refused."""
+    """Return a file from a wheel's .dist-info directory, or "" if it does not exist. Raises Refused."""
     try:
         with zipfile.ZipFile(io.BytesIO(content)) as wheel:
-            (main,) = filter(_METADATA.fullmatch, wheel.namelist())
-            with wheel.open(main.removesuffix("METADATA") + name) as file:
+            (metadata_path,) = filter(_METADATA.fullmatch, wheel.namelist())
+            with wheel.open(metadata_path.removesuffix("METADATA") + name) as file:
                 return file.read(1 << 20).decode("utf-8-sig", "replace")
     except KeyError:
         return ""
-    except (*_DAMAGED, ValueError) as error:
+    except (*_ARCHIVE_ERRORS, ValueError) as error:
         raise errors.Refused(f"a wheel is damaged: {error}") from error
 
 
 def unpack(contents: list[bytes], folder: Path) -> None:
     """Unpack wheels, so that `folder` can be put on sys.path. Scripts and data files are left out. Raises Refused."""
-    room = MAX_UNPACKED_BYTES
+    bytes_left = MAX_UNPACKED_BYTES
     for content in contents:
         try:
             with zipfile.ZipFile(io.BytesIO(content)) as wheel:
-                if (room := room - sum(entry.file_size for entry in wheel.infolist())) < 0:
+                if (bytes_left := bytes_left - sum(entry.file_size for entry in wheel.infolist())) < 0:
                     raise errors.Refused(f"the wheels unpack to more than {MAX_UNPACKED_BYTES >> 20} MiB")
                 for entry in wheel.infolist():
                     data = _DATA.match(entry.filename)
@@ -91,7 +100,7 @@ def unpack(contents: list[bytes], folder: Path) -> None:
             raise errors.Refused(f"a wheel is damaged: {error}") from error
 
 
-def _wheels(content: bytes, source: str) -> Iterator[tuple[str, bytes]]:
+def _extract_wheels(content: bytes, source: str) -> Iterator[tuple[str, bytes]]:
     size = 0
     if content.startswith(b"PK"):
         with zipfile.ZipFile(io.BytesIO(content)) as archive:

@@ -1,4 +1,4 @@
-"""Which packages may run, by the rollout in the database and the release in the process."""
+"""Which packages may run, given the rollout in the database and the release in the process."""
 
 import asyncio
 import json
@@ -33,7 +33,7 @@ class Store:
 
 
 class Process:
-    """It has loaded the packages a and b, the library of a, and a library that no package asks for."""
+    """A process that has loaded packages a and b, a's library, and a library that no package requires."""
 
     def __init__(self, state_dir, *, on_trial=False, of_0_3=False, crashes=()):
         made = (
@@ -117,7 +117,7 @@ def test_a_candidate_runs_only_until_it_is_rejected(play):
     play(story, on_trial=True)
 
 
-def test_a_models_manifold_patches_as_carefully_as_any_other(play):
+def test_model_manifold_defers_patches_like_any_other(play):
     async def story(process):
         models = object.__new__(Models)
         models.databases = object.__new__(Databases)
@@ -129,7 +129,7 @@ def test_a_models_manifold_patches_as_carefully_as_any_other(play):
     play(story, on_trial=True)
 
 
-def test_a_folder_of_0_3_runs_once_its_release_is_found_installed(play):
+def test_directory_from_0_3_runs_once_its_release_is_known_to_be_installed(play):
     async def story(process):
         await process.change_rollout(installed=process.with_new("a"))
         assert process.admitted_packages() == set()
@@ -141,7 +141,7 @@ def test_a_folder_of_0_3_runs_once_its_release_is_found_installed(play):
     play(story, of_0_3=True)
 
 
-def test_nothing_starts_on_an_old_reading(play):
+def test_nothing_starts_on_a_stale_rollout(play):
     async def story(process):
         await process.wait_for_poll()
         process.store.answers.clear()
@@ -156,7 +156,7 @@ def test_nothing_starts_on_an_old_reading(play):
     play(story)
 
 
-def test_crashes_of_all_controllers_add_up_and_switch_the_package_off(play):
+def test_crashes_on_all_controllers_add_up_and_disable_the_package(play):
     async def story(process):
         await process.change_rollout(crashes={process.release.wheels[0].sha256: (1.0, 2.0)})
         assert process.admitted_packages() == {"b"}

@@ -1,4 +1,4 @@
-"""Which wheels can work here."""
+"""Which wheels are compatible with this machine."""
 
 import pytest
 from packaging import tags
@@ -70,7 +70,7 @@ def test_check_follows_extras_through_a_cycle(made):
     compatibility.check(both | made("c"), {})
 
 
-def test_check_refuses_only_problems_that_the_change_brings(made):
+def test_check_refuses_only_problems_that_the_change_introduces(made):
     old = made("a", "1", "Requires-Dist: absent", "Requires-Dist: lib<2", WHEEL="Tag: py2-none-any\n")
     installed = old | made("lib", "1")
 

@@ -1,4 +1,4 @@
-"""Which deaths of a real process count against a plugin."""
+"""Which crashes of a real process are blamed on a plugin."""
 
 import subprocess
 import sys

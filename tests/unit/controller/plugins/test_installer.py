@@ -1,4 +1,4 @@
-"""The installer's rules, on a real database and folder, with a scripted cluster."""
+"""The installer's rules, on a real database and directory, with a scripted cluster."""
 
 import asyncio
 import contextlib
@@ -32,7 +32,7 @@ class Restarted(Exception):
 
 
 class Controller:
-    """Controller 0 of two. `poll` returns whether controllerd has restarted, which loads the folder anew."""
+    """Controller 0 of two. `poll` returns whether controllerd has restarted, which reloads the release."""
 
     def __init__(self, state_dir):
         self.state_dir, self.database = state_dir, SqliteDatabase(*PATCHES)
@@ -155,7 +155,7 @@ def test_no_restart_after_the_turn_has_expired_during_the_download(play, monkeyp
     play(story)
 
 
-def test_a_controller_that_returns_too_late_goes_back_in_its_turn(play):
+def test_controller_that_returns_too_late_rolls_back_in_its_turn(play):
     async def story(own):
         assert await own.poll()
         await own.store.change(lambda rollout: replace(rollout.reject("a", "0", "away", 0), turn="1"))
@@ -168,7 +168,7 @@ def test_a_controller_that_returns_too_late_goes_back_in_its_turn(play):
     play(story)
 
 
-def test_a_full_disk_is_reported_and_not_tried_again_at_once(play, monkeypatch):
+def test_full_disk_is_reported_and_not_retried_immediately(play, monkeypatch):
     async def story(own):
         def full(*_):
             raise OSError("No space left")

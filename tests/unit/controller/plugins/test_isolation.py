@@ -1,4 +1,4 @@
-"""What a plugin does to its process stays in its Isolation."""
+"""An Isolation contains the effects that a plugin has on its process."""
 
 import asyncio
 import sys
@@ -69,7 +69,7 @@ def test_an_exit_in_start_is_a_failure_of_the_worker():
     assert play(raising(SystemExit(2)), failure) == "Exited: SystemExit: 2"
 
 
-def test_an_exit_in_a_callback_or_report_ends_nothing(caplog):
+def test_exit_in_a_callback_or_report_stops_nothing(caplog):
     async def run():
         asyncio.get_running_loop().call_soon(sys.exit, 3)
         await asyncio.Event().wait()

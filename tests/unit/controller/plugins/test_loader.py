@@ -116,7 +116,7 @@ def test_plugin_error_with_invalid_unicode_is_still_reported(monkeypatch: pytest
     assert found.report()["reads-a-file"]["why"] == "ValueError: /etc/b?"
 
 
-def test_refusals_for_some_packages_include_only_theirs_and_conflicts_of_names():
+def test_refusals_for_some_packages_include_only_their_own_and_name_conflicts():
     found = plugins("raises", "takes_a_name", "two")
     found.merge(TABLE)
 
@@ -131,7 +131,7 @@ def test_a_plugin_for_models_gets_the_model():
     assert found.manifolds(["for-a-model"]) == {"of-x", "of-y"}
 
 
-def test_dependencies_are_transitive_and_survive_metadata_that_is_no_utf_8(tmp_path):
+def test_dependencies_are_transitive_and_survive_metadata_with_invalid_utf_8(tmp_path):
     made = (
         wheel_files.plugin(tmp_path, "a", "1", fields="Requires-Dist: Lib.One (>=1)\n"),
         wheel_files.plugin(tmp_path, "b", "1"),

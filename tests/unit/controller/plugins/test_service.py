@@ -44,7 +44,7 @@ def test_install_refuses_a_version_that_cannot_work(tmp_path, fields, reason):
         asyncio.run(packages.install("new", str(wheel_files.wheel(tmp_path, "census", "2", {}, fields))))
 
 
-def test_unfit_installed_wheel_does_not_block_another_install(tmp_path):
+def test_incompatible_installed_wheel_does_not_block_another_install(tmp_path):
     packages = Packages(Store(wheel_files.wheel(tmp_path, "old", "1", {}, "Requires-Dist: absent\n")), Folder(tmp_path))
 
     rollout = asyncio.run(packages.install("new", str(wheel_files.census(tmp_path))))
@@ -52,7 +52,7 @@ def test_unfit_installed_wheel_does_not_block_another_install(tmp_path):
     assert str(rollout.candidate) == "census 1, old 1"
 
 
-def test_a_removal_counts_at_once(tmp_path):
+def test_removal_takes_effect_immediately(tmp_path):
     packages = Packages(Store(wheel_files.census(tmp_path)), Folder(tmp_path))
 
     rollout = asyncio.run(packages.remove("new", ["census"]))
@@ -60,7 +60,7 @@ def test_a_removal_counts_at_once(tmp_path):
     assert (rollout.installed, rollout.candidate) == (Release("new"), None)
 
 
-def test_install_switches_only_its_own_wheels_on(tmp_path):
+def test_install_re_enables_only_its_own_wheels(tmp_path):
     again, other = wheel_files.census(tmp_path), wheel_files.wheel(tmp_path, "other", "1", {})
     store = Store(again, other)
     store.rollout = replace(store.rollout, crashes={wheel.sha256: (1, 2, 3) for wheel in store.contents})

@@ -1,4 +1,4 @@
-"""Wheels and archives as people pack them, and the check of their imports."""
+"""Reading wheels and archives in the forms that people build them, and checking their imports."""
 
 import asyncio
 import shutil
@@ -57,7 +57,7 @@ def test_sizes_are_limited_packed_and_unpacked(tmp_path, monkeypatch):
         wheels.unpack([large.read_bytes()], tmp_path / "out")
 
 
-def test_unpack_keeps_to_its_folder_and_moves_purelib_up(tmp_path):
+def test_unpack_stays_inside_its_directory_and_moves_purelib_up(tmp_path):
     files = {"../up.py": "", "a-1.data/purelib/b.py": "", "a-1.data/scripts/run": ""}
 
     wheels.unpack([wheel_files.wheel(tmp_path, "a", "1", files).read_bytes()], tmp_path / "out")
@@ -94,7 +94,7 @@ def test_the_import_check_refuses_with_the_cause(tmp_path, statement, cause):
         asyncio.run(import_check.check(tmp_path / "out", needs_plugins=True))
 
 
-def test_the_import_check_ignores_a_plugin_that_fails_already(tmp_path):
+def test_import_check_ignores_a_plugin_that_was_already_failing(tmp_path):
     broken = wheel_files.census(tmp_path, at_import="raise OSError(__file__)").read_bytes()
     wheels.unpack([broken], tmp_path / "running")
     wheels.unpack([broken, wheel_files.plugin(tmp_path, "other", "1").read_bytes()], tmp_path / "new")
@@ -102,7 +102,7 @@ def test_the_import_check_ignores_a_plugin_that_fails_already(tmp_path):
     asyncio.run(import_check.check(tmp_path / "new", tmp_path / "running", needs_plugins=True))
 
 
-def test_the_import_check_works_after_a_rollback_has_put_the_files_of_0_4_0_back(tmp_path, monkeypatch):
+def test_import_check_works_after_a_rollback_to_the_files_of_0_4_0(tmp_path, monkeypatch):
     releases.unpack("bd6b14e0", tmp_path, "lib")
     monkeypatch.setenv("PYTHONPATH", str(tmp_path / "lib"))
     broken = wheel_files.wheel(tmp_path, "census", "1", {"census.py": "raise OSError('no such table')"})
