@@ -1,4 +1,4 @@
-"""The part of controllerd that installs jobs, decides when and where each one runs, and records what has happened.
+"""The part of controllerd that installs jobs, decides when and where each one runs, and records the results.
 
 `controller.jobs` is the other side: the code in a job's own processes. Begin reading with `manager`.
 
@@ -10,5 +10,5 @@
 | what a run needs | its `run_setup`, its `settings`, its `patches`, and its files from `unpacking` in the `cache` |
 | what the operator sees | `overview` and `health`, in the formats of `listing` |
 
-A *slot* is a time at which a job's schedule asks for a run. A job's *holder* is the controller that holds its lease.
+A *slot* is a time at which a job is scheduled to run. A job's *holder* is the controller that holds its lease.
 """

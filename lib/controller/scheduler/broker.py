@@ -1,7 +1,7 @@
-"""Runs the SQL statements of a job's process on the job's database. `controller.jobs.messages` has the protocol.
+"""Runs a job's SQL statements on its database. `controller.jobs.messages` describes the protocol.
 
-A job has no key to the cluster, so all its statements pass through here. It therefore cannot reach another database,
-or avoid the checks of statements. The database is fenced, so a run cannot write after another holder has begun.
+A job has no key for the cluster, so all its statements pass through here. It therefore cannot reach another database or
+bypass the statement checks. The database is fenced, so a run cannot write once another holder has taken over.
 """
 
 from __future__ import annotations
@@ -32,7 +32,7 @@ TRANSACTION_SECONDS = 300.0
 
 _LOCK_SECONDS = 10.0
 _ROWS_PER_LINE: Final = 200
-# A statement is repeated only once after the leader was lost, because the statement itself may have crashed it.
+# A statement is retried only once after the leader is lost, because the statement itself may have crashed it.
 _MAX_ATTEMPTS: Final = 2
 _PARSER_THREAD: Final = ThreadPoolExecutor(max_workers=1, thread_name_prefix="job-statements")
 _EMPTY_RESULT: Final = Result(last_insert_id=None, rows_affected=0)
@@ -52,7 +52,8 @@ class _JobRequest:
     async def parse(self) -> Statement:
         """Return the parsed statement. Raises Refused.
 
-        Parsing a long statement can take seconds, so a thread does it. The client then finds the result in its cache.
+        Parsing a long statement can take seconds, so it runs in a thread. The client then finds the result in its
+        cache.
         """
         if len(self.sql) <= statements.MAX_SHORT_CHARACTERS:
             return statements.read(self.sql)
@@ -67,7 +68,7 @@ class _JobRequest:
 
 
 class _RollBack(Exception):
-    """A function that `FencedDatabase.run` has called raises this to end the transaction without a commit."""
+    """Raised inside a `FencedDatabase.run` callback to end the transaction without committing."""
 
 
 @contextlib.asynccontextmanager
@@ -121,9 +122,10 @@ async def _serve(descriptor: int, database: FencedDatabase, limits: Limits, writ
 
 
 class _JobStream:
-    """Reads a job's requests from one socket, and writes the answers.
+    """Reads a job's requests from one socket, and writes the responses.
 
-    Each line lets other tasks run. However fast a job sends, this controller must go on renewing its leases.
+    It yields to other tasks after each line, because this controller must keep renewing its leases however fast a job
+    sends.
     """
 
     def __init__(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
@@ -161,7 +163,7 @@ class _JobConnection:
         self._write_lock = write_lock
 
     async def serve(self) -> None:
-        """Answer requests until one of `_CONNECTION_ERRORS` is raised."""
+        """Serve requests until one of `_CONNECTION_ERRORS` is raised."""
         while True:
             request = await self._stream.receive()
             try:
@@ -174,13 +176,14 @@ class _JobConnection:
                 await self._stream.send_error(errors.NotReady(f"this controller no longer holds the job: {error}"))
 
     async def _handle(self, request: _JobRequest) -> Result | None:
-        """Handle a request that arrives while no transaction is open. Return the answer that is still to be sent."""
+        """Handle a request that arrives outside a transaction. Return the response that is still to be sent, if any."""
         if request.step == "rollback":
             return _EMPTY_RESULT
         if request.step == "begin":
             async with self._holding_write_lock():
                 return await _JobTransaction(self._stream, self._limits, request).run(self._database)
-        if request.step != "alone":  # The job continues a transaction that has ended here, for example by its timeout.
+        # The job is continuing a transaction that has already ended here, for example by timing out.
+        if request.step != "alone":
             raise errors.NotReady(_ROLLED_BACK)
         statement = await request.parse()
         if statement.kind is Kind.READ:
@@ -219,18 +222,18 @@ class _JobConnection:
 
 
 class _JobTransaction:
-    """Serves one transaction of a job, from its request "begin" until it commits, rolls back, or times out."""
+    """Serves one of a job's transactions, from its "begin" request until it commits, rolls back or times out."""
 
     def __init__(self, stream: _JobStream, limits: Limits, first_request: _JobRequest) -> None:
         self._stream = stream
         self._limits = limits
         self._first_request = first_request
-        self._unanswered: _JobRequest | None = first_request  # The job is waiting for the answer to this request.
+        self._unanswered: _JobRequest | None = first_request  # The job is waiting for the response to this request.
         self._attempts = 0
         self._deadline = asyncio.get_running_loop().time() + TRANSACTION_SECONDS
 
     async def run(self, database: FencedDatabase) -> Result | None:
-        """Return or raise the answer to the job's last request. Return None if the job is not waiting for one.
+        """Return or raise the response to the job's last request. Return None if the job is not waiting for one.
 
         In that case, the transaction was rolled back, and the job learns of that with its next request.
         """
@@ -247,8 +250,8 @@ class _JobTransaction:
 
     async def _attempt(self, tx: Transaction) -> None:
         """Run the job's statements in `tx`. Return to commit it."""
-        # The database calls this method again after a failure. That works only until the first answer is sent, because
-        # the job's later statements may depend on that answer.
+        # The database calls this method again after a failure. That is only safe until the first response is sent,
+        # because the job's later statements may depend on it.
         self._attempts += 1
         if self._unanswered is not self._first_request or self._attempts > _MAX_ATTEMPTS:
             raise _RollBack

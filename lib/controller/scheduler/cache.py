@@ -1,8 +1,8 @@
-"""The folder from which jobs run. It has each package's unpacked wheels, and the *runtime*: a copy of our own code.
+"""The directory that jobs run from, with each package's unpacked wheels and the *runtime*, a copy of our own code.
 
-A job runs without privileges, so every user may read this folder. Nothing in it is synced to the disk, so a crash of
-the machine may damage it. That does no harm: the name of a package's folder contains the id of the boot, and each start
-of controllerd writes the runtime again.
+Jobs run without privileges, so this directory is world-readable. Nothing in it is synced to disk, so a machine crash
+may corrupt it. That is harmless, because a package directory's name includes the boot id, and controllerd rewrites the
+runtime each time it starts.
 """
 
 from __future__ import annotations
@@ -55,14 +55,14 @@ _METADATA: Final = {
     ),
 }
 _COMPILE_PROGRAM: Final = "import compileall, os, sys; os.nice(30); compileall.compile_dir(sys.argv[1], quiet=2)"
-# The compiler has the lowest priority, and no job can start before it ends. So it is stopped after this time.
+# The compiler runs at the lowest priority and no job can start until it finishes, so it is stopped after this time.
 _COMPILE_SECONDS: Final = 15.0
 # An unused package is deleted after this time. Until then, it may be in its trial, or its last run may be stopping.
 _UNUSED_SECONDS = 300.0
 
 
 class Cache:
-    """Manages the folder `path`. A package is identified by the digest of its wheels. The methods raise OSError.
+    """Manages the directory `path`. A package is identified by the digest of its wheels. The methods raise OSError.
 
     Create this object when controllerd starts. The constructor reads our code into memory, because a refresh replaces
     the files on the disk, and a job must get the same version as the controllerd that serves it.
@@ -78,64 +78,64 @@ class Cache:
         self._writing = asyncio.Lock()
 
     def find(self, digest: str) -> Path | None:
-        """Return the folder of a package, or None if jobs cannot run from it yet. This counts as a use for `sweep`."""
-        folder = self._folder(digest)
-        self._last_needed_at[folder] = time.monotonic()
-        if self._has_runtime and self.runtime.exists() and folder.exists():
-            return folder
+        """Return a package's directory, or None if jobs cannot run from it yet. This counts as a use for `sweep`."""
+        directory = self._package_dir(digest)
+        self._last_needed_at[directory] = time.monotonic()
+        if self._has_runtime and self.runtime.exists() and directory.exists():
+            return directory
         return None
 
     async def fill(self, digest: str, fetch_wheels: Callable[[], Awaitable[list[bytes]]]) -> Path:
-        """Return the folder of a package. If it is missing, fetch and unpack its wheels first. Also raises Refused."""
+        """Return a package's directory, first fetching and unpacking its wheels if necessary. Also raises Refused."""
         async with self._writing:
             if not self._has_runtime or not self.runtime.exists():
                 await self._build(self.runtime, self._write_runtime)
                 self._has_runtime = True
             if self.find(digest) is None:
                 contents = await fetch_wheels()
-                await self._build(self._folder(digest), lambda folder: wheels.unpack(contents, folder))
-        return self._folder(digest)
+                await self._build(self._package_dir(digest), lambda directory: wheels.unpack(contents, directory))
+        return self._package_dir(digest)
 
     async def sweep(self, digests_in_use: Collection[str]) -> None:
         """Delete all other packages that have not been needed for some minutes. Does nothing while `fill` runs."""
         if self._writing.locked():
             return
         now = time.monotonic()
-        folders_in_use = {self._folder(digest) for digest in digests_in_use}
+        directories_in_use = {self._package_dir(digest) for digest in digests_in_use}
         async with self._writing:
-            for folder in set(self._packages.glob("*")) - folders_in_use:
-                last_needed_at = self._last_needed_at.setdefault(folder, now)
+            for directory in set(self._packages.glob("*")) - directories_in_use:
+                last_needed_at = self._last_needed_at.setdefault(directory, now)
                 if now - last_needed_at >= _UNUSED_SECONDS:
-                    del self._last_needed_at[folder]
-                    renamed = folder.rename(f"{folder}.old")  # `find` must not return a folder that is half deleted.
+                    del self._last_needed_at[directory]
+                    renamed = directory.rename(f"{directory}.old")  # `find` must not return a half-deleted directory.
                     await asyncio.to_thread(shutil.rmtree, renamed, ignore_errors=True)
 
-    def _folder(self, digest: str) -> Path:
+    def _package_dir(self, digest: str) -> Path:
         return self._packages / f"{digest}-{self._boot_id}"
 
     async def _build(self, target: Path, write: Callable[[Path], None]) -> None:
-        """Let `write` fill a temporary folder, compile its modules, and then give it the name `target`."""
+        """Have `write` fill a temporary directory, compile its modules, and then rename it to `target`."""
         for parent in (self._packages.parent, self._packages):
             if not parent.exists():
                 parent.mkdir(parents=True)
                 parent.chmod(0o755)
-        new = Path(tempfile.mkdtemp(prefix="new-", dir=self._packages))
+        staging_dir = Path(tempfile.mkdtemp(prefix="new-", dir=self._packages))
         try:
-            await asyncio.to_thread(write, new)
-            await _compile(new)
-            await asyncio.to_thread(_publish, new, target)
+            await asyncio.to_thread(write, staging_dir)
+            await _compile(staging_dir)
+            await asyncio.to_thread(_publish, staging_dir, target)
         finally:
-            if new.exists():
-                await asyncio.to_thread(shutil.rmtree, new, ignore_errors=True)
+            if staging_dir.exists():
+                await asyncio.to_thread(shutil.rmtree, staging_dir, ignore_errors=True)
 
-    def _write_runtime(self, folder: Path) -> None:
+    def _write_runtime(self, directory: Path) -> None:
         for name, content in self._runtime_files.items():
-            (folder / name).parent.mkdir(parents=True, exist_ok=True)
-            (folder / name).write_bytes(content)
+            (directory / name).parent.mkdir(parents=True, exist_ok=True)
+            (directory / name).write_bytes(content)
 
 
 def _read_runtime_files() -> dict[Path, bytes]:
-    """Return the content of each file of the runtime, by its relative path."""
+    """Return the contents of the runtime's files, by relative path."""
     files = {path: text.encode() for path, text in _METADATA.items()}
     for pattern in _RUNTIME:
         for file in _LIB.glob(pattern):
@@ -143,11 +143,11 @@ def _read_runtime_files() -> dict[Path, bytes]:
     return files
 
 
-async def _compile(folder: Path) -> None:
-    """Compile the modules in a folder. A job cannot write there, so each run would otherwise compile them again."""
-    silent = asyncio.subprocess.DEVNULL
-    command = (PYTHON, "-I", "-S", "-c", _COMPILE_PROGRAM, folder)
-    process = await asyncio.create_subprocess_exec(*command, stdin=silent, stdout=silent, stderr=silent)
+async def _compile(directory: Path) -> None:
+    """Compile the modules in a directory. A job cannot write there, so each run would otherwise recompile them."""
+    devnull = asyncio.subprocess.DEVNULL
+    command = (PYTHON, "-I", "-S", "-c", _COMPILE_PROGRAM, directory)
+    process = await asyncio.create_subprocess_exec(*command, stdin=devnull, stdout=devnull, stderr=devnull)
     try:
         with contextlib.suppress(TimeoutError):
             await asyncio.wait_for(process.wait(), _COMPILE_SECONDS)
@@ -157,10 +157,10 @@ async def _compile(folder: Path) -> None:
             await process.wait()
 
 
-def _publish(new: Path, target: Path) -> None:
-    """Make a folder readable for every user, and move it to `target`."""
-    for path in (new, *new.rglob("*")):
+def _publish(staging_dir: Path, target: Path) -> None:
+    """Make a directory world-readable, and move it to `target`."""
+    for path in (staging_dir, *staging_dir.rglob("*")):
         is_executable = path.stat().st_mode & stat.S_IXUSR
         path.chmod(0o755 if is_executable else 0o644)
     shutil.rmtree(target, ignore_errors=True)
-    new.rename(target)
+    staging_dir.rename(target)

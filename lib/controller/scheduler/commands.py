@@ -21,7 +21,7 @@ from dbaccessor.client.aio.database import Transaction
 async def reschedule(
     tx: Transaction, name: str, *, old: Definition | None, new: Definition | None, epoch: str, now: float
 ) -> None:
-    """Let a job's schedule begin now, if an install or a removal has changed it.
+    """Restart a job's schedule from now, if an installation or a removal has changed it.
 
     `old` is None for a job that was not installed before, and `new` is None for a job that is being removed.
     """
@@ -47,8 +47,8 @@ async def request_run(
 ) -> str:
     """Store a request for one run, which the job's holder then starts. Raises Refused.
 
-    Return the id under which the run will be listed. If a request for the same slot is still waiting, that one's run
-    serves both, and its id is returned. `force` allows a slot that has, or may have, succeeded already.
+    Return the id under which the run will be listed. If a request for the same slot is still pending, its run serves
+    both, and its id is returned. `force` allows a slot that has, or may have, already succeeded.
     """
     slot = request.slot
     outcomes: dict[int, str] = {}
@@ -82,14 +82,14 @@ def _with_request(job: JobId, definition: Definition, record: Record, request: R
             return record
     if record.request is not None and record.request.slot != request.slot:
         raise errors.Refused(f"another run of job {job.name} has already been requested: try again once it has started")
-    # A holder with version 0.4.0 knows only the flag `is_requested`. The flag stays off if such a holder would get the
-    # run wrong: it knows nothing of a requested slot, or of a run during a pause.
+    # A holder on version 0.4.0 understands only the `is_requested` flag. Leave the flag off if such a holder would get
+    # the run wrong: it supports neither a requested slot nor a run during a pause.
     suits_old_holder = request.slot is None and not record.is_paused
     return replace(record, request=record.request or request, is_requested=suits_old_holder, request_id=request.id)
 
 
 def _check_slot(job: JobId, definition: Definition, slot: float, *, now: float, is_recorded: bool) -> None:
-    """Refuse a time at which the job was never due. A slot in the table of runs may be one of an earlier schedule."""
+    """Reject a time at which the job was never due. A slot in the runs table may belong to an earlier schedule."""
     if not definition.is_scheduled:
         raise errors.Refused(f"job {job.name} has no schedule: do not specify a slot")
     if slot > now:
@@ -105,11 +105,11 @@ def _check_slot(job: JobId, definition: Definition, slot: float, *, now: float, 
 
 
 def _check_repeat(job: JobId, record: Record, slot: float, *, has_succeeded: bool, force: bool) -> None:
-    """Refuse a slot that is running, or that has succeeded. `has_succeeded` is what the table of runs says."""
+    """Reject a slot that is running or has succeeded. `has_succeeded` comes from the runs table."""
     subject = f"slot {format_time(slot)} of job {job.name}"
     if record.running is not None and record.running.slot == slot:
         raise errors.Refused(f"{subject} is running now: wait for its outcome")
-    # A controller with version 0.4.0 writes no rows into the table, but it does update the record.
+    # A controller on version 0.4.0 writes no rows to the table, but it does update the record.
     last = record.last
     was_last_success = last is not None and last.run.slot == slot and last.outcome == "succeeded"
     if (has_succeeded or was_last_success) and not force:
@@ -118,7 +118,7 @@ def _check_repeat(job: JobId, record: Record, slot: float, *, has_succeeded: boo
 
 
 def _check_unrecorded(job: JobId, record: Record, slot: float) -> None:
-    """Refuse a slot that may have succeeded although the table of runs has no row for it, because old rows expire."""
+    """Reject a slot that may have succeeded even though the runs table has no row for it, because old rows expire."""
     may_have_started = slot <= record.cursor or slot in record.early_slots
     is_last_run = record.last is not None and record.last.run.slot == slot
     if may_have_started and record.last_success is not None and not is_last_run:

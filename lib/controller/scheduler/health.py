@@ -1,4 +1,4 @@
-"""Decides whether a job has a problem that the operator should know of, and describes it. Pure.
+"""Detects and describes job problems that the operator should know about.
 
 The unit's status, `hactl jobs` and the metrics all show the result.
 """
@@ -16,7 +16,7 @@ from controller.scheduler.records import JobId, Record
 # The controllers' clocks may differ by this much before that is reported.
 MAX_SKEW_SECONDS: Final = 10.0
 MAX_OVERDUE_SECONDS: Final = 60.0
-# Computing the next slot for every model at every poll would be costly. So due jobs are searched at this interval.
+# Computing the next slot for every model on every poll would be expensive, so look for due jobs at this interval.
 _SEARCH_SECONDS: Final = 5.0
 # A job counts as too slow only if this many runs came after skipped slots. One or two may be due to outages.
 _MIN_GAPS: Final = 3
@@ -30,7 +30,7 @@ class _DueJob(NamedTuple):
 
 
 class OverdueJobs:
-    """Finds the jobs that have long been due by this controller's clock, but that their holder does not start.
+    """Finds jobs that are long overdue by this controller's clock, but that their holder has not started.
 
     The usual cause is that the holder's clock is behind. `jobs` is the result of the last call of `observe`.
     """
@@ -67,7 +67,7 @@ def problem(definition: Definition, record: Record, now: float) -> str | None:
 
 
 def _clock_problem(definition: Definition, record: Record, now: float) -> str | None:
-    """Report a cursor in the future, if that keeps a slot from running."""
+    """Report a cursor in the future, if it prevents a slot from running."""
     if record.cursor <= now + MAX_SKEW_SECONDS or schedule.next_slot(definition, now) > record.cursor:
         return None
     remedy = "correct the clocks, then pause and resume it" if record.is_far_ahead(now) else "check the clocks"

@@ -1,7 +1,7 @@
-"""Carries out `hactl install-workers` and `hactl remove-workers`.
+"""Implements `hactl install-workers` and `hactl remove-workers`.
 
-The operator's packages are of two kinds. This module stores a package with jobs in the database, after it has passed a
-`trial`. It passes a package with manifolds on to `controller.plugins`, which restarts the controllers to load it.
+There are two kinds of package. One that contains jobs is stored in the database after passing a `trial`. One that
+contains manifolds is handed to `controller.plugins`, which restarts the controllers to load it.
 """
 
 from __future__ import annotations
@@ -42,9 +42,9 @@ _EntryPoints = Mapping[str, Mapping[str, str]]
 
 
 class Installation:
-    """Installs and removes packages. Only control.socket offers this, and not the API. The methods raise Refused.
+    """Installs and removes packages, on control.socket only and not through the API. The methods raise Refused.
 
-    The caller chooses the `id` of a change, so that it can safely repeat a request whose answer was lost.
+    The caller chooses the `id` of a change, so that it can safely retry a request whose response was lost.
     """
 
     def __init__(self, manifolds: Packages, databases: Databases, launcher: Launcher) -> None:
@@ -85,7 +85,7 @@ class Installation:
         """Remove packages of either kind. The databases, settings and records of their jobs stay."""
         catalogue = await self._read_catalogue()
         unwanted = {canonicalize_name(name.strip()) for name in names}
-        # If this request is a repetition, its first attempt may already have removed some of the packages.
+        # If this request is a retry, the first attempt may already have removed some of the packages.
         already_removed = await self._controller_database.run(lambda tx: store.changed_by(tx, id), read_only=True)
         installed = [package.wheel.name for package in catalogue.packages]
         with_jobs = unwanted & {*already_removed, *installed}

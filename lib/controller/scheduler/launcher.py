@@ -1,4 +1,4 @@
-"""Starts the supervisor of a run, keeps telling it the deadline of the job's lease, and waits for the run's end.
+"""Starts a run's supervisor, keeps it informed of the lease deadline, and waits for the run to finish.
 
 `controller.jobs.supervisor` is the other side, and `controller.jobs.messages` describes the protocol.
 """
@@ -26,9 +26,9 @@ from dbaccessor.support.sanitize import MAX_REASON_CHARACTERS, plain
 _TICK_SECONDS: Final = 0.1
 # Killing a job's processes may take this long.
 _KILL_SECONDS: Final = 0.2
-# A deadline is computed anew at each tick. A smaller difference than this is only the jitter of that computation.
+# The deadline is recomputed on each tick. A difference smaller than this is only jitter.
 _MIN_DEADLINE_CHANGE_SECONDS: Final = 0.01
-_NO_ANSWER: Final = "its supervisor exited without a result, possibly because it ran out of memory: see the journal"
+_NO_RESULT: Final = "its supervisor exited without a result, possibly because it ran out of memory: see the journal"
 
 
 class Launcher:
@@ -63,15 +63,15 @@ class Launcher:
         try:
             async with self._start_supervisor() as control:
                 _send_order(control, order, dial)
-                answer = await _await_answer(control, _Deadlines(seconds_left, must_stop), on_return)
+                response = await _await_response(control, _Deadlines(seconds_left, must_stop), on_return)
         except OSError as error:
             return Ending(error=f"its process cannot be started: {error}")
         try:
-            ending = decoding.from_json(answer, Ending)
+            ending = decoding.from_json(response, Ending)
         except msgspec.DecodeError:
-            if answer.startswith(messages.RETURNED):  # The supervisor was lost, but only after the function's return.
-                return Ending(cut_off=_NO_ANSWER)
-            return Ending(error=_NO_ANSWER, was_stopped=must_stop() or seconds_left() <= 0)
+            if response.startswith(messages.RETURNED):  # The supervisor was lost, but only after the function returned.
+                return Ending(cut_off=_NO_RESULT)
+            return Ending(error=_NO_RESULT, was_stopped=must_stop() or seconds_left() <= 0)
         return _sanitize(ending)
 
     def _start_supervisor(self) -> contextlib.AbstractAsyncContextManager[socket.socket]:
@@ -86,7 +86,7 @@ async def _start_through_systemd(activation: Path) -> AsyncIterator[socket.socke
     with socket.socket(socket.AF_UNIX) as control:
         control.setblocking(False)
         try:
-            control.connect(str(activation))  # A Unix socket connects at once, or not at all.
+            control.connect(str(activation))  # A Unix socket connects immediately or not at all.
         except OSError as error:
             raise OSError(f"{activation}: {error.strerror}; check the socket with systemctl status") from error
         yield control
@@ -123,7 +123,7 @@ def _send_order(control: socket.socket, order: Order, dial: socket.socket) -> No
 
 
 class _Deadlines:
-    """Decides which deadlines, and which request to stop, one supervisor gets. Times are those of CLOCK_BOOTTIME."""
+    """Decides when to send a supervisor a new deadline or a stop request. Times are on CLOCK_BOOTTIME."""
 
     def __init__(self, seconds_left: Callable[[], float], must_stop: Callable[[], bool]) -> None:
         self._seconds_left = seconds_left
@@ -131,7 +131,7 @@ class _Deadlines:
         self._last_sent = 0.0
         # A new deadline can be earlier than the one before it, but a supervisor that hangs does not read the new one.
         self._furthest_sent = 0.0
-        self._end_of_stop = math.inf  # Once the job was told to stop, no deadline lies after this time.
+        self._end_of_stop = math.inf  # Once the job has been told to stop, no deadline may be later than this.
 
     def next_lines(self, now: float) -> bytes:
         """Return the lines that must be sent now. Usually, there are none."""
@@ -153,41 +153,41 @@ class _Deadlines:
         return now > self._furthest_sent + _KILL_SECONDS
 
 
-async def _await_answer(control: socket.socket, deadlines: _Deadlines, on_return: Callable[[], None]) -> bytes:
-    """Send deadlines until the supervisor answers. The answer is incomplete if the supervisor has died or hangs."""
+async def _await_response(control: socket.socket, deadlines: _Deadlines, on_return: Callable[[], None]) -> bytes:
+    """Send deadlines until the supervisor responds. The response is incomplete if the supervisor dies or hangs."""
     clock = Clock()
-    answer = bytearray()
-    reading = asyncio.ensure_future(_read_answer(control, answer, on_return))
+    response = bytearray()
+    reading = asyncio.ensure_future(_read_response(control, response, on_return))
     try:
         while not reading.done():
             now = clock.boottime()
             lines = deadlines.next_lines(now)
             if deadlines.have_all_passed(now):
-                return bytes(answer)
-            with contextlib.suppress(OSError):  # The supervisor has ended, or it hangs until its last deadline.
+                return bytes(response)
+            with contextlib.suppress(OSError):  # The supervisor has exited, or is hung until its last deadline.
                 control.send(lines)
             await asyncio.wait([reading], timeout=_TICK_SECONDS)
         reading.result()
-        return bytes(answer)
+        return bytes(response)
     finally:
         reading.cancel()
         await asyncio.wait([reading])
 
 
-async def _read_answer(control: socket.socket, answer: bytearray, on_return: Callable[[], None]) -> None:
+async def _read_response(control: socket.socket, response: bytearray, on_return: Callable[[], None]) -> None:
     loop = asyncio.get_running_loop()
     with contextlib.suppress(OSError):
-        while not answer.endswith(b"\n"):
+        while not response.endswith(b"\n"):
             data = await loop.sock_recv(control, 1 << 16)
             if not data:
                 break
-            answer[:] = (answer + data)[-messages.MAX_ENDING_BYTES :]
-            if answer == messages.RETURNED:
+            response[:] = (response + data)[-messages.MAX_ENDING_BYTES :]
+            if response == messages.RETURNED:
                 on_return()
 
 
 def _sanitize(ending: Ending) -> Ending:
-    """Limit the texts of an ending. The supervisor has the same user as the job, and so cannot be trusted either."""
+    """Sanitize and truncate an ending's strings. The supervisor runs as the job's user, so it is untrusted too."""
     error = None if ending.error is None else plain(ending.error, MAX_REASON_CHARACTERS)
     cut_off = None if ending.cut_off is None else plain(ending.cut_off, MAX_REASON_CHARACTERS)
     output = ending.output[-messages.MAX_OUTPUT_CHARACTERS :]

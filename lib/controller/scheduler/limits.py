@@ -1,4 +1,4 @@
-"""Limits how much work jobs give this controller and the database at a time. Work beyond a limit waits for its turn."""
+"""Limits the concurrent load that jobs put on this controller and the database. Excess work waits its turn."""
 
 from __future__ import annotations
 
@@ -7,7 +7,8 @@ import contextlib
 from collections.abc import AsyncIterator
 from typing import Final
 
-# This limit is for all jobs together. A statement takes one of the leader's 64 threads, which Raft needs for its disk.
+# This limit is shared by all jobs. Each statement takes one of the leader's 64 threads, which Raft also needs for disk
+# I/O.
 MAX_STATEMENTS: Final = 16
 
 _MAX_RUNS_OF_JOB: Final = 4

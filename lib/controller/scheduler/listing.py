@@ -1,6 +1,6 @@
-"""The formats in which controllerd describes jobs to hactl and to the metrics. Pure.
+"""The formats in which controllerd describes jobs to hactl and to the metrics.
 
-They are sent as JSON, and shown with `--format json`, so the names of the fields must not change.
+They are sent as JSON and shown by `--format json`, so field names must not change.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ import msgspec
 from controller.plugins.rollout import Rollout
 
 MAX_LISTED_RUNS: Final = 500
-# How messages say that a run with this outcome has an error.
+# The verb that messages use for a run with this outcome and an error.
 TROUBLE_VERBS: Final = {"failed": "failed", "interrupted": "was interrupted", "succeeded": "did not finish"}
 
 State = Literal["running", "scheduled", "waiting", "moving", "stopping", "paused"]
@@ -28,7 +28,7 @@ class JobStatus(msgspec.Struct, frozen=True, rename="kebab"):
     - `reason`: why the job waits, or how it has failed
     - `holder`: the id of the controller that holds the job's lease
     - `failed_slot`: the slot of the last failure, until a run succeeds
-    - `request`: only in the answer to `run-job`, the id under which the run will be listed
+    - `request`: only in the response to `run-job`, the id under which the run will be listed
     """
 
     name: str
@@ -85,7 +85,7 @@ class SettingStatus(msgspec.Struct, frozen=True, rename="kebab"):
 
 
 class Changed(Rollout, frozen=True, rename="kebab"):
-    """The answer to `install-workers` and `remove-workers`.
+    """The response to `install-workers` and `remove-workers`.
 
     `restarts` is False if only packages with jobs have changed, because those need no restart of the controllers.
     `next_runs` has the next few times of each scheduled job that was installed. That list is empty for a paused job.
@@ -100,7 +100,7 @@ class Changed(Rollout, frozen=True, rename="kebab"):
 
 
 def format_time(time: float | None) -> str:
-    """Return seconds since 1970 as a time in UTC, or "" for None and for infinity."""
+    """Format a Unix timestamp in UTC. Return "" for None or infinity."""
     if time is None or time == math.inf:
         return ""
     return datetime.datetime.fromtimestamp(time, datetime.UTC).strftime("%Y-%m-%dT%H:%M:%SZ")

@@ -3,8 +3,8 @@
 For each such job, it runs a small dependency engine. That engine claims the job's lease, and runs the job's `worker`
 while it holds the lease. So a job runs on one controller, and another takes over when that one fails.
 
-To give a job up, the manager ends its dependency engine. That stops the job's process first, and then frees the lease.
-A pause or a removal does so at once. A move or a planned stop first lets a scheduled run finish.
+To give up a job, the manager stops its dependency engine, which first stops the job's process and then releases the
+lease. A pause or a removal does this immediately. A move or a planned stop first lets a scheduled run finish.
 """
 
 from __future__ import annotations
@@ -49,7 +49,7 @@ log = logging.getLogger(__name__)
 NAME: Final = "job-manager"
 
 _POLL_SECONDS = 0.5
-_IDLE_POLL_SECONDS: Final = 1.0  # This interval applies while no job is installed.
+_IDLE_POLL_SECONDS: Final = 1.0  # The interval while no job is installed.
 # After a move, the other controllers leave the job to the target for this long. Then the move expires, and any of them
 # may take the job. The old holder alone may need four seconds to stop it.
 _MOVE_SECONDS = 8.0
@@ -71,8 +71,8 @@ class _JobEngine:
 class JobManager:
     """The worker that runs a dependency engine for each job that this controller may hold.
 
-    `status` returns the member's status, which shows the controllers that answer. The attributes `problem` and `note`
-    are for the unit's status: the first thing that is wrong with a job, and the first setting that no job uses.
+    `status` returns the member's status, which shows which controllers are responding. The `problem` and `note`
+    attributes are for the unit's status: the first problem with a job, and the first setting that no job uses.
     """
 
     def __init__(
@@ -111,7 +111,7 @@ class JobManager:
         leases.namespaces.add(JOB)
 
     async def run(self) -> None:
-        """Run until cancelled. No job has a process on this controller when this method ends."""
+        """Run until cancelled. When this method exits, no job has a process on this controller."""
         async with asyncio.TaskGroup() as group:
             group.create_task(self._keep_packages_unpacked())
             while True:
@@ -120,7 +120,7 @@ class JobManager:
                     await self.refresh()
                 except errors.DbAccessorError as error:
                     log.debug("cannot read the jobs: %s", error)
-                    # This controller cannot see now whether runs start, so it must not report any job as overdue.
+                    # This controller can't currently see whether runs start, so it must not report any job as overdue.
                     self._overdue = health.OverdueJobs()
                 self._start_and_stop_engines(group)
                 self._observe_idle_jobs()
@@ -128,9 +128,9 @@ class JobManager:
                 await ticks.next_tick(_POLL_SECONDS if self._jobs else _IDLE_POLL_SECONDS, self._wake)
 
     async def refresh(self, *, confirmed: bool = False) -> None:
-        """Read which jobs there are, and work out their setups. Raises DbAccessorError.
+        """Read the installed jobs and compute their setups. Raises DbAccessorError.
 
-        With `confirmed`, the read is linearizable and includes the leases, as the answer to a command needs it.
+        With `confirmed`, the read is linearizable and includes the leases, as needed for the response to a command.
         """
         await self.mirror.refresh(confirmed=confirmed)
         if confirmed:
@@ -148,9 +148,9 @@ class JobManager:
             self._wake.set()
 
     def hold_runs_back(self) -> None:
-        """Start no further scheduled run on this controller, because it is about to stop.
+        """Stop starting scheduled runs on this controller, because it is about to shut down.
 
-        This ends no process. Each scheduled job goes to another controller as soon as its run has finished.
+        No process is stopped. Each scheduled job moves to another controller as soon as its run has finished.
         """
         if not self._holds_runs_back:
             self._wake.set()
@@ -174,12 +174,12 @@ class JobManager:
         return self._jobs
 
     def controllers(self) -> list[str]:
-        """Return the ids of the controllers that answer, in ascending order."""
+        """Return the ids of the responding controllers, in ascending order."""
         cluster = self._status().cluster or Cluster()
         return natural_order.sort({member.controller_id for member in cluster.members if member.answers})
 
     def successor(self, controller: str) -> str | None:
-        """Return the next controller that answers, or None if no other does. The first one follows the last one."""
+        """Return the next responding controller in id order, wrapping around, or None if there is no other."""
         ring = natural_order.sort({controller, *self.controllers()})
         if len(ring) == 1:
             return None
@@ -284,7 +284,7 @@ class JobManager:
         return pending_move is not None and pending_move.to != self._leases.holder
 
     def _give_up(self, job: JobId, *, lets_run_finish: bool) -> None:
-        """End the job's dependency engine. If a scheduled run may finish first, a later call ends it."""
+        """Stop the job's dependency engine. If a scheduled run may finish first, a later call stops it."""
         job_engine = self._engines.get(job)
         if job_engine is None:
             return
@@ -341,7 +341,7 @@ class JobManager:
         return health.problem(self._definition_of(job), self.mirror.record(job), now)
 
     def _find_problems(self, now: float) -> Iterator[str]:
-        """Yield a sentence for everything that is wrong with a job that is not paused."""
+        """Yield a description of each problem with a job that is not paused."""
         if self._jobs and self._charm_problem is not None:
             yield self._charm_problem
         for job, model_name in self._jobs.items():

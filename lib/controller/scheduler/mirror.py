@@ -23,14 +23,14 @@ _COUNTERS_QUERY: Final = (
 
 
 class _Counters(NamedTuple):
-    """Two numbers that rise with every change: the catalogue's revision, and the latest change number of any record."""
+    """Two numbers that increase on changes: the catalogue's revision, and the latest change number of any record."""
 
     revision: int
     change_number: int
 
 
 class _Changes(NamedTuple):
-    """What has changed in the database. `catalogue` is None if that has not."""
+    """The changes read from the database. `catalogue` is None if it is unchanged."""
 
     counters: _Counters
     catalogue: Catalogue | None
@@ -53,7 +53,7 @@ class Mirror:
         self._refreshing = asyncio.Lock()
 
     def record(self, job: JobId) -> Record:
-        """Return the job's record. If none is stored yet, return the one with which the job begins."""
+        """Return the job's record, or its initial record if none is stored yet."""
         if job in self._records:
             return self._records[job].record
         if job.model:
@@ -69,7 +69,7 @@ class Mirror:
         """Read what has changed. Without `confirmed`, the read is cheaper, but a deposed leader may hide a change."""
         async with self._refreshing:
             epoch = self._current_epoch()
-            if epoch != self._cached_epoch:  # A new epoch, as after a restore, may have set the counters back.
+            if epoch != self._cached_epoch:  # A new epoch, such as after a restore, may have reset the counters.
                 self._cached_epoch = epoch
                 self._records = {}
                 self._counters = _NOTHING_READ

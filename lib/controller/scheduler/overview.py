@@ -1,4 +1,4 @@
-"""Describes the state of one job for `hactl jobs` and the metrics, as this controller sees it. Pure."""
+"""Describes the state of one job for `hactl jobs` and the metrics, as this controller sees it."""
 
 from __future__ import annotations
 
@@ -82,7 +82,7 @@ def _state_and_reason(facts: JobFacts) -> tuple[State, str]:
             return "stopping", ""
         return "paused", ""
     if not facts.holder and isinstance(facts.setup, Obstacle):
-        # `move-job` gives up at the state "waiting". It must not do so for an obstacle that ends by itself.
+        # `move-job` gives up on the "waiting" state, which it must not do for a temporary obstacle.
         if record.move is not None and facts.setup.is_temporary:
             return "moving", facts.setup.reason
         return "waiting", facts.setup.reason
@@ -110,7 +110,7 @@ def _state_and_reason(facts: JobFacts) -> tuple[State, str]:
 
 
 def _has_outdated_setup(facts: JobFacts, run: Started) -> bool:
-    """Only the controller of a run knows the run's settings. Any other controller can compare only the package."""
+    """Return whether the run uses an old setup. Only its controller knows its settings; others compare the package."""
     if facts.setup_of_own_run is not None:
         return facts.setup_of_own_run != facts.setup
     return run.digest != facts.package.digest

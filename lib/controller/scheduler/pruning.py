@@ -1,4 +1,4 @@
-"""The job-pruner: a worker on one controller that deletes what the jobs have stored for a destroyed model.
+"""The job-pruner, a single-instance worker that deletes the data that jobs stored for a destroyed model.
 
 It looks for records of jobs whose model has no row. Such a record proves that the operator has destroyed the model: a
 record is created only while its model has a row, and only `destroy-model` leads to the deletion of that row. Both

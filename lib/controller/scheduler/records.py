@@ -1,7 +1,7 @@
-"""The record in which the cluster stores the state of a job, and how each event changes it. Pure.
+"""The record that stores a job's state in the cluster, and the pure functions by which each event changes it.
 
-Each method of `Record` returns a new record, which the caller writes in the transaction in which it has read the old
-one. Times are seconds since 1970. A slot is a time for which the job is scheduled.
+Each method of `Record` returns a new record, which the caller writes in the same transaction that read the old one.
+Times are Unix timestamps. A slot is a time for which the job is scheduled.
 
 Records are stored as JSON, so the names of the fields must not change. An older controller drops the fields that it
 does not know whenever it writes a record. So a new field must be safe to lose: `cursor` and `running` alone keep a slot
@@ -23,7 +23,7 @@ from controller.jobs.run import Outcome
 from controller.leases.lease import JOB, Key
 from controller.scheduler.listing import TROUBLE_VERBS
 
-# This is the error of a run that the next holder of the lease finds unfinished.
+# The error recorded for a run that the next lease holder finds unfinished.
 LOST: Final = "its controller has stopped, or has lost the lease"
 
 _HOUR_SECONDS: Final = 3600
@@ -86,8 +86,8 @@ class Started(msgspec.Struct, frozen=True):
 class Ended(msgspec.Struct, frozen=True):
     """A run that has ended at `time`, with its outcome.
 
-    A run that has succeeded has an `error` if it was *cut off*: its function had returned, but its process could not
-    finish. That is no outcome of its own, because older controllers could not read one. They do show the error.
+    A successful run has an `error` if it was *cut off*: its function returned, but its process could not finish. This
+    is not a separate outcome, because older controllers could not parse one. They do show the error.
     """
 
     run: Started
@@ -111,7 +111,7 @@ class Move(msgspec.Struct, frozen=True):
 class RunRequest(msgspec.Struct, frozen=True):
     """The operator's request for one run. If it names a `slot`, the run is the next `attempt` at that slot.
 
-    It is valid only in its `epoch`. Otherwise, restoring a backup could bring back a request that was long carried out.
+    It is valid only in its `epoch`. Otherwise, restoring a backup could revive a request that was carried out long ago.
     """
 
     id: str
@@ -121,7 +121,7 @@ class RunRequest(msgspec.Struct, frozen=True):
 
 
 class Retry(msgspec.Struct, frozen=True):
-    """The next attempt at a slot. The previous attempt has ended without success at the time `since`."""
+    """The next attempt at a slot. The previous attempt ended unsuccessfully at time `since`."""
 
     slot: float
     attempt: int
@@ -231,7 +231,7 @@ class Record(msgspec.Struct, frozen=True, rename="kebab"):
         return schedule.next_slot(definition, after=self.cursor or now)
 
     def next_retry(self, definition: Definition) -> Retry | None:
-        """Return the retry that waits, unless a new version of the job allows fewer retries."""
+        """Return the pending retry, unless a new version of the job allows fewer retries."""
         if self.retry is None or self.retry.attempt > definition.retries + 1:
             return None
         return self.retry
@@ -248,7 +248,7 @@ class Record(msgspec.Struct, frozen=True, rename="kebab"):
         return Record(is_paused=self.is_paused)
 
     def adopt(self, definition: Definition, epoch: str, now: float) -> Record:
-        """Return the record for a new holder of the lease. The lease proves that no earlier run is still going on."""
+        """Return the record for a new lease holder. The lease proves that no earlier run is still in progress."""
         record = self._end_lost_run(definition, now)
         if epoch == self.epoch:
             return record
@@ -267,16 +267,16 @@ class Record(msgspec.Struct, frozen=True, rename="kebab"):
             return self.end(definition, Ended(run=run, outcome="succeeded", time=now, error=describe_cut_off(LOST)))
         ended = Ended(run=run, outcome="interrupted", time=now, error=LOST)
         record = self.end(definition, ended)
-        # For a job without a schedule, an interruption is normally no failure. But a run that was lost before it had
-        # lasted `recovery_seconds` may itself have brought its controller down. It counts as a failure, so that the job
-        # cannot bring down one controller after another without a report.
+        # For a job without a schedule, an interruption is not normally a failure. But a run that was lost before it had
+        # lasted `recovery_seconds` may itself have brought its controller down. Count it as a failure, so that the job
+        # cannot bring down one controller after another without being reported.
         has_recovered = self.last_success is not None and self.last_success >= run.time
         if not definition.is_scheduled and not self.is_paused and not has_recovered:
             return replace(record, last_failure=ended, failures=self.failures + 1)
         return record
 
     def reschedule(self, epoch: str, now: float, *, keeps_work: bool) -> Record:
-        """Return the record for a schedule that begins now. With `keeps_work`, a waiting request or retry stays."""
+        """Return the record for a schedule that starts now. With `keeps_work`, a pending request or retry is kept."""
         record = replace(self, epoch=self.epoch or epoch, cursor=max(self.cursor, now), gaps=())
         return record if keeps_work else record._without_waiting_work()
 
@@ -285,7 +285,7 @@ class Record(msgspec.Struct, frozen=True, rename="kebab"):
         if not self.may_start:
             return self
         if self.request is not None or self.is_requested or not definition.is_scheduled:
-            return self._start_at_once(run)
+            return self._start_immediately(run)
         retry = self.next_retry(definition)
         if retry is None:
             return self._start_slot(definition, run)
@@ -293,7 +293,7 @@ class Record(msgspec.Struct, frozen=True, rename="kebab"):
             return self
         return replace(self, running=replace(run, slot=retry.slot, attempt=retry.attempt), retry=None)
 
-    def _start_at_once(self, run: Started) -> Record:
+    def _start_immediately(self, run: Started) -> Record:
         """Start a requested run, or the run of a job without a schedule."""
         request = self.request or RunRequest(id="", epoch=self.epoch)
         run = replace(run, slot=request.slot, attempt=request.attempt, request=request.id, ignores_pause=self.is_paused)
@@ -323,24 +323,24 @@ class Record(msgspec.Struct, frozen=True, rename="kebab"):
     def end(self, definition: Definition, ended: Ended, move_to: str | None = None) -> Record:
         """Return the record after its run has ended.
 
-        After a failed run, the job moves to the controller `move_to`, because the cause may lie on this machine.
+        After a failed run, the job moves to the controller `move_to`, because this machine may be the cause.
         """
         if self.running is None or self.running.id != ended.run.id:
             return self
         record = replace(self, running=None, last=ended, retry=self._retry_after(definition, ended))
         if ended.outcome == "succeeded":
-            if ended.error and not self.is_paused:  # The run is not repeated, but the operator must learn of it.
+            if ended.error and not self.is_paused:  # The run is not repeated, but the operator must be told.
                 return replace(record, last_success=ended.time, last_failure=ended, failures=self.failures + 1)
             return record.note_success(ended.time)
         if ended.outcome == "interrupted" and (self.is_paused or not definition.is_scheduled):
-            return record  # This is no failure: the operator has stopped the run, or the job simply starts again.
+            return record  # Not a failure: either the operator stopped the run, or the job simply restarts.
         move = self.move
         if move is None and move_to is not None and ended.outcome == "failed" and not self.is_paused:
             move = Move(id=ended.run.id, to=move_to)
         return replace(record, last_failure=ended, failures=self.failures + 1, move=move)
 
     def _retry_after(self, definition: Definition, ended: Ended) -> Retry | None:
-        """Return the retry that waits after this run."""
+        """Return the retry that is pending after this run."""
         run = ended.run
         is_slot_being_retried = self.retry is not None and self.retry.slot == run.slot
         # A requested run is not retried, and leaves the retry of another slot alone.

@@ -1,4 +1,4 @@
-"""Works out what the next run of a job gets on this controller, or why the job cannot run here yet."""
+"""Computes the setup for a job's next run on this controller, or the reason why the job cannot run here yet."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ class Setup:
     If the setup changes, a job without a schedule is restarted. A scheduled run finishes with its old setup.
 
     - `digest` identifies the job's wheels, and `folder` is where they are unpacked.
-    - `hidden` has the texts that must not appear in any log.
+    - `hidden` has the strings that must not appear in any log.
     - `revision` is that of the catalogue from which the setup was made. A comparison ignores it, because it also rises
       with the changes of other jobs.
     """
@@ -51,25 +51,25 @@ def make_setup(name: str, catalogue: Catalogue, charm: CharmSettings, unpacker: 
     """Return the setup of an installed job, unless a setting is missing or wrong, or its wheels are not unpacked."""
     package = catalogue.package_of(name)
     definition = package.definitions[name]
-    given = settings.given(name, definition, catalogue, charm)
+    provided = settings.given(name, definition, catalogue, charm)
     try:
-        values = definition.resolve({key: setting.text for key, setting in given.items()})
+        values = definition.resolve({key: setting.text for key, setting in provided.items()})
     except ValueError as error:
         return Obstacle(str(error))
     digest = package.digest
-    folder = unpacker.find(digest)
-    if folder is None:
+    directory = unpacker.find(digest)
+    if directory is None:
         if digest in unpacker.problems:
             return Obstacle(unpacker.problems[digest])
         return Obstacle("its package is being unpacked", is_temporary=True)
     proxy = charm.proxy or {key: os.environ[key] for key in _PROXY_VARIABLES if key in os.environ}
-    hidden = [setting.text for setting in given.values() if setting.is_secret]
+    hidden = [setting.text for setting in provided.values() if setting.is_secret]
     for url in proxy.values():
         hidden += redactor.passwords_in(url)
     return Setup(
         definition=definition,
         digest=digest,
-        folder=folder,
+        folder=directory,
         entry_point=package.entry_points[name],
         settings=values,
         hidden=hidden,

@@ -1,4 +1,4 @@
-"""The table of runs, which `hactl job-runs` shows. It has a row for each run, and one for each series of skipped slots.
+"""The runs table, which `hactl job-runs` shows. It has a row for each run and for each series of skipped slots.
 
 No code writes rows directly. `change_record` derives them from each change of a job's record, in the same transaction.
 So every slot that the cursor passes gets a row, a repeated transaction adds none, and the lease's fence protects the
@@ -22,7 +22,7 @@ from controller.scheduler.store import StoredRecord
 from dbaccessor.client.aio.database import Transaction
 from dbaccessor.support.sanitize import plain
 
-# A job keeps so many rows of each kind. A job that runs for each model keeps fewer, for each model.
+# The number of rows of each kind that a job keeps. A per-model job keeps fewer, but for each model.
 MAX_ROWS: Final = 50
 MAX_ROWS_OF_MODEL: Final = 5
 MAX_OUTPUT_CHARACTERS: Final = 4096
@@ -46,7 +46,7 @@ _DELETE_OLDEST: Final = (
 async def change_record(
     tx: Transaction, job: JobId, definition: Definition | None, change: Callable[[Record], Record], *, output: str = ""
 ) -> StoredRecord:
-    """Change a record like `store.change_record`, and add the rows for what the change means.
+    """Change a record like `store.change_record`, and add the rows that the change implies.
 
     `definition` has the schedule that applied until now, and is None if the job was not installed. `output` belongs to
     the run that the change ends.
@@ -57,7 +57,7 @@ async def change_record(
     stored_after = await store.write_record(tx, job, after, replaces=stored_before)
     if before.running is not None and after.running is None and after.last is not None:
         await _add_ended_run(tx, job, after.last, previous=before.last, output=output)
-    # A job for each model also has a record without a model. That record has no slots of its own.
+    # A per-model job also has a record without a model, which has no slots of its own.
     if definition is not None and definition.is_scheduled and definition.per_model == bool(job.model):
         await _add_skipped_slots(tx, job, definition, before=before, after=after)
         if after.cursor < before.cursor:
@@ -72,7 +72,7 @@ async def latest(
 ) -> list[RunStatus]:
     """Return a job's rows, the newest first. `outcome` and `request` are filters, unless they are empty.
 
-    `model_names` has the name for each uuid: either of the one model that is wanted, or of all models.
+    `model_names` maps uuids to names, either for the one selected model or for all models.
     """
     candidates = {"name": name, "outcome": outcome, "request": request}
     filters = {column: value for column, value in candidates.items() if value}
@@ -113,7 +113,7 @@ async def outcomes_by_attempt(tx: Transaction, job: JobId, slot: float) -> dict[
 
 
 async def knows_outcome(tx: Transaction, job: JobId, slot: float) -> bool:
-    """Return whether the table tells for certain if this slot has succeeded."""
+    """Return whether the table shows for certain if this slot succeeded."""
     rows = await tx.query(
         f"SELECT number, reason FROM controller_job_run WHERE {_OF_JOB}"
         " AND ? BETWEEN slot AND coalesce(last_slot, slot) ORDER BY number DESC LIMIT 1",
@@ -122,8 +122,8 @@ async def knows_outcome(tx: Transaction, job: JobId, slot: float) -> bool:
     newest = rows.first()
     if newest is None or newest["reason"] in (RESTORED, RAN_EARLY):
         return False
-    # A later run may have made up for the slot. Such a success is never routine. So its row can have been deleted only
-    # if the successes that are not routine have reached their limit since.
+    # A later run may have made up for the slot. Such a success is never routine, so its row can have been deleted only
+    # if the non-routine successes have since reached their limit.
     later_successes = await tx.query(
         f"SELECT count(*) FROM controller_job_run WHERE {_OF_JOB}"
         " AND outcome = 'succeeded' AND NOT is_routine AND number > ?",
@@ -143,7 +143,7 @@ async def delete_all(tx: Transaction, job: JobId) -> None:
 
 
 async def _add_started_run(tx: Transaction, job: JobId, run: Started) -> None:
-    # An older row may still say "running": a controller with version 0.4.0 ends a lost run only in the record.
+    # An older row may still show "running", because a controller on version 0.4.0 ends a lost run only in the record.
     await tx.execute(
         f"UPDATE controller_job_run SET outcome = 'interrupted', reason = ? WHERE {_OF_JOB} AND outcome = 'running'",
         (records.LOST, *job),
@@ -152,7 +152,7 @@ async def _add_started_run(tx: Transaction, job: JobId, run: Started) -> None:
 
 
 async def _add_ended_run(tx: Transaction, job: JobId, ended: Ended, *, previous: Ended | None, output: str) -> None:
-    """Replace the row "running" of a run with its final row."""
+    """Replace a run's "running" row with its final row."""
     run = ended.run
     # A success that makes up for a failed or skipped slot is never routine. `knows_outcome` relies on that.
     is_notable = run.request != "" or (run.attempt > 1 and ended.outcome == "succeeded")
@@ -211,7 +211,7 @@ def _reason_for_skip(before: Record, after: Record, first_skipped: float, *, is_
 
 
 def _has_blocked_slots(last: Ended | None, first_skipped: float, due_slot: float) -> bool:
-    """Return whether the last run, or the wait before it as a retry, has kept the skipped slots from starting."""
+    """Return whether the skipped slots were blocked by the last run or, if it was a retry, by the delay before it."""
     if last is None or last.time < first_skipped or last.error.endswith(records.LOST):
         return False
     is_retry = last.run.attempt > 1 and not last.run.request
@@ -219,7 +219,10 @@ def _has_blocked_slots(last: Ended | None, first_skipped: float, due_slot: float
 
 
 async def _withdraw_skipped_slots(tx: Transaction, job: JobId, definition: Definition, cursor: float) -> None:
-    """Remove the slots after the cursor from the rows "skipped". The cursor was set back, so they run after all."""
+    """Remove the slots after the cursor from the "skipped" rows.
+
+    The cursor was set back, so they will run after all.
+    """
     ends_after_cursor = f"{_OF_JOB} AND outcome = 'skipped' AND last_slot > ?"
     last_passed_slot = schedule.due_slot(definition, after=0, now=cursor) or 0
     await tx.execute(f"DELETE FROM controller_job_run WHERE {ends_after_cursor} AND slot > ?", (*job, cursor, cursor))

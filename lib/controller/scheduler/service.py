@@ -1,4 +1,4 @@
-"""Carries out `hactl jobs`, `job-runs`, `pause-job`, `resume-job`, `run-job`, `move-job` and `job-config`.
+"""Implements `hactl jobs`, `job-runs`, `pause-job`, `resume-job`, `run-job`, `move-job` and `job-config`.
 
 A command only writes to the database, where the job's holder finds the change within a second. So a command works on
 any controller, and needs nothing but a quorum.
@@ -31,9 +31,9 @@ _Command = Callable[[Transaction, JobId, Definition], Awaitable[None]]
 class Jobs:
     """The operator's commands for jobs. The methods raise Refused.
 
-    `name` is the job's name, and `model` is a model's name or uuid. If a job runs for each model, a command with an
-    empty `model` applies to all its models. The caller chooses the `id` of a command, so that it can safely repeat a
-    request whose answer was lost.
+    `name` is the job's name, and `model` is a model's name or uuid. For a per-model job, a command with an empty
+    `model` applies to all models. The caller chooses the `id` of a command, so that it can safely retry a request whose
+    response was lost.
     """
 
     def __init__(self, manager: JobManager) -> None:
@@ -46,7 +46,7 @@ class Jobs:
         return sorted(statuses, key=lambda status: (status.name, status.model))
 
     async def list_runs(self, name: str, model: str, outcome: str, request: str, limit: int) -> list[RunStatus]:
-        """Return the requests that wait, and then the runs and skipped slots, the newest first.
+        """Return the pending requests, followed by the runs and skipped slots, newest first.
 
         `outcome` and `request` are filters, unless they are empty. `request` is the id of a request for a run.
         """
@@ -61,12 +61,12 @@ class Jobs:
             return await store.records_of(tx, name), rows
 
         stored_records, rows = await self._database.run(read, read_only=True)
-        listed = []
+        statuses = []
         if not outcome:
             waiting = _list_waiting_requests(stored_records, model_names)
-            listed += [status for status in waiting if request in ("", status.request)]
-        listed += _correct_lost_runs(rows, stored_records.values(), lost_runs)
-        return listed[:limit]
+            statuses += [status for status in waiting if request in ("", status.request)]
+        statuses += _correct_lost_runs(rows, stored_records.values(), lost_runs)
+        return statuses[:limit]
 
     async def pause(self, name: str, model: str) -> list[JobStatus]:
         async def pause(tx: Transaction, job: JobId, _: Definition) -> None:
@@ -81,7 +81,7 @@ class Jobs:
         return await self._apply(name, model, resume, includes_future_models=True)
 
     async def request_run(self, id: str, name: str, model: str, slot: float | None, force: bool) -> list[JobStatus]:
-        """Ask for one run, now. The `request` of each returned status is the id under which its run will be listed."""
+        """Request an immediate run. Each returned status has in `request` the id under which its run will be listed."""
         request = RunRequest(id=id, epoch=str(self._manager.databases.epoch), slot=slot)
         ids_by_database: dict[str, str] = {}  # A status has no JobId, but its database identifies the job too.
 
@@ -97,11 +97,11 @@ class Jobs:
         ]
 
     async def move(self, id: str, name: str, model: str, to: str) -> list[JobStatus]:
-        """Move the job to the controller `to`. If that is empty, move it to the next controller that answers."""
+        """Move the job to the controller `to` or, if that is empty, to the next responding controller."""
         if to and to not in self._manager.controllers():
-            answering = ", ".join(self._manager.controllers())
+            available = ", ".join(self._manager.controllers())
             raise errors.Refused(
-                f"controller {to} does not exist or is not responding; available controllers: {answering}"
+                f"controller {to} does not exist or is not responding; available controllers: {available}"
             )
 
         async def add_move(tx: Transaction, job: JobId, _: Definition) -> None:
@@ -155,7 +155,7 @@ class Jobs:
         """Apply a command to all matching jobs in one transaction, and return their new status."""
         name = hyphenated(name)
         jobs = await self._find_jobs(name, model)
-        # A job for each model also has a record without a model, from which the record of each new model is made.
+        # A per-model job also has a record without a model, which is the template for each new model's record.
         if includes_future_models and not model and JobId(name) not in jobs:
             jobs.append(JobId(name))
 
@@ -206,7 +206,7 @@ def _list_waiting_requests(stored_records: Mapping[JobId, Record], model_names: 
 def _correct_lost_runs(
     rows: list[RunStatus], stored_records: Collection[Record], lost_runs: set[str]
 ) -> list[RunStatus]:
-    """Give each run that was lost with its controller the outcome that the job's next holder is going to record."""
+    """Give each run that was lost with its controller the outcome that the job's next holder will record."""
     recorded_runs = {record.running.id: record.running for record in stored_records if record.running is not None}
     corrected = []
     for row in rows:

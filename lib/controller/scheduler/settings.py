@@ -1,7 +1,7 @@
-"""Combines the three places in which an operator can give a job's settings. Pure.
+"""Merges the three sources of a job's settings.
 
-The charm's option `job-secrets` takes precedence over its option `job-settings`, and both over `hactl job-config`. In
-the names of jobs and keys, a hyphen and an underscore are the same.
+The charm's `job-secrets` option takes precedence over its `job-settings` option, and both take precedence over `hactl
+job-config`. In job names and keys, hyphens and underscores are interchangeable.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ Source = Literal["hactl", "job-settings", "job-secrets"]
 
 @dataclass(frozen=True, repr=False)
 class GivenSetting:
-    """The text of a setting, and where the operator has given it. It has no `repr`, because it may be a secret."""
+    """A setting's text and its source. It has no `repr`, because it may be a secret."""
 
     text: str
     source: Source
@@ -56,8 +56,10 @@ def describe(name: str, catalogue: Catalogue, charm: CharmSettings) -> list[Sett
         setting = values.get(key)
         default = definition.settings.get(key)
         if setting is not None:
-            shown = None if setting.is_secret else setting.text
-            statuses.append(SettingStatus(key=key, value=shown, source=setting.source, is_secret=setting.is_secret))
+            visible_value = None if setting.is_secret else setting.text
+            statuses.append(
+                SettingStatus(key=key, value=visible_value, source=setting.source, is_secret=setting.is_secret)
+            )
         elif default is not None:
             statuses.append(SettingStatus(key=key, value=str(default), source="default", is_secret=False))
         else:

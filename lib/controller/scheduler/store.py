@@ -1,6 +1,6 @@
 """Reads and writes what the controller database stores about jobs: packages, wheels, settings and records.
 
-Each function works within its caller's transaction. The table of runs has a module of its own, `runs`.
+Each function runs inside its caller's transaction. The runs table has its own module, `runs`.
 """
 
 from __future__ import annotations
@@ -28,9 +28,9 @@ WHEELS: Final = WheelTable("controller_job_wheel", remedy="remove and reinstall 
 # This limits the wheels of all jobs together, because every Raft snapshot and every backup contains them.
 MAX_BYTES = 128 << 20
 
-# The change counter with this name rises whenever a package or a setting changes.
+# The change counter that increases whenever a package or a setting changes.
 _SUBJECT: Final = "jobs"
-# A removed package keeps its row, without a state, so that a repetition of the removal can be recognized.
+# A removed package keeps its row, without a state, so that a retry of the removal can be recognized.
 _PACKAGES: Final = "SELECT state FROM controller_job_package WHERE state IS NOT NULL ORDER BY name"
 
 
@@ -86,7 +86,7 @@ class Catalogue(msgspec.Struct, frozen=True):
 
 
 class StoredRecord(NamedTuple):
-    """A job's record, with the number of the change that has written it. The numbers rise across all jobs."""
+    """A job's record, with the number of the change that wrote it. Change numbers increase across all jobs."""
 
     change_number: int
     record: Record
@@ -153,7 +153,7 @@ async def changed_by(tx: Transaction, change_id: str) -> Collection[str]:
 
 
 async def read_record(tx: Transaction, job: JobId) -> StoredRecord:
-    """Return the job's record. If none is stored yet, return the one with which the job begins."""
+    """Return the job's record, or its initial record if none is stored yet."""
     rows = await tx.query("SELECT changed, state FROM controller_job WHERE name = ? AND model = ?", job)
     row = rows.first()
     if row is not None:
@@ -165,7 +165,7 @@ async def read_record(tx: Transaction, job: JobId) -> StoredRecord:
 
 
 async def write_record(tx: Transaction, job: JobId, record: Record, *, replaces: StoredRecord) -> StoredRecord:
-    """Store a record, unless it equals the one that `read_record` has returned. Raises Refused if its model is gone."""
+    """Store a record, unless it equals the one that `read_record` returned. Raises Refused if its model is gone."""
     if record == replaces.record:
         return replaces
     if job.model and replaces.change_number == NO_RECORD.change_number:

@@ -1,4 +1,4 @@
-"""Tries a package with jobs before it is installed, so that a faulty package is refused without changing anything.
+"""Tries a job package before installing it, so that a faulty package is rejected without changing anything.
 
 The trial has three steps. It checks the wheels, imports the jobs in a process like that of a real run, and runs their
 schema patches on the jobs' existing databases in a transaction that is rolled back.
@@ -37,7 +37,7 @@ from dbaccessor.support import decoding
 PROVIDED: Final = {"ha-controller": controller.__version__, "dbaccessor": controller.__version__}
 
 _IMPORT_SECONDS = 60.0
-# A trial has no lease. Its deadline lies this long after its timeout, so that the timeout is the reported reason.
+# A trial has no lease. Its deadline is this long after its timeout, so that the timeout is the reported reason.
 _DEADLINE_MARGIN_SECONDS: Final = 10.0
 _IMPORT_MEMORY_MIB: Final = 2048
 _PATCHES_SECONDS = 30.0
@@ -58,7 +58,7 @@ class Trial:
     async def run(
         self, entry_points: Mapping[Wheel, Mapping[str, str]], contents: Mapping[Wheel, bytes]
     ) -> list[Package]:
-        """Return the packages to install. Raises Refused if one of them fails the trial, and OSError.
+        """Return the packages to install. Raises Refused if one of them fails the trial, or OSError.
 
         `entry_points` has the jobs of each wheel that has any. `contents` has these wheels and their dependencies.
         """
@@ -68,11 +68,11 @@ class Trial:
         async def get_contents() -> list[bytes]:
             return [contents[wheel] for wheel in wheels]
 
-        folder = await self._launcher.cache.fill(Release(wheels=wheels).digest, get_contents)
+        directory = await self._launcher.cache.fill(Release(wheels=wheels).digest, get_contents)
         packages = []
         for wheel, declared in entry_points.items():
             targets = {_job_name(entry_point): target for entry_point, target in declared.items()}
-            definitions = await self._check_definitions(await self._import_jobs(folder, targets))
+            definitions = await self._check_definitions(await self._import_jobs(directory, targets))
             packages.append(Package(wheel=wheel, wheels=wheels, entry_points=targets, definitions=definitions))
         for package in packages:
             for name, definition in package.definitions.items():
@@ -80,7 +80,7 @@ class Trial:
         return packages
 
     async def _import_jobs(self, folder: Path, entry_points: dict[str, str]) -> object:
-        """Import the jobs in a process of their own, and return what that process says about their definitions."""
+        """Import the jobs in a separate process, and return the definitions that it reports."""
         order = Order(
             folder=str(folder),
             entry_points=entry_points,
@@ -124,7 +124,7 @@ class Trial:
             try:
                 await patches.apply(self._databases.database(database), definition, _PATCHES_SECONDS, roll_back=True)
             except errors.NoDatabase:
-                continue  # Its model was destroyed meanwhile.
+                continue  # Its model has been destroyed in the meantime.
             except errors.LATER as error:
                 remedy = f"if job {name} keeps a transaction open, pause it first"
                 raise errors.Refused(f"the patches could not be tried on {database}: {error}; {remedy}") from error

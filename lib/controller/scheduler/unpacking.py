@@ -34,7 +34,7 @@ class Unpacker:
         self._retry_at = 0.0
 
     def find(self, digest: str) -> Path | None:
-        """Return the folder of a package, or None if it is not unpacked."""
+        """Return a package's directory, or None if it is not unpacked."""
         return self._cache.find(digest)
 
     async def unpack_missing(self, packages: Collection[Package]) -> None:

@@ -1,6 +1,6 @@
-"""The worker of one job, on the controller that holds its lease: starts each run that is due, and records its end.
+"""A job's worker, which runs on the lease holder, starts each run that is due, and records its outcome.
 
-Two orders of events keep the job's guarantees:
+Two ordering rules uphold the job's guarantees:
 
 - A run is recorded, with its slot, before its process starts. That write is fenced by the lease. So no slot starts
   twice, and the next holder finds a run that was cut short.
@@ -43,10 +43,10 @@ from dbaccessor.support.sanitize import MAX_REASON_CHARACTERS, plain
 
 log = logging.getLogger(__name__)
 
-# The worker never sleeps longer than this, because the wall clock may be set meanwhile.
+# The worker never sleeps longer than this, because the wall clock may be changed in the meantime.
 _MAX_SLEEP_SECONDS: Final = 5.0
 _POLL_SECONDS: Final = 0.1
-# This is the deadline for one attempt at a write. The worker repeats the attempt for as long as it holds the lease.
+# The deadline for one attempt at a write. The worker retries for as long as it holds the lease.
 _ATTEMPT_SECONDS: Final = 2.0
 _UNEXPECTED_RETURN: Final = "it returned, but a job without `every` or `cron` must run until it is stopped"
 
@@ -88,7 +88,7 @@ class Services:
 
 
 def title(name: str, model_name: str | None) -> str:
-    """Return how messages name a job."""
+    """Return the name that messages use for a job."""
     if model_name:
         return f"job {name} of model {model_name}"
     return f"job {name}"
@@ -161,9 +161,9 @@ class JobWorker:
         return waiting_since + record.restart_delay_seconds(setup.digest) - asyncio.get_running_loop().time()
 
     async def _run_shielded(self) -> None:
-        """Do one run in a task of its own. If this worker is cancelled, it stops the run, and waits for that task.
+        """Perform one run in its own task. If this worker is cancelled, stop the run and wait for that task.
 
-        So the run's process is gone, and its end is recorded, before the lease is freed.
+        This ensures that the run's process is gone, and its outcome recorded, before the lease is released.
         """
         if self._assignment.is_leaving:
             return
@@ -289,7 +289,7 @@ class JobWorker:
         return not setup.definition.is_scheduled and self._assignment.setup != setup
 
     def _to_ended(self, run: Started, ending: Ending, setup: Setup) -> Ended:
-        """Turn the supervisor's answer into the outcome that is recorded."""
+        """Convert the supervisor's response into the outcome to record."""
         now = time.time()
         if ending.error is None:
             if setup.definition.is_scheduled:

@@ -78,7 +78,7 @@ class Trial:
         return asyncio.sleep(0.3)
 
     def assert_gone_in_time(self, pids):
-        """Block the event loop, as a controllerd that hangs does."""
+        """Block the event loop, like a hung controllerd."""
         while any(map(job_files.is_alive, pids)):
             assert time.monotonic() < self.deadline + 2, "a process has outlived the lease"
             time.sleep(0.01)
@@ -255,7 +255,7 @@ def test_async_run_that_has_returned_succeeds_although_it_is_stopped_while_its_t
     assert ending.error is None
 
 
-def test_async_run_that_has_forgotten_an_await_fails_although_it_is_killed_while_its_tasks_end(trial):
+def test_async_run_with_a_missing_await_fails_even_if_killed_while_its_tasks_end(trial):
     body = """
     async def heartbeat():
         try:
@@ -279,7 +279,7 @@ def test_async_run_that_has_forgotten_an_await_fails_although_it_is_killed_while
     ],
     ids=["crash at the exit", "memory", "thread of the event loop"],
 )
-def test_run_that_has_returned_succeeds_and_says_what_has_cut_it_off(trial, head, body, cause):
+def test_run_that_has_returned_succeeds_and_reports_what_cut_it_off(trial, head, body, cause):
     ending = trial.run(body, head=head, timeout_seconds=2.5, memory_mib=100)
 
     assert ending.error is None and cause in ending.cut_off
@@ -331,7 +331,7 @@ def test_job_that_ignores_sigterm_is_killed_after_its_timeout(trial):
     assert not any(map(job_files.is_alive, trial.pids()))
 
 
-def test_leak_in_a_child_ends_the_job(trial):
+def test_memory_leak_in_a_child_stops_the_job(trial):
     leak = "import time; kept = b'x' * (100 << 20); time.sleep(60)"
 
     ending = trial.run(f"subprocess.run([sys.executable, '-c', {leak!r}])", memory_mib=80)
@@ -381,7 +381,7 @@ def test_output_is_captured_however_it_was_printed(trial, end):
     assert trial.run(body).output.startswith("WARNING logged\nprinted\nchild\nfrom C")
 
 
-def test_full_home_is_named_with_its_size(trial):
+def test_full_home_directory_is_reported_with_its_size(trial):
     assert "home and temporary files share" in trial.run("open('/dev/full', 'wb', 0).write(b'.')").error
 
 

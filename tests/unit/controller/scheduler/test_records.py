@@ -88,7 +88,7 @@ def test_job_that_fails_after_minutes_does_not_recover_before_its_next_failure()
     assert (record.restart_delay_seconds("digest"), record.restart_delay_seconds("mended")) == (1, 0)
 
 
-def test_resume_mends_a_cursor_from_a_wrong_clock_only():
+def test_resume_repairs_only_a_cursor_set_by_a_wrong_clock():
     assert Record(is_paused=True, cursor=1e6).resume(100).cursor == 100
     assert Record(is_paused=True, cursor=120).resume(100).cursor == 120
 

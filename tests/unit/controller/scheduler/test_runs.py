@@ -1,4 +1,4 @@
-"""Which slots run, and what the table of runs says about them."""
+"""Which slots run, and what the runs table records about them."""
 
 import pytest
 
@@ -16,7 +16,7 @@ def skipped(job):
     return job.rows("slot / 3600, last_slot / 3600, reason", "outcome = 'skipped'")
 
 
-def test_run_is_a_row_from_its_start_and_outlives_its_controller():
+def test_run_has_a_row_from_its_start_that_outlives_its_controller():
     job = ScheduledJob(HOURLY, 1)
     job.now = HOUR + 1
     job.start("007")
@@ -202,7 +202,7 @@ def test_failure_that_outlives_the_row_of_its_successful_retry_permits_no_repeat
         (1, "already been requested"),
     ],
 )
-def test_wrong_request_is_refused(hours, reason):
+def test_invalid_request_is_refused(hours, reason):
     job = ScheduledJob(HOURLY, 1)
     job.now = 2 * HOUR
     job.start()

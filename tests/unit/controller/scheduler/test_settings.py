@@ -11,7 +11,7 @@ PACKAGE = Package(Wheel("feed", "1", "", 0), (), {}, {"read-feed": DEFINITION})
 CATALOGUE = Catalogue(1, (PACKAGE,), {"read-feed": {"url": "stored", "page-size": "2", "api-key": "stored"}})
 
 
-def test_the_charms_values_win_and_whatever_its_secret_has_is_secret():
+def test_charm_values_take_precedence_and_job_secrets_are_always_secret():
     charm = CharmSettings({"read_feed": {"page-size": "3"}}, {"read-feed-user": "me"})
 
     found = settings.given("read-feed", DEFINITION, CATALOGUE, charm)
@@ -24,7 +24,7 @@ def test_the_charms_values_win_and_whatever_its_secret_has_is_secret():
     }
 
 
-def test_misspelled_keys_of_the_charm_are_named():
+def test_misspelled_charm_keys_are_reported():
     charm = CharmSettings({"read-feed": {"url": "", "ulr": ""}, "feed": {}}, {"read-feed-api-key": "", "api-key": ""})
 
     assert [text.split(",")[0].split()[-1] for text in settings.unused(CATALOGUE, charm)] == ["ulr", "feed", "api-key"]

@@ -39,7 +39,7 @@ def calendar(cron):
 
 
 class Year:
-    """Plays the holders of one job, its processes and its operator. `time` is the true time."""
+    """Simulates one job's holders, its processes and its operator. `time` is the true time."""
 
     def __init__(self, crons, retries, seed):
         self.dice = random.Random(seed)
@@ -168,7 +168,7 @@ class Year:
                 self.job.request(slot)
 
     def step_clock(self):
-        """The clock is wrong for some hours. The operator acts only on what the status says."""
+        """The clock is wrong for a few hours. The operator acts only on what the status reports."""
         for offset in (self.dice.choice([-1, 1]) * self.dice.choice([90, HOUR / 2, 5 * HOUR, 9 * DAY]), 0):
             self.offset = offset
             self.wait(0)
