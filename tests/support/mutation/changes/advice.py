@@ -13,6 +13,6 @@ CHANGES = (
         "the advice is to register on a blocked unit",
         "controller.unit.control_client:_unit_of",
         "lambda state_dir: None",
-        "tests/unit/controller/hactl/test_without_controllerd.py::test_on_a_blocked_unit_a_verb_points_to_juju_status",
+        "tests/unit/controller/hactl/test_without_controllerd.py::test_subcommand_on_a_blocked_unit_points_to_juju_status",
     ),
 )

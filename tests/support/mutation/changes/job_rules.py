@@ -23,7 +23,7 @@ CHANGES = (
         "a run whose remaining work was cut off looks like a plain success",
         "controller.scheduler.launcher:_sanitize",
         "lambda ending: dataclasses.replace(original(ending), cut_off='')",
-        f"{_LAUNCHER}::test_run_that_has_returned_succeeds_and_says_what_has_cut_it_off",
+        f"{_LAUNCHER}::test_run_that_has_returned_succeeds_and_reports_what_cut_it_off",
     ),
     Change(
         "a job's database is deleted because a restored backup lacks its model",
@@ -59,7 +59,7 @@ CHANGES = (
         "a job's output shows a secret that arrives in two chunks",
         "controller.jobs.redactor:_start_of_unfinished",
         "lambda spelling, text: len(text)",
-        "tests/unit/controller/jobs/test_job_log.py::test_secret_is_masked_across_every_border_of_chunks",
+        "tests/unit/controller/jobs/test_job_log.py::test_secret_is_masked_across_any_chunk_boundary",
     ),
     Change(
         "a job's error shows its secret",

@@ -10,7 +10,7 @@ _SWEEPS = "tests/unit/controller/domain/machines/test_sweeps.py"
 CHANGES = (
     Change(
         "an LXD container without our tags is deleted",
-        f"{_LXD}.provider:LxdProvider._machine_of",
+        f"{_LXD}.provider:LxdProvider._machine_from_tags",
         "lambda self, container: container.name[-36:]",
         f"{_PROVIDER}::test_a_container_with_our_name_but_without_our_tags_is_not_touched",
     ),
@@ -42,11 +42,11 @@ CHANGES = (
         "the sweep deletes an instance whose row a restore has lost",
         "controller.domain.machines.tables:stopped_among",
         "async def changed(tx, uuids):\n    return {uuid: Machine(uuid, 0, State.STOPPED) for uuid in uuids}",
-        f"{_SWEEPS}::test_instance_without_a_row_is_kept_and_named_once",
+        f"{_SWEEPS}::test_instance_without_a_row_is_kept_and_logged_once",
     ),
     Change(
         "a container counts as lost while its member of LXD's cluster is down",
-        f"{_LXD}.provider:LxdProvider._named_in",
+        f"{_LXD}.provider:LxdProvider._machine_from_name",
         "lambda self, container: None",
         f"{_PROVIDER}::test_a_container_whose_host_is_down_is_listed_as_unreachable_and_its_requests_wait",
     ),

@@ -16,7 +16,7 @@ CHANGES = (
         "presence calls the agents of an earlier version's controller lost",
         f"{_CODE}.tables:_FIRST_VERSION",
         "2",
-        f"{_TESTS}/test_reporter.py::test_no_agent_is_lost_beside_a_controller_of_an_earlier_version",
+        f"{_TESTS}/test_reporter.py::test_no_agent_is_lost_while_a_controller_runs_an_earlier_version",
     ),
     Change(
         "presence trusts the report of a dead controller for ever",
@@ -32,7 +32,7 @@ CHANGES = (
     ),
     Change(
         "presence sends agents to a dead controller",
-        f"{_CODE}.balancer:Balancer._living",
+        f"{_CODE}.balancer:Balancer._update_live_loads",
         "lambda self, heartbeats, now: {i: heartbeat.agents for i, heartbeat in heartbeats.items()}",
         f"{_TESTS}/test_balancer.py::test_no_agent_is_sent_to_a_dead_controller",
     ),

@@ -25,7 +25,7 @@ CHANGES = (
         "a controller that was cut off starts a package that may have been removed",
         "controller.plugins.admission:_FRESH_SECONDS",
         "1e9",
-        "tests/unit/controller/plugins/test_admission.py::test_nothing_starts_on_an_old_reading",
+        "tests/unit/controller/plugins/test_admission.py::test_nothing_starts_on_a_stale_rollout",
     ),
     Change(
         "every crash of controllerd counts against a plugin",
@@ -41,7 +41,7 @@ CHANGES = (
     ),
     Change(
         "a trial runs a patch that removes a column of the installed version",
-        "controller.plugins.patches:_removal",
+        "controller.plugins.patches:_describe_removal",
         "lambda *_: __import__('asyncio').sleep(0)",
         "tests/functional/controller/test_patches.py::test_a_breaking_patch_waits_until_the_release_is_settled",
     ),
