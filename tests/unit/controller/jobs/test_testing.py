@@ -1,4 +1,5 @@
 import datetime
+import re
 import threading
 
 import pytest
@@ -99,3 +100,16 @@ def test_a_thread_that_the_job_leaves_behind_is_named_in_a_warning(caplog):
     is_over.set()
 
     assert "sender" in caplog.text
+
+
+def test_a_job_can_define_regexp():
+    @job(cron="@daily")
+    def search(run):
+        run.db.create_function("regexp", 2, lambda pattern, text: bool(re.search(pattern, text)))
+        results.append(run.db.execute("SELECT 1").scalar())
+
+    results = []
+    with Harness(search) as harness:
+        harness.run()
+
+    assert results == [1]
