@@ -1,4 +1,4 @@
-"""Leases, which say what each controller is responsible for."""
+"""Leases, which determine what each controller is responsible for."""
 
 from controller.leases.fence import FencedDatabase
 from controller.leases.lease import Denied, Fenced, InvalidLease, Key, LeaseError, Lost, Token

@@ -1,4 +1,4 @@
-"""The clocks that leases use. No decision depends on a wall clock, because a wall clock can be set.
+"""The clocks that leases use. No decision depends on the wall clock, because it can be adjusted.
 
 A lease's holder uses a clock that also runs while the machine is suspended. An observer, which waits for the lease to
 expire, uses a clock that does not. So a holder stops early rather than late, and an observer takes over late rather

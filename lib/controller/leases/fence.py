@@ -1,10 +1,9 @@
-"""A database that only the latest holder of a lease can write, even while a former holder still tries.
+"""Fencing: only the latest holder of a lease can write to a database, even if a former holder is still trying to.
 
-Each database has a table `fence`. For each lease, this table contains the highest token that was used in this database.
-A new holder first writes its own token there: it raises the fence. Every transaction under the lease checks that the
-table still has the holder's token. Dqlite runs writing transactions one after another. So if a former holder's
-transaction commits before the fence is raised, the new holder sees the transaction's changes. Every later transaction
-of the former holder finds the raised fence, and changes nothing.
+Each database has a `fence` table, which records the highest token used in that database for each lease. A new holder
+starts by writing its own token there, which is called raising the fence. Every transaction under the lease checks that
+the table still contains the holder's token. Dqlite serializes write transactions, so a former holder's transaction
+either commits before the fence is raised, and is visible to the new holder, or sees the new token and changes nothing.
 """
 
 from __future__ import annotations
@@ -23,7 +22,7 @@ from dbaccessor.sql.parameters import Parameters
 
 _T = TypeVar("_T")
 
-_TABLE = (
+_CREATE_TABLE = (
     "CREATE TABLE IF NOT EXISTS fence (name TEXT NOT NULL PRIMARY KEY, holder TEXT NOT NULL,"
     " incarnation TEXT NOT NULL, epoch INTEGER NOT NULL, count INTEGER NOT NULL)"
 )
@@ -31,11 +30,11 @@ _RAISE = (
     "INSERT INTO fence (name, holder, incarnation, epoch, count) VALUES (?, ?, ?, ?, ?) ON CONFLICT (name) DO UPDATE"
     " SET holder = excluded.holder, incarnation = excluded.incarnation, epoch = excluded.epoch, count = excluded.count"
 )
-_ASK = "SELECT holder, incarnation, epoch, count FROM fence WHERE name = ?"
+_SELECT = "SELECT holder, incarnation, epoch, count FROM fence WHERE name = ?"
 
 
 class Holding(Protocol):
-    """What a fence needs of a `Responsibility`."""
+    """The part of `Responsibility` that a fence uses."""
 
     key: Key
     token: Token
@@ -50,10 +49,10 @@ class Holding(Protocol):
 class FencedDatabase:
     """A database that a worker can use only while its controller holds a lease.
 
-    The first `run` or `read` writes the lease's token into the table `fence`, which locks out former holders. Both
+    The first `run` or `read` writes the lease's token into the `fence` table, which locks out former holders. Both
     methods raise the errors of Database, and
 
-    - Lost if the lease has ended. The worker must do nothing more.
+    - Lost if the lease has ended. The worker must stop.
     - Fenced if a later holder has written its own token, or the database was emptied. Nothing was done.
     - Missing after `close`. The dependency engine then stops the worker without an error.
     """
@@ -66,10 +65,10 @@ class FencedDatabase:
         self._closed = False
 
     def close(self) -> None:
-        """Refuse every further use of this database, because a worker of the lease's holder is about to delete it.
+        """Reject any further use of this database, because a worker under the lease is about to delete it.
 
-        The deletion also removes the table `fence`. Without `close`, another worker that shares the lease would find
-        no token there, and end the lease.
+        Deleting the database also removes the `fence` table. Without `close`, another worker that shares the lease
+        would find the token missing and end the lease.
         """
         self._closed = True
 
@@ -83,7 +82,7 @@ class FencedDatabase:
     ) -> _T:
         """Run a transaction like Database.run, and check the fence in it."""
         deadline = asyncio.get_running_loop().time() + deadline_seconds
-        await self._raise(deadline)
+        await self._raise_fence(deadline)
 
         async def fenced(tx: Transaction) -> _T:
             self._responsibility.check()
@@ -92,15 +91,15 @@ class FencedDatabase:
             self._responsibility.check()
             return result
 
-        return await self._guarded(fenced, deadline, read_only=read_only, foreign_keys=foreign_keys)
+        return await self._run_or_end_lease(fenced, deadline, read_only=read_only, foreign_keys=foreign_keys)
 
     async def read(self, sql: str, params: Parameters = (), *, deadline_seconds: float = 10) -> Rows:
         """Read like Database.read, in a transaction that checks the fence."""
 
-        async def ask(tx: Transaction) -> Rows:
+        async def query(tx: Transaction) -> Rows:
             return await tx.query(sql, params)
 
-        return await self.run(ask, read_only=True, deadline_seconds=deadline_seconds)
+        return await self.run(query, read_only=True, deadline_seconds=deadline_seconds)
 
     async def peek(
         self, sql: str, params: Parameters = (), *, consistency: Consistency = "leader", deadline_seconds: float = 5
@@ -108,49 +107,51 @@ class FencedDatabase:
         """Read without checking the fence. Use this only to watch for changes: it is cheap, but may be stale."""
         return await self._database.read(sql, params, consistency=consistency, deadline_seconds=deadline_seconds)
 
-    async def _raise(self, deadline: float) -> None:
+    async def _raise_fence(self, deadline: float) -> None:
         self._responsibility.check()
         self._check_open()
         if self._raised:
             return
         async with self._raising:
             if not self._raised:
-                await retry.run_idempotent(lambda: self._guarded(self._write_fence, deadline), deadline)
+                await retry.run_idempotent(lambda: self._run_or_end_lease(self._write_fence, deadline), deadline)
                 self._raised = True
 
     async def _write_fence(self, tx: Transaction) -> None:
         self._responsibility.check()
-        mine = self._responsibility
+        holding = self._responsibility
         name = str(self._responsibility.key)
-        await tx.execute(_TABLE)
-        found = await _found(tx, name)
-        if found is not None and found[1] >= mine.token:
-            self._check_token(found)
+        await tx.execute(_CREATE_TABLE)
+        fence = await _read_fence(tx, name)
+        if fence is not None and fence[1] >= holding.token:
+            self._check_token(fence)
             return
-        await tx.execute(_RAISE, (name, mine.holder, mine.incarnation, mine.token.epoch, mine.token.count))
+        await tx.execute(_RAISE, (name, holding.holder, holding.incarnation, holding.token.epoch, holding.token.count))
 
     async def _check_fence(self, tx: Transaction) -> None:
         try:
-            self._check_token(await _found(tx, str(self._responsibility.key)))
+            self._check_token(await _read_fence(tx, str(self._responsibility.key)))
         except errors.Refused as error:
             if "no such table" not in str(error):
                 raise
             self._check_token(None)
 
-    def _check_token(self, found: tuple[str, Token, str] | None) -> None:
-        mine = self._responsibility
-        if found is None:
+    def _check_token(self, fence: tuple[str, Token, str] | None) -> None:
+        holding = self._responsibility
+        if fence is None:
             self._check_open()  # If `close` was called meanwhile, the deletion is intended: raise Missing instead.
-            raise Fenced(f"the fence for {mine.key} no longer exists: database {self._database.name} was emptied")
-        incarnation, token, holder = found
-        if (incarnation, token) != (mine.incarnation, mine.token):
-            raise Fenced(f"the fence for {mine.key} has token {token} from controller {holder}, not {mine.token}")
+            raise Fenced(f"the fence for {holding.key} no longer exists: database {self._database.name} was emptied")
+        incarnation, token, holder = fence
+        if (incarnation, token) != (holding.incarnation, holding.token):
+            raise Fenced(f"the fence for {holding.key} has token {token} from controller {holder}, not {holding.token}")
 
     def _check_open(self) -> None:
         if self._closed:
             raise Missing(f"the database {self._database.name} is being deleted")
 
-    async def _guarded(self, fn: Callable[[Transaction], Awaitable[_T]], deadline: float, **options: bool) -> _T:
+    async def _run_or_end_lease(
+        self, fn: Callable[[Transaction], Awaitable[_T]], deadline: float, **options: bool
+    ) -> _T:
         try:
             return await self._database.run(fn, deadline_seconds=retry.left(deadline), **options)
         except Fenced as error:
@@ -158,9 +159,9 @@ class FencedDatabase:
             raise
 
 
-async def _found(tx: Transaction, name: str) -> tuple[str, Token, str] | None:
-    """Return the incarnation, token and holder in the lease's row of `fence`, or None if there is no row."""
-    rows = (await tx.query(_ASK, (name,))).rows
+async def _read_fence(tx: Transaction, name: str) -> tuple[str, Token, str] | None:
+    """Return the incarnation, token and holder from the lease's `fence` row, or None if there is no row."""
+    rows = (await tx.query(_SELECT, (name,))).rows
     if not rows:
         return None
     holder, incarnation, epoch, count = rows[0]

@@ -1,7 +1,8 @@
-"""What this process may conclude from the answers to its heartbeats. No clock, no I/O.
+"""Tracks the leases that this process holds and which of its heartbeats have committed. Uses no clock and no I/O.
 
-A lease's duration counts from the moment this process sent its latest committed heartbeat. Every heartbeat writes a
-different number into this process's heartbeat row. So the row shows which one has committed, even if answers were lost.
+A lease's duration is measured from the moment this process sent its latest committed heartbeat. Every heartbeat writes
+a different number to the process's heartbeat row, so the row identifies the one that committed even if responses were
+lost.
 """
 
 from __future__ import annotations
@@ -30,7 +31,7 @@ class Held:
 
 
 class HeartbeatCounter:
-    """Numbers the heartbeats of this process. `beats` is the heartbeat number that the database last returned."""
+    """Numbers this process's heartbeats. `beats` is the heartbeat number that the database last returned."""
 
     def __init__(self) -> None:
         self.beats = 0
@@ -47,7 +48,7 @@ class HeartbeatCounter:
         """Return the time at which heartbeat number `beats` was sent, or None if no new heartbeat has committed.
 
         `beats` is the number that the database has just returned. All other attempts are forgotten: a delayed heartbeat
-        cannot commit now, because the row no longer has the number that this heartbeat expects.
+        cannot commit now, because the row no longer has the number that it expects.
         """
         self.beats = beats
         sent = self._attempts.get(beats)

@@ -1,6 +1,6 @@
-"""Key names a lease, Token numbers each claim of a lease, and LeaseError is the base of the errors.
+"""The basic lease types: `Key` identifies a lease, `Token` numbers its claims, and `LeaseError` is the base error.
 
-`controller.leases.observed_state` says when a lease is free.
+`controller.leases.observed_state` determines when a lease is free.
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ from typing import Final, NamedTuple
 # The namespace for workers that run on one controller at a time, for a model or for the whole cluster. The name of the
 # lease is the uuid of that model or cluster.
 SINGULAR_CONTROLLER: Final = "singular-controller"
-# The namespace in which each job has a lease of its own, so that it can move alone.
+# The namespace for jobs. Each job has its own lease, so that it can move independently of the others.
 JOB: Final = "job"
 
 _PART: Final = re.compile(r"[A-Za-z0-9][A-Za-z0-9._:+@-]{0,127}")
@@ -20,10 +20,10 @@ _PART: Final = re.compile(r"[A-Za-z0-9][A-Za-z0-9._:+@-]{0,127}")
 
 @dataclass(frozen=True, order=True)
 class Token:
-    """A number that rises with every claim of a lease, and so tells the current holder from earlier ones.
+    """A number that increases with every claim of a lease, to distinguish the current holder from earlier ones.
 
-    A forced reconfiguration or a restored backup may set `count` back, but it also raises the cluster's epoch. Tokens
-    are compared by `epoch` first, so the next claim still gets a higher token.
+    A forced reconfiguration or a restore may roll `count` back, but it also increases the cluster's epoch. Tokens are
+    compared by `epoch` first, so the next claim still gets a higher token.
     """
 
     epoch: int
@@ -43,11 +43,11 @@ class Key(NamedTuple):
 
 
 class LeaseError(Exception):
-    """Base of the errors of this package."""
+    """Base class for this package's errors."""
 
 
 class InvalidLease(LeaseError):
-    """The request itself is wrong: an unknown namespace, an invalid name, or a duration out of range."""
+    """The request is invalid: it has an unknown namespace, an invalid name, or a duration that is out of range."""
 
 
 class Denied(LeaseError):
@@ -64,15 +64,18 @@ class Lost(LeaseError):
 
 
 class Fenced(LeaseError):
-    """The database's table `fence` has a later holder's token, or no token. Nothing was written. Stop the worker."""
+    """The database's `fence` table has a later holder's token, or no token. Nothing was written. Stop the worker."""
 
 
 def check_names(key: Key, holder: str) -> None:
-    """Raise InvalidLease for a bad holder or key part. Each is a letter or digit, then letters, digits or `._:+@-`."""
+    """Raise InvalidLease unless the holder and every part of the key are valid names.
+
+    A name starts with a letter or digit, followed by letters, digits or `._:+@-`.
+    """
     parts = {"namespace": key.namespace, "model": key.model, "name": key.name, "holder": holder}
-    for what, part in parts.items():
+    for label, part in parts.items():
         if not _PART.fullmatch(part):
             rule = "use 1 to 128 letters, digits and ._:+@-, starting with a letter or digit"
-            raise InvalidLease(f"{part!r} is not a valid {what} for a lease: {rule}")
+            raise InvalidLease(f"{part!r} is not a valid {label} for a lease: {rule}")
     if key.namespace == SINGULAR_CONTROLLER and key.model != key.name:
         raise InvalidLease(f"{key}: in {SINGULAR_CONTROLLER}, a lease must be named after its model")

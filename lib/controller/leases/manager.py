@@ -1,11 +1,11 @@
-"""The lease manager of a controller. It claims, renews and gives up leases, and waits for free leases.
+"""A controller's lease manager, which claims, renews and releases leases, and waits for them to become free.
 
-Every controller runs a lease manager, and each manager decides by itself whether a lease has expired. So a failed
+Every controller runs a lease manager, and each one decides independently whether a lease has expired, so a failed
 controller cannot block the others. Two rules make this safe:
 
 - Only elapsed time decides when a lease can be taken from its holder. `controller.leases.observed_state` measures this
   time for the controllers that wait, and `controller.leases.renewer` measures it for the holder.
-- The database rejects a change of a lease's row if the row has changed since the sender last read it
+- The database rejects an update to a lease's row if the row has changed since the sender last read it
   (`controller.leases.store`).
 """
 
@@ -37,24 +37,24 @@ from dbaccessor.epoch import Epoch
 
 log = logging.getLogger(__name__)
 
-_ENDS = "the lease manager is stopping"
+_STOP_REASON = "the lease manager is stopping"
 _RETRY_SECONDS = 0.05
-_TOGETHER_SECONDS = 0.05
-# At most this many leases are freed at the same time. The queue in `dbaccessor.client.aio.batch_writer` holds only 4096
+_BATCH_DELAY_SECONDS = 0.05
+# At most this many leases are freed concurrently. The queue in `dbaccessor.client.aio.batch_writer` holds only 4096
 # requests, and must have room left for claims.
-_MAX_TOGETHER = 1024
+_MAX_BATCH_SIZE = 1024
 
 
-async def _nothing() -> None:
-    """Do nothing. This is the default of `prepare`, for callers whose tables exist already."""
+async def _skip_preparation() -> None:
+    """Do nothing. This is the default for `prepare`, for callers whose tables already exist."""
 
 
 class Manager:
     """Manages leases for the controller `holder`. `epoch` returns the cluster's current epoch, None if it is unknown.
 
-    `prepare` creates the tables; `run` first calls it until it succeeds. A claim is refused if its namespace is not in
-    `namespaces`. Without this check, a worker with a misspelled namespace would get a different lease, and run at the
-    same time as the holder of the right one.
+    `prepare` creates the tables; `run` starts by retrying it until it succeeds. A claim is rejected unless its
+    namespace is in `namespaces`. Without this check, a worker with a misspelled namespace would get a different lease
+    and run concurrently with the holder of the intended one.
     """
 
     def __init__(
@@ -65,12 +65,12 @@ class Manager:
         *,
         timing: Timing | None = None,
         clock: Clock | None = None,
-        prepare: Callable[[], Awaitable[object]] = _nothing,
+        prepare: Callable[[], Awaitable[object]] = _skip_preparation,
     ) -> None:
         self.timing = timing or timings.for_latency()
         self.holder = holder
         self.incarnation = secrets.token_hex(8)
-        # How long this controller lets others claim a free lease of a model or of the cluster first.
+        # How long this controller waits before claiming a free model or cluster lease, to let others claim it first.
         self.defer_seconds = 0.0
         self._store = store
         self._epoch = epoch
@@ -78,21 +78,21 @@ class Manager:
         self._prepare = prepare
         self.namespaces = {SINGULAR_CONTROLLER}
         self._renewer = Renewer(
-            store, self.incarnation, lambda: self._observer.is_current(), self._note, self.timing, self._clock
+            store, self.incarnation, lambda: self._observer.is_current(), self._record_row, self.timing, self._clock
         )
         self._observer = Observer(store, self.incarnation, epoch, self.timing, self._clock, self._renewer)
         self._takeovers = takeovers.Takeovers()
         # One lock for each lease, so that only one caller at a time claims or revokes it. Unused locks are dropped.
-        self._turns: WeakValueDictionary[Key, asyncio.Lock] = WeakValueDictionary()
+        self._key_locks: WeakValueDictionary[Key, asyncio.Lock] = WeakValueDictionary()
         self._claiming: set[Key] = set()
-        # For each lease with an unanswered claim: the highest token count that such a claim contains.
-        self._doubtful: dict[Key, int] = {}
+        # For each lease with an unacknowledged claim, the highest token count used by such a claim.
+        self._counts_in_doubt: dict[Key, int] = {}
         self._given_up = asyncio.Event()
         self._aside_until = -math.inf
         self._ended = False
 
     async def run(self) -> None:
-        """Poll all leases and renew those that this controller holds, until cancelled. Then give up the held ones."""
+        """Poll all leases and renew this controller's own until cancelled, then release them."""
         try:
             await until_done(self._prepare)
             async with asyncio.TaskGroup() as group:
@@ -110,14 +110,14 @@ class Manager:
         return None if held is None or held.responsibility.seconds_left <= 0 else held.responsibility
 
     async def claim(self, key: Key, duration_seconds: float) -> Responsibility:
-        """Claim a lease for this duration. The manager then renews it until it is lost or given up.
+        """Claim a lease for the given duration. The manager then renews it until it is lost or released.
 
-        If this controller holds the lease already, return the present responsibility, and do not change the duration.
+        If this controller already holds the lease, return the existing responsibility and leave its duration unchanged.
         Raises InvalidLease, and
 
-        - Denied if another controller holds the lease; the error names it;
+        - Denied if another controller holds the lease. The error names the holder;
         - NotReady or Refused if nothing was done;
-        - Indefinite if the lease may have been claimed. Claim it again. If you do not, this manager frees the lease.
+        - Indefinite if the claim may have succeeded. Retry the claim; otherwise the manager frees the lease.
         """
         self._check_key(key)
         shortest = self.timing.shortest_seconds
@@ -130,7 +130,7 @@ class Manager:
         deadline = asyncio.get_running_loop().time() + self.timing.claim_seconds
         duration_ms = math.ceil(duration_seconds * 1000)
         try:
-            async with self._turn(key, deadline):
+            async with self._lock_key(key, deadline):
                 held = self._renewer.held.get(key)
                 if held is not None and not self._renewer.end_if_over(held):
                     self._renewer.counters["extensions"] += 1
@@ -148,16 +148,16 @@ class Manager:
             raise
 
     async def revoke(self, key: Key) -> None:
-        """Give up the lease if this controller holds it. It becomes free when the workers that use it have ended."""
+        """Release the lease if this controller holds it. It becomes free once the workers that use it have stopped."""
         self._check_key(key)
         deadline = asyncio.get_running_loop().time() + self.timing.claim_seconds
-        async with self._turn(key, deadline):
+        async with self._lock_key(key, deadline):
             held = self._renewer.held.get(key)
             if held is not None:
                 await self._renewer.leave(held, "it was released", self.timing.claim_seconds)
 
     def give_up(self, responsibility: Responsibility) -> None:
-        """End this responsibility now. The lease is freed in the background, once its workers have ended."""
+        """End this responsibility now. The lease is freed in the background, once its workers have stopped."""
         held = self._renewer.held.get(responsibility.key)
         if held is not None and held.responsibility is responsibility:
             self._renewer.end(held, "it was released")
@@ -167,22 +167,22 @@ class Manager:
     async def wait_until_free(self, key: Key) -> None:
         """Return when the lease can be claimed: it is free, or its holder has not renewed it in time.
 
-        Raises InvalidLease; Refused if too many callers wait; NotReady if the manager has ended.
+        Raises InvalidLease, Refused if too many callers are waiting, and NotReady if the manager has stopped.
         """
         self._check_key(key)
-        while (mine := self.held(key)) is not None:
-            await mine.lost()
+        while (responsibility := self.held(key)) is not None:
+            await responsibility.lost()
         await self._observer.wait_until_free(key)
         if key.namespace != SINGULAR_CONTROLLER:
             return
         if self.defer_seconds:
             await asyncio.sleep(self.defer_seconds)
-        while (left := self._aside_until - self._clock.monotonic()) > 0:
-            await asyncio.sleep(left)
+        while (remaining := self._aside_until - self._clock.monotonic()) > 0:
+            await asyncio.sleep(remaining)
             await self._observer.wait_until_free(key)
 
     def step_aside(self, seconds: float) -> None:
-        """Give up the leases of the models and of the cluster, and let others claim them first, for this long."""
+        """Release all model and cluster leases, and leave them for other controllers to claim for `seconds`."""
         self._aside_until = self._clock.monotonic() + seconds
         for held in list(self._renewer.held.values()):
             if held.row.key.namespace == SINGULAR_CONTROLLER:
@@ -190,12 +190,12 @@ class Manager:
 
     @property
     def is_ready(self) -> bool:
-        """Whether the leases have been read once."""
+        """Whether the leases have been read at least once."""
         return self._observer.polled_at is not None
 
     @property
     def holds_any(self) -> bool:
-        """Whether this controller holds the lease of a model or of the cluster."""
+        """Whether this controller holds any model or cluster lease."""
         return any(key.namespace == SINGULAR_CONTROLLER for key in self._renewer.held)
 
     async def refresh(self) -> None:
@@ -203,7 +203,7 @@ class Manager:
         await self._observer.poll_now(asyncio.get_running_loop().time() + self.timing.claim_seconds)
 
     def holder_of(self, key: Key) -> str:
-        """Return the controller that held this lease at the last read, "" if it was free or had expired."""
+        """Return the id of the lease's holder as of the last read, or "" if the lease was free or had expired."""
         if self.held(key) is not None:
             return self.holder
         row = self._observer.observed.row(key)
@@ -235,37 +235,39 @@ class Manager:
             "lookups": dict(self._observer.lookups),
             "take-overs": self._takeovers.report(),
             **({} if self._renewer.least_left is None else {"least-seconds-left": round(self._renewer.least_left, 3)}),
-            "leases": [self._report_of(row) for row in sorted(self._observer.observed.rows(), key=lambda row: row.key)],
+            "leases": [
+                self._report_row(row) for row in sorted(self._observer.observed.rows(), key=lambda row: row.key)
+            ],
         }
 
     async def _acquire(self, key: Key, duration_ms: int, deadline: float, doubt: retry.Doubt) -> Responsibility:
-        """Write this controller into the lease's row as the holder. Try again until the outcome is certain."""
-        fresh = False
+        """Write this controller to the lease's row as its holder, retrying until the outcome is known."""
+        is_fresh = False
         unchanged_since: float | None = None
         attempts: dict[Token, Attempt] = {}
         while True:
             observed = self._observer.observed
-            if not self._observer.is_current() or (not fresh and observed.free_at(key) > self._clock.monotonic()):
+            if not self._observer.is_current() or (not is_fresh and observed.free_at(key) > self._clock.monotonic()):
                 await self._observer.poll_now(deadline)
-                fresh = True
+                is_fresh = True
             row = observed.row(key)
             if row is not None and observed.free_at(key) > self._clock.monotonic():
                 raise Denied(key, row.holder)
             if row is None or row.incarnation != self.incarnation:
                 unchanged_since = observed.unchanged_since(key)
             elif row.token in attempts:
-                # The attempt with this token has committed, even if its answer was lost, so do not send another one.
-                # If answers kept getting lost, new attempts would keep changing the row. That would block the other
-                # controllers, which can take over a lease only after its row has stayed unchanged.
-                done = attempts[row.token]
+                # This attempt committed, even if its response was lost, so don't send another one. If responses kept
+                # getting lost, each new attempt would change the row. That would block the other controllers, which can
+                # only take over a lease once its row has stopped changing.
+                committed = attempts[row.token]
                 doubt.error = None
                 attempts.clear()
-                self._doubtful.pop(key, None)
-                if (mine := await self._granted(done, unchanged_since)) is not None:
-                    return mine
+                self._counts_in_doubt.pop(key, None)
+                if (responsibility := await self._start_holding(committed, unchanged_since)) is not None:
+                    return responsibility
                 continue
-            self._check_running()  # Not earlier: `_granted` must give up a claim that has committed after the end.
-            attempt = self._attempt(key, row, duration_ms)
+            self._check_running()  # Not earlier: `_start_holding` must release a claim that committed during shutdown.
+            attempt = self._new_attempt(key, row, duration_ms)
             attempts[attempt.row.token] = attempt
             try:
                 seconds = min(self.timing.attempt(duration_ms / 1000), retry.left(deadline))
@@ -274,47 +276,48 @@ class Manager:
                 if isinstance(error, errors.Indefinite):
                     doubt.error = error
                 else:
-                    self._doubtful[key] -= 1  # This attempt did nothing, so the next one may use its token.
-                # Only a claim in doubt waits for a full queue. Thousands of others would keep the queue full.
-                gives_way = isinstance(error, errors.Overloaded) and doubt.error is None
-                if gives_way or retry.left(deadline) <= _RETRY_SECONDS:
+                    self._counts_in_doubt[key] -= 1  # This attempt did nothing, so the next one may use its token.
+                # Retry on a full queue only if the claim is in doubt. Otherwise thousands of retrying claims would keep
+                # the queue full.
+                should_back_off = isinstance(error, errors.Overloaded) and doubt.error is None
+                if should_back_off or retry.left(deadline) <= _RETRY_SECONDS:
                     raise
                 await asyncio.sleep(_RETRY_SECONDS)
                 await self._observer.poll_now(deadline)
-                fresh = True
+                is_fresh = True
                 continue
-            # Now that this attempt was answered, a delayed earlier attempt can only fail: the state that it expects is
-            # gone. The next pass of the loop sees from the row's token which attempt has committed, if any.
-            del self._doubtful[key]
+            # Once this attempt has a response, a delayed earlier attempt can only fail, because the state that it
+            # expects is gone. The next iteration uses the row's token to see which attempt committed, if any.
+            del self._counts_in_doubt[key]
             doubt.error = None
-            fresh = True
-            self._note(key, current)
+            is_fresh = True
+            self._record_row(key, current)
 
-    def _attempt(self, key: Key, seen: Row | None, duration_ms: int) -> Attempt:
-        """Return a new claim, with a token that no unanswered claim of this lease has used.
+    def _new_attempt(self, key: Key, previous_row: Row | None, duration_ms: int) -> Attempt:
+        """Return a new claim, with a token that no unacknowledged claim of this lease has used.
 
-        If answers are lost, the token in the lease's row then shows which claim has committed.
+        If responses are lost, the token in the lease's row then identifies the claim that committed.
         """
         epoch = self._epoch()
-        before = Token(0, 0) if seen is None else seen.token
-        # Record the count before the claim is sent, because the caller may be cancelled before the answer comes.
-        count = self._doubtful[key] = max(before.count, self._doubtful.get(key, 0)) + 1
-        token = Token(max(before.epoch, 0 if epoch is None else epoch.number), count)
-        renewals = 1 if seen is None else seen.renewals + 1
+        previous_token = Token(0, 0) if previous_row is None else previous_row.token
+        # Record the count before the claim is sent, because the caller may be cancelled before the response arrives.
+        count = self._counts_in_doubt[key] = max(previous_token.count, self._counts_in_doubt.get(key, 0)) + 1
+        token = Token(max(previous_token.epoch, 0 if epoch is None else epoch.number), count)
+        renewals = 1 if previous_row is None else previous_row.renewals + 1
         row = Row(key, self.holder, self.incarnation, token, renewals, duration_ms, int(self._clock.wall()))
         return Attempt(row, self._clock.boottime())
 
-    def _note(self, key: Key, row: Row | None) -> None:
+    def _record_row(self, key: Key, row: Row | None) -> None:
         self._observer.observed.note(key, row, self._clock.monotonic())
 
     def _check_running(self) -> None:
         if self._ended:
             raise errors.NotReady("the lease manager has stopped")
 
-    async def _granted(self, attempt: Attempt, unchanged_since: float | None) -> Responsibility | None:
+    async def _start_holding(self, attempt: Attempt, unchanged_since: float | None) -> Responsibility | None:
         """Start renewing the lease that `attempt` has claimed, and return its responsibility.
 
-        Return None if the lease has already expired, or if this manager has ended. `unchanged_since` is the time at
+        Return None if the lease has already expired, or if this manager has stopped. `unchanged_since` is the time at
         which the former holder's last renewal was seen, or None if the lease was free.
         """
         row = attempt.row
@@ -324,15 +327,15 @@ class Manager:
         if unchanged_since is not None:
             self._takeovers.add(self._clock.monotonic() - unchanged_since)
         if self._ended:
-            # `run` gave up all leases when it ended, but this one was granted later. Give it up too.
-            await self._renewer.leave(held, _ENDS, self.timing.stop_seconds)
+            # `run` released all leases when it stopped, but this one was granted afterwards. Release it too.
+            await self._renewer.leave(held, _STOP_REASON, self.timing.stop_seconds)
             return None
         return responsibility if responsibility.seconds_left > 0 else None
 
     @contextlib.asynccontextmanager
-    async def _turn(self, key: Key, deadline: float) -> AsyncIterator[None]:
-        """Let no other caller claim or revoke this key during the block. Raises NotReady at the deadline."""
-        lock = self._turns.setdefault(key, asyncio.Lock())
+    async def _lock_key(self, key: Key, deadline: float) -> AsyncIterator[None]:
+        """Keep other callers from claiming or revoking this key during the block. Raises NotReady at the deadline."""
+        lock = self._key_locks.setdefault(key, asyncio.Lock())
         async with retry.in_time(deadline, f"another claim for {key} did not finish in time"):
             await lock.acquire()
         try:
@@ -344,45 +347,45 @@ class Manager:
         """Raise InvalidLease if the key is not valid."""
         check_names(key, self.holder)
         if key.namespace not in self.namespaces:
-            known = ", ".join(sorted(self.namespaces))
-            raise InvalidLease(f"unknown lease namespace {key.namespace!r}; valid namespaces: {known}")
+            valid_namespaces = ", ".join(sorted(self.namespaces))
+            raise InvalidLease(f"unknown lease namespace {key.namespace!r}; valid namespaces: {valid_namespaces}")
 
     async def _free_abandoned(self) -> None:
-        """Until cancelled, free leases whose rows name this process although this process does not hold them.
+        """Until cancelled, free leases whose rows still name this process although it does not hold them.
 
-        Such a row remains if this process has given up or lost the lease, or if the answer to its claim was lost. The
-        lease would never run out by itself, because the heartbeats of this process renew it.
+        Such a row is left behind when this process releases or loses the lease, or when the response to its claim is
+        lost. The lease would never expire on its own, because the process's heartbeats keep renewing it.
         """
         while True:
             with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout(self.timing.renew_seconds(self.timing.duration_seconds)):
                     await self._given_up.wait()
-            # At shutdown, many `Singular` workers give up their leases in a row. Pause, to free them in one batch.
-            await asyncio.sleep(_TOGETHER_SECONDS)
+            # At shutdown, many `Singular` workers release their leases in quick succession. Wait briefly to batch them.
+            await asyncio.sleep(_BATCH_DELAY_SECONDS)
             self._given_up.clear()
             deadline = asyncio.get_running_loop().time() + self.timing.attempt_seconds
             local_rows = [
                 row for row in self._observer.observed.local_rows(self._renewer.held) if row.key not in self._claiming
             ]
-            free = [row for row in local_rows if self._renewer.may_free(row)]
-            for start in range(0, len(free), _MAX_TOGETHER):
-                part = free[start : start + _MAX_TOGETHER]
-                freeing = (self._renewer.free(row, "this controller does not hold it", deadline) for row in part)
-                for outcome in await asyncio.gather(*freeing, return_exceptions=True):
+            freeable_rows = [row for row in local_rows if self._renewer.may_free(row)]
+            for start in range(0, len(freeable_rows), _MAX_BATCH_SIZE):
+                batch = freeable_rows[start : start + _MAX_BATCH_SIZE]
+                requests = (self._renewer.free(row, "this controller does not hold it", deadline) for row in batch)
+                for outcome in await asyncio.gather(*requests, return_exceptions=True):
                     if isinstance(outcome, errors.DbAccessorError):
                         log.debug("cannot yet free a lease that this controller no longer holds: %s", outcome)
                     elif outcome is not None:
                         raise outcome
-            if len(free) < len(local_rows):
+            if len(freeable_rows) < len(local_rows):
                 self._given_up.set()
 
     async def _stop(self) -> None:
         try:
-            await self._renewer.leave_all(_ENDS, self.timing.stop_seconds)
+            await self._renewer.leave_all(_STOP_REASON, self.timing.stop_seconds)
         except errors.DbAccessorError as error:
             log.info("cannot free this controller's remaining leases, so they will be left to expire: %s", error)
 
-    def _report_of(self, row: Row) -> dict[str, Any]:
+    def _report_row(self, row: Row) -> dict[str, Any]:
         held = self._renewer.held.get(row.key)
         return {
             "namespace": row.key.namespace,

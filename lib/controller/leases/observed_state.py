@@ -1,11 +1,11 @@
-"""Decides when this controller may claim a lease, from the rows that it has read. No clock, no I/O.
+"""Decides from the observed rows when this controller may claim a lease. Uses no clock and no I/O.
 
-An observer is a controller that waits for a lease. If the holder has given up the lease, the observer may take it at
-once. Otherwise the observer may take it if the row and the holder's heartbeat have not changed for the lease's
-duration. The observer counts from the *receipt* of the first answer that showed both in this state. The holder counts
-the same duration from just before it *sent* its last heartbeat, and stops `Timing.margin_seconds` before the end. So
-the holder has stopped before an observer may take the lease. Both measure only elapsed time, so wrong wall clocks do no
-harm.
+An observer is a controller that is waiting for a lease. If the holder has released the lease, the observer may claim it
+immediately. Otherwise it must wait until neither the row nor the holder's heartbeat has changed for the lease's
+duration. The observer measures this from the *receipt* of the first response that showed both in their current state.
+The holder measures the same duration from just before it *sent* its last heartbeat, and stops `Timing.margin_seconds`
+early. The holder has therefore stopped before an observer may claim the lease. Both measure only elapsed time, so
+incorrect wall clocks do no harm.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from controller.leases.lease import Key
 from controller.leases.store import Changes, Row
 
 
-class _Seen(NamedTuple):
+class _Observation(NamedTuple):
     """A row, and when it was first seen in this state, on the observer's monotonic clock."""
 
     row: Row
@@ -26,14 +26,14 @@ class _Seen(NamedTuple):
 
 
 class Holder(NamedTuple):
-    """A process that holds leases of this duration."""
+    """A process that holds leases, and the duration of those leases."""
 
     incarnation: str
     duration_seconds: float
 
 
 class ObservedState:
-    """The latest known state of each lease and heartbeat. `incarnation` names this process.
+    """The latest known state of each lease and heartbeat. `incarnation` identifies this process.
 
     A forced reconfiguration of the cluster may lose the latest changes. A row may then look unchanged, although the
     holder has renewed the lease. So everything that was read in an earlier epoch is discarded.
@@ -41,7 +41,7 @@ class ObservedState:
 
     def __init__(self, incarnation: str) -> None:
         self._incarnation = incarnation
-        self._known: dict[Key, _Seen] = {}
+        self._observations: dict[Key, _Observation] = {}
         # The leases whose rows named this process when they were last read. Some of these rows may be gone.
         self._local_keys: set[Key] = set()
         # For each incarnation: the number of its latest heartbeat, and when this number was first seen.
@@ -52,10 +52,10 @@ class ObservedState:
         self.complete = False
 
     def set_epoch(self, epoch: object) -> None:
-        """Set the current epoch. Forget everything that was seen in another epoch."""
+        """Set the current epoch. If it has changed, discard all earlier observations."""
         if epoch != self._epoch:
             self._epoch = epoch
-            self._known.clear()
+            self._observations.clear()
             self._beats.clear()
             self.mark = 0
             self.complete = False
@@ -63,14 +63,14 @@ class ObservedState:
     def take(self, changes: Changes, now: float) -> None:
         """Record the leases and heartbeats that a query returned at the time `now`.
 
-        An unchanged row keeps the time at which it was first seen. If the answer covers the whole table, forget the
+        An unchanged row keeps the time at which it was first seen. If the result covers the whole table, forget the
         rows that it lacks. This may drop a row that was created just after the query, so that its lease seems free
-        until the next answer. That is safe: the database rejects a claim that does not match the row.
+        until the next poll. That is safe: the database rejects a claim that does not match the row.
         """
         if changes.complete:
-            rows = {row.key for row in changes.rows}
-            for gone in self._known.keys() - rows:
-                del self._known[gone]
+            keys = {row.key for row in changes.rows}
+            for deleted_key in self._observations.keys() - keys:
+                del self._observations[deleted_key]
             self.complete = True
         for row in changes.rows:
             self._note_row(row, now)
@@ -83,15 +83,15 @@ class ObservedState:
     def note(self, key: Key, row: Row | None, now: float) -> None:
         """Record the row that a request to claim or free the lease returned at `now`. None means there is no row."""
         if row is None:
-            self._known.pop(key, None)
+            self._observations.pop(key, None)
         else:
             self._note_row(row, now)
             self._note_beats(row.incarnation, row.beats, now)
 
     def _note_row(self, row: Row, now: float) -> None:
-        known = self._known.get(row.key)
-        if known is None or not row.is_state_of(known.row):
-            self._known[row.key] = _Seen(row, now)
+        observation = self._observations.get(row.key)
+        if observation is None or not row.is_state_of(observation.row):
+            self._observations[row.key] = _Observation(row, now)
             (self._local_keys.add if row.incarnation == self._incarnation else self._local_keys.discard)(row.key)
 
     def _note_beats(self, incarnation: str, beats: int, now: float) -> None:
@@ -100,25 +100,26 @@ class ObservedState:
 
     def row(self, key: Key) -> Row | None:
         """Return the row and its holder's heartbeat as last seen, or None. Valid only once all leases were read."""
-        if key not in self._known:
+        if key not in self._observations:
             return None
-        row = self._known[key].row
+        row = self._observations[key].row
         return dataclasses.replace(row, beats=self._beats.get(row.incarnation, (0, 0.0))[0])
 
     def rows(self) -> list[Row]:
-        return [known.row for known in self._known.values()]
+        return [observation.row for observation in self._observations.values()]
 
     def local_rows(self, but: Collection[Key]) -> list[Row]:
         """Return the rows that name this process, except the rows of the leases in `but`."""
         if len(self._local_keys) == len(but):
-            # Assume that sets of equal size are equal, as usual. This saves comparing thousands of keys each second.
+            # Assume that sets of equal size are equal, as they usually are, to avoid comparing thousands of keys each
+            # second.
             return []
-        return [self._known[key].row for key in self._local_keys.difference(but) if key in self._known]
+        return [self._observations[key].row for key in self._local_keys.difference(but) if key in self._observations]
 
     def late(self, row: Row) -> int:
         """Return how many renewals of the row's holder were late.
 
-        Controllers of the first release count them in the row. Later versions count them in the heartbeat.
+        The first release counts them in the lease's row. Later releases count them in the heartbeat.
         """
         return row.late + self._late.get(row.incarnation, 0)
 
@@ -127,10 +128,10 @@ class ObservedState:
 
         None if there is no row, the lease is free, or the row names this process.
         """
-        known = self._known.get(key)
-        if known is None or known.row.free or known.row.incarnation == self._incarnation:
+        observation = self._observations.get(key)
+        if observation is None or observation.row.free or observation.row.incarnation == self._incarnation:
             return None
-        return max(known.since, self._beats.get(known.row.incarnation, (0, 0.0))[1])
+        return max(observation.since, self._beats.get(observation.row.incarnation, (0, 0.0))[1])
 
     def free_at(self, key: Key) -> float:
         """Return the time from which this lease may be claimed, on the observer's clock; 0 means now.
@@ -138,11 +139,11 @@ class ObservedState:
         The result is also 0 if the row still names this process as the holder, from an earlier claim.
         """
         since = self.unchanged_since(key)
-        return 0.0 if since is None else since + self._known[key].row.duration_seconds
+        return 0.0 if since is None else since + self._observations[key].row.duration_seconds
 
     def holder(self, key: Key) -> Holder:
         """Return the holder that the lease's row names. The row must be known."""
-        row = self._known[key].row
+        row = self._observations[key].row
         return Holder(row.incarnation, row.duration_seconds)
 
     def renewed_until(self, holder: Holder) -> float:

@@ -1,8 +1,9 @@
-"""Reads leases and heartbeats repeatedly, for every worker on this controller that waits for a lease.
+"""Polls the leases and heartbeats on behalf of all workers on this controller that are waiting for a lease.
 
-One query returns all heartbeats, and the leases that changed since the last answer. The observer sends this query
-several times a second while a worker waits, immediately if a claim needs the answer, and every two seconds otherwise.
-The answer does not show which rows were deleted. So the observer also reads all rows every ten minutes.
+A single query returns all heartbeats and the leases that have changed since the previous poll. The observer sends it
+several times a second while a worker is waiting, immediately when a claim needs fresh data, and otherwise every two
+seconds. The result does not reveal deleted rows, so the observer also reads the whole table every ten minutes.
+`controller.leases.observed_state` uses the results to decide which leases are free.
 
 `controller.leases.observed_state` decides from these answers which leases are free.
 """
@@ -31,18 +32,18 @@ log = logging.getLogger(__name__)
 
 MAX_WAITING: Final = 16384
 
-# The pause between two queries while no worker waits for a lease.
+# The polling interval while no worker is waiting for a lease.
 _IDLE_SECONDS = 2.0
-# The pause between two reads of the whole lease table. Reports may show a deleted lease until the next such read.
+# The interval between full reads of the lease table. Reports may show a deleted lease until the next full read.
 ALL_SECONDS: Final = 600.0
-# After each query, at most this many waiters are told that their lease is free: thousands of claims would block the
+# After each query, at most this many waiters are notified that their lease is free: thousands of claims would block the
 # event loop for most of a second. The choice is random, so that the controllers begin with different leases.
 TOLD_AT_ONCE: Final = 512
-_ENDED = "the lease manager has stopped"
+_STOPPED_MESSAGE = "the lease manager has stopped"
 
 
 class Observer:
-    """Reads the leases, and lets `renewer` compare each answer with the leases that this controller holds.
+    """Polls the leases, and passes each result to `renewer` to compare with the leases that this controller holds.
 
     The lease manager calls `run`. `epoch` returns the cluster's current epoch.
     """
@@ -68,12 +69,12 @@ class Observer:
         self._waiting: dict[asyncio.Future[None], Key] = {}
         # The earliest time at which an awaited lease expires. Set to -inf to make `_notify` check every waiter again.
         self._next_expiry = -math.inf
-        # The holders of the awaited leases, when `_notify` last checked every waiter.
+        # The holders of the awaited leases as of when `_notify` last checked every waiter.
         self._holders: set[Holder] = set()
-        self._has_more_to_tell = False
-        self._asked: set[asyncio.Future[None]] = set()
+        self._has_more_to_notify = False
+        self._poll_requests: set[asyncio.Future[None]] = set()
         self._ended = False
-        self._all_due = 0.0
+        self._full_read_due = 0.0
         self._wake = asyncio.Event()
 
     async def run(self) -> None:
@@ -81,18 +82,18 @@ class Observer:
             self._wake.clear()
             await self._poll()
             self._notify()
-            if self._asked and not self.problem:
+            if self._poll_requests and not self.problem:
                 continue
             with contextlib.suppress(TimeoutError):
-                async with asyncio.timeout(self._pause()):
+                async with asyncio.timeout(self._seconds_until_poll()):
                     await self._wake.wait()
 
     async def wait_until_free(self, key: Key) -> None:
         """Wait until a read of the lease table shows that the lease may be claimed.
 
-        Raises Refused if too many callers wait, and NotReady if the observer has ended.
+        Raises Refused if too many callers are waiting, and NotReady if the observer has stopped.
         """
-        self._check()
+        self._check_running()
         if self.waiting >= MAX_WAITING:
             raise errors.Overloaded(f"{self.waiting} callers are already waiting for leases")
         waiter = asyncio.get_running_loop().create_future()
@@ -107,30 +108,30 @@ class Observer:
     async def poll_now(self, deadline: float) -> None:
         """Read the leases now, and wait until the result is in `observed`.
 
-        Raises NotReady at the deadline, and if the observer has ended.
+        Raises NotReady at the deadline, or if the observer has stopped.
         """
-        self._check()
-        answered = asyncio.get_running_loop().create_future()
-        self._asked.add(answered)
+        self._check_running()
+        request = asyncio.get_running_loop().create_future()
+        self._poll_requests.add(request)
         self._wake.set()
         try:
             async with asyncio.timeout_at(deadline):
-                await answered
+                await request
         except TimeoutError as error:
             raise errors.NotReady(f"the leases could not be read in time: {self.problem or 'no answer'}") from error
         finally:
-            self._asked.discard(answered)
+            self._poll_requests.discard(request)
 
     def end(self) -> None:
-        """End the observer. All waiting callers get NotReady."""
+        """Stop the observer. All waiting callers get NotReady."""
         self._ended = True
-        for waiter in (*self._asked, *self._waiting):
+        for waiter in (*self._poll_requests, *self._waiting):
             if not waiter.done():
-                waiter.set_exception(errors.NotReady(_ENDED))
+                waiter.set_exception(errors.NotReady(_STOPPED_MESSAGE))
 
-    def _check(self) -> None:
+    def _check_running(self) -> None:
         if self._ended:
-            raise errors.NotReady(_ENDED)
+            raise errors.NotReady(_STOPPED_MESSAGE)
 
     def is_current(self) -> bool:
         """Return whether all leases have been read in the current epoch. Discard what was read in an earlier one."""
@@ -142,14 +143,14 @@ class Observer:
         return len(self._waiting)
 
     async def _poll(self) -> None:
-        asked = list(self._asked)
+        requests = list(self._poll_requests)
         epoch = self._epoch()
-        claimed = self._renewer.claimed
+        claim_count = self._renewer.claimed
         self.observed.set_epoch(epoch)
         seconds = max(1.0, self._timing.failover_seconds)
-        mark = self.observed.mark if self._clock.monotonic() < self._all_due else 0
+        mark = self.observed.mark if self._clock.monotonic() < self._full_read_due else 0
         try:
-            changes = await self._ask(mark, seconds)
+            changes = await self._fetch_changes(mark, seconds)
         except errors.DbAccessorError as error:
             self.problem = str(error)
             self.lookups["failed"] += 1
@@ -159,24 +160,25 @@ class Observer:
             self.problem = "the cluster's epoch changed while the leases were being read"
             return
         self.observed.take(changes, self._clock.monotonic())
-        self._renewer.compare(claimed, changes)
+        self._renewer.compare(claim_count, changes)
         self.polled_at = self._clock.monotonic()
         self.problem = ""
         if changes.rows or changes.complete:
             self._next_expiry = -math.inf
         if changes.complete:
-            self._all_due = self.polled_at + ALL_SECONDS
+            self._full_read_due = self.polled_at + ALL_SECONDS
         self.lookups["done"] += 1
-        for answered in asked:
-            if not answered.done():
-                answered.set_result(None)
-            self._asked.discard(answered)
+        for request in requests:
+            if not request.done():
+                request.set_result(None)
+            self._poll_requests.discard(request)
 
-    async def _ask(self, mark: int, seconds: float) -> Changes:
-        """Return the lease changes after `mark`. If no answer comes within `failover_seconds`, send the query again.
+    async def _fetch_changes(self, mark: int, seconds: float) -> Changes:
+        """Return the lease changes after `mark`, retrying once if there is no response within `failover_seconds`.
 
         The first timeout is short because a query to a leader whose machine has vanished is never answered. Waiting
-        longer would delay take-overs: this controller counts a lease's duration from when it sees the last renewal.
+        longer would delay takeovers, because this controller measures a lease's duration from when it sees the last
+        renewal.
         """
         try:
             return await self._store.changes(mark, deadline_seconds=self._timing.failover_seconds)
@@ -187,7 +189,7 @@ class Observer:
         """Wake the callers of `wait_until_free` whose lease was free or expired at the time of the latest read."""
         if self.problem or self.polled_at is None:
             return
-        if self._has_more_to_tell:
+        if self._has_more_to_notify:
             self._next_expiry = -math.inf
         if self._next_expiry > -math.inf:
             # No row has changed. Check only the few holders' heartbeats, instead of thousands of waiters.
@@ -197,21 +199,21 @@ class Observer:
             return
         self._next_expiry = math.inf
         self._holders = set()
-        free = []
+        ready_waiters = []
         for waiter, key in self._waiting.items():
             free_at = self.observed.free_at(key)
             if free_at > self.polled_at:
                 self._next_expiry = min(self._next_expiry, free_at)
                 self._holders.add(self.observed.holder(key))
             elif not waiter.done():
-                free.append(waiter)
-        self._has_more_to_tell = len(free) > TOLD_AT_ONCE
-        for waiter in random.sample(free, TOLD_AT_ONCE) if self._has_more_to_tell else free:
+                ready_waiters.append(waiter)
+        self._has_more_to_notify = len(ready_waiters) > TOLD_AT_ONCE
+        for waiter in random.sample(ready_waiters, TOLD_AT_ONCE) if self._has_more_to_notify else ready_waiters:
             waiter.set_result(None)
 
-    def _pause(self) -> float:
+    def _seconds_until_poll(self) -> float:
         """Return the seconds until the next query: the next regular poll, or the expiry of an awaited lease."""
-        if not self._waiting and not self._asked:
+        if not self._waiting and not self._poll_requests:
             return _IDLE_SECONDS
         now = asyncio.get_running_loop().time()
         pause = ticks.following(now, self._timing.poll_seconds) - now

@@ -1,7 +1,7 @@
-"""Renews this controller's leases with heartbeats, gives them up, and ends those not renewed in time.
+"""Renews this controller's leases with heartbeats, releases them, and ends those that were not renewed in time.
 
-Two tasks serve any number of leases: one sends the heartbeats, and the other watches the deadlines. So a heartbeat
-without an answer never delays the end of a lease.
+Two tasks handle any number of leases: one sends the heartbeats, and the other watches the deadlines. An unanswered
+heartbeat therefore never delays the end of a lease.
 """
 
 from __future__ import annotations
@@ -37,8 +37,8 @@ LOSSES: Final = ("late", "taken-over", "freed", "fenced")
 class Renewer:
     """The leases that this process holds. The lease manager calls `run`, which keeps them renewed.
 
-    `is_current` returns whether the leases were read in the cluster's current epoch. If not, heartbeats renew nothing.
-    `note` is called with each row that the renewer has freed.
+    `is_current` returns whether the leases were read in the cluster's current epoch. If they were not, heartbeats renew
+    nothing. `note` is called with each row that the renewer has freed.
     """
 
     def __init__(
@@ -58,44 +58,46 @@ class Renewer:
         self._store = store
         self._incarnation = incarnation
         self._is_current = is_current
-        self._note = note
+        self._on_freed = note
         self._timing = timing
         self._clock = clock
-        # The Responsibility of each lease that has ended here. It is kept until no worker uses it any more.
+        # The Responsibility of each lease that has ended here. It is kept for as long as a worker uses it.
         self._former: dict[Key, Responsibility] = {}
-        self._heart = HeartbeatCounter()
+        self._heartbeats = HeartbeatCounter()
         # The time at which the latest committed heartbeat was sent, on the holder's clock.
         self._renewed_at = -math.inf
         # `_beat_at` is the time of the next heartbeat. All held leases last at least until `_earliest_end`. Both are
         # times on the holder's clock.
         self._beat_at = self._earliest_end = math.inf
         # The shortest duration of a held lease, in seconds.
-        self._shortest = math.inf
-        # The leases that have ended, for any reason, since `_lose_over` last ran.
+        self._shortest_seconds = math.inf
+        # The leases that have ended, for any reason, since `_drop_ended_leases` last ran.
         self._ended: list[Held] = []
         self._wake = asyncio.Event()
 
     async def run(self) -> None:
         async with asyncio.TaskGroup() as group:
-            group.create_task(self._beat_for_ever())
-            group.create_task(self._watch_for_ever())
+            group.create_task(self._send_heartbeats())
+            group.create_task(self._watch_deadlines())
 
     def grant(self, claim: Attempt, responsibility: Responsibility) -> Held:
         """Record that this process now holds the lease of the successful `claim`, and start renewing it."""
         held = self.held[claim.row.key] = Held(claim.row, responsibility, self.claimed)
         seconds = claim.row.duration_seconds
-        before = self._renewed_at
-        lasts = seconds - self._timing.margin_seconds(seconds)
+        previous_renewal = self._renewed_at
+        usable_seconds = seconds - self._timing.margin_seconds(seconds)
 
         # One heartbeat renews hundreds of leases, so it only sets `_renewed_at`, which `ends_at` reads. Heartbeats
         # from before this call do not count: if this process was paused after its claim, another controller may have
         # taken the lease before they committed.
         def ends_at() -> float:
-            return lasts + (claim.sent if self._renewed_at == before else max(claim.sent, self._renewed_at))
+            return usable_seconds + (
+                claim.sent if self._renewed_at == previous_renewal else max(claim.sent, self._renewed_at)
+            )
 
         responsibility.hold_until(ends_at, lambda: self._ended.append(held))
         self._earliest_end = min(self._earliest_end, responsibility.deadline)
-        self._shortest = min(self._shortest, seconds)
+        self._shortest_seconds = min(self._shortest_seconds, seconds)
         self._beat_at = min(self._beat_at, claim.sent + self._interval)
         self.counters["claims"] += 1
         self._wake.set()
@@ -103,14 +105,14 @@ class Renewer:
 
     @property
     def claimed(self) -> int:
-        """How many leases this process has claimed since its start."""
+        """The number of leases that this process has claimed since it started."""
         return self.counters["claims"]
 
     def compare(self, claimed: int, changes: Changes) -> None:
         """Treat a held lease as lost if `changes` shows that its row is free, or that it was claimed again.
 
         `claimed` is the value of `self.claimed` when the query for `changes` was sent. Leases claimed later are
-        skipped, because `changes` may not show them yet. If the heartbeats were in time, only an operator can cause
+        skipped, because `changes` may not show them yet. If the heartbeats were on time, only an operator can cause
         such a loss: by restoring older data, or by changing the rows.
         """
         rows = {row.key: row for row in changes.rows}
@@ -134,14 +136,14 @@ class Renewer:
             log.warning("lease %s, token %s, was lost: %s", held.row.key, held.row.token, held.responsibility.why_over)
 
     def end_if_over(self, held: Held) -> bool:
-        """Return whether the lease's time is over. If so, end the lease in this process."""
+        """Return whether the lease has expired, and if so, end it in this process."""
         if held.responsibility.seconds_left > 0:
             return False
         self.lose(held, LATE, "late")
         return True
 
     def end(self, held: Held, why: str) -> bool:
-        """End the lease in this process. Return False if it had ended before."""
+        """End the lease in this process. Return False if it had already ended."""
         key = held.row.key
         held.responsibility.end(why)
         if self.held.get(key) is not held:
@@ -151,7 +153,7 @@ class Renewer:
         return True
 
     async def until_unused(self, key: Key) -> None:
-        """Wait for the end of all workers that still run from the last time this process held the lease."""
+        """Wait for all workers from this process's previous hold on the lease to stop."""
         former = self._former.get(key)
         if former is not None:
             await former.until_unused()
@@ -159,25 +161,27 @@ class Renewer:
                 del self._former[key]
 
     def may_free(self, row: Row) -> bool:
-        """Return True if this process no longer holds the lease, and either its workers ended or it has expired."""
+        """Return whether this process no longer holds the lease, and either its workers stopped or it has expired."""
         former = self._former.get(row.key)
-        return row.key not in self.held and (former is None or former.is_unused or self._runs_out_in(row, former) <= 0)
+        return row.key not in self.held and (
+            former is None or former.is_unused or self._seconds_until_expiry(row, former) <= 0
+        )
 
-    def _runs_out_in(self, row: Row, former: Responsibility) -> float:
+    def _seconds_until_expiry(self, row: Row, former: Responsibility) -> float:
         """Return the seconds until another controller could take the lease if this process sent no more heartbeats."""
         return former.deadline + self._timing.margin_seconds(row.duration_seconds) - self._clock.boottime()
 
     async def leave(self, held: Held, why: str, seconds: float) -> None:
-        """Give up a lease in three steps: end it in this process, wait until no worker runs under it, and free its row.
+        """Release a lease: end it in this process, wait for its workers to stop, and then free its row.
 
-        If a worker does not end, free the row only when the lease's time has run out. Returns within `seconds`.
+        If a worker does not stop, the row is only freed once the lease has expired. Returns within `seconds`.
         """
         self.end(held, why)
         row = held.row
         deadline = asyncio.get_running_loop().time() + seconds
-        runs_out = max(0.0, self._runs_out_in(row, held.responsibility)) + 0.001
+        expiry_seconds = max(0.0, self._seconds_until_expiry(row, held.responsibility)) + 0.001
         with contextlib.suppress(TimeoutError):
-            async with asyncio.timeout(min(seconds, runs_out)):
+            async with asyncio.timeout(min(seconds, expiry_seconds)):
                 await self.until_unused(row.key)
         if not self.may_free(row):
             log.warning("lease %s cannot be freed yet: a worker under it has not stopped", row.key)
@@ -194,7 +198,7 @@ class Renewer:
         with retry.Doubt() as doubt:
             # Repeat until the row is free, or has another token because the lease was claimed again.
             while current is not None and current.is_of(row):
-                freed = dataclasses.replace(
+                freed_row = dataclasses.replace(
                     current,
                     holder="",
                     incarnation="",
@@ -204,11 +208,11 @@ class Renewer:
                 )
                 try:
                     seconds = min(self._timing.attempt_seconds, retry.left(deadline))
-                    current = await self._store.move(current, freed, deadline_seconds=seconds)
-                    self._note(row.key, current)
+                    current = await self._store.move(current, freed_row, deadline_seconds=seconds)
+                    self._on_freed(row.key, current)
                 except (*errors.LATER, errors.Indefinite) as error:
-                    # If only the answer was lost, the row is free already. Repeating the request is safe: it changes
-                    # the row at most once, and its answer shows the row.
+                    # If only the response was lost, the row is already free. Retrying is safe: the request changes the
+                    # row at most once, and its response contains the row.
                     if isinstance(error, errors.Indefinite):
                         doubt.error = error
                     if retry.left(deadline) <= _RETRY_SECONDS:
@@ -217,7 +221,7 @@ class Renewer:
         log.info("lease %s, token %s, was released: %s", row.key, row.token, why)
 
     async def leave_all(self, why: str, seconds: float) -> None:
-        """Give up all leases of this process in one step. A lease with running workers becomes free when they end.
+        """Release all of this process's leases together. A lease with running workers is freed when they stop.
 
         Returns within `seconds`. Raises DbAccessorError if it is not certain that all leases are free.
         """
@@ -227,17 +231,17 @@ class Renewer:
         while True:
             in_use = {key: former for key, former in self._former.items() if not former.is_unused}
             since = int(self._clock.wall())
-            left = retry.left(deadline)
-            freed = await self._store.free_all(self._incarnation, since, in_use, deadline_seconds=left)
-            self.counters["given-up"] += freed
-            if freed:
-                log.info("%s released: %s", "1 lease" if freed == 1 else f"{freed} leases", why)
+            remaining = retry.left(deadline)
+            freed_count = await self._store.free_all(self._incarnation, since, in_use, deadline_seconds=remaining)
+            self.counters["given-up"] += freed_count
+            if freed_count:
+                log.info("%s released: %s", "1 lease" if freed_count == 1 else f"{freed_count} leases", why)
             if not in_use:
                 return
             async with retry.in_time(deadline, f"a worker under {next(iter(in_use))} has not stopped"):
                 await asyncio.gather(*(former.until_unused() for former in in_use.values()))
 
-    async def _beat_for_ever(self) -> None:
+    async def _send_heartbeats(self) -> None:
         while True:
             self._wake.clear()
             if not self.held:
@@ -251,55 +255,55 @@ class Renewer:
 
     async def _beat(self) -> bool:
         """Send a heartbeat. If this or an earlier one has committed, renew the leases and return True."""
-        number = self._heart.attempt(self._clock.boottime())
-        new = Heartbeat(self._incarnation, number, self.counters["late-renewals"])
+        number = self._heartbeats.attempt(self._clock.boottime())
+        heartbeat = Heartbeat(self._incarnation, number, self.counters["late-renewals"])
         try:
             seconds = min(self._timing.attempt_seconds, self._interval)
-            beats = await self._store.beat(self._heart.beats, new, deadline_seconds=seconds)
+            beats = await self._store.beat(self._heartbeats.beats, heartbeat, deadline_seconds=seconds)
         except errors.DbAccessorError as error:
             self.counters["failed-renewals"] += 1
             log.info("cannot renew this controller's %d leases yet: %s", len(self.held), error)
             return False
-        sent = self._heart.acknowledge(beats)
-        if sent is None or not self._is_current():
+        sent_at = self._heartbeats.acknowledge(beats)
+        if sent_at is None or not self._is_current():
             return False
         self.counters["renewals"] += 1
-        self.counters["late-renewals"] += sent > self._beat_at + self._interval
-        left = self._earliest_end - self._clock.boottime()
-        if 0 < left < math.inf:
-            self.least_left = left if self.least_left is None else min(self.least_left, left)
-        # First end the leases whose time is over, for example after a pause of this process. They must not be renewed:
-        # another controller may have claimed them before the heartbeat committed.
-        self._lose_over()
-        self._renewed_at = sent
+        self.counters["late-renewals"] += sent_at > self._beat_at + self._interval
+        remaining = self._earliest_end - self._clock.boottime()
+        if 0 < remaining < math.inf:
+            self.least_left = remaining if self.least_left is None else min(self.least_left, remaining)
+        # First end any leases that have expired, for example while this process was paused. They must not be renewed,
+        # because another controller may have claimed them before the heartbeat committed.
+        self._drop_ended_leases()
+        self._renewed_at = sent_at
         if self.held:
-            self._earliest_end = sent + self._shortest - self._timing.margin_seconds(self._shortest)
-        self._beat_at = sent + self._interval
+            self._earliest_end = sent_at + self._shortest_seconds - self._timing.margin_seconds(self._shortest_seconds)
+        self._beat_at = sent_at + self._interval
         return True
 
     @property
     def _interval(self) -> float:
-        """The seconds between two heartbeats: the lease with the shortest duration decides."""
-        return self._timing.renew_seconds(self._shortest)
+        """The heartbeat interval in seconds, which depends on the shortest duration of any held lease."""
+        return self._timing.renew_seconds(self._shortest_seconds)
 
-    def _lose_over(self) -> None:
+    def _drop_ended_leases(self) -> None:
         """Treat as lost the leases that have expired, and those that a FencedDatabase has ended."""
-        ended = self._ended
+        ended_leases = self._ended
         self._ended = []
-        late = self._earliest_end <= self._clock.boottime()
-        for held in list(self.held.values()) if late else ended:
+        is_overdue = self._earliest_end <= self._clock.boottime()
+        for held in list(self.held.values()) if is_overdue else ended_leases:
             self.end_if_over(held)
-        if late or ended:
-            self._shortest = min((held.row.duration_seconds for held in self.held.values()), default=math.inf)
-        if late:
+        if is_overdue or ended_leases:
+            self._shortest_seconds = min((held.row.duration_seconds for held in self.held.values()), default=math.inf)
+        if is_overdue:
             self._earliest_end = min((h.responsibility.deadline for h in self.held.values()), default=math.inf)
 
-    async def _watch_for_ever(self) -> None:
+    async def _watch_deadlines(self) -> None:
         while True:
             if self._earliest_end <= self._clock.boottime():
-                self._lose_over()
+                self._drop_ended_leases()
             self._former = {key: former for key, former in self._former.items() if not former.is_unused}
-            left = self._earliest_end - self._clock.boottime()
+            remaining = self._earliest_end - self._clock.boottime()
             now = asyncio.get_running_loop().time()
-            # Wake up every tick: a suspend of the machine pauses `asyncio.sleep`, but leases still expire meanwhile.
-            await asyncio.sleep(max(0.001, min(ticks.following(now, _TICK_SECONDS) - now, left)))
+            # Wake up on every tick, because suspending the machine pauses `asyncio.sleep` while leases keep expiring.
+            await asyncio.sleep(max(0.001, min(ticks.following(now, _TICK_SECONDS) - now, remaining)))

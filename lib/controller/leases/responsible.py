@@ -18,8 +18,9 @@ LATE: Final = "it was not renewed in time"
 class Responsibility:
     """This controller's hold on one lease. Workers write only through `fenced`, and call `check` before they act.
 
-    The responsibility ends for good when its deadline passes on the holder's clock, when another controller takes over,
-    or when it is given up. `holder` is the id of this controller, and `incarnation` is the random name of this process.
+    The responsibility ends permanently when its deadline passes on the holder's clock, when another controller takes
+    over, or when it is released. `holder` is the id of this controller, and `incarnation` is a random id for this
+    process.
     """
 
     def __init__(self, key: Key, token: Token, holder: str, incarnation: str, now: Callable[[], float]) -> None:
@@ -38,7 +39,7 @@ class Responsibility:
         self._fenced: dict[str, FencedDatabase] = {}
 
     def check(self) -> None:
-        """Raise Lost if the responsibility is over, also if its time ran out while this process was paused."""
+        """Raise Lost if the responsibility has ended, including if it expired while this process was paused."""
         if not self.why_over and self._now() >= self.deadline:
             self.end(LATE)
         if self.why_over:
@@ -55,7 +56,7 @@ class Responsibility:
         return 0.0 if self.why_over else max(0.0, self.deadline - self._now())
 
     async def lost(self) -> None:
-        """Return when the responsibility is over."""
+        """Wait until the responsibility ends."""
         await self._over.wait()
 
     def fenced(self, database: Database) -> FencedDatabase:
@@ -66,7 +67,7 @@ class Responsibility:
 
     @contextlib.contextmanager
     def in_use(self) -> Iterator[None]:
-        """Mark the lease as in use during the block. If it is given up meanwhile, freeing it waits for the block.
+        """Mark the lease as in use during the block. If it is released meanwhile, it is freed after the block.
 
         Raises Lost if the responsibility is already over.
         """
@@ -83,7 +84,7 @@ class Responsibility:
     # The methods below are only for `controller.leases.renewer` and `controller.leases.fence`.
 
     def hold_until(self, ends_at: Callable[[], float], on_end: Callable[[], object] = lambda: None) -> None:
-        """Let the responsibility end at the time that `ends_at` returns. Each renewal makes this time later.
+        """Set the function that returns the responsibility's deadline. Each renewal extends the deadline.
 
         `on_end` is called when the responsibility has ended for any reason.
         """
@@ -91,7 +92,7 @@ class Responsibility:
         self._on_end = on_end
 
     def end(self, why: str) -> None:
-        """End the responsibility. If it is over already, the first reason stays."""
+        """End the responsibility. If it has already ended, the original reason is kept."""
         if not self.why_over:
             deadline = self.deadline
             self._ends_at = lambda: deadline

@@ -1,4 +1,4 @@
-"""Runs a worker only while this controller holds a lease, as reported by the flag `Singular`."""
+"""Runs a worker only while this controller holds a lease, as reported by the `Singular` flag."""
 
 from __future__ import annotations
 
@@ -26,10 +26,10 @@ _REFUSED_PAUSE_SECONDS = 1.0
 
 
 class Singular:
-    """A flag: a worker that says whether this controller holds one lease. If it does, `responsibility` is set.
+    """A flag that reports whether this controller holds a lease. If it does, `responsibility` is set.
 
-    A flag never changes its answer. It ends when the answer is no longer true. The dependency engine then stops all
-    workers that depend on the flag, and creates a new flag.
+    A flag never changes its value. Instead, it exits when the value is out of date. The dependency engine then stops
+    all workers that depend on the flag, and creates a new flag.
     """
 
     def __init__(self, manager: Manager, key: Key, duration_seconds: float) -> None:
@@ -43,7 +43,7 @@ class Singular:
         return self.responsibility is not None
 
     async def run(self) -> None:
-        """If the lease is not held here, claim it. Otherwise wait until it is lost, and give it up if cancelled."""
+        """Claim the lease if it is not held here. Otherwise wait until it is lost, and release it if cancelled."""
         if self.responsibility is None:
             await self._claim()
             raise Bounce("claimed")
@@ -63,9 +63,9 @@ class Singular:
             except Denied as error:
                 self._problem = str(error)
             except errors.DbAccessorError as error:
-                # Keep waiting. If this worker ended here, the dependency engine would start it again only after a
-                # growing delay. Log it once: without a leader, thousands of claims fail each second. A full queue is no
-                # news at all: it is normal when thousands of leases become free at once.
+                # Keep waiting. If this worker exited here, the dependency engine would restart it with an increasing
+                # delay. Log each error only once, because thousands of claims fail every second while there is no
+                # leader. Don't log a full queue at all: it is normal when thousands of leases become free together.
                 if str(error) != self._problem and not isinstance(error, errors.Overloaded):
                     log.info("lease %s cannot be claimed yet: %s", self._key, error)
                 self._problem = str(error)
@@ -78,35 +78,36 @@ class Singular:
 
 
 def singular(manager_name: str, key: Key, duration_seconds: float) -> Manifold:
-    """Return the manifold of a flag that says yes while this controller holds the lease.
+    """Return the manifold of a flag that is true while this controller holds the lease.
 
-    `manager_name` is the manifold of the lease manager. If the dependency engine that runs this flag ends for good,
-    call `Manager.revoke` for the key afterwards, because the flag may have claimed the lease at the last moment.
+    `manager_name` is the name of the lease manager's manifold. If the dependency engine that runs this flag stops
+    permanently, call `Manager.revoke` for the key afterwards, because the flag may have claimed the lease at the last
+    moment.
     """
     return Manifold(lambda get: Singular(get(manager_name, Manager), key, duration_seconds), inputs=(manager_name,))
 
 
 def responsibility(get: Getter, flag: str = "is-responsible") -> Responsibility:
-    """Return the Responsibility of the worker `flag`, in a manifold's `start`. Raises Missing without the lease."""
-    found = get(flag, Singular).responsibility
-    if found is None:
+    """Return the Responsibility of `flag`, for use in a manifold's `start`. Raises Missing if the lease is not held."""
+    held = get(flag, Singular).responsibility
+    if held is None:
         raise Missing(f"{flag} is false")
-    return found
+    return held
 
 
 def is_responsible(flag: str = "is-responsible") -> Callable[[Manifold], Manifold]:
     """Return a decorator that makes a manifold run only while the `Singular` worker named `flag` holds its lease.
 
     The manifold's `start` gets the responsibility with `get(flag, Singular).responsibility`, and databases with
-    `get(name, FencedDatabase)`. These databases refuse writes when the responsibility is over. Asking for a plain
-    Database raises EngineError. A worker that ends with Lost or Fenced is started again when this controller is
-    responsible again.
+    `get(name, FencedDatabase)`. These databases reject writes once the responsibility has ended. Requesting a plain
+    Database raises EngineError. A worker that raises Lost or Fenced is restarted when this controller regains the
+    lease.
     """
 
     def decorate(manifold: Manifold) -> Manifold:
         def start(get: Getter) -> Worker:
             held = responsibility(get, flag)
-            return _ResponsibleWorker(manifold.start(_fencing(get, held)), held)
+            return _ResponsibleWorker(manifold.start(_fenced_getter(get, held)), held)
 
         def output(worker: Any) -> object:
             return manifold.output(worker.worker)
@@ -117,21 +118,21 @@ def is_responsible(flag: str = "is-responsible") -> Callable[[Manifold], Manifol
     return decorate
 
 
-def _fencing(get: Getter, responsibility: Responsibility) -> Getter:
+def _fenced_getter(get: Getter, responsibility: Responsibility) -> Getter:
     """Wrap `get` so that it hands out databases only as FencedDatabase, tied to this responsibility."""
 
-    def fencing(name: str, kind: type[_T]) -> _T:
+    def get_fenced(name: str, kind: type[_T]) -> _T:
         if kind is FencedDatabase:
             return cast(_T, responsibility.fenced(get(name, Database)))
-        found = get(name, kind)
-        if isinstance(found, Database):
+        output = get(name, kind)
+        if isinstance(output, Database):
             raise EngineError(
                 f"a single-instance worker cannot get {name} as a plain Database, because a former holder could still"
                 f' write to it: use get("{name}", FencedDatabase), which reads and writes'
             )
-        return found
+        return output
 
-    return fencing
+    return get_fenced
 
 
 class _ResponsibleWorker:
@@ -141,7 +142,7 @@ class _ResponsibleWorker:
         self.report = getattr(worker, "report", None)
 
     def keeping_lease(self) -> contextlib.ExitStack:
-        """Return a block in which the lease counts as in use, for work that outlasts `run`."""
+        """Return a context manager that keeps the lease in use, for work that outlasts `run`."""
         stack = contextlib.ExitStack()
         with contextlib.suppress(Lost):  # `run` handles that.
             stack.enter_context(self._responsibility.in_use())

@@ -1,20 +1,20 @@
-"""The tables `lease` and `heartbeat`, and the statements that change them.
+"""The `lease` and `heartbeat` tables, and the statements that change them.
 
-Each process that holds leases has one row in `heartbeat`. By raising the number in this row, the process renews all of
-its leases. One statement raises this number, and another one claims and frees leases. When a process ends, a third
-statement frees all of its leases at once.
+Each process that holds leases has one row in `heartbeat`, and renews all of its leases by increasing the number in that
+row. One statement does this, a second claims and frees leases, and a third frees all of a process's leases when it
+exits.
 
-Each request contains the state in which its sender last saw the row, with zeros for a missing row. If the row has
-another state by now, the request does not change it. A claim of another process's lease also contains the number of
-that process's heartbeat, so a single new heartbeat makes the claim fail. The answer shows the row as it is after the
-request, even if the request has not changed it. The numbers in a row only rise, and the row never returns to an earlier
-state. So a repeated request changes the row at most once.
+Each request is a compare-and-swap. It contains the state in which the sender last saw the row, with zeros for a missing
+row, and has no effect if the row has changed since. A claim of another process's lease also contains that process's
+heartbeat number, so a single new heartbeat makes the claim fail. The response contains the row as it is after the
+request, whether or not it was changed. The numbers in a row only increase and the row never returns to an earlier
+state, so a repeated request changes the row at most once.
 
-The row of a freed lease stays, without a holder. It keeps the token, so that the next holder gets a higher one. Only
-the pruner deletes rows: the leases of deleted models, and the heartbeats of processes that no lease names.
+A freed lease keeps its row, without a holder. The row retains the token, so that the next holder gets a higher one.
+Only the pruner deletes rows: the leases of deleted models, and the heartbeats of processes that no lease refers to.
 
-The column `changed` has the number of the batch that last changed the lease. So a controller can ask for all changes
-after the last batch that it has seen.
+The `changed` column holds the number of the batch that last changed the lease, so that a controller can request all
+changes since the last batch it saw.
 """
 
 from __future__ import annotations
@@ -34,7 +34,7 @@ from dbaccessor.client.aio.batch_writer import Batch
 from dbaccessor.client.aio.database import Database, Transaction
 from dbaccessor.support import decoding
 
-# Leases have a database of their own, because a heartbeat must never wait for a writer to another table.
+# Leases have their own database, because a heartbeat must never wait for a writer to another table.
 DATABASE: Final = "leases"
 
 _COLUMNS = "holder, incarnation, token_epoch, token_count, renewals, duration_ms, since, late"
@@ -63,8 +63,8 @@ MOVES: Final = Batch(
 )
 
 # Writes heartbeats. Each request is an array: incarnation, expected `beats`, new `beats`, count of late heartbeats.
-# A row with its old rowid is updated in place, which writes one page and spares the index. While the trigger for the
-# first release exists, the row is replaced instead, because only an insert fires that trigger.
+# Reusing the rowid updates the row in place, which writes one page and leaves the index untouched. While the trigger
+# for the first release exists, the row is replaced instead, because only an insert fires that trigger.
 BEATS: Final = Batch(
     write="INSERT OR REPLACE INTO heartbeat (rowid, incarnation, beats, late)"
     " SELECT iif(EXISTS (SELECT 1 FROM sqlite_schema WHERE name = 'heartbeat_renews_leases'), NULL, h.rowid),"
@@ -76,9 +76,9 @@ BEATS: Final = Batch(
     rising=True,
 )
 
-# The answer is one row of JSON, not one row for each lease. Dqlite sends a result with many rows in several parts, and
-# cannot checkpoint the database until it has sent the last part. On a busy machine, a few such readers would prevent
-# every checkpoint, and the write-ahead log would keep growing.
+# The result is a single row of JSON instead of one row per lease. Dqlite sends a result with many rows in several
+# parts, and cannot checkpoint the database until it has sent the last part. On a busy machine, a few such readers would
+# prevent every checkpoint, and the write-ahead log would keep growing.
 CHANGES: Final = (
     "SELECT (SELECT coalesce(max(changed), 0) FROM lease) AS mark,"
     " (SELECT json_group_array(json_array(incarnation, beats, late)) FROM heartbeat) AS heartbeats,"
@@ -133,7 +133,7 @@ class Row:
         return self.duration_ms / 1000
 
     def is_of(self, other: Row) -> bool:
-        """Return whether both rows stem from the same claim: the same process and the same token."""
+        """Return whether both rows come from the same claim: the same process and the same token."""
         return (self.incarnation, self.token) == (other.incarnation, other.token)
 
     def is_state_of(self, other: Row) -> bool:
@@ -145,7 +145,7 @@ class Row:
 class Changes:
     """The result of one poll: the changed leases, in the order of their changes, and all heartbeats.
 
-    `mark` is the highest value of the column `changed`; pass it to the next poll. If `complete`, `rows` is the whole
+    `mark` is the highest value of the `changed` column; pass it to the next poll. If `complete`, `rows` is the whole
     table.
     """
 
@@ -156,12 +156,12 @@ class Changes:
 
 
 class LeaseStore:
-    """The tables in the database `leases`. All answers are linearizable."""
+    """Access to the tables in the `leases` database. All operations are linearizable."""
 
     def __init__(self, database: Database) -> None:
         self._database = database
         self._moves = database.group_commit(MOVES)
-        # Heartbeats have a queue and a connection of their own, because they must not wait behind hundreds of claims.
+        # Heartbeats have their own queue and connection, because they must not wait behind hundreds of claims.
         self._beats = database.group_commit(BEATS)
 
     async def move(self, seen: Row | None, new: Row, *, deadline_seconds: float) -> Row | None:
@@ -183,22 +183,22 @@ class LeaseStore:
 
     async def free_all(self, incarnation: str, since: int, but: Collection[Key], *, deadline_seconds: float) -> int:
         """Free all leases of this process, except those in `but`. Return how many. Raises the errors of `move`."""
-        kept = msgspec.json.encode([tuple(key) for key in but]).decode()
+        excluded_keys = msgspec.json.encode([tuple(key) for key in but]).decode()
 
         async def free(tx: Transaction) -> int:
-            return (await tx.execute(FREE_ALL, (since, incarnation, kept))).rows_affected
+            return (await tx.execute(FREE_ALL, (since, incarnation, excluded_keys))).rows_affected
 
         return await run_idempotent(self._database, free, deadline_seconds)
 
     async def changes(self, mark: int, *, deadline_seconds: float) -> Changes:
-        """Return the leases that changed after `mark`, an earlier `Changes.mark`, or all for 0. Raises NotReady."""
-        answer = await self._database.read(CHANGES, (mark,), deadline_seconds=deadline_seconds)
-        now, heartbeats, leases = answer.rows[0]
-        if now < mark:  # The mark has fallen, so a backup was restored. Read all leases again.
+        """Return the leases changed since `mark` (an earlier `Changes.mark`), or all of them for 0. Raises NotReady."""
+        result = await self._database.read(CHANGES, (mark,), deadline_seconds=deadline_seconds)
+        latest_mark, heartbeats, leases = result.rows[0]
+        if latest_mark < mark:  # The mark has gone backwards, so a backup was restored. Reread all leases.
             return await self.changes(0, deadline_seconds=deadline_seconds)
         rows = tuple(_row(Key(*row[:3]), row[3:]) for row in decoding.from_json(str(leases), list[_LeaseValues]))
         beats = tuple(decoding.from_json(str(heartbeats), list[Heartbeat]))
-        return Changes(rows, now, complete=not mark, heartbeats=beats)
+        return Changes(rows, latest_mark, complete=not mark, heartbeats=beats)
 
 
 def request(seen: Row | None, new: Row) -> tuple[int | str | None, ...]:
@@ -207,7 +207,7 @@ def request(seen: Row | None, new: Row) -> tuple[int | str | None, ...]:
     if new.renewals <= before[2] or new.token < Token(*before[:2]):
         raise errors.Refused(f"{new.key}: token {new.token} with {new.renewals} renewals is not later than {before}")
     after = (new.token.epoch, new.token.count, new.renewals, new.duration_ms, new.since, new.late)
-    # A take-over must fail if the holder has sent a new heartbeat. Other requests skip this check (None).
+    # A takeover must fail if the holder has sent a new heartbeat. Other requests skip this check (None).
     beats = None if seen is None or new.free or new.incarnation == seen.incarnation else seen.beats
     return (new.key.namespace, new.key.model, new.key.name, *before, new.holder, new.incarnation, *after, beats)
 

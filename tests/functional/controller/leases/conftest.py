@@ -19,7 +19,7 @@ def nodes(tmp_path: Path) -> Iterator[InProcess]:
 
 @pytest.fixture
 def three(tmp_path: Path) -> Iterator[Processes]:
-    """Three nodes in processes of their own, not started yet."""
+    """Three nodes in separate processes, not started yet."""
     cluster = Processes(tmp_path, 3)
     yield cluster
     cluster.close()

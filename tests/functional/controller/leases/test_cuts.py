@@ -1,4 +1,4 @@
-"""The holder's host is cut off by DROP, both ways or one way, from the hosts of all other controllers.
+"""The holder's host is partitioned from all other controllers by dropping packets, in one or both directions.
 
 The test has its own network, and two wall clocks that are an hour off in opposite directions.
 tests/support/scenarios/lease_cuts.py describes the checks. A seed chooses the direction of the cut. `-m long` runs all

@@ -1,7 +1,7 @@
 """Holders in separate processes on a real Dqlite cluster: killed, paused or stopped, also together with the leader.
 
-Each test ends with one check: tokens never fall, neither over the acts in time order nor over the fenced writes in
-commit order.
+Each test ends with the same check: tokens never decrease, either across the holders' actions in time order or across
+the fenced writes in commit order.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ SOON_SECONDS = 0.3
 
 @pytest.fixture(params=[2.0, pytest.param(PROMISED, marks=pytest.mark.long)])
 def seconds(request: pytest.FixtureRequest) -> float:
-    """For how long the lease is claimed. The bound is one second over it, whatever it is."""
+    """The lease duration. The takeover bound is always one second longer."""
     duration: float = request.param
     return duration
 
@@ -37,9 +37,9 @@ def holder(holders: Holders) -> int:
 
 
 def bound(holders: Holders, since: float, until: float, seconds: float) -> float:
-    """What is promised, one second over the duration, and what a bystander had to wait for two answers meanwhile.
+    """The promised takeover time (the duration plus one second), plus a bystander's wait for two responses.
 
-    A holder that claims a lease needs two, one after the other: for its look at the leases, and for its claim.
+    Claiming a lease takes two consecutive round trips: one to read the leases, and one for the claim.
     """
     return seconds + 1 + 2 * holders.bystander.longest_wait(since, until)
 
@@ -226,7 +226,7 @@ def test_lease_is_claimed_again_after_all_holders_restart(three: Processes, seco
 
 
 @pytest.mark.long
-def test_the_holder_and_the_leader_die_in_the_same_moment(three: Processes, seconds: float):
+def test_holder_and_leader_die_simultaneously(three: Processes, seconds: float):
     def story(holders: Holders) -> None:
         first = holder(holders)
         leader = asyncio.run(three.wait_for_leader())

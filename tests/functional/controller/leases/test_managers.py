@@ -52,7 +52,7 @@ class History:
 
 
 class Caller:
-    """Does one thing after another with one lease through one manager."""
+    """Runs a sequence of operations on one lease through one manager."""
 
     def __init__(self, manager: Manager, key: Key, history: History, rng: random.Random) -> None:
         self._manager = manager
@@ -77,7 +77,7 @@ class Caller:
                 self._history.count(type(error).__name__)
 
     async def _hold(self, mine: Responsibility, stop: asyncio.Event) -> None:
-        """Hold it for a while, extend it perhaps, and give it up, or let it be lost."""
+        """Hold the lease for a while, possibly extend it, and then release or lose it."""
         holding = Holding(mine.token, time.monotonic(), 0.0)
         self._history.holdings[self._key].append(holding)
         self._history.count("granted")

@@ -17,7 +17,7 @@ from dbaccessor.client.aio.database import Database, Transaction
 KEY = Key("singular-controller", "m", "m")
 
 
-def test_lease_store_on_dqlite_keeps_the_contract(nodes: InProcess):
+def test_lease_store_on_dqlite_satisfies_the_contract(nodes: InProcess):
     async def play() -> None:
         await asyncio.to_thread(nodes.found)
         databases = {name: Database(nodes, name) for name in ("controller", store.DATABASE)}
@@ -64,7 +64,7 @@ def test_two_controllers_fence_one_another_in_a_real_database(nodes: InProcess):
 
 
 async def found_namespaces(controller: Database) -> None:
-    """The part of the controller database that the list of databases needs."""
+    """Create the part of the controller database that the list of databases needs."""
 
     async def make(tx: Transaction) -> None:
         await schema.apply(tx, schema.controller_patches(), own_version=0, lowest_version=0)

@@ -1,7 +1,7 @@
 """At most one holder acts under any faults, and a holder acts again soon after they end.
 
-Each controller is a process of its own (many_processes.py). Requests and answers are late, lost, or carried out long
-after their sender gave up; processes are paused, suspended, killed, started again; clocks go at different rates.
+Each controller is a separate process (many_processes.py). Requests and responses are delayed, lost, or executed long
+after their sender gave up. Processes are paused, suspended, killed and restarted. Clocks run at different rates.
 """
 
 from __future__ import annotations
@@ -108,7 +108,7 @@ class FaultyStore:
 
 
 class Controller:
-    """One process with a manager, and one task a lease that acts whenever it is responsible."""
+    """A process with a manager, and one task per lease that acts whenever it is responsible."""
 
     def __init__(self, run: Faults, holder: str, rate: float) -> None:
         self.run = run

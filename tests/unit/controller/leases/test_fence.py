@@ -188,7 +188,7 @@ def test_peek_neither_raises_nor_checks_the_fence():
     play(story)
 
 
-def test_a_holder_goes_on_behind_the_fence_that_it_has_raised_before():
+def test_holder_continues_behind_a_fence_that_it_raised_earlier():
     async def story(stage: Stage) -> None:
         for what in ("a", "b"):
             await stage.holder(3).fenced(stage.database).run(write(what))

@@ -1,4 +1,4 @@
-"""HeartbeatCounter: which heartbeat an answer acknowledges when requests or answers are lost."""
+"""HeartbeatCounter: which heartbeat a response acknowledges when requests or responses are lost."""
 
 from __future__ import annotations
 

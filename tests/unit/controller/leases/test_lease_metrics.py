@@ -54,7 +54,7 @@ def page(manager: Manager | None) -> dict[tuple[str, ...], float]:
 
 @pytest.fixture(scope="module")
 def told() -> dict[tuple[str, ...], float]:
-    """The page of a manager that claimed three, extended and gave up one, was denied one, and took that one over."""
+    """The metrics after claiming three leases, extending and releasing one, and being denied one and taking it over."""
 
     async def story() -> dict[tuple[str, ...], float]:
         table = Table()
@@ -124,7 +124,7 @@ def test_lease_held_by_another_controller_counts_as_taken_over():
         other, _ = manager_of(table, "1")
         # As after a recovery of the cluster from older data: another holds what this one renews still.
         row, changed = table.rows[key("a")]
-        attempt = other._attempt(key("a"), row, row.duration_ms)
+        attempt = other._new_attempt(key("a"), row, row.duration_ms)
         table.rows[key("a")] = attempt.row, changed + 1
         await asyncio.sleep(3)
         assert page(manager)["ha_controller_lease_losses_total", "taken-over"] == 1

@@ -1,4 +1,4 @@
-"""Claims, renewals and take-overs of managers that share one table, on a loop whose time jumps."""
+"""Claims, renewals and takeovers by managers that share one table, in simulated time."""
 
 from __future__ import annotations
 
@@ -249,7 +249,7 @@ def test_emptied_table_ends_held_leases():
         (KEY, float("nan"), "must be 1.45 to 3600 s"),
     ],
 )
-def test_a_wrong_claim_is_refused_with_the_reason(key: Key, seconds: float, words: str):
+def test_invalid_claim_is_refused_with_the_reason(key: Key, seconds: float, words: str):
     async def story(a: ManagerUnderTest) -> None:
         with pytest.raises(InvalidLease, match=words):
             await a.manager.claim(key, seconds)

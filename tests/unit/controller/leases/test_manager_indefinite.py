@@ -74,7 +74,7 @@ def test_indefinite_claim_is_granted_by_the_answer_to_its_retry():
         move, late = a.store.move, list[tuple[Row | None, Row]]()
 
         async def slow(seen: Row | None, new: Row, *, deadline_seconds: float) -> Row | None:
-            """Every other request is done only after its caller has given it up and sent another."""
+            """Execute every other request only after its caller has timed out and sent another."""
             if not late:
                 late.append((seen, new))
                 await asyncio.sleep(deadline_seconds)

@@ -12,7 +12,7 @@ from dbaccessor import errors
 from fakes.lease_managers import DURATION, KEY, TIMING, ManagerUnderTest, now, play
 
 
-def test_a_clean_stop_gives_the_lease_up_at_once():
+def test_clean_stop_releases_the_lease_immediately():
     async def story(a: ManagerUnderTest, b: ManagerUnderTest) -> None:
         mine = await a.manager.claim(KEY, DURATION)
         waiting = asyncio.create_task(b.manager.wait_until_free(KEY))
@@ -28,7 +28,7 @@ def test_a_clean_stop_gives_the_lease_up_at_once():
     play(2, story)
 
 
-def test_stop_frees_unused_leases_at_once_and_used_ones_later():
+def test_stop_frees_unused_leases_immediately_and_used_ones_later():
     async def story(a: ManagerUnderTest, b: ManagerUnderTest) -> None:
         other = Key("singular-controller", "n", "n")
         mine, _ = await a.manager.claim(KEY, DURATION), await a.manager.claim(other, DURATION)
@@ -59,7 +59,7 @@ def test_give_up_frees_the_lease_soon_after_its_worker_ends():
     play(2, story)
 
 
-def test_revoked_lease_is_claimable_at_once_with_the_next_token():
+def test_revoked_lease_is_immediately_claimable_with_the_next_token():
     async def story(a: ManagerUnderTest, b: ManagerUnderTest) -> None:
         for count in range(1, 6):
             one = (a, b)[count % 2]
@@ -106,7 +106,7 @@ def test_revoked_lease_expires_even_if_its_worker_never_ends():
     play(2, story)
 
 
-def test_a_claim_that_is_granted_while_the_manager_ends_is_given_up():
+def test_claim_granted_while_the_manager_stops_is_released():
     async def story(a: ManagerUnderTest, b: ManagerUnderTest) -> None:
         await asyncio.sleep(1)
         a.store.seconds = 0.5

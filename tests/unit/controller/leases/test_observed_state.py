@@ -1,4 +1,4 @@
-"""An observer counts a lease's expiry from the first answer that showed the row in its current state."""
+"""An observer measures a lease's expiry from the first response that showed the row in its current state."""
 
 from __future__ import annotations
 
@@ -72,7 +72,7 @@ def test_expiry_uses_the_duration_of_the_row():
     assert observed.free_at(KEY) == 72
 
 
-def test_unheld_or_own_lease_is_free_at_once():
+def test_unheld_or_own_lease_is_free_immediately():
     for row in (dataclasses.replace(ROW, holder="", incarnation=""), dataclasses.replace(ROW, incarnation="mine")):
         assert seen(row).free_at(KEY) == 0
     assert seen().free_at(KEY) == 0

@@ -1,4 +1,4 @@
-"""The leases of one process, without the manager that claims them."""
+"""The renewer on its own, without the manager that claims the leases."""
 
 from __future__ import annotations
 

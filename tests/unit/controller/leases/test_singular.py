@@ -1,4 +1,4 @@
-"""A lease becomes a flag, the flag runs a worker: on the real dependency engine, on a loop whose time jumps."""
+"""A lease's flag starts and stops a single-instance worker, on the real dependency engine in simulated time."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ DURATION = TIMING.duration_seconds
 
 
 class Controller:
-    """A dependency engine with a lease manager, the flag, and one worker that must run once."""
+    """A dependency engine with a lease manager, the flag, and a single-instance worker."""
 
     def __init__(self, table: Table, holder: str, at_work: list[str], slow_seconds: float = 0.0) -> None:
         self.store = MemoryStore(table, 0.001)
@@ -199,7 +199,7 @@ def test_cut_off_holder_stops_and_another_takes_over_in_time():
     play(2, story)
 
 
-def test_lone_controller_resumes_at_once_after_a_cut():
+def test_lone_controller_resumes_immediately_after_a_partition():
     async def story(at_work: list[str], only: Controller) -> None:
         only.store.cut = True
         await asyncio.sleep(30)
@@ -212,7 +212,7 @@ def test_lone_controller_resumes_at_once_after_a_cut():
     play(1, story)
 
 
-def test_a_lease_that_cannot_be_claimed_for_long_is_logged_once(caplog: pytest.LogCaptureFixture):
+def test_persistent_claim_failure_is_logged_once(caplog: pytest.LogCaptureFixture):
     async def story() -> None:
         controller = Controller(Table(), "0", [])
         await asyncio.sleep(0.01)

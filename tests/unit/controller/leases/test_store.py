@@ -1,4 +1,4 @@
-"""The table of leases: the fake in memory and the real statements on SQLite keep one contract."""
+"""The lease table: the in-memory fake and the real statements on SQLite satisfy the same contract."""
 
 from __future__ import annotations
 
@@ -26,11 +26,11 @@ def real() -> tuple[SqliteNode, Database, LeaseStore]:
     return node, database, LeaseStore(database)
 
 
-def test_the_fake_keeps_the_contract():
+def test_fake_store_satisfies_the_contract():
     jumping_loop.run(lease_contract.keep(MemoryStore(Table())))
 
 
-def test_the_real_statements_keep_the_contract():
+def test_real_statements_satisfy_the_contract():
     async def play() -> None:
         _, database, leases = real()
         await lease_contract.keep(leases)
@@ -80,7 +80,7 @@ def test_concurrent_moves_match_the_fake_table(moves: list[tuple[Row | None, Row
     asyncio.run(play())
 
 
-def test_a_poll_reads_only_what_changed_by_the_index():
+def test_poll_uses_the_index_to_read_only_changed_rows():
     node, database, _ = real()
     plan = node.sqlite.execute(f"EXPLAIN QUERY PLAN {store.CHANGES}", (7,)).fetchall()
     assert any("lease USING INDEX lease_changed" in step[3] for step in plan)

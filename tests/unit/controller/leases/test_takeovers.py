@@ -1,4 +1,4 @@
-"""How soon another controller takes over a dead holder's lease, at every setting, on a loop whose time jumps.
+"""How soon another controller takes over a dead holder's lease, at every setting, in simulated time.
 
 The tests check the promised bound to the millisecond: they do not depend on the load of the machine.
 """

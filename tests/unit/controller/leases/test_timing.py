@@ -1,4 +1,4 @@
-"""The table of durations: its relations hold at every setting, and are checked."""
+"""The lease durations are consistent at every setting, and inconsistent ones are rejected."""
 
 from __future__ import annotations
 
