@@ -1,11 +1,11 @@
 """The dependency engine: runs every worker whose inputs are available, and restarts a worker when an input changes.
 
-It has one rule: when a worker starts or ends, it *bounces* every worker that has this worker as an input. A bounce
-stops a worker that runs, and starts a worker that does not run. A worker is started even if its inputs are missing. It
-then raises Missing when it asks for such an input, and stays stopped until the next bounce. So the dependency engine
-needs neither an order of starts nor a record of which inputs are available.
+There is one rule: when a worker starts or exits, the engine *bounces* every worker that has it as an input. A bounce
+restarts a running worker and starts a stopped one. A worker is started even if its inputs are missing. It then raises
+Missing when it requests such an input, and stays stopped until the next bounce. The dependency engine therefore needs
+neither a start order nor a record of which inputs are available.
 
-docs/explanation/engine.md has a table of what follows when a worker ends.
+docs/explanation/engine.md has a table of what happens when a worker exits.
 """
 
 from __future__ import annotations
@@ -39,19 +39,19 @@ log = logging.getLogger(__name__)
 
 _T = TypeVar("_T")
 
-_MISSING = "missing: "
+_MISSING_PREFIX = "missing: "
 _TIMEOUT_SECONDS = 10.0
-# A worker has recovered when it runs twice as long as it did before its failure, within these limits.
+# A worker has recovered once it has run for twice as long as it did before it failed, within these limits.
 _MIN_RECOVERY_SECONDS = 10.0
 _MAX_RECOVERY_SECONDS = 3 * 3600.0
 
 
 @dataclass(frozen=True)
 class Delays:
-    """How long until a worker is started again, in seconds. The values are Juju's.
+    """The delays before a worker is restarted, in seconds. The values are the same as in Juju.
 
     The delay after an error is error * factor ^ (recent errors - 1), at most `longest`, times a random 0.9 to 1.1. If
-    the worker has run for `reset_after` before an error, the count of recent errors starts again at one.
+    the worker has run for `reset_after` before an error, the count of recent errors is reset to one.
     """
 
     bounce: float = 0.01
@@ -66,7 +66,7 @@ class Delays:
 
 @dataclass(frozen=True)
 class Failure:
-    """A worker has failed `count` times in a row. It has recovered once it runs for `recovery_seconds`."""
+    """Records that a worker has failed `count` times in a row. It recovers by running for `recovery_seconds`."""
 
     count: int
     reason: str
@@ -75,7 +75,7 @@ class Failure:
 
 @dataclass
 class _Node:
-    """The present state of one manifold. `task` waits for the start delay, then starts and runs the worker."""
+    """The current state of one manifold. `task` waits for the start delay, then starts and runs the worker."""
 
     manifold: Manifold
     worker: Worker | None = None
@@ -93,6 +93,8 @@ class _Node:
 
 
 class Engine:
+    """Runs a table of manifolds, starting and stopping each worker as its inputs come and go."""
+
     def __init__(
         self,
         manifolds: Manifolds,
@@ -105,14 +107,14 @@ class Engine:
     ) -> None:
         """Set up the dependency engine. `run` starts the workers.
 
-        `on_start` is called with the name of each worker that starts. When the dependency engine ends, it stops each
-        worker before the worker's inputs. It waits at most `abandon_seconds(name)` for each worker.
+        `on_start` is called with the name of each worker that starts. When the dependency engine shuts down, it stops
+        each worker before the worker's inputs. It waits at most `abandon_seconds(name)` for each worker.
         """
         check(manifolds)
         self._nodes = {name: _Node(manifold) for name, manifold in manifolds.items()}
         for name, node in self._nodes.items():
             if node.manifold.constant:
-                node.worker = node.manifold.start(self._inputs_of(name, node.manifold))
+                node.worker = node.manifold.start(self._make_getter(name, node.manifold))
                 node.starts = 1
                 self._set_state(node, "started", "")
         self._delays = delays or Delays()
@@ -120,7 +122,7 @@ class Engine:
         self._on_start = on_start
         self._abandon_seconds = abandon_seconds
         self.abandoned: tuple[str, ...] = ()
-        self._dice = rng or random.Random()
+        self._rng = rng or random.Random()
         self._failures: dict[str, Failure] = {}
         self._fatal: Exception | None = None
         self._ending = asyncio.Event()
@@ -129,13 +131,13 @@ class Engine:
     async def run(self) -> None:
         """Run the workers until `end` is called, this call is cancelled, or a worker fails with a fatal error.
 
-        Then stop all workers, each before its inputs. Raises the fatal error, if there was one.
-        `abandoned` names the workers that did not stop in time. They may still run.
+        Then stop all workers, each before its inputs. Raises the fatal error, if there was one. `abandoned` lists the
+        workers that did not stop in time and may still be running.
         """
         self._running = True
         try:
             for name in list(self._nodes):
-                self._begin(name, 0.0)
+                self._schedule_start(name, 0.0)
             await self._ending.wait()
         finally:
             self._running = False
@@ -147,12 +149,12 @@ class Engine:
         """Return each manifold's state, when and why it got this state, and its worker's own report."""
         return {
             "state": "started" if self._running else "stopped",
-            "manifolds": {name: self._report_of(node) for name, node in sorted(self._nodes.items())},
+            "manifolds": {name: self._report_node(node) for name, node in sorted(self._nodes.items())},
             **({"error": str(self._fatal)} if self._fatal is not None else {}),
         }
 
     def failures(self) -> dict[str, Failure]:
-        """Return the workers that have failed, and have neither recovered nor ended in another way since."""
+        """Return the workers that have failed, and have not since recovered or exited for another reason."""
         now = asyncio.get_running_loop().time()
         return {
             name: failure
@@ -164,31 +166,35 @@ class Engine:
         self._ending.set()
 
     def hold_back(self, name: str) -> None:
-        """Stop this worker until `let_go` is called. The workers that have it as an input stop too."""
+        """Stop this worker until `let_go` is called. Workers that depend on it stop too."""
         self._nodes[name].held_back = True
         self._request_stop(self._nodes[name], "held back")
 
     def let_go(self, name: str) -> None:
+        """Allow a worker that was stopped by `hold_back` to start again."""
         self._nodes[name].held_back = False
-        self._begin(name, self._delays.bounce)
+        self._schedule_start(name, self._delays.bounce)
 
     def bounce(self, names: Collection[str], *, only_missing: bool = False) -> None:
-        """Treat these workers as if an input had changed: all, or those that raised Missing. Ignore unknown names."""
+        """Bounce these workers as if an input had changed, ignoring unknown names.
+
+        With `only_missing`, only the workers that raised Missing are bounced.
+        """
         for name in self._nodes.keys() & names:
-            if not only_missing or self._nodes[name].why.startswith(_MISSING):
+            if not only_missing or self._nodes[name].why.startswith(_MISSING_PREFIX):
                 self._bounce(name, self._nodes[name])
 
     # Starting and stopping one worker
 
-    def _begin(self, name: str, delay_seconds: float) -> None:
+    def _schedule_start(self, name: str, delay_seconds: float) -> None:
         node = self._nodes[name]
         if not self._running or node.uninstalled or node.held_back or node.task is not None or node.manifold.constant:
             return
         # Clear `hurry` here. The task would clear it too late, and lose a `_bounce` that came before its first step.
         node.hurry.clear()
-        node.task = asyncio.get_running_loop().create_task(self._live(name, node, delay_seconds), name=name)
+        node.task = asyncio.get_running_loop().create_task(self._supervise(name, node, delay_seconds), name=name)
 
-    async def _live(self, name: str, node: _Node, delay_seconds: float) -> None:
+    async def _supervise(self, name: str, node: _Node, delay_seconds: float) -> None:
         error: Exception | None = None
         try:
             if delay_seconds:
@@ -198,23 +204,23 @@ class Engine:
             error = await self._start_and_run(name, node)
         except asyncio.CancelledError:
             if self._running and not node.stopping:
-                # The dependency engine did not cancel this task: other code has cancelled something that the worker
-                # waited for. Treat this as a failure, so that the restart is delayed. Otherwise it could repeat in a
-                # tight loop.
-                error = self._filtered(node, EngineError("cancelled from outside the dependency engine"))
+                # The dependency engine did not cancel this task, so other code cancelled something that the worker was
+                # awaiting. Treat this as a failure, which delays the restart. Otherwise it could repeat in a tight
+                # loop.
+                error = self._apply_filter(node, EngineError("cancelled from outside the dependency engine"))
         told_to_stop = node.stopping or not self._running
         was_running = node.worker is not None
         node.worker = None
         node.task = None
         node.stopping = False
-        self._ended(name, node, error, told_to_stop=told_to_stop)
+        self._handle_exit(name, node, error, told_to_stop=told_to_stop)
         if was_running and self._running:
             self._bounce_dependants(name)
 
     async def _start_and_run(self, name: str, node: _Node) -> Exception | None:
         node.started_at = asyncio.get_running_loop().time()
         try:
-            worker = node.manifold.start(self._inputs_of(name, node.manifold))
+            worker = node.manifold.start(self._make_getter(name, node.manifold))
             node.worker = worker
             node.starts = node.starts + 1
             self._set_state(node, "started", "")
@@ -222,56 +228,60 @@ class Engine:
             self._on_start(name)
             self._bounce_dependants(name)
             await worker.run()
-        except Exception as error:  # noqa: BLE001 - `_ended` decides about every error.
-            return self._filtered(node, error)
+        except Exception as error:  # noqa: BLE001 - `_handle_exit` handles every error.
+            return self._apply_filter(node, error)
         return None
 
     @staticmethod
-    def _filtered(node: _Node, error: Exception) -> Exception | None:
+    def _apply_filter(node: _Node, error: Exception) -> Exception | None:
         try:
             return node.manifold.filter(error)
-        except Exception as worse:  # noqa: BLE001 - A filter may fail too.
-            return worse
+        except Exception as filter_error:  # noqa: BLE001 - A filter may fail too.
+            return filter_error
 
-    def _ended(self, name: str, node: _Node, error: Exception | None, *, told_to_stop: bool) -> None:
-        lived = asyncio.get_running_loop().time() - node.started_at
-        meant = error is None or isinstance(error, Missing | Bounce | Uninstall)
-        earlier = self._failures.pop(name, None)
-        count = earlier.count if earlier is not None and lived < earlier.recovery_seconds else 0
-        if earlier is not None and count and told_to_stop:
-            self._failures[name] = earlier
-        if error is not None and not meant and self._is_fatal(error):
+    def _handle_exit(self, name: str, node: _Node, error: Exception | None, *, told_to_stop: bool) -> None:
+        run_seconds = asyncio.get_running_loop().time() - node.started_at
+        is_expected = error is None or isinstance(error, Missing | Bounce | Uninstall)
+        previous_failure = self._failures.pop(name, None)
+        count = (
+            previous_failure.count
+            if previous_failure is not None and run_seconds < previous_failure.recovery_seconds
+            else 0
+        )
+        if previous_failure is not None and count and told_to_stop:
+            self._failures[name] = previous_failure
+        if error is not None and not is_expected and self._is_fatal(error):
             self._set_state(node, "stopped", f"fatal: {error}")
             self._fatal = self._fatal or error
             self._ending.set()
         elif told_to_stop:
-            # Start the worker again, even after Missing or Uninstall: these errors are about the old inputs. The
-            # inputs have changed already, so no later `_bounce` would start the worker.
-            if not meant:
+            # Restart the worker even after Missing or Uninstall, because those errors refer to the old inputs. The
+            # inputs have already changed, so no later `_bounce` would start it.
+            if not is_expected:
                 log.error("%s failed while stopping: %s", name, sentence(error), exc_info=error)
             self._set_state(node, "stopped", "asked to stop")
-            self._begin(name, self._delays.bounce)
+            self._schedule_start(name, self._delays.bounce)
         elif error is None:
             self._set_state(node, "stopped", "finished")
             node.recent_errors = 0
         elif isinstance(error, Missing):
-            self._set_state(node, "stopped", f"{_MISSING}{error}")
+            self._set_state(node, "stopped", f"{_MISSING_PREFIX}{error}")
             node.recent_errors = 1
         elif isinstance(error, Bounce):
             self._set_state(node, "stopped", f"bounced: {error}" if str(error) else "bounced")
-            self._begin(name, self._delays.bounce)
+            self._schedule_start(name, self._delays.bounce)
         elif isinstance(error, Uninstall):
             self._set_state(node, "uninstalled", str(error) or "no longer needed")
             node.uninstalled = True
         else:
-            node.recent_errors = 1 if lived >= self._delays.reset_after else node.recent_errors + 1
-            delay = self._delays.after(node.recent_errors) * self._dice.uniform(0.9, 1.1)
+            node.recent_errors = 1 if run_seconds >= self._delays.reset_after else node.recent_errors + 1
+            delay = self._delays.after(node.recent_errors) * self._rng.uniform(0.9, 1.1)
             reason = sentence(error)
             log.error("%s failed, restarting it in %.1f s: %s", name, delay, reason, exc_info=error)
             self._set_state(node, "stopped", f"failed: {reason}")
-            recovery_seconds = min(max(2 * lived, _MIN_RECOVERY_SECONDS), _MAX_RECOVERY_SECONDS)
+            recovery_seconds = min(max(2 * run_seconds, _MIN_RECOVERY_SECONDS), _MAX_RECOVERY_SECONDS)
             self._failures[name] = Failure(count + 1, reason, recovery_seconds)
-            self._begin(name, delay)
+            self._schedule_start(name, delay)
 
     def _bounce_dependants(self, name: str) -> None:
         for other, node in self._nodes.items():
@@ -279,12 +289,12 @@ class Engine:
                 self._bounce(other, node)
 
     def _bounce(self, name: str, node: _Node) -> None:
-        """Stop the worker if it runs, and start it if it does not.
+        """Restart the worker if it is running, or start it if it is not.
 
         If the worker is still in its start delay, only cut the delay short: it will get the new inputs when it starts.
         """
         if node.task is None:
-            self._begin(name, self._delays.bounce)
+            self._schedule_start(name, self._delays.bounce)
         elif node.worker is None:
             node.hurry.set()
         else:
@@ -300,20 +310,20 @@ class Engine:
     async def _stop_all(self) -> None:
         """Stop all workers, each before its inputs.
 
-        If this call is cancelled, it first stops all workers anyway. Otherwise some of them would run on for ever.
+        If this call is cancelled, it still stops all workers first. Otherwise some of them would run forever.
         """
-        cancelled: asyncio.CancelledError | None = None
+        cancellation: asyncio.CancelledError | None = None
         while tasks := self._running_tasks():
-            needed = {i for name in tasks for i in self._nodes[name].manifold.inputs}
-            leaves = {name: task for name, task in tasks.items() if name not in needed}
+            inputs_in_use = {i for name in tasks for i in self._nodes[name].manifold.inputs}
+            leaves = {name: task for name, task in tasks.items() if name not in inputs_in_use}
             for name in leaves:
                 self._request_stop(self._nodes[name], "the dependency engine is stopping")
             try:
                 await self._wait_for(leaves)
             except asyncio.CancelledError as error:
-                cancelled = error
-        if cancelled is not None:
-            raise cancelled
+                cancellation = error
+        if cancellation is not None:
+            raise cancellation
 
     def _running_tasks(self) -> dict[str, asyncio.Task[None]]:
         # Also check `task.done()`: a task that was cancelled before its first step has not cleared `node.task`.
@@ -321,23 +331,25 @@ class Engine:
         return {name: task for name, task in tasks.items() if task is not None and not task.done()}
 
     async def _wait_for(self, tasks: dict[str, asyncio.Task[None]]) -> None:
-        await asyncio.sleep(0)  # Most workers end within one turn of the event loop, which saves the timed wait below.
+        await asyncio.sleep(0)  # Most workers exit within one loop iteration, which avoids the timed wait below.
         loop = asyncio.get_running_loop()
-        began = loop.time()
-        limits = {name: began + self._abandon_seconds(name) for name in tasks}
-        while waiting := {n: t for n, t in tasks.items() if not t.done() and n not in self.abandoned}:
-            wait_seconds = max(0.0, min(_TIMEOUT_SECONDS, min(limits[name] for name in waiting) - loop.time()))
-            _, late = await asyncio.wait(waiting.values(), timeout=wait_seconds)
-            names = sorted(name for name, task in waiting.items() if task in late)
+        started_at = loop.time()
+        deadlines = {name: started_at + self._abandon_seconds(name) for name in tasks}
+        while running := {n: t for n, t in tasks.items() if not t.done() and n not in self.abandoned}:
+            wait_seconds = max(0.0, min(_TIMEOUT_SECONDS, min(deadlines[name] for name in running) - loop.time()))
+            _, pending = await asyncio.wait(running.values(), timeout=wait_seconds)
+            names = sorted(name for name, task in running.items() if task in pending)
             for name in names:
-                if loop.time() >= limits[name]:
-                    log.error("%s has not stopped after %g s: stopping its inputs anyway", name, loop.time() - began)
+                if loop.time() >= deadlines[name]:
+                    log.error(
+                        "%s has not stopped after %g s: stopping its inputs anyway", name, loop.time() - started_at
+                    )
                     self.abandoned += (name,)
                 elif wait_seconds == _TIMEOUT_SECONDS:
-                    log.warning("still running %g s after being asked to stop: %s", loop.time() - began, name)
+                    log.warning("still running %g s after being asked to stop: %s", loop.time() - started_at, name)
 
     def output(self, name: str) -> object:
-        """Return the output of this worker. Raises Missing if it does not run, or has no output yet."""
+        """Return the output of this worker. Raises Missing if it is not running or has no output yet."""
         node = self._nodes.get(name)
         if node is None or node.worker is None or node.stopping:
             raise Missing(name)
@@ -346,14 +358,14 @@ class Engine:
         except Missing as error:
             raise Missing(f"{name}: {error}") from error
 
-    def _inputs_of(self, worker: str, manifold: Manifold) -> Getter:
+    def _make_getter(self, worker: str, manifold: Manifold) -> Getter:
         def get(name: str, kind: type[_T]) -> _T:
             if name not in manifold.inputs:
                 raise EngineError(f"{worker} requested {name}, which it did not declare as an input")
-            found = self.output(name)
-            if not isinstance(found, kind):
-                raise Missing(f"{name} offers {type(found).__name__}, not {kind.__name__}")
-            return found
+            output = self.output(name)
+            if not isinstance(output, kind):
+                raise Missing(f"{name} offers {type(output).__name__}, not {kind.__name__}")
+            return output
 
         return get
 
@@ -366,24 +378,24 @@ class Engine:
             node.since = time.time()
 
     @staticmethod
-    def _report_of(node: _Node) -> dict[str, Any]:
-        told: dict[str, Any] = {
+    def _report_node(node: _Node) -> dict[str, Any]:
+        entry: dict[str, Any] = {
             "state": node.state,
             "since": time.strftime("%Y-%m-%d %H:%M:%S", time.gmtime(node.since)),
             "inputs": sorted(node.manifold.inputs),
             "start-count": node.starts,
         }
         if node.why:
-            told["why"] = node.why
+            entry["why"] = node.why
         report = getattr(node.worker, "report", None)
         if callable(report):
             with contextlib.suppress(Exception):  # A worker's faulty `report` must not break the whole report.
-                # Encode each report alone. Then, if one cannot be encoded, the others are still in the document.
-                told["report"] = json.loads(msgspec.json.encode(report(), enc_hook=repr))
-        return told
+                # Encode each report separately, so that one that cannot be encoded doesn't lose the others.
+                entry["report"] = json.loads(msgspec.json.encode(report(), enc_hook=repr))
+        return entry
 
 
 def sentence(error: BaseException | None) -> str:
-    """Return the name of an error's class, and its text if it has one."""
+    """Format an error as its class name, followed by its message if it has one."""
     text = str(error).encode(errors="replace").decode()  # The text may name a file whose name is not UTF-8.
     return f"{type(error).__name__}: {text}" if text else type(error).__name__

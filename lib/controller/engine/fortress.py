@@ -1,7 +1,7 @@
 """A fortress lets one worker prepare something while no other worker uses it.
 
 The preparing worker locks the fortress, and waits until the last visitor has left. The other workers visit the fortress
-while it is open.
+while it is unlocked.
 """
 
 from __future__ import annotations

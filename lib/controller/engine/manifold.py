@@ -1,7 +1,8 @@
-"""What the dependency engine knows about a worker: how to start it, which inputs it needs, and what its end means.
+"""Declares workers to the dependency engine: how to start each one, which inputs it needs, and how it may exit.
 
-The words and semantics are those of Juju's dependency engine (juju/worker, package dependency), on asyncio. A worker is
-one object with `async run()`, and cancellation stops it. The error that ends a worker says what happens next.
+The terms and semantics are those of Juju's dependency engine (juju/worker, package dependency), adapted to asyncio. A
+worker is an object with an `async run()` method, and is stopped by cancellation. The exception that a worker exits with
+determines what happens next.
 """
 
 from __future__ import annotations
@@ -15,7 +16,7 @@ _T = TypeVar("_T")
 
 
 class Worker(Protocol):
-    """An object whose method `run` does the work. `run` ends when the work is done, after an error, or if cancelled.
+    """An object whose `run` method does the work, until it finishes, fails or is cancelled.
 
     The worker's resources, such as files and tasks, exist only while `run` is running.
     """
@@ -24,7 +25,7 @@ class Worker(Protocol):
 
 
 class EngineError(Exception):
-    """A mistake in a table of manifolds: a name that exists twice, a cycle, or an input that is not in the table."""
+    """A table of manifolds is invalid: it has a duplicate name, a cycle, or an input that is not in the table."""
 
 
 class Missing(Exception):
@@ -36,14 +37,14 @@ class Bounce(Exception):
 
 
 class Uninstall(Exception):
-    """Raised by start or run: this dependency engine does not need the manifold any more."""
+    """Raised by start or run: this dependency engine no longer needs the manifold."""
 
 
 class Getter(Protocol):
     """Returns the outputs of a manifold's declared inputs. It is valid only during the manifold's `start`."""
 
     def __call__(self, name: str, kind: type[_T]) -> _T:
-        """Return the output of the input `name`. Raises Missing if its worker does not run or offers no `kind`."""
+        """Return the output of the input `name`. Raises Missing if it is not running or its output is not a `kind`."""
         ...
 
 
@@ -56,9 +57,9 @@ Filter = Callable[[Exception], Exception | None]
 class Manifold:
     """Tells the dependency engine how to start one worker, and which other workers it needs as inputs.
 
-    `start` creates the worker and must not wait: slow work belongs in `run`. The dependency engine calls `start` even
+    `start` creates the worker and must not block: slow work belongs in `run`. The dependency engine calls `start` even
     if inputs are missing, and the Getter then raises Missing. `output` returns what other workers get from this worker.
-    Every error of `start` and `run` goes through `filter` before the dependency engine handles it.
+    Every error from `start` and `run` goes through `filter` before the dependency engine handles it.
 
     `constant` means that the manifold has no inputs, and that its output never changes. Then the dependency engine does
     not call `run`, so thousands of such manifolds cost little.
@@ -75,7 +76,7 @@ Manifolds = Mapping[str, Manifold]
 
 
 def check(manifolds: Manifolds) -> None:
-    """Raise EngineError if an input is not in the table, or if manifolds need one another in a cycle."""
+    """Raise EngineError if an input is not in the table, or if manifolds depend on each other in a cycle."""
     for name, manifold in manifolds.items():
         unknown = sorted(set(manifold.inputs) - set(manifolds))
         if unknown:

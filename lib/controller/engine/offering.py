@@ -10,7 +10,7 @@ from controller.engine.manifold import Bounce, Getter, Manifold, Missing, Worker
 
 
 class Offer:
-    """A worker that does nothing but run, so that other workers can get `value` by the manifold's name."""
+    """A worker that only idles, so that other workers can get `value` by the manifold's name."""
 
     def __init__(self, value: object) -> None:
         self.value = value
@@ -54,17 +54,17 @@ class _Preparing:
 def gate(make: Callable[[Getter], Prepare], inputs: tuple[str, ...] = ()) -> Manifold:
     """Return a manifold that first prepares its value. Workers that need the value start after the preparation.
 
-    `make` gets the inputs, and returns a Prepare function, which may take long. Its result, an Offer, then runs as the
+    `make` gets the inputs, and returns a Prepare function, which may be slow. Its result, an Offer, then runs as the
     manifold's worker. If an input has changed during the preparation, the value is prepared again.
     """
     prepared: list[tuple[tuple[object, ...], Offer]] = []
 
     def start(get: Getter) -> Worker:
-        current: tuple[object, ...] = tuple(get(name, object) for name in inputs)
-        kept = prepared.pop() if prepared else None
-        if kept is not None and all(a is b for a, b in zip(kept[0], current, strict=True)):
-            return kept[1]
-        return _Preparing(make(get), lambda offered: prepared.append((current, offered)))
+        input_values: tuple[object, ...] = tuple(get(name, object) for name in inputs)
+        previous = prepared.pop() if prepared else None
+        if previous is not None and all(a is b for a, b in zip(previous[0], input_values, strict=True)):
+            return previous[1]
+        return _Preparing(make(get), lambda result: prepared.append((input_values, result)))
 
     def output(worker: Any) -> object:
         if isinstance(worker, _Preparing):

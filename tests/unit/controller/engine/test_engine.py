@@ -1,4 +1,4 @@
-"""The dependency engine: starts, restarts, delays and stops, on a loop whose time jumps."""
+"""The dependency engine's starts, restarts, delays and stops, in simulated time."""
 
 from __future__ import annotations
 
@@ -46,7 +46,7 @@ class Idle:
 
 
 class Stage:
-    """Makes manifolds whose workers can be found and ended by name."""
+    """Creates manifolds whose workers can be looked up and stopped by name."""
 
     def __init__(self) -> None:
         self.diary: list[str] = []
@@ -161,7 +161,7 @@ def test_error_delay_resets_after_a_long_run():
     jumping_loop.run(play())
 
 
-def test_bounce_restarts_at_once_and_finished_worker_stays_stopped():
+def test_bounce_restarts_immediately_and_finished_worker_stays_stopped():
     async def play() -> None:
         stage = Stage()
         async with running({"a": stage.manifold("a"), "b": stage.manifold("b")}) as engine:
@@ -399,7 +399,7 @@ def test_fatal_error_ends_the_engine_despite_a_pending_start():
 
 
 @pytest.mark.parametrize("end", [Missing("it is gone"), Uninstall("not needed"), Bounce("again"), ValueError("broken")])
-def test_stopped_worker_restarts_at_once_after_any_exception(end: Exception):
+def test_stopped_worker_restarts_immediately_after_any_exception(end: Exception):
     """The worker's inputs changed while it stopped, and no later event would restart it."""
 
     async def play() -> None:

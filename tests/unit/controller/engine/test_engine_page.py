@@ -25,7 +25,7 @@ UUID = "00000000-0000-4000-8000-000000000001"
 
 
 def documented_inputs(heading: str) -> dict[str, set[str]]:
-    """The inputs of each manifold in the table of the page that begins with this heading."""
+    """Return each manifold's inputs, from the page's table that begins with this heading."""
     (table,) = re.findall(rf"^\| {heading} \|.*\n\|---.*\n((?:\|.*\n)+)", WORKERS, re.MULTILINE)
     rows = [[cell.strip() for cell in row.strip("|").split("|")] for row in table.splitlines()]
     pairs = [pair for names, _, needs in rows for pair in zip(names.split(", "), needs.split(";"), strict=True)]
@@ -58,7 +58,7 @@ def test_the_page_lists_every_manifold_of_a_model_with_its_inputs():
 
 
 class Held(Singular):
-    """A flag that says yes."""
+    """A flag that is true."""
 
     def __init__(self) -> None:
         self.responsibility = Responsibility(Key("n", "m", "m"), Token(0, 1), "0", "i", lambda: 0.0)

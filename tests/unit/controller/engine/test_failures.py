@@ -1,4 +1,4 @@
-"""The dependency engine counts a worker's failures in a row, until the worker has recovered."""
+"""The dependency engine counts a worker's consecutive failures until the worker has recovered."""
 
 import asyncio
 

@@ -1,4 +1,4 @@
-"""Manifolds under a flag, and the fortress."""
+"""Manifolds that depend on a flag, and the fortress."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ def idle(_: Getter) -> Worker:
     return Idle()
 
 
-def test_housed_manifold_runs_only_while_its_flag_is_set():
+def test_wrapped_manifold_runs_only_while_its_flag_is_set():
     async def play() -> None:
         answers = [False, True, False]
         flags: list[Flag] = []

@@ -1,4 +1,4 @@
-"""Manifolds that offer a value, at once or once it is prepared."""
+"""Manifolds that offer a value, either immediately or after preparing it."""
 
 from __future__ import annotations
 
