@@ -1,4 +1,4 @@
-"""The API as agents and clients see it. Programs import what they need from here."""
+"""The client side of the API, for agents and clients. Programs should import from this package."""
 
 from __future__ import annotations
 
@@ -30,6 +30,6 @@ def __getattr__(name: str) -> object:
     """Load the client on first use, because hooks and agents import this package too."""
     if name not in __all__:
         raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
-    homes = ("messages", "connection", "client.entries", "client.store", "client.client")
-    modules = (importlib.import_module(f"{__name__}.{home}") for home in homes)
+    module_names = ("messages", "connection", "client.entries", "client.store", "client.client")
+    modules = (importlib.import_module(f"{__name__}.{module_name}") for module_name in module_names)
     return next(getattr(module, name) for module in modules if hasattr(module, name))

@@ -1,9 +1,8 @@
 """Provides the TLS contexts of the API server, from the current content of the controller's certificate files.
 
-Agents and clients, ours and Juju's, send the server name `juju-apiserver` in the TLS handshake. They get the
-certificate that the cluster's own authority has signed. All other clients get the certificate of an outside authority,
-if the operator has set one (docs/how-to/certificates.md). Clients show no certificate: they log in with a
-secret.
+Agents and clients, both ours and Juju's, send the server name `juju-apiserver` in the TLS handshake, and get the
+certificate signed by the cluster's own CA. All other clients get the certificate from an external CA, if the operator
+has configured one (docs/how-to/certificates.md). Clients do not present a certificate: they log in with a secret.
 """
 
 from __future__ import annotations
@@ -23,59 +22,59 @@ log = logging.getLogger(__name__)
 
 
 class ExternalCertificate:
-    """The certificate from an outside authority, read again whenever its file changes."""
+    """The certificate from an external CA, which is reloaded whenever its file changes."""
 
     def __init__(self, path: Path) -> None:
         self._path = path
         self._stamp: tuple[int, ...] = ()
         self._context: ssl.SSLContext | None = None
-        self._begins = self._ends = datetime.datetime.min.replace(tzinfo=datetime.UTC)
+        self._not_before = self._not_after = datetime.datetime.min.replace(tzinfo=datetime.UTC)
 
     def context(self) -> ssl.SSLContext | None:
         """Return the TLS context with this certificate, or None if the certificate is missing or not valid now."""
         stamp = files.stamp(self._path)
         if stamp != self._stamp:
             self._stamp, self._context = stamp, self._read() if stamp else None
-        valid = self._begins <= datetime.datetime.now(datetime.UTC) < self._ends
+        valid = self._not_before <= datetime.datetime.now(datetime.UTC) < self._not_after
         return self._context if valid else None
 
     def _read(self) -> ssl.SSLContext | None:
         context = _server_context()
         try:
             chain = pem.clean(reader.read(self._path)).encode()
-            own = signing.certificates(chain)[0]
+            leaf = signing.certificates(chain)[0]
             load_chain(context, chain)
         except (OSError, ValueError, IndexError) as error:  # ssl.SSLError is an OSError.
             log.warning("ignoring %s: %s", self._path, error)
             return None
-        self._begins, self._ends = own.not_valid_before_utc, own.not_valid_after_utc
+        self._not_before, self._not_after = leaf.not_valid_before_utc, leaf.not_valid_after_utc
         return context
 
 
 class ServerCertificate:
-    """Makes the TLS contexts of new connections.
+    """Creates the TLS contexts for new connections.
 
     A client that does not send the server name `juju-apiserver` gets the `outside` certificate, if there is one.
     """
 
     def __init__(self, keyring: Keyring, outside: ExternalCertificate | None = None) -> None:
         self._keyring = keyring
-        self._outside = outside
+        self._external = outside
         self._loaded: Contexts | None = None  # The certificates in `_context`.
         self._context: ssl.SSLContext | None = None
 
     def context(self) -> ssl.SSLContext:
         """Return the TLS context for the next connection. Raises BadCredentials."""
-        now = self._keyring.current()
-        if self._context is None or now is not self._loaded:
+        current = self._keyring.current()
+        if self._context is None or current is not self._loaded:
             context = _server_context()
-            load_chain(context, now.credentials.pem)
+            load_chain(context, current.credentials.pem)
             context.sni_callback = self._choose
-            self._loaded, self._context = now, context
+            self._loaded, self._context = current, context
         return self._context
 
     def authorities(self) -> str:
-        """Return the authorities that a client has to trust, as PEM. Raises BadCredentials."""
+        """Return the CA certificates that a client must trust, as PEM. Raises BadCredentials."""
         return "".join(self._keyring.current().credentials.authorities)
 
     def _choose(self, connection: ssl.SSLObject, server_name: str | None, _: ssl.SSLContext) -> None:
@@ -83,9 +82,9 @@ class ServerCertificate:
 
         `server_name` is None if the client sends no name. Browsers do this when they dial a numeric address.
         """
-        if self._outside is None or server_name == cert_files.API_SERVER:
+        if self._external is None or server_name == cert_files.API_SERVER:
             return
-        if (context := self._outside.context()) is not None:
+        if (context := self._external.context()) is not None:
             connection.context = context
 
 

@@ -1,7 +1,7 @@
-"""One connection to one controller, for agents and clients: login, requests and watchers.
+"""A connection from an agent or client to one controller: login, requests and watchers.
 
-The controller's certificate must come from the cluster's authority, and must name a controller. Several requests can
-wait for their answers at the same time. Pings detect a controller that has stopped without closing the connection.
+The controller's certificate must be signed by the cluster's CA, and must name a controller. Several requests can be in
+flight at the same time. Pings detect a controller that has stopped without closing the connection.
 """
 
 from __future__ import annotations
@@ -25,33 +25,33 @@ from dbaccessor.support import transports
 _MAX_BYTES = 16 << 20
 _CLOSE_SECONDS = 2.0
 
-# Interval and timeout of pings. If a controller does not answer, for example because it is frozen, the connection ends
+# Interval and timeout of pings. If a controller does not respond, for example because it is frozen, the connection ends
 # within twice this time.
 PING_SECONDS = 10.0
-# If the controller's machine acknowledges no packets for this long, the kernel ends the connection.
+# If the controller's machine acknowledges no packets for this long, the kernel closes the connection.
 _SILENCE_SECONDS = 4
 
 _T = TypeVar("_T")
 
 
-class _Dialled(connect_websocket):
-    """Fails on a redirect instead of following it: only the published lists say where the controllers are."""
+class _ConnectWithoutRedirects(connect_websocket):
+    """Fails on a redirect instead of following it, because controllers are only found through the published lists."""
 
     def process_redirect(self, exc: Exception) -> Exception:
         return exc
 
 
 class ConnectionEnded(messages.RequestFailed):
-    """The connection has ended. A request that was under way may have taken effect."""
+    """The connection has closed. A request that was in flight may have taken effect."""
 
 
 class TooLate(messages.RequestFailed):
-    """There was no answer within the deadline. The request may still take effect, and the connection stays open."""
+    """There was no response within the deadline. The request may still take effect, and the connection stays open."""
 
 
 @functools.lru_cache(maxsize=16)
 def client_context(ca_cert: str) -> ssl.SSLContext:
-    """Return a TLS context that trusts only these authorities. Raises ValueError."""
+    """Return a TLS context that trusts only these CA certificates. Raises ValueError."""
     try:
         return openssl.verifying(ssl.PROTOCOL_TLS_CLIENT, ca_cert)
     except (ssl.SSLError, ValueError, UnicodeEncodeError) as error:
@@ -61,15 +61,15 @@ def client_context(ca_cert: str) -> ssl.SSLContext:
 async def connect(
     address: HostPort, context: ssl.SSLContext, *, model_uuid: str = "", ping_seconds: float = PING_SECONDS
 ) -> Connection:
-    """Open a connection to `address`, without a login. This function has no timeout: `controller.api.dial` sets one.
+    """Open a connection to `address`, without logging in. This function has no timeout: `controller.api.dial` sets one.
 
-    Raises OSError or EOFError, or PeerError if the other side is not a controller of the cluster.
+    Raises OSError or EOFError, or PeerError if the peer is not a controller of the cluster.
     """
-    if not _is_host(address.host):  # For an invalid name, Python's resolver raises errors other than OSError.
+    if not _is_valid_host(address.host):  # For an invalid name, Python's resolver raises errors other than OSError.
         raise PeerError(Kind.NETWORK, "invalid host name")
     path = f"/model/{model_uuid}/api" if model_uuid else "/api"
     try:
-        websocket = await _Dialled(
+        websocket = await _ConnectWithoutRedirects(
             f"wss://{address}{path}",
             ssl=context,
             server_hostname=cert_files.API_SERVER,
@@ -86,11 +86,11 @@ async def connect(
     except websockets.WebSocketException as error:
         raise PeerError(Kind.ANSWER, f"it does not speak this protocol ({error})") from error
     transports.end_if_silent(websocket.transport.get_extra_info("socket"), _SILENCE_SECONDS)
-    named = _controller(websocket)
-    if named is None:
+    controller_id = _peer_controller_id(websocket)
+    if controller_id is None:
         await websocket.close()
         raise PeerError(Kind.CERTIFICATE, "its certificate belongs to this cluster, but not to a controller")
-    return Connection(address, named, websocket)
+    return Connection(address, controller_id, websocket)
 
 
 class Connection:
@@ -100,8 +100,8 @@ class Connection:
         self.address = address
         self.controller_id = controller_id
         self._websocket = websocket
-        self._number = 0
-        self._waiting: dict[int, asyncio.Future[messages.Response]] = {}
+        self._last_request_id = 0
+        self._pending: dict[int, asyncio.Future[messages.Response]] = {}
         self.over: str | None = None  # Why the connection has ended, or None while it is open.
         self._reader = asyncio.create_task(self._read(), name=f"api-connection-{address}")
 
@@ -131,26 +131,26 @@ class Connection:
         """
         if self.over is not None:
             raise ConnectionEnded(self.over)
-        self._number += 1
-        number = self._number
-        waiting: asyncio.Future[messages.Response] = asyncio.get_running_loop().create_future()
-        self._waiting[number] = waiting
+        self._last_request_id += 1
+        request_id = self._last_request_id
+        future: asyncio.Future[messages.Response] = asyncio.get_running_loop().create_future()
+        self._pending[request_id] = future
         try:
             async with asyncio.timeout(deadline_seconds):
                 await self._websocket.send(
-                    messages.encode_request(number, type, version, request, id, params), text=True
+                    messages.encode_request(request_id, type, version, request, id, params), text=True
                 )
-                return messages.decode_result(await waiting, kind)
+                return messages.decode_result(await future, kind)
         except TimeoutError:
             raise TooLate(f"{type}.{request}: no response within {deadline_seconds:g} s") from None
         except websockets.ConnectionClosed as error:
-            raise ConnectionEnded(_farewell(error)) from error
+            raise ConnectionEnded(_close_reason(error)) from error
         finally:
-            self._waiting.pop(number, None)
-            if waiting.done() and not waiting.cancelled():
+            self._pending.pop(request_id, None)
+            if future.done() and not future.cancelled():
                 # If the connection ended while the request was being sent, no task awaits this future. Fetch its
                 # exception here. Otherwise asyncio logs that the exception was never retrieved.
-                waiting.exception()
+                future.exception()
 
     async def watch(self, type: str, version: int, request: str) -> Callable[[], Coroutine[Any, Any, messages.Nothing]]:
         """Create a notify watcher, and return a function that waits for its next change.
@@ -158,18 +158,20 @@ class Connection:
         The returned function raises ConnectionEnded when the connection ends. The watcher reports only later changes,
         so read the current state after this call.
         """
-        made = await self.call(type, version, request, None, messages.NotifyWatchResult)
-        if made.error is not None:
-            raise messages.RPCError(made.error.message, made.error.code)
-        return functools.partial(self.call, "NotifyWatcher", 1, "Next", id=made.NotifyWatcherId, deadline_seconds=None)
+        result = await self.call(type, version, request, None, messages.NotifyWatchResult)
+        if result.error is not None:
+            raise messages.RPCError(result.error.message, result.error.code)
+        return functools.partial(
+            self.call, "NotifyWatcher", 1, "Next", id=result.NotifyWatcherId, deadline_seconds=None
+        )
 
     async def until_over(self) -> str:
-        """Wait for the end of the connection, and return the reason."""
+        """Wait for the connection to close, and return the reason."""
         await asyncio.wait([self._reader])
         return self.over or "it was closed"
 
     async def close(self) -> None:
-        """Close the connection within two seconds. Requests under way raise ConnectionEnded."""
+        """Close the connection within two seconds. Requests in flight raise ConnectionEnded."""
         self._end("it was closed")
         self._reader.cancel()
         try:
@@ -181,23 +183,23 @@ class Connection:
         try:
             while True:
                 response = messages.decode_response(await self._websocket.recv(decode=False))
-                waiting = self._waiting.get(response.request_id)
-                if waiting is not None and not waiting.done():
-                    waiting.set_result(response)
+                future = self._pending.get(response.request_id)
+                if future is not None and not future.done():
+                    future.set_result(response)
         except websockets.ConnectionClosed as error:
-            self._end(_farewell(error))
+            self._end(_close_reason(error))
         except messages.BadMessage as error:
             self._end(f"it sent an invalid message: {error}")
             await self._websocket.close(1002)
 
     def _end(self, reason: str) -> None:
         self.over = self.over or reason
-        for waiting in self._waiting.values():
-            if not waiting.done():
-                waiting.set_exception(ConnectionEnded(self.over))
+        for future in self._pending.values():
+            if not future.done():
+                future.set_exception(ConnectionEnded(self.over))
 
 
-def _is_host(text: str) -> bool:
+def _is_valid_host(text: str) -> bool:
     try:
         text.encode("idna")
     except UnicodeError:
@@ -205,17 +207,17 @@ def _is_host(text: str) -> bool:
     return text.isprintable()
 
 
-def _controller(websocket: ClientConnection) -> str | None:
-    """Return the id of the controller that the other side's certificate names, or None if it names no controller."""
+def _peer_controller_id(websocket: ClientConnection) -> str | None:
+    """Return the controller id in the peer's certificate, or None if the certificate does not name a controller."""
     certificate = websocket.transport.get_extra_info("peercert") or {}
     names = [value for kind, value in certificate.get("subjectAltName", ()) if kind == "URI"]
     return cert_files.controller_named(names) or None
 
 
-def _farewell(error: websockets.ConnectionClosed) -> str:
+def _close_reason(error: websockets.ConnectionClosed) -> str:
     if error.rcvd is None:
         return "the connection was lost" if error.sent is None else f"it stopped responding ({error.sent.reason})"
     return f"it closed the connection: {error.rcvd.reason or error.rcvd.code}"
 
 
-Over = ConnectionEnded  # Its name up to 0.2.0.
+Over = ConnectionEnded  # The class's name in 0.2.0 and earlier.

@@ -4,11 +4,11 @@ Agents get the order from `controller.api.agent.order`. Clients begin with the a
 `controller.api.client.entries` stores as the first one.
 
 The dials overlap ("happy eyeballs"): the next one starts after an interval, or as soon as a dial has failed. So an
-address that does not answer delays the next dial by one interval, not by its whole timeout. The first connection that
+address that does not respond delays the next dial by one interval, not by its whole timeout. The first connection that
 succeeds wins. `dial` cancels the other dials, and closes a connection that succeeded too late.
 
-After a certificate error, `dial` does not dial the address again, because the certificate would be the same. The error
-message begins with certificate errors, because they say more than "connection refused".
+After a certificate error, `dial` does not retry the address, because the certificate would be the same. Certificate
+errors come first in the error message, because they are more informative than "connection refused".
 """
 
 from __future__ import annotations
@@ -52,10 +52,10 @@ class Pace:
         return dataclasses.replace(self, interval=times * self.interval, attempt=times * self.attempt)
 
 
-# A client retries failed addresses within one call of `dial`, because a person waits for the result. An agent does not:
-# it soon calls `dial` again, in a new order. An agent's interval is longer: when a controller dies, all its agents dial
-# the other controllers at once, which then answer slowly. With a short interval, each agent would start handshakes with
-# all controllers.
+# A client retries failed addresses within one call of `dial`, because a user is waiting for the result. An agent does
+# not: it soon calls `dial` again, in a new order. An agent's interval is longer: when a controller dies, all its agents
+# dial the other controllers simultaneously, and those then respond slowly. With a short interval, each agent would
+# start handshakes with all controllers.
 AGENT = Pace(interval=0.5, attempt=5.0, total=60.0)
 CLIENT = Pace(interval=0.25, attempt=5.0, total=30.0, retry=2.0)
 
@@ -64,15 +64,15 @@ class Kind(enum.IntEnum):
     """What went wrong. The most informative kind comes first."""
 
     CERTIFICATE = 0
-    ANSWER = 1  # The other side answered, but not as a controller does.
+    ANSWER = 1  # The peer responded, but not like a controller.
     SILENCE = 2
-    CLOSED = 3  # The other side accepted the connection, and closed it. A controller does so if it is too busy.
+    CLOSED = 3  # The peer accepted the connection and then closed it, as a controller does when it is too busy.
     NETWORK = 4
 
 
 @dataclass(frozen=True)
 class Failure:
-    """An address, and in a few words why there is no connection to it."""
+    """A failed dial: the address and a brief reason."""
 
     address: HostPort
     kind: Kind
@@ -83,7 +83,7 @@ class Failure:
 
 
 class PeerError(Exception):
-    """`connect` raises this if the other side answers, but cannot be used. The message says why in a few words."""
+    """Raised by `connect` if the peer responds but cannot be used. The message gives a brief reason."""
 
     def __init__(self, kind: Kind, reason: str) -> None:
         super().__init__(reason)
@@ -91,7 +91,7 @@ class PeerError(Exception):
 
 
 class DialError(Exception):
-    """There is no connection. The message names every address.
+    """No connection could be established. The message lists every address.
 
     `failures` has the last failure of each address. The most informative ones come first.
     """
@@ -115,19 +115,19 @@ async def dial(
 ) -> tuple[HostPort, _T]:
     """Return the first connection that succeeds, and its address. Raises a DialError if there is none.
 
-    `connect` may raise OSError, TimeoutError, EOFError or PeerError: then `dial` goes on with the other addresses.
-    After any other exception, `dial` ends and raises it. `discard` closes a connection that succeeded too late. No dial
-    is still running when this function returns or raises.
+    `connect` may raise OSError, TimeoutError, EOFError or PeerError, in which case `dial` continues with the other
+    addresses. Any other exception propagates. `discard` closes a connection that succeeded too late. No dial is still
+    running when this function returns or raises.
     """
-    made: list[tuple[HostPort, _T]] = []
+    connections: list[tuple[HostPort, _T]] = []
     failures: dict[HostPort, Failure] = {}
-    news = asyncio.Event()  # Set whenever a dial succeeds or fails.
+    progress = asyncio.Event()  # Set whenever a dial succeeds or fails.
 
     async def attempt(address: HostPort) -> None:
         while True:
             try:
                 async with asyncio.timeout(pace.attempt):
-                    made.append((address, await connect(address)))
+                    connections.append((address, await connect(address)))
                 return
             except (OSError, EOFError, PeerError) as error:  # TimeoutError and ssl.SSLError are OSErrors.
                 failure = failures[address] = failure_of(address, error, pace.attempt)
@@ -135,48 +135,48 @@ async def dial(
                 if pace.retry is None or failure.kind is Kind.CERTIFICATE:
                     return
             finally:
-                news.set()
+                progress.set()
             await asyncio.sleep(pace.retry)
 
-    waiting = deque(dict.fromkeys(addresses))
+    queue = deque(dict.fromkeys(addresses))
     running: dict[HostPort, asyncio.Task[None]] = {}
 
-    async def close_all_but(kept: tuple[HostPort, _T] | None) -> None:
+    async def close_all_but(survivor: tuple[HostPort, _T] | None) -> None:
         for task in running.values():
             task.cancel()
         await asyncio.gather(*running.values(), return_exceptions=True)
-        unused = [each for each in made if each is not kept]
+        unused = [pair for pair in connections if pair is not survivor]
         await asyncio.gather(*map(close, unused), return_exceptions=True)
 
     async def close(unused: tuple[HostPort, _T]) -> None:
-        made.remove(unused)
+        connections.remove(unused)
         async with asyncio.timeout(_DISCARD_SECONDS):
             await discard(unused[1])
 
     try:
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(pace.total):
-                while not made and (waiting or any(not task.done() for task in running.values())):
-                    if waiting:
-                        address = waiting.popleft()
+                while not connections and (queue or any(not task.done() for task in running.values())):
+                    if queue:
+                        address = queue.popleft()
                         running[address] = asyncio.create_task(attempt(address), name=f"dial {address}")
-                    news.clear()
+                    progress.clear()
                     with contextlib.suppress(TimeoutError):
-                        async with asyncio.timeout(pace.interval if waiting else None):
-                            await news.wait()
+                        async with asyncio.timeout(pace.interval if queue else None):
+                            await progress.wait()
                     for task in running.values():
                         if task.done():
                             task.result()  # Re-raise any unexpected exception from `connect`.
-        winner = made[0] if made else None
+        winner = connections[0] if connections else None
         await close_all_but(winner)
     except BaseException:
         await close_all_but(None)  # A cancelled caller does not get the winner either.
         raise
     if winner is None:
-        silent = {
+        timeouts = {
             address: Failure(address, Kind.SILENCE, f"no response within {pace.total:g} s") for address in running
         }
-        raise _error({**silent, **failures}.values())
+        raise _dial_error({**timeouts, **failures}.values())
     return winner
 
 
@@ -201,7 +201,7 @@ def failure_of(address: HostPort, error: Exception, attempt_seconds: float) -> F
             return Failure(address, Kind.NETWORK, str(error) or type(error).__name__)
 
 
-def _error(failures: Collection[Failure]) -> DialError:
+def _dial_error(failures: Collection[Failure]) -> DialError:
     match min((failure.kind for failure in failures), default=None):
         case Kind.CERTIFICATE:
             return Untrusted("no controller can be trusted", failures)

@@ -1,9 +1,9 @@
 """Compares a controller's epoch with the newest one that an agent or client has seen. Pure.
 
-A cluster's epoch rises when the cluster goes on without some of its controllers. A controller with an older epoch was
-left behind, and does not know it yet. If two controllers have epochs with the same number but different tags, they
-belong to two rival clusters. Nothing shows which of them is right, so the agent or client stays with the epoch it
-knows.
+A cluster's epoch increases when the cluster continues without some of its controllers. A controller with an older epoch
+has been left behind, but does not know it yet. If two controllers have epochs with the same number but different tags,
+they belong to rival clusters. There is no way to tell which one is right, so the agent or client stays with the epoch
+it knows.
 """
 
 from __future__ import annotations

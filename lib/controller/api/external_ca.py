@@ -1,6 +1,6 @@
-"""The API's certificate from an outside authority: the request for it, and the checks before it is used.
+"""Creates the request for an API certificate from an external CA, and validates the certificate before it is used.
 
-docs/how-to/certificates.md says which clients get this certificate.
+docs/how-to/certificates.md describes which clients get this certificate.
 """
 
 from __future__ import annotations
@@ -27,12 +27,12 @@ class Unusable(ValueError):
 
 
 class NoRoot(Unusable):
-    """The chain does not end in a certificate that has signed itself."""
+    """The chain does not end in a self-signed certificate."""
 
 
 @dataclass(frozen=True)
 class Chain:
-    """A certificate, and the authorities above it up to `root`, which signed itself."""
+    """A certificate, its intermediate CA certificates (`between`), and the self-signed `root`."""
 
     certificate: x509.Certificate
     between: tuple[x509.Certificate, ...]
@@ -45,61 +45,69 @@ class Chain:
 
 
 def request(names: Iterable[str]) -> tuple[str, str]:
-    """Return a new private key, and the request for its certificate with these addresses and host names."""
+    """Return a new private key and a certificate signing request for these addresses and host names."""
     # Use RSA, because some authorities, such as Vault by default, sign only requests with RSA keys.
     key = rsa.generate_private_key(public_exponent=65537, key_size=2048)
-    wanted = x509.SubjectAlternativeName([_general(name) for name in names])
-    builder = signing.REQUEST.add_extension(wanted, critical=False)
+    alt_names = x509.SubjectAlternativeName([_general_name(name) for name in names])
+    builder = signing.REQUEST.add_extension(alt_names, critical=False)
     return signing.key_pem(key), signing.pem(builder.sign(key, hashes.SHA256()))
 
 
 def chain(certificate: str, authorities: Iterable[str]) -> Chain:
-    """Return the certificate with its authorities, in their order. Raises Unusable.
+    """Build the chain from the certificate up to its root CA. Raises Unusable.
 
-    Each text may hold several certificates, in any order.
+    Each string may hold several certificates, in any order.
     """
-    given = _load(certificate)
-    known = [*given, *(found for text in authorities for found in _load(text))]
-    own = next((c for c in given if not any(o != c and signing.is_issued_by(o, c) for o in given)), None)
-    if own is None:
+    bundle = _load(certificate)
+    candidates = [*bundle, *(ca for text in authorities for ca in _load(text))]
+    leaf = next((c for c in bundle if not any(o != c and signing.is_issued_by(o, c) for o in bundle)), None)
+    if leaf is None:
         raise Unusable("cannot be read")
-    # An authority may come twice, self-signed and cross-signed. Prefer the one that ends the chain.
-    known.sort(key=lambda c: c.issuer != c.subject)
-    path = [own]
+    # A CA may appear twice, self-signed and cross-signed. Prefer the one that ends the chain.
+    candidates.sort(key=lambda c: c.issuer != c.subject)
+    path = [leaf]
     while not signing.is_issued_by(path[-1], path[-1]):
-        above = next((c for c in known if c not in path and signing.is_issued_by(path[-1], c)), None)
-        if above is None:
+        issuer = next((c for c in candidates if c not in path and signing.is_issued_by(path[-1], c)), None)
+        if issuer is None:
             raise NoRoot("does not include its root CA certificate")
-        path.append(above)
+        path.append(issuer)
     if len(path) == 1:
         raise Unusable("is not signed by a CA")
-    return Chain(own, tuple(path[1:-1]), path[-1])
+    return Chain(leaf, tuple(path[1:-1]), path[-1])
 
 
 def check(found: Chain, key: str, now: datetime.datetime) -> None:
-    """Raise Unusable if the certificate is for another key, or if it or an authority is not valid now."""
+    """Raise Unusable if the certificate is for another key, or if any certificate in the chain is not valid now."""
     if serialization.load_pem_private_key(key.encode(), None).public_key() != found.certificate.public_key():
         raise Unusable("does not match the private key")
     clock = f"and the local clock shows {now:%Y-%m-%d %H:%M} UTC"
-    for one in (found.certificate, *found.between, found.root):
-        subject = "" if one is found.certificate else "has a CA certificate that "
-        if now < one.not_valid_before_utc:
-            raise Unusable(f"{subject}is not valid before {one.not_valid_before_utc:%Y-%m-%d %H:%M} UTC, {clock}")
-        if now >= one.not_valid_after_utc:
-            raise Unusable(f"{subject}expired at {one.not_valid_after_utc:%Y-%m-%d %H:%M} UTC, {clock}")
+    for certificate in (found.certificate, *found.between, found.root):
+        subject = "" if certificate is found.certificate else "has a CA certificate that "
+        if now < certificate.not_valid_before_utc:
+            raise Unusable(
+                f"{subject}is not valid before {certificate.not_valid_before_utc:%Y-%m-%d %H:%M} UTC, {clock}"
+            )
+        if now >= certificate.not_valid_after_utc:
+            raise Unusable(f"{subject}expired at {certificate.not_valid_after_utc:%Y-%m-%d %H:%M} UTC, {clock}")
 
 
 def refusal(shown: str, trusted: str) -> str | None:
-    """Return why OpenSSL refuses a server with these certificates and key if it trusts `trusted`, or None."""
+    """Return why OpenSSL would reject a server with the certificates and key in `shown`, or None if it would not.
+
+    `trusted` holds the CA certificates that the client trusts.
+    """
     server = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     client = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     client.check_hostname = False
-    there = ssl.MemoryBIO()
-    back = ssl.MemoryBIO()
+    to_server = ssl.MemoryBIO()
+    to_client = ssl.MemoryBIO()
     try:
         load_chain(server, shown.encode())
         client.load_verify_locations(cadata=trusted)
-        for side in (client.wrap_bio(back, there), server.wrap_bio(there, back, server_side=True)) * 2:
+        for side in (
+            client.wrap_bio(to_client, to_server),
+            server.wrap_bio(to_server, to_client, server_side=True),
+        ) * 2:
             with contextlib.suppress(ssl.SSLWantReadError):
                 side.do_handshake()
     except ssl.SSLError as error:
@@ -108,18 +116,19 @@ def refusal(shown: str, trusted: str) -> str | None:
 
 
 def _load(text: str) -> list[x509.Certificate]:
-    """Return the certificates in PEM, or in PEM that is encoded with base64 once more. Raises Unusable."""
+    """Parse PEM certificates, which may additionally be base64-encoded. Raises Unusable."""
     try:
         data = pem.clean(text).encode() if "-----" in text else base64.b64decode(text)
-        found = x509.load_pem_x509_certificates(data) if text.strip() else []
-        for one in found:
-            _ = one.subject, one.issuer, one.extensions, one.public_key()  # They are parsed at their first use.
+        certificates = x509.load_pem_x509_certificates(data) if text.strip() else []
+        for certificate in certificates:
+            # These fields are parsed lazily, so access them now to detect errors.
+            _ = certificate.subject, certificate.issuer, certificate.extensions, certificate.public_key()
     except Exception as error:  # cryptography's errors have no common base.
         raise Unusable("cannot be read") from error
-    return found
+    return certificates
 
 
-def _general(name: str) -> x509.GeneralName:
+def _general_name(name: str) -> x509.GeneralName:
     try:
         return x509.IPAddress(ipaddress.ip_address(name))
     except ValueError:

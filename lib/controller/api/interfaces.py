@@ -1,10 +1,10 @@
-"""Reads this machine's network interfaces from the kernel, and judges which addresses identify the machine.
+"""Reads this machine's network interfaces from the kernel, and decides which addresses identify the machine.
 
-This module uses netlink. `ip -j addr` gives the same answer, but minimal images lack that program, and a controller
-would start it four times a second. /proc lacks the interfaces' IPv4 addresses, and /sys lacks all addresses.
+This module uses netlink. `ip -j addr` gives the same information, but minimal images lack that program, and a
+controller would start it four times a second. /proc lacks the interfaces' IPv4 addresses, and /sys lacks all addresses.
 
-The charm, controllerd and agents all go by this judgement. Many machines use the same networks for their containers, so
-10.0.3.1 is a different host on each machine. No controller binds or reports such an address.
+The charm, controllerd and agents all rely on this decision. Many machines use the same networks for their containers,
+so 10.0.3.1 is a different host on each machine. A controller never binds or reports such an address.
 """
 
 from __future__ import annotations
@@ -63,15 +63,17 @@ _UP = 0x1
 _NO_CARRIER = (b"\x02", b"\x03")  # The operational states DOWN and LOWERLAYERDOWN.
 # Flags of an address. The lowest bit means "temporary" for IPv6, and "secondary" for IPv4.
 _FLAGS = {0x08: "dadfailed", 0x40: "tentative", 0x20: "deprecated", 0x01: "temporary"}
-_ASK_SECONDS = 2.0
+_TIMEOUT_SECONDS = 2.0
 _MAX_BYTES = 1 << 16
 
 
 @dataclass(frozen=True)
 class Interface:
-    """`addresses` can be dialled now. `passing` says for an IP address why it may move, expire or lead nowhere.
+    """A network interface. `addresses` are the ones that can currently be dialled.
 
-    `bridges` says whom a bridge connects: only guests of this machine, or also other machines. None for no bridge.
+    `passing` maps each transient IP address to the reason why it may move, expire or be unreachable. `bridges` is
+    "guests" for a bridge that connects only this machine's guests, "machines" for one that also connects other
+    machines, and None if the interface is not a bridge.
     """
 
     name: str
@@ -82,12 +84,12 @@ class Interface:
 
     @property
     def is_container_bridge(self) -> bool:
-        """The name counts only if the kernel does not show a bridge."""
+        """Whether this bridge is for local guests only. The name decides only if the kernel reports no bridge."""
         return self.bridges == "guests" if self.bridges else _BRIDGE.fullmatch(self.name) is not None
 
     @property
     def everywhere(self) -> str | None:
-        """Why other machines have this interface's addresses too, None if nothing shows that."""
+        """The reason why other machines have this interface's addresses too, or None if nothing suggests they do."""
         if self.is_container_bridge:
             return "on a bridge inside this machine" if self.bridges else "in a container network"
         return "a virtual router address" if self.is_virtual_router else None
@@ -104,9 +106,9 @@ class _Link(NamedTuple):
 
 
 def current(*, with_down: bool = False) -> tuple[Interface, ...]:
-    """Return the interfaces of this network namespace that are up. Raises OSError if the kernel does not answer."""
+    """Return the interfaces of this network namespace that are up. Raises OSError if the kernel does not respond."""
     with socket.socket(socket.AF_NETLINK, socket.SOCK_RAW | socket.SOCK_CLOEXEC, socket.NETLINK_ROUTE) as netlink:
-        netlink.settimeout(_ASK_SECONDS)
+        netlink.settimeout(_TIMEOUT_SECONDS)
         netlink.bind((0, 0))
         links = list(_dump(netlink, _GETLINK, _LINK.pack(socket.AF_UNSPEC, 0, 0, 0, 0)))
         addresses = list(_dump(netlink, _GETADDR, _ADDRESS.pack(socket.AF_UNSPEC, 0, 0, 0, 0)))
@@ -118,22 +120,22 @@ def parse(
     links: Iterable[bytes], addresses: Iterable[bytes], routes: str = "", *, with_down: bool = False
 ) -> tuple[Interface, ...]:
     """Return the interfaces that these netlink messages and the text of /proc/net/route describe. Pure."""
-    known = [link for message in links if (link := _link(message)).name]
-    own: dict[int, list[tuple[InterfaceAddress, str]]] = {link.number: [] for link in known}
-    for number, address, flag in map(_address, addresses):
-        if address is not None and number in own:
-            own[number].append((address, flag))
-    uplinked = {link.master for link in known if link.kind not in _GUEST_PORTS}
+    parsed_links = [link for message in links if (link := _parse_link(message)).name]
+    addresses_by_link: dict[int, list[tuple[InterfaceAddress, str]]] = {link.number: [] for link in parsed_links}
+    for number, address, flag in map(_parse_address, addresses):
+        if address is not None and number in addresses_by_link:
+            addresses_by_link[number].append((address, flag))
+    uplinked = {link.master for link in parsed_links if link.kind not in _GUEST_PORTS}
     # A container bridge has no route to a gateway, because this machine is its gateway.
     routed = {row[0] for row in map(str.split, routes.splitlines()[1:]) if len(row) > 2 and row[2] != "00000000"}
     return tuple(
-        _interface(link, own[link.number], leads_out=link.number in uplinked or link.name in routed)
-        for link in known
+        _build_interface(link, addresses_by_link[link.number], leads_out=link.number in uplinked or link.name in routed)
+        for link in parsed_links
         if link.is_up or with_down
     )
 
 
-def _interface(link: _Link, flagged: list[tuple[InterfaceAddress, str]], *, leads_out: bool) -> Interface:
+def _build_interface(link: _Link, flagged: list[tuple[InterfaceAddress, str]], *, leads_out: bool) -> Interface:
     down = "" if link.has_carrier else "down"
     return Interface(
         link.name,
@@ -146,15 +148,15 @@ def _interface(link: _Link, flagged: list[tuple[InterfaceAddress, str]], *, lead
 
 def reachable_addresses(interfaces: Iterable[Interface]) -> tuple[str, ...]:
     """Return the addresses at which other machines can dial this one, sorted."""
-    found = {str(a.ip) for i in interfaces if not i.everywhere for a in i.addresses}
-    return tuple(sorted(address for address in found if scopes.can_be_dialled(address)))
+    addresses = {str(a.ip) for i in interfaces if not i.everywhere for a in i.addresses}
+    return tuple(sorted(address for address in addresses if scopes.can_be_dialled(address)))
 
 
 def container_networks(interfaces: Iterable[Interface]) -> tuple[Network, ...]:
     """Return the networks that an agent does not dial: those of the bridges that container managers create.
 
-    A bridge that an operator has named does not count. Its guests may be the controllers, and a dropped address costs
-    more than a wasted attempt.
+    A bridge that an operator has named is not included. Its guests may be the controllers, and dropping an address
+    costs more than a wasted attempt.
     """
     managed = (i for i in interfaces if i.is_container_bridge and _BRIDGE.fullmatch(i.name))
     return tuple(sorted({a.network for i in managed for a in i.addresses}, key=str))
@@ -166,36 +168,36 @@ def _dump(netlink: socket.socket, kind: int, body: bytes) -> Iterator[bytes]:
     while True:
         data = netlink.recv(_MAX_BYTES)
         while len(data) >= _HEADER.size:
-            length, answer, _, _, _ = _HEADER.unpack_from(data)
-            if answer == _DONE:
+            length, message_type, _, _, _ = _HEADER.unpack_from(data)
+            if message_type == _DONE:
                 return
-            if answer == _ERROR:
+            if message_type == _ERROR:
                 (number,) = struct.unpack_from("=i", data, _HEADER.size)
                 raise OSError(-number, os.strerror(-number))
-            if answer in (_NEWLINK, _NEWADDR):
+            if message_type in (_NEWLINK, _NEWADDR):
                 yield data[_HEADER.size : length]
             data = data[_aligned(max(length, _HEADER.size)) :]
 
 
-def _link(message: bytes) -> _Link:
+def _parse_link(message: bytes) -> _Link:
     _, _, number, flags, _ = _LINK.unpack_from(message)
-    found = dict(_attributes(message[_LINK.size :]))
-    kind = dict(_attributes(found.get(_IFLA_LINKINFO, b""))).get(_IFLA_INFO_KIND, b"")
+    attributes = dict(_parse_attributes(message[_LINK.size :]))
+    kind = dict(_parse_attributes(attributes.get(_IFLA_LINKINFO, b""))).get(_IFLA_INFO_KIND, b"")
     return _Link(
         number,
-        found.get(_IFLA_IFNAME, b"").rstrip(b"\0").decode(errors="replace"),
+        attributes.get(_IFLA_IFNAME, b"").rstrip(b"\0").decode(errors="replace"),
         bool(flags & _UP),
-        bool(flags & _UP) and found.get(_IFLA_OPERSTATE) not in _NO_CARRIER,
+        bool(flags & _UP) and attributes.get(_IFLA_OPERSTATE) not in _NO_CARRIER,
         kind.rstrip(b"\0").decode(errors="replace"),
-        int.from_bytes(found.get(_IFLA_MASTER, b""), sys.byteorder),
-        found.get(_IFLA_ADDRESS, b""),
+        int.from_bytes(attributes.get(_IFLA_MASTER, b""), sys.byteorder),
+        attributes.get(_IFLA_ADDRESS, b""),
     )
 
 
-def _address(message: bytes) -> tuple[int, InterfaceAddress | None, str]:
-    """Return the interface's number, the address, and the name of a flag that speaks against it, or ""."""
+def _parse_address(message: bytes) -> tuple[int, InterfaceAddress | None, str]:
+    """Return the interface's index, the address, and the name of a flag that makes the address unsuitable, or ""."""
     family, prefix, flags, _, number = _ADDRESS.unpack_from(message)
-    attributes = dict(_attributes(message[_ADDRESS.size :]))
+    attributes = dict(_parse_attributes(message[_ADDRESS.size :]))
     if _IFA_FLAGS in attributes:  # Prefer the attribute: it has all 32 flag bits, the header only 8.
         (flags,) = struct.unpack("=I", attributes[_IFA_FLAGS])
     # Prefer IFA_LOCAL: on a point-to-point link, IFA_ADDRESS is the address of the other end.
@@ -212,7 +214,7 @@ def _interface_address(packed: bytes, prefix: int) -> InterfaceAddress:
     return ipaddress.ip_interface((ipaddress.ip_address(packed), prefix))
 
 
-def _attributes(data: bytes) -> Iterator[tuple[int, bytes]]:
+def _parse_attributes(data: bytes) -> Iterator[tuple[int, bytes]]:
     while len(data) >= _ATTRIBUTE.size:
         length, kind = _ATTRIBUTE.unpack_from(data)
         if length < _ATTRIBUTE.size:

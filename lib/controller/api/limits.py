@@ -1,6 +1,6 @@
-"""Defines the API server's limits for one connection, for one source of connections, and for all together. Pure.
+"""Defines the API server's limits: per connection, per source of connections, and in total. Pure.
 
-The modules `server`, `session` and `stream` of `controller.apiserver` enforce these limits.
+The `server`, `session` and `stream` modules of `controller.apiserver` enforce them.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ _IPV6_PREFIX = 64
 
 @dataclass(frozen=True)
 class Limits:
-    """The server's limits. Above a limit, the server refuses a connection or request at once instead of queueing it."""
+    """The server's limits. A connection or request that exceeds one is rejected immediately instead of being queued."""
 
     connections: int = 4000
     unauthenticated: int = 512  # Connections that have not logged in.

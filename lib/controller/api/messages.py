@@ -1,7 +1,7 @@
 """Encodes and decodes the API's messages, in Juju's format. Pure.
 
-Each websocket message is one JSON object: a request, which calls a method of a facade, or a response, which has the
-number of its request. Both sides ignore unknown fields, so either side can be newer.
+Each websocket message is one JSON object: a request, which calls a method of a facade, or a response, which carries its
+request's id. Both sides ignore unknown fields, so either side can be newer.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ MAX_BYTES_BEFORE_LOGIN = 64 * 1024
 MAX_BYTES = 1024 * 1024
 MAX_ENTITIES = 200
 
-# The API uses the protocol of this version of Juju. Juju's clients refuse a controller with another major version.
+# The API uses the protocol of this version of Juju. Juju's clients reject a controller with another major version.
 SERVER_VERSION = "3.6.0"
 
 # Juju's error codes. A client's reaction depends on the code alone.
@@ -33,23 +33,23 @@ TRY_AGAIN = "try again"
 QUOTA_EXCEEDED = "quota limit exceeded"
 STOPPED = "stopped"
 REDIRECT = "redirection required"
-# An error code of our own: the agent or client has seen a newer epoch of the cluster than this controller has.
+# Not a Juju code: the agent or client has seen a newer epoch of the cluster than this controller has.
 SUPERSEDED = "superseded"
 # An error with the code TRY_AGAIN has this key in its info if the cluster has no quorum. The value is the remedy.
 NO_QUORUM = "no-quorum"
 
 _T = TypeVar("_T")
 
-# The reason with which a controller closes an agent's connection to even out the load. An address follows.
+# The close reason that a controller sends to an agent to rebalance the load. It is followed by an address.
 MOVE_TO = "another controller has fewer agents: move to "
 
 
 class RequestFailed(Exception):
-    """A request has no result. This is the base class of all errors that a request can raise."""
+    """Base class for all errors that a request can raise."""
 
 
 class RPCError(RequestFailed):
-    """The answer to a request is an error. `code` is one of the codes above, or "" if there is none."""
+    """An error response to a request. `code` is one of the codes above, or "" if there is none."""
 
     def __init__(self, message: str, code: str = "", info: dict[str, Any] | None = None) -> None:
         super().__init__(message)
@@ -58,7 +58,7 @@ class RPCError(RequestFailed):
 
 
 class BadMessage(RequestFailed, ValueError):
-    """The received data is no valid message. `request_id` is the message's number, or 0 if that is unknown."""
+    """The received data is not a valid message. `request_id` is the message's id, or 0 if that is unknown."""
 
     def __init__(self, message: str, request_id: int = 0) -> None:
         super().__init__(message)
@@ -77,7 +77,7 @@ class Request(msgspec.Struct, frozen=True, rename="kebab", omit_defaults=True, k
 
 
 class Response(msgspec.Struct, frozen=True, rename="kebab", omit_defaults=True, kw_only=True):
-    """The answer to one request. Even an error has `response`, set to {}, because python-libjuju requires the field."""
+    """The response to a request. Even an error has `response`, set to {}, because python-libjuju requires it."""
 
     request_id: int
     response: msgspec.Raw = msgspec.Raw(b"")
@@ -86,7 +86,7 @@ class Response(msgspec.Struct, frozen=True, rename="kebab", omit_defaults=True, 
     error_info: dict[str, Any] | None = None
 
 
-class _Numbered(msgspec.Struct, frozen=True, rename="kebab"):
+class _RequestIdOnly(msgspec.Struct, frozen=True, rename="kebab"):
     request_id: int = 0
 
 
@@ -95,7 +95,7 @@ Servers = tuple[tuple[HostPort, ...], ...]
 
 
 class LoginParams(msgspec.Struct, frozen=True, rename="kebab", omit_defaults=True, kw_only=True):
-    """A login. Agents send the `nonce` from agent.conf. Our agents and clients also send the newest epoch they know."""
+    """A login request. Agents send agent.conf's `nonce`. Our agents and clients also send their newest epoch."""
 
     auth_tag: str | None = None
     credentials: str | None = None
@@ -116,7 +116,7 @@ class UserInfo(msgspec.Struct, frozen=True, rename="kebab", kw_only=True):
 
 
 class LoginResult(msgspec.Struct, frozen=True, rename="kebab", omit_defaults=True, kw_only=True):
-    """The answer to a login. For later connections, dial the `servers` and trust the authorities in `ca_cert`."""
+    """The login response. For later connections, dial the `servers` and trust the CA certificates in `ca_cert`."""
 
     controller_tag: str
     server_version: str
@@ -131,7 +131,7 @@ class LoginResult(msgspec.Struct, frozen=True, rename="kebab", omit_defaults=Tru
 
 
 class Fault(msgspec.Struct, frozen=True, omit_defaults=True):
-    """The error of one entity, inside a result for several entities."""
+    """The error for one entity, within a result for several entities."""
 
     message: str
     code: str = ""
@@ -145,8 +145,8 @@ class Entity(msgspec.Struct, frozen=True):
     tag: str
 
 
-# Limit the entities in one request, because the answer about an entity is much longer than its tag. Otherwise a request
-# of 1 MiB could cause an answer of 100 MiB.
+# Limit the number of entities in a request, because an entity's result is much longer than its tag. Otherwise a 1 MiB
+# request could produce a 100 MiB response.
 SomeEntities = Annotated[tuple[Entity, ...], msgspec.Meta(max_length=MAX_ENTITIES)]
 
 
@@ -169,7 +169,7 @@ class ErrorResults(msgspec.Struct, frozen=True):
 
 
 class NotifyWatchResult(msgspec.Struct, frozen=True, omit_defaults=True):
-    """The new watcher's id. The watcher reports only changes after this answer, so read the current state next."""
+    """The new watcher's id. The watcher reports only changes after this response, so read the current state next."""
 
     NotifyWatcherId: str
     error: Fault | None = None
@@ -180,7 +180,7 @@ class HostPortsResult(msgspec.Struct, frozen=True):
 
 
 class BytesResult(msgspec.Struct, frozen=True):
-    """The answer to Machiner.CACert: the authorities that sign the controllers' certificates, in PEM."""
+    """The result of Machiner.CACert: the CA certificates that sign the controllers' certificates, as PEM."""
 
     result: bytes = b""
 
@@ -207,14 +207,14 @@ class RegisterParams(msgspec.Struct, frozen=True, kw_only=True):
 def decode_request(data: str | bytes) -> Request:
     """Return the request in one websocket message. Raises BadMessage."""
     try:
-        found = decoding.from_json(data, Request)
+        request = decoding.from_json(data, Request)
     except msgspec.DecodeError as error:
-        raise BadMessage(f"invalid request: {error}", _number(data)) from None
-    if found.request_id < 1:
-        raise BadMessage(f"request-id is {found.request_id}; it must be 1 or more")
-    if not found.type or not found.request:
-        raise BadMessage("a request must have a type and a request", found.request_id)
-    return found
+        raise BadMessage(f"invalid request: {error}", _request_id_of(data)) from None
+    if request.request_id < 1:
+        raise BadMessage(f"request-id is {request.request_id}; it must be 1 or more")
+    if not request.type or not request.request:
+        raise BadMessage("a request must have a type and a request", request.request_id)
+    return request
 
 
 def decode_response(data: str | bytes) -> Response:
@@ -264,8 +264,8 @@ def decode_result(found: Response, kind: type[_T]) -> _T:
         raise BadMessage(f"the response is not a {kind.__name__}: {error}", found.request_id) from None
 
 
-def _number(data: str | bytes) -> int:
+def _request_id_of(data: str | bytes) -> int:
     try:
-        return max(0, decoding.from_json(data, _Numbered).request_id)
+        return max(0, decoding.from_json(data, _RequestIdOnly).request_id)
     except msgspec.DecodeError:
         return 0

@@ -2,7 +2,7 @@
 
 People choose passwords that can be guessed, so each guess must cost memory and time. The hash is scrypt: argon2 would
 add a compiled dependency to the charm. An agent's secret has 128 random bits and cannot be guessed. A single SHA-256 is
-enough to hide it from readers of the database, and is fast enough for two thousand agents that log in at once.
+enough to hide it from readers of the database, and is fast enough for two thousand agents that log in simultaneously.
 """
 
 from __future__ import annotations
@@ -46,7 +46,7 @@ def hashed(password: str) -> str:
 
 
 def matches(password: str, kept: str | None) -> bool:
-    """Return whether `password` matches the hash `kept`. If the user is unknown (None), take just as long."""
+    """Return whether `password` matches the hash `kept`. For an unknown user (None), take just as long."""
     if len(password) > _MAX_CHARACTERS:
         return False
     if kept is None:

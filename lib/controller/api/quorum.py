@@ -1,4 +1,4 @@
-"""Ends a query early if the controller's status says that the cluster has no quorum: then no answer can come.
+"""Fails a query early if the controller's status shows that the cluster has no quorum and so cannot respond.
 
 Without this module, a login or a command would wait for a leader until its deadline. The status also names the remedy.
 """
@@ -39,26 +39,26 @@ async def require(status: AskStatus) -> None:
 
 
 async def answer(query: Awaitable[_T], status: AskStatus, *, changes: bool = False) -> _T:
-    """Return the result of a query, or raise NoQuorum as soon as it is clear that the database cannot answer.
+    """Return the result of a query, or raise NoQuorum as soon as it is clear that the database cannot respond.
 
     If `changes` is true, the query is a write. Then raise Indefinite instead, because the write may have happened.
     """
     loop = asyncio.get_running_loop()
-    latest = loop.time() + _ELECTION_SECONDS
-    asked = asyncio.ensure_future(query)
+    election_deadline = loop.time() + _ELECTION_SECONDS
+    task = asyncio.ensure_future(query)
     try:
-        while not (await asyncio.wait([asked], timeout=_POLL_SECONDS))[0]:
+        while not (await asyncio.wait([task], timeout=_POLL_SECONDS))[0]:
             await require(status)
-            if loop.time() >= latest and (remedy := remedy_in(await status())):
+            if loop.time() >= election_deadline and (remedy := remedy_in(await status())):
                 raise NoQuorum(remedy)
-        return asked.result()
+        return task.result()
     except NoQuorum as error:
         if changes:
             raise errors.Indefinite(str(error)) from error
         raise
     finally:
-        asked.cancel()
-        await asyncio.gather(asked, return_exceptions=True)
+        task.cancel()
+        await asyncio.gather(task, return_exceptions=True)
 
 
 def remedy_in(status: Status) -> str | None:

@@ -1,7 +1,7 @@
-"""Renders and parses the registration string: one line with all that a client needs for its first login. Pure.
+"""Renders and parses the registration string, which holds everything a client needs for its first login. Pure.
 
-The string has a one-time secret, with which the client sets the user's password. The format is JSON in base64,
-compressed because it includes a certificate. The first characters name the version of the format.
+The string is a single line. It contains a one-time secret that lets the client set the user's password. The format is
+base64-encoded JSON, compressed because it includes a certificate. A prefix identifies the version of the format.
 """
 
 from __future__ import annotations
@@ -14,13 +14,13 @@ import msgspec
 
 from dbaccessor.support import decoding
 
-_FORM = "hac1_"
+_PREFIX = "hac1_"
 _MAX_CHARACTERS = 64 * 1024
 _MAX_BYTES = 1 << 20
 
 
 class BadRegistration(ValueError):
-    """The text is no valid registration string. The message says why, and what to do."""
+    """The text is not a valid registration string. The message gives the reason and the remedy."""
 
 
 class _Incomplete(BadRegistration):
@@ -28,7 +28,7 @@ class _Incomplete(BadRegistration):
 
 
 class Registration(msgspec.Struct, frozen=True, rename="kebab", kw_only=True):
-    """The content of a registration string. Each address is host:port. `ca_cert` has the authorities to trust."""
+    """The content of a registration string. Each address is host:port. `ca_cert` holds the CA certificates."""
 
     user: str
     secret: str
@@ -40,13 +40,14 @@ class Registration(msgspec.Struct, frozen=True, rename="kebab", kw_only=True):
 
 def render(registration: Registration) -> str:
     packed = zlib.compress(msgspec.json.encode(registration), 9)
-    return _FORM + base64.urlsafe_b64encode(packed).decode().rstrip("=")
+    return _PREFIX + base64.urlsafe_b64encode(packed).decode().rstrip("=")
 
 
 def find(lines: Iterable[str]) -> str:
-    """Take the string from these lines, and no line after it. It may be wrapped, or quoted as in a mail.
+    """Extract the registration string from `lines`, without consuming any line after it.
 
-    Blank lines and comments are skipped. If the lines have no valid string, `parse` refuses the result.
+    The string may be wrapped, or quoted as in an email. Blank lines and comments are skipped. If the lines contain no
+    valid string, `parse` rejects the result.
     """
     text = ""
     for line in lines:
@@ -66,14 +67,14 @@ def find(lines: Iterable[str]) -> str:
 def parse(text: str) -> Registration:
     """Return the content of a registration string. Ignores spaces and line breaks. Raises BadRegistration."""
     packed = "".join(text.split())
-    if not packed.startswith(_FORM):
-        form = packed.partition("_")[0]
-        if form.startswith("hac") and form[3:].isdigit():
+    if not packed.startswith(_PREFIX):
+        prefix = packed.partition("_")[0]
+        if prefix.startswith("hac") and prefix[3:].isdigit():
             raise BadRegistration("the registration string requires a newer version of hactl: upgrade hactl")
-        raise BadRegistration(f"invalid registration string: it must begin with {_FORM}")
+        raise BadRegistration(f"invalid registration string: it must begin with {_PREFIX}")
     if len(packed) > _MAX_CHARACTERS:
         raise BadRegistration("invalid registration string: it is too long")
-    body = packed.removeprefix(_FORM)
+    body = packed.removeprefix(_PREFIX)
     try:
         unpacker = zlib.decompressobj()
         data = unpacker.decompress(base64.urlsafe_b64decode(body + "=" * (-len(body) % 4)), _MAX_BYTES)

@@ -1,4 +1,4 @@
-"""Tells how far an address reaches (its scope), and sorts addresses for a purpose. Pure.
+"""Determines an address's scope, meaning how far it reaches, and sorts addresses for a purpose. Pure.
 
 The names of the scopes are Juju's. An address is numeric or a host name. ::ffff:10.0.0.1 counts as 10.0.0.1, and a zone
 (fe80::1%eth0) does not affect the scope. Python's own `is_private` and `is_global` are not used, because they do not
@@ -18,7 +18,7 @@ IPAddress = ipaddress.IPv4Address | ipaddress.IPv6Address
 
 
 class Scope(enum.StrEnum):
-    """How far an address reaches, in Juju's words."""
+    """How far an address reaches, in Juju's terms."""
 
     PUBLIC = "public"
     LOCAL_CLOUD = "local-cloud"
@@ -107,7 +107,7 @@ def scope_of(value: str) -> Scope:
 
 
 def can_be_dialled(value: str) -> bool:
-    """Return whether other machines can dial this address. The answer is always yes for a host name."""
+    """Return whether other machines can dial this address. This is always true for a host name."""
     if parse(value) is None:
         return bool(value)
     return scope_of(value) in (Scope.LOCAL_CLOUD, Scope.LOCAL_FAN, Scope.PUBLIC)

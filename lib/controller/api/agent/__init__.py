@@ -1,1 +1,1 @@
-"""Agent.conf, the caller that dials and logs in, and the updater of the addresses."""
+"""The agent's side of the API: agent.conf, the caller that dials and logs in, and the address updater."""

@@ -1,10 +1,11 @@
-"""Parses and changes the text of agent.conf, format 2.0. Pure.
+"""Parses and edits the text of agent.conf, format 2.0. Pure.
 
-The format is Juju's, and this module knows only some of its keys. So a change replaces only the lines of the keys that
-change, and keeps all other bytes.
+The format is Juju's, and this module only knows some of its keys. An edit therefore replaces only the lines of the
+affected keys, and preserves all other bytes.
 
-Juju's format has no keys for two facts, so they are in the map `values`: the newest epoch that the agent has seen, and
-which addresses belong to the same controller. The agent needs this grouping to dial all controllers equally often.
+Juju's format has no keys for two things, so they are stored in the `values` map: the newest epoch that the agent has
+seen, and which addresses belong to the same controller. The agent needs this grouping to dial all controllers equally
+often.
 """
 
 from __future__ import annotations
@@ -28,10 +29,10 @@ FORMAT = (2, 0)
 GROUPS = "api-address-groups"
 EPOCH = "controller-epoch"
 
-# What an operator does if an agent cannot use its file. `new_file_for` replaces NUMBER by the machine's number.
+# The remedy when an agent cannot use its file. `new_file_for` replaces NUMBER with the machine's number.
 ENROL = "run `hactl enrol-machine NUMBER` on a controller and save its output as this machine's agent.conf"
 
-_TEXTS = ("tag", "controller", "model", "nonce", "cacert", "apipassword", "oldpassword")
+_STRING_KEYS = ("tag", "controller", "model", "nonce", "cacert", "apipassword", "oldpassword")
 _FIRST_LINE = re.compile(r"# format (\d+)\.(\d+)[ \t]*\r?(?:\n|\Z)")
 _TAG = re.compile(r"(?:machine|controller|model|unit|application)-[A-Za-z0-9][A-Za-z0-9/-]*")
 
@@ -42,7 +43,7 @@ class BadAgentConf(Exception):
 
 @dataclass(frozen=True)
 class AgentConf:
-    """One agent.conf. `text` is the whole file. The other fields have the values of its keys, "" for a missing key."""
+    """A parsed agent.conf. `text` is the whole file. The other fields hold its values, with "" for a missing key."""
 
     text: str = field(repr=False)
     apiaddresses: tuple[HostPort, ...]
@@ -73,14 +74,14 @@ class AgentConf:
 
 def parse(text: str) -> AgentConf:
     """Parse the text of an agent.conf. Raises BadAgentConf."""
-    return _read(text, _entries(text))
+    return _from_entries(text, _entries(text))
 
 
-def _read(text: str, entries: Mapping[str, _Entry]) -> AgentConf:
-    texts = {key: _text(entries[key].value, key) if key in entries else "" for key in _TEXTS}
-    found = _items(entries, "values", yaml.MappingNode, "mapping of keys to values")
-    values = {_text(name, "values"): _text(value, "values") for name, value in found}
-    conf = AgentConf(text, _addresses(entries), values, entries, **texts)
+def _from_entries(text: str, entries: Mapping[str, _Entry]) -> AgentConf:
+    strings = {key: _scalar_text(entries[key].value, key) if key in entries else "" for key in _STRING_KEYS}
+    pairs = _collection_items(entries, "values", yaml.MappingNode, "mapping of keys to values")
+    values = {_scalar_text(name, "values"): _scalar_text(value, "values") for name, value in pairs}
+    conf = AgentConf(text, _parse_addresses(entries), values, entries, **strings)
     if not conf.tag:
         raise BadAgentConf("missing tag: the file does not identify an agent")
     for key, tag in (("tag", conf.tag), ("controller", conf.controller), ("model", conf.model)):
@@ -108,7 +109,7 @@ def new(
 
 
 def new_file_for(conf: AgentConf) -> str:
-    """Return what an operator has to do to give this agent a new agent.conf."""
+    """Return instructions for the operator on how to give this agent a new agent.conf."""
     number = conf.tag.removeprefix("machine-")
     if number == conf.tag:
         return f"give {conf.tag} a new {FILE_NAME}"
@@ -122,22 +123,22 @@ def with_servers(conf: AgentConf, controllers: Iterable[Sequence[HostPort]]) -> 
     `controllers` has one sequence of addresses for each controller. If two controllers have the same address, for
     example on a bridge, only the first of them keeps it. Raises BadAgentConf if there is no address.
     """
-    groups = _without_repeats(controllers)
+    groups = _deduplicate(controllers)
     if not groups:
         raise BadAgentConf(f"the new controller list for {conf.tag} has no addresses; keeping the old list")
     if has_servers(conf, groups):
         return conf
     sizes = ",".join(str(len(group)) for group in groups)
     addresses = [str(address) for group in groups for address in group]
-    return _changed(conf, {"apiaddresses": addresses, "values": {**conf.values, GROUPS: sizes}})
+    return _with_changes(conf, {"apiaddresses": addresses, "values": {**conf.values, GROUPS: sizes}})
 
 
 def has_servers(conf: AgentConf, controllers: Iterable[Sequence[HostPort]]) -> bool:
     """Return whether the file has exactly these controllers with these addresses, in any order."""
-    return frozenset(map(frozenset, _without_repeats(controllers))) == frozenset(map(frozenset, conf.controllers))
+    return frozenset(map(frozenset, _deduplicate(controllers))) == frozenset(map(frozenset, conf.controllers))
 
 
-def _without_repeats(controllers: Iterable[Sequence[HostPort]]) -> tuple[tuple[HostPort, ...], ...]:
+def _deduplicate(controllers: Iterable[Sequence[HostPort]]) -> tuple[tuple[HostPort, ...], ...]:
     owners: dict[HostPort, int] = {}
     for number, group in enumerate(controllers):
         for address in group:
@@ -146,32 +147,32 @@ def _without_repeats(controllers: Iterable[Sequence[HostPort]]) -> tuple[tuple[H
 
 
 def with_passwords(conf: AgentConf, password: str, old: str) -> AgentConf:
-    """Return `conf` with both passwords set. The agent falls back to `old` if `password` is refused."""
+    """Return `conf` with both passwords set. The agent falls back to `old` if `password` is rejected."""
     if (conf.apipassword, conf.oldpassword) == (password, old):
         return conf
-    return _changed(conf, {"apipassword": password, "oldpassword": old})
+    return _with_changes(conf, {"apipassword": password, "oldpassword": old})
 
 
 def with_epoch(conf: AgentConf, newest: Epoch) -> AgentConf:
     if conf.epoch == newest:
         return conf
-    return _changed(conf, {"values": {**conf.values, EPOCH: epoch.text_of(newest)}})
+    return _with_changes(conf, {"values": {**conf.values, EPOCH: epoch.text_of(newest)}})
 
 
 def with_authorities(conf: AgentConf, cacert: str) -> AgentConf:
-    """Return the file with these authorities: the agent trusts no others. Raises BadAgentConf if `cacert` is empty."""
+    """Return `conf` trusting only these CA certificates. Raises BadAgentConf if `cacert` is empty."""
     if not cacert.strip():
         raise BadAgentConf(f"the new CA certificate list for {conf.tag} is empty; keeping the old certificates")
     if conf.cacert.strip() == cacert.strip():
         return conf
-    return _changed(conf, {"cacert": cacert})
+    return _with_changes(conf, {"cacert": cacert})
 
 
-# PyYAML's C loader is ten times as fast as its Python loader, but crashes on deeply nested input. So the Python loader
-# parses the file from disk, and the C loader only parses the edited text in `_changed`. Fall back to the Python classes
-# if PyYAML was built without its C code.
-_QUICK_LOADER = getattr(yaml, "CSafeLoader", yaml.SafeLoader)
-_QUICK_DUMPER = getattr(yaml, "CSafeDumper", yaml.SafeDumper)
+# PyYAML's C loader is ten times as fast as its Python loader, but crashes on deeply nested input. The Python loader
+# therefore parses the file from disk, and the C loader only parses the edited text in `_with_changes`. Fall back to the
+# Python classes if PyYAML was built without its C code.
+_FAST_LOADER = getattr(yaml, "CSafeLoader", yaml.SafeLoader)
+_FAST_DUMPER = getattr(yaml, "CSafeDumper", yaml.SafeDumper)
 
 
 @dataclass(frozen=True)
@@ -184,14 +185,14 @@ class _Entry:
 
 
 def _entries(text: str, loader: Any = yaml.SafeLoader) -> dict[str, _Entry]:
-    first = _FIRST_LINE.match(text)
-    if first is None:
+    header = _FIRST_LINE.match(text)
+    if header is None:
         raise BadAgentConf("the first line is not `# format 2.0`")
-    version = (int(first[1]), int(first[2]))
+    version = (int(header[1]), int(header[2]))
     if version > FORMAT:
-        raise BadAgentConf(f"format {first[1]}.{first[2]} is newer than the supported format 2.0: upgrade agentd")
+        raise BadAgentConf(f"format {header[1]}.{header[2]} is newer than the supported format 2.0: upgrade agentd")
     if version < FORMAT:
-        raise BadAgentConf(f"format {first[1]}.{first[2]} is older than the supported format 2.0")
+        raise BadAgentConf(f"format {header[1]}.{header[2]} is older than the supported format 2.0")
     root = _compose(text, loader)
     if not isinstance(root, yaml.MappingNode) or root.flow_style:
         raise BadAgentConf("expected a mapping with one key per line")
@@ -216,37 +217,39 @@ def _compose(text: str, loader: Any) -> yaml.Node | None:
 
 
 def _without_trailing_comments(lines: str) -> str:
-    kept = lines.splitlines(keepends=True)
-    while len(kept) > 1 and (not kept[-1].strip() or kept[-1].startswith(("#", "..."))):
-        kept.pop()
-    return "".join(kept)
+    remaining = lines.splitlines(keepends=True)
+    while len(remaining) > 1 and (not remaining[-1].strip() or remaining[-1].startswith(("#", "..."))):
+        remaining.pop()
+    return "".join(remaining)
 
 
-def _text(node: yaml.Node, key: str) -> str:
+def _scalar_text(node: yaml.Node, key: str) -> str:
     """Return a scalar's text as it is in the file, because YAML would turn a password of digits into a number."""
     if not isinstance(node, yaml.ScalarNode):
         raise BadAgentConf(f"{key} is not a string")
     return "" if node.tag == "tag:yaml.org,2002:null" else str(node.value)
 
 
-def _items(entries: Mapping[str, _Entry], key: str, kind: type[yaml.CollectionNode], what: str) -> list[Any]:
+def _collection_items(
+    entries: Mapping[str, _Entry], key: str, kind: type[yaml.CollectionNode], description: str
+) -> list[Any]:
     node = entries[key].value if key in entries else None
-    if node is None or (isinstance(node, yaml.ScalarNode) and not _text(node, key)):
+    if node is None or (isinstance(node, yaml.ScalarNode) and not _scalar_text(node, key)):
         return []
     if not isinstance(node, kind):
-        raise BadAgentConf(f"{key} is not a {what}")
+        raise BadAgentConf(f"{key} is not a {description}")
     return list(node.value)
 
 
-def _addresses(entries: Mapping[str, _Entry]) -> tuple[HostPort, ...]:
-    found = _items(entries, "apiaddresses", yaml.SequenceNode, "list")
+def _parse_addresses(entries: Mapping[str, _Entry]) -> tuple[HostPort, ...]:
+    items = _collection_items(entries, "apiaddresses", yaml.SequenceNode, "list")
     try:
-        return tuple(dict.fromkeys(scopes.host_port(_text(item, "apiaddresses")) for item in found))
+        return tuple(dict.fromkeys(scopes.host_port(_scalar_text(item, "apiaddresses")) for item in items))
     except ValueError as error:
         raise BadAgentConf(f"apiaddresses: {error}") from error
 
 
-def _changed(conf: AgentConf, changes: Mapping[str, Any]) -> AgentConf:
+def _with_changes(conf: AgentConf, changes: Mapping[str, Any]) -> AgentConf:
     """Replace the lines of these keys, or add them at the end. Raises BadAgentConf if another key would change too."""
     text = conf.text
     before = conf._entries
@@ -262,36 +265,36 @@ def _changed(conf: AgentConf, changes: Mapping[str, Any]) -> AgentConf:
         text = text[: before[key].start] + lines[key] + text[before[key].end :]
     after: Mapping[str, _Entry] = {}
     with contextlib.suppress(BadAgentConf):  # The new text may be invalid: an alias may have lost its anchor.
-        after = _entries(text, _QUICK_LOADER)
-    if not _holds(after, before, "".join(lines.values())):
+        after = _entries(text, _FAST_LOADER)
+    if not _is_exact_edit(after, before, "".join(lines.values())):
         raise BadAgentConf(
             f"cannot change {', '.join(changes)} without affecting other keys: remove the YAML aliases from the file"
         )
-    return _read(text, after)
+    return _from_entries(text, after)
 
 
-def _holds(after: Mapping[str, _Entry], before: Mapping[str, _Entry], changes: str) -> bool:
+def _is_exact_edit(after: Mapping[str, _Entry], before: Mapping[str, _Entry], changes: str) -> bool:
     """Return whether `after` equals `before` with `changes` (lines of YAML) applied, and differs in nothing else."""
-    changed = _entries(f"# format 2.0\n{changes}", _QUICK_LOADER)
-    wanted = {key: entry.value for key, entry in (*before.items(), *changed.items())}
-    return list(after) == list(wanted) and all(_equal(after[key].value, wanted[key]) for key in wanted)
+    changed_entries = _entries(f"# format 2.0\n{changes}", _FAST_LOADER)
+    expected = {key: entry.value for key, entry in (*before.items(), *changed_entries.items())}
+    return list(after) == list(expected) and all(_nodes_equal(after[key].value, expected[key]) for key in expected)
 
 
-def _equal(one: yaml.Node, other: yaml.Node) -> bool:
+def _nodes_equal(one: yaml.Node, other: yaml.Node) -> bool:
     if isinstance(one, yaml.ScalarNode) and isinstance(other, yaml.ScalarNode):
         return (one.tag, one.value) == (other.tag, other.value)
-    return yaml.serialize(one, Dumper=_QUICK_DUMPER) == yaml.serialize(other, Dumper=_QUICK_DUMPER)
+    return yaml.serialize(one, Dumper=_FAST_DUMPER) == yaml.serialize(other, Dumper=_FAST_DUMPER)
 
 
-class _Dumper(_QUICK_DUMPER):  # type: ignore[misc,valid-type]
-    """Quotes every string, so that no YAML reader takes it for a number or a date."""
+class _Dumper(_FAST_DUMPER):  # type: ignore[misc,valid-type]
+    """Quotes every string, so that no YAML reader mistakes it for a number or a date."""
 
 
-def _quoted(dumper: yaml.SafeDumper, text: str) -> yaml.ScalarNode:
+def _represent_quoted(dumper: yaml.SafeDumper, text: str) -> yaml.ScalarNode:
     return dumper.represent_scalar("tag:yaml.org,2002:str", text, style="|" if "\n" in text else '"')
 
 
-_Dumper.add_representer(str, _quoted)
+_Dumper.add_representer(str, _represent_quoted)
 
 
 def _dump(key: str, value: Any) -> str:

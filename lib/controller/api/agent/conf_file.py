@@ -1,11 +1,11 @@
-"""Reads agent.conf, and replaces it as a whole, under a lock.
+"""Reads agent.conf, and replaces it atomically under a lock.
 
 Other processes can write the file too. So `update` first locks agent.conf.lock, and then reads and changes the file's
 current content.
 
-Some machine images write the initial agent.conf again at a reboot, which undoes all later changes. So agentd keeps a
-backup of the content with which it last logged in. If agent.conf fails and the backup works, the backup replaces it, so
-the backup must also get the addresses and authorities that come after the login.
+Some machine images rewrite the initial agent.conf on reboot, which undoes all later changes. agentd therefore keeps a
+backup of the content that it last logged in with. If agent.conf fails and the backup works, the backup replaces it, so
+addresses and CA certificates that arrive after the login must be written to the backup too.
 """
 
 from __future__ import annotations
@@ -35,7 +35,7 @@ class AgentConfFile:
     def __init__(self, path: Path) -> None:
         self.path = path
         # The last parse is cached, because parsing is slow and each address change reads the file several times.
-        self._last: AgentConf | None = None
+        self._cached: AgentConf | None = None
 
     def read(self) -> AgentConf:
         try:
@@ -46,20 +46,20 @@ class AgentConfFile:
             raise BadAgentConf(f"{self.path} does not exist: {ENROL}") from None
         except OSError as error:
             raise BadAgentConf(f"{self.path} cannot be read: {error.strerror}") from error
-        last = self._last
+        conf = self._cached
         try:
-            if last is None or last.text != text:
-                last = self._last = agent_conf.parse(text)
-            return last
+            if conf is None or conf.text != text:
+                conf = self._cached = agent_conf.parse(text)
+            return conf
         except BadAgentConf as error:
             raise BadAgentConf(f"{self.path}: {error}") from error
 
     def last_good(self) -> AgentConf | None:
         """Return the backup of the last agent.conf that worked (see `keep`), or None if it cannot be read."""
-        copy = AgentConfFile(self._copy)
-        copy._last = self._last  # Usually both files have the same text, and then the copy is not parsed.
+        backup_file = AgentConfFile(self._backup_path)
+        backup_file._cached = self._cached  # The texts usually match, which saves parsing the backup.
         try:
-            return copy.read()
+            return backup_file.read()
         except BadAgentConf:
             return None
 
@@ -68,22 +68,22 @@ class AgentConfFile:
         try:
             with self._lock(5.0):
                 content = self.read().text.encode()
-                if not self._copy.is_file() or self._copy.read_bytes() != content:
-                    self._replace(self._copy, content)
+                if not self._backup_path.is_file() or self._backup_path.read_bytes() != content:
+                    self._replace(self._backup_path, content)
         except (BadAgentConf, OSError) as error:
-            log.warning("cannot copy %s to %s: %s", self.path, self._copy.name, error)
+            log.warning("cannot copy %s to %s: %s", self.path, self._backup_path.name, error)
 
     @property
-    def _copy(self) -> Path:
+    def _backup_path(self) -> Path:
         return self.path.with_name(f"{self.path.name}.last-good")
 
     def update(
         self, change: Callable[[AgentConf], AgentConf], *, with_backup: bool = False, limit_seconds: float = 5.0
     ) -> tuple[AgentConf, bool]:
-        """Replace the content by `change(content)`. Return the result, and whether it differs. Raises BadAgentConf.
+        """Replace the content with `change(content)`. Return the result and whether it changed. Raises BadAgentConf.
 
-        `with_backup` first makes the same change to the backup. A copy of the file would not do: its password may have
-        been reverted since the login.
+        With `with_backup`, the same change is first applied to the backup. Simply copying the file would be wrong,
+        because its password may have been reverted since the login.
         """
         with self._lock(limit_seconds):
             before = self.read()
@@ -98,19 +98,19 @@ class AgentConfFile:
                 self._replace(self.path.resolve(), after.text.encode())  # For a symbolic link, replace its target.
             except OSError as error:
                 raise BadAgentConf(f"{self.path} cannot be written: {error.strerror}") from error
-            self._last = after
+            self._cached = after
             return after, True
 
     def _change_backup(self, before: AgentConf, change: Callable[[AgentConf], AgentConf]) -> None:
         try:
             if (after := change(before)).text != before.text:
-                self._replace(self._copy, after.text.encode())
+                self._replace(self._backup_path, after.text.encode())
         except (BadAgentConf, OSError) as error:
-            log.warning("cannot update %s: %s", self._copy, error)
+            log.warning("cannot update %s: %s", self._backup_path, error)
 
     @contextlib.contextmanager
     def _lock(self, limit_seconds: float) -> Iterator[None]:
-        """Hold the lock. The kernel releases it when its holder ends, so a leftover lock file does not block."""
+        """Hold the lock. The kernel releases it when its holder exits, so a leftover lock file does not block."""
         path = self.path.with_name(f"{self.path.name}.lock")
         lock = filelock.FileLock(path, mode=0o600, poll_interval=_POLL_SECONDS)
         try:
@@ -126,7 +126,7 @@ class AgentConfFile:
 
     def _replace(self, path: Path, content: bytes) -> None:
         owner = self.path.stat()
-        # The temporary file has a fixed name. So if a killed process has left one, the next process overwrites it.
+        # The temporary file has a fixed name, so one left behind by a killed process is overwritten by the next.
         with files.replacing(path, temporary=path.with_name(f".{path.name}.new")) as file:
             if os.geteuid() == 0:
                 os.fchown(file.fileno(), owner.st_uid, owner.st_gid)

@@ -1,8 +1,8 @@
-"""Decides in which order an agent dials the addresses. Pure: the caller passes the random numbers.
+"""Decides the order in which an agent dials the addresses. Pure: the caller supplies the random number generator.
 
 Agents spread evenly over the *controllers*: each controller comes first equally often, however many addresses it has.
 The second address in the order belongs to another controller, and so on. Clients do not use this module: they dial in
-the order of their store, which has the last good address first.
+the order kept in their store, which lists the last working address first.
 """
 
 from __future__ import annotations
@@ -43,19 +43,19 @@ def for_agent(
     """
     shuffled = [list(addresses) for addresses in controllers]
     rng.shuffle(shuffled)
-    well = _by_turns([[a for a in addresses if a not in failed] for addresses in shuffled])
-    badly = _by_turns([[a for a in addresses if a in failed] for addresses in shuffled])
-    return tuple(dict.fromkeys([*well, *badly]))
+    healthy = _interleave([[a for a in addresses if a not in failed] for addresses in shuffled])
+    failing = _interleave([[a for a in addresses if a in failed] for addresses in shuffled])
+    return tuple(dict.fromkeys([*healthy, *failing]))
 
 
 def with_suggestion(
     ordered: Sequence[HostPort], controllers: Iterable[Sequence[HostPort]], suggested: str
 ) -> tuple[HostPort, ...]:
-    """Return `ordered`, beginning with the controller that has the suggested address. An unknown one is ignored."""
+    """Return `ordered` with the suggested address's controller moved to the front. Unknown addresses are ignored."""
     first = next((addresses for addresses in controllers if suggested in map(str, addresses)), ())
     return tuple(sorted(ordered, key=lambda address: address not in first))
 
 
-def _by_turns(groups: Sequence[Sequence[HostPort]]) -> list[HostPort]:
+def _interleave(groups: Sequence[Sequence[HostPort]]) -> list[HostPort]:
     longest = max(map(len, groups), default=0)
     return [group[turn] for turn in range(longest) for group in groups if turn < len(group)]

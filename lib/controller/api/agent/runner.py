@@ -33,7 +33,7 @@ _POLL_SECONDS = 0.2
 
 
 async def connect(address: HostPort, conf: AgentConf) -> Connection:
-    """Open a connection for the agent's model, without a login. Trust only the authorities in agent.conf."""
+    """Open a connection for the agent's model, without logging in. Trust only the CA certificates in agent.conf."""
     try:
         context = connection.client_context(conf.cacert)
     except ValueError as error:
@@ -43,7 +43,7 @@ async def connect(address: HostPort, conf: AgentConf) -> Connection:
 
 
 class Agent:
-    """The agent that one agent.conf configures. It writes its state to `state_path`, for people and tests to read."""
+    """The agent configured by one agent.conf. It writes its state to `state_path`, for operators and tests to read."""
 
     def __init__(
         self,
@@ -62,7 +62,7 @@ class Agent:
     async def run(self) -> None:
         try:
             async with asyncio.TaskGroup() as group:
-                for worker in (self.caller.run(), self.updater.run(), self._keep_showing()):
+                for worker in (self.caller.run(), self.updater.run(), self._write_state_file()):
                     group.create_task(worker)
         finally:
             self._state_path.unlink(missing_ok=True)
@@ -70,17 +70,17 @@ class Agent:
     def report(self) -> dict[str, Any]:
         return {"schema": SCHEMA, "pid": os.getpid(), "caller": self.caller.report(), "updater": self.updater.report()}
 
-    async def _keep_showing(self) -> None:
-        """Write the state to its file at each change. The file is for display only, so it is not synced to the disk."""
+    async def _write_state_file(self) -> None:
+        """Rewrite the state file whenever the state changes. The file is only informational, so it is not synced."""
         temporary = self._state_path.with_name(f".{self._state_path.name}.new")
-        shown: dict[str, Any] = {}
+        last_written: dict[str, Any] = {}
         while True:
             current = self.report()
             try:
-                if current != shown:
+                if current != last_written:
                     temporary.write_bytes(msgspec.json.encode(current) + b"\n")
                     temporary.rename(self._state_path)
-                    shown = current
+                    last_written = current
             except OSError as error:
                 log.warning("cannot write %s: %s", self._state_path, error.strerror)
             await asyncio.sleep(_POLL_SECONDS)

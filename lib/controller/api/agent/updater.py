@@ -1,9 +1,9 @@
 """Writes the controllers' published addresses to agent.conf. Juju calls this the api-address-updater.
 
-If agent.conf had only wrong addresses, the machine could never reach a controller again. So the updater removes old
-addresses and certificate authorities only after it has reached a controller with the new ones
-(docs/explanation/agent-connections.md). It asks for the authorities on each new connection, and then once an hour. That
-is often enough, because the old authorities keep working for much longer than an hour after a change.
+If agent.conf contained only wrong addresses, the machine could never reach a controller again. The updater therefore
+removes old addresses and CA certificates only after it has reached a controller with the new ones
+(docs/explanation/agent-connections.md). It fetches the CA certificates on each new connection, and then once an hour.
+That is often enough, because the old ones keep working for much longer than an hour after a change.
 """
 
 from __future__ import annotations
@@ -30,9 +30,9 @@ log = logging.getLogger(__name__)
 
 Groups = tuple[tuple[HostPort, ...], ...]
 
-# The pause after a failure that does not end the connection: a full disk, another process's lock, or new addresses that
-# do not answer yet.
-_AGAIN_SECONDS = 5.0
+# The retry delay after a failure that leaves the connection open: a full disk, another process's lock, or new addresses
+# that are not responding yet.
+_RETRY_SECONDS = 5.0
 _AUTHORITIES_SECONDS = 3600.0
 _FAILURES = (RequestFailed, DialError, BadAgentConf)
 
@@ -53,9 +53,9 @@ class Updater:
         self._file = file
         self._caller = caller
         self._connect = connect
-        self._own = own
+        self._local_interfaces = own
         self._pace = pace
-        self._dice = rng or random.Random()
+        self._rng = rng or random.Random()
         self._published: Groups = ()
         self._problem = ""
         self._writes = 0
@@ -69,7 +69,7 @@ class Updater:
                 # The usual cause is that the connection has ended. Then `Caller` is already opening another one.
                 self._report_problem(f"cannot read the controllers' addresses: {error}")
                 with contextlib.suppress(TimeoutError):
-                    async with asyncio.timeout(_AGAIN_SECONDS):
+                    async with asyncio.timeout(_RETRY_SECONDS):
                         await connected.connection.until_over()
 
     def report(self) -> dict[str, Any]:
@@ -87,19 +87,19 @@ class Updater:
                 problem = ""
                 failed = False
                 try:
-                    problem = await self._take_addresses(connection) or ""
+                    problem = await self._update_addresses(connection) or ""
                 except _FAILURES as error:
                     problem = str(error)
                     failed = True
-                # Ask for the authorities even after that failure: unreachable addresses must not hide a rotation.
+                # Fetch the CA certificates even after a failure, so that unreachable addresses don't hide a rotation.
                 try:
                     if clock() >= authorities_due:
-                        await self._take_authorities(connection)
+                        await self._update_authorities(connection)
                         authorities_due = clock() + _AUTHORITIES_SECONDS
                 except _FAILURES as error:
                     problem, failed = problem or str(error), True
                 self._report_problem(problem)
-                seconds = _AGAIN_SECONDS if failed else authorities_due - clock()
+                seconds = _RETRY_SECONDS if failed else authorities_due - clock()
                 await asyncio.wait([change], timeout=seconds)
                 if change.done():
                     await change
@@ -108,15 +108,15 @@ class Updater:
             change.cancel()
             await asyncio.gather(change, return_exceptions=True)
 
-    async def _take_authorities(self, connection: Connection) -> None:
-        answer = await connection.call("Machiner", 5, "CACert", None, BytesResult)
-        published = answer.result.decode(errors="replace")
+    async def _update_authorities(self, connection: Connection) -> None:
+        response = await connection.call("Machiner", 5, "CACert", None, BytesResult)
+        published = response.result.decode(errors="replace")
         conf = self._file.read()
-        wanted = agent_conf.with_authorities(conf, published) if published.strip() else conf
-        if wanted is conf:
+        new_conf = agent_conf.with_authorities(conf, published) if published.strip() else conf
+        if new_conf is conf:
             return
         try:
-            await self._prove(((connection.address,),), wanted)
+            await self._prove(((connection.address,),), new_conf)
         except DialError as error:
             raise BadAgentConf(f"cannot trust the new CA certificates yet: {error}") from error
         await asyncio.to_thread(
@@ -124,29 +124,31 @@ class Updater:
         )
         log.info("%s now trusts new CA certificates", conf.tag)
 
-    async def _take_addresses(self, connection: Connection) -> str | None:
-        """Write the controller's published addresses to agent.conf. Return None, or why the old addresses stay."""
+    async def _update_addresses(self, connection: Connection) -> str | None:
+        """Write the published addresses to agent.conf. Return None, or the reason for keeping the old addresses."""
         published = await connection.call("Machiner", 5, "APIHostPorts", None, HostPortsResult)
-        wanted = usable(published.servers, self._inside(connection.address), connection.address)
-        self._published = wanted
-        if not wanted:
+        groups = usable(published.servers, self._container_networks(connection.address), connection.address)
+        self._published = groups
+        if not groups:
             return "the published list has no address that this machine can dial; keeping the old list"
-        await self._write(wanted, connection.address)
+        await self._switch_addresses(groups, connection.address)
         return None
 
-    async def _write(self, wanted: Groups, answered: HostPort) -> None:
-        """Write the new addresses to agent.conf. If none of them answers, keep the old ones too and raise DialError."""
+    async def _switch_addresses(self, groups: Groups, connected_address: HostPort) -> None:
+        """Switch agent.conf to the new addresses. If none responds, keep the old ones too and raise DialError."""
         conf = self._file.read()
-        new = {address for group in wanted for address in group}
-        if agent_conf.has_servers(conf, wanted):
+        new_addresses = {address for group in groups for address in group}
+        if agent_conf.has_servers(conf, groups):
             return
-        if answered not in new:
+        if connected_address not in new_addresses:
             # The backup keeps its own old addresses, because those of a reverted file may be obsolete.
-            await self._put(lambda c: (*wanted, *(tuple(a for a in old if a not in new) for old in c.controllers)))
-            await self._prove(wanted, conf)
-        await self._put(lambda _: wanted)
+            await self._write_addresses(
+                lambda c: (*groups, *(tuple(a for a in old if a not in new_addresses) for old in c.controllers))
+            )
+            await self._prove(groups, conf)
+        await self._write_addresses(lambda _: groups)
 
-    async def _put(self, groups: Callable[[AgentConf], Groups]) -> None:
+    async def _write_addresses(self, groups: Callable[[AgentConf], Groups]) -> None:
         conf, written = await asyncio.to_thread(
             self._file.update, lambda c: agent_conf.with_servers(c, groups(c)), with_backup=True
         )
@@ -154,25 +156,26 @@ class Updater:
             self._writes += 1
             log.info("%s: controllers are at %s", conf.tag, ", ".join(map(str, conf.apiaddresses)))
 
-    async def _prove(self, wanted: Groups, conf: AgentConf) -> None:
+    async def _prove(self, groups: Groups, conf: AgentConf) -> None:
+        """Check that a controller can be reached at one of these addresses with `conf`. Raises DialError."""
         _, connection = await dial.dial(
-            order.for_agent(wanted, self._dice),
+            order.for_agent(groups, self._rng),
             lambda address: self._connect(address, conf),
             discard=lambda connection: connection.close(),
             pace=self._pace,
         )
         await connection.close()
 
-    def _inside(self, answered: HostPort) -> tuple[Network, ...]:
-        """Return this machine's container networks. The agent skips addresses in them: they reach no other machine."""
+    def _container_networks(self, connected_address: HostPort) -> tuple[Network, ...]:
+        """Return this machine's container networks, which the agent skips because they lead to no other machine."""
         try:
-            found = interfaces.container_networks(self._own())
+            networks = interfaces.container_networks(self._local_interfaces())
         except OSError as error:
             log.warning("cannot read this machine's network interfaces: %s", error)
             return ()
-        # If a controller has answered from one of these networks, it runs in a container on this machine. So leave this
-        # network out of the result: the agent must go on dialling the addresses there.
-        return tuple(network for network in found if not _lies_in(answered.host, network))
+        # If the connected controller is in one of these networks, it runs in a container on this machine. Leave that
+        # network out of the result, so that the agent keeps dialling its addresses.
+        return tuple(network for network in networks if not _is_in_network(connected_address.host, network))
 
     def _report_problem(self, problem: str) -> None:
         if problem and problem != self._problem:
@@ -183,20 +186,22 @@ class Updater:
 def usable(published: messages.Servers, inside: Iterable[Network], answered: HostPort) -> Groups:
     """Return the addresses in `published` that this machine can dial, each controller's best one first. Pure.
 
-    `inside` has the networks that exist only inside this machine. `answered` is the address of the controller that sent
-    the list. If `answered` is a loopback address, the agent runs on the controller's machine, and may dial loopback
-    addresses.
+    `inside` lists the networks that exist only inside this machine. `answered` is the address of the controller that
+    sent the list. If `answered` is a loopback address, the agent runs on the controller's machine, and may dial
+    loopback addresses.
     """
     networks = tuple(inside)
-    on_the_same = answered.scope == Scope.LOCAL_MACHINE
-    purpose = Purpose.MACHINE_OR_CLOUD_LOCAL if on_the_same else Purpose.CLOUD_LOCAL
+    is_same_machine = answered.scope == Scope.LOCAL_MACHINE
+    purpose = Purpose.MACHINE_OR_CLOUD_LOCAL if is_same_machine else Purpose.CLOUD_LOCAL
     groups = []
     for servers in published:
-        outside = [a for a in dict.fromkeys(servers) if not any(_lies_in(a.host, network) for network in networks)]
-        groups.append(scopes.prioritised(outside, purpose))
+        external = [
+            a for a in dict.fromkeys(servers) if not any(_is_in_network(a.host, network) for network in networks)
+        ]
+        groups.append(scopes.prioritised(external, purpose))
     return tuple(group for group in groups if group)
 
 
-def _lies_in(host: str, network: Network) -> bool:
+def _is_in_network(host: str, network: Network) -> bool:
     ip = scopes.parse(host)
     return ip is not None and ip in network

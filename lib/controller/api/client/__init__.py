@@ -1,1 +1,1 @@
-"""The client of the API: its login, and the store that it keeps between two commands."""
+"""The API client: logging in, and the store that persists between commands."""

@@ -3,12 +3,12 @@
     async with await Client.connect(Store(), "prod") as client:
         models = await client.call("ModelManager", 9, "ListModelSummaries", {}, dict)
 
-The client first dials the address of its last login, which `entries.after_login` stores as the first one. If that
-address fails, or does not answer at once, the client dials the others. The client skips a controller in these cases:
+The client first dials the address of its last login, which `entries.after_login` stores at the front of the list. If
+that address fails or does not respond promptly, the client dials the others. It skips a controller in these cases:
 
 - The controller cannot accept logins now.
-- The controller has an older epoch than the client has seen: the cluster has gone on without this controller.
-- The controller refuses the password. A controller that the cluster has left behind may not know the current one.
+- The controller has an older epoch than the client has seen: the cluster has continued without this controller.
+- The controller rejects the password. A controller that the cluster has left behind may not know the current one.
 
 The client does not follow redirects, and a redirect does not change the store.
 """
@@ -38,35 +38,35 @@ _T = TypeVar("_T")
 # clients log in at once. With a shorter timeout, each would add to the load by retrying at the next controller.
 _LOGIN_SECONDS = 25.0
 
-# If a controller refuses the password, the client tries the password once at each of the others. It stops after this
-# many refusals, because each controller counts a refused password as a guess.
+# If a controller rejects the password, the client tries it once on each of the others. It stops after this many
+# rejections, because each controller counts a rejected password as a guess.
 _MAX_DENIALS = 7
 
-# After one controller has answered that it has no quorum, the client waits only this long for the others. A controller
-# that has a quorum answers sooner.
+# Once a controller has reported that it has no quorum, the client waits only this long for the others. A controller
+# that has a quorum responds sooner.
 _WITHOUT_QUORUM = Pace(interval=0.1, attempt=1.0, total=1.0)
 _WITHOUT_QUORUM_LOGIN_SECONDS = 2.0
 
-_IF_REPLACED = (
+_REPLACED_REMEDY = (
     "if all of its controllers were replaced, run `hactl registration` as root on a new one, then "
     "`hactl register --replace --name {}` here"
 )
 
 
 class ClientError(Exception):
-    """The client could not log in. The message says what to do. A failed login does not change the store."""
+    """The client could not log in. The message includes the remedy. A failed login does not change the store."""
 
 
 class Denied(ClientError):
-    """The controllers answer, but they refuse this user or this password."""
+    """The controllers are reachable, but they reject this user or password."""
 
 
 class Unavailable(ClientError):
-    """The client reaches no controller, or no controller accepts its login now. The message names each address."""
+    """No controller can be reached, or none is accepting logins. The message lists each address."""
 
 
 class NotNow(Unavailable):
-    """Controllers answer, but none accepts logins now: there is no quorum, or there were too many failed logins."""
+    """Controllers are reachable but not accepting logins: there is no quorum, or too many logins have failed."""
 
 
 class Untrusted(ClientError):
@@ -74,9 +74,9 @@ class Untrusted(ClientError):
 
 
 class Client:
-    """One user who is logged in to one cluster. Create it with `connect` or `register`."""
+    """A user's session with a cluster. Create it with `connect` or `register`."""
 
-    connection: Connection  # The latest connection. It may have ended.
+    connection: Connection  # The latest connection. It may be closed.
     login: LoginResult
 
     def __init__(
@@ -103,7 +103,7 @@ class Client:
         """Log in to the controller with this name, or to the current one, and return the client.
 
         Without `user` or `password`, the client uses those in the store. Raises a ClientError or StoreError. If the
-        login succeeds and only the update of the store fails, the client logs a warning and raises nothing.
+        login succeeds but the store cannot be updated, the client only logs a warning.
         """
         client = cls(store, store.find(name).name, password, pace, model_uuid, user=user)
         await client.reconnect()
@@ -122,18 +122,18 @@ class Client:
     ) -> Client:
         """Set this password for the user of the registration string `text`. Then store the cluster, and log in.
 
-        The string's secret works only once. So this method checks the string and the store before it uses the secret.
-        If another cluster already has this name in the store, `forget_other` lets the new cluster replace it. Raises
+        The string's secret can only be used once, so this method validates the string and the store first. If another
+        cluster already has this name in the store, `forget_other` lets the new cluster replace it. Raises
         BadRegistration, ClientError and StoreError.
         """
         invitation = registration.parse(text)
-        chosen = name or invitation.controller_name
+        local_name = name or invitation.controller_name
         entry = Entry(invitation.controller_uuid, invitation.addresses, invitation.ca_cert)
-        store.require_free(chosen, entry.uuid, forget_other=forget_other)
+        store.require_free(local_name, entry.uuid, forget_other=forget_other)
         store.require_writable()
         await _set_password(invitation, password, pace)
-        store.add(chosen, entry, Account(invitation.user, password), forget_other=forget_other)
-        return await cls.connect(store, chosen, pace=pace)
+        store.add(local_name, entry, Account(invitation.user, password), forget_other=forget_other)
+        return await cls.connect(store, local_name, pace=pace)
 
     async def __aenter__(self) -> Client:
         return self
@@ -164,27 +164,27 @@ class Client:
 
     async def reconnect(self) -> None:
         """Log in again, trying the address of the last login first. Raises a ClientError or StoreError."""
-        known = self._store.find(self.name)
-        account = known.account or Account("")
+        cluster = self._store.find(self.name)
+        account = cluster.account or Account("")
         user = self._user or account.user
         password = self._password or (account.password if user == account.user else "")
         if not user:
-            raise ClientError(f"not logged in to {known.name}: run `hactl login {known.name}`")
+            raise ClientError(f"not logged in to {cluster.name}: run `hactl login {cluster.name}`")
         if not password:
-            raise ClientError(f"no stored password for {user} at {known.name}: run `hactl login {known.name}`")
+            raise ClientError(f"no stored password for {user} at {cluster.name}: run `hactl login {cluster.name}`")
         previous = getattr(self, "connection", None)  # There is none before the first login.
-        made, result = await self._connect_and_log_in(known, user, password)
+        new_connection, result = await self._connect_and_log_in(cluster, user, password)
         if previous is not None and self.connection is not previous and self.connection.over is None:
-            # Another task has logged in first. No lock prevents that: while no controller answers, each task would
-            # have to wait for the timeouts of all tasks before it.
-            await made.close()
+            # Another task logged in first. There is deliberately no lock: while no controller responds, each task would
+            # have to wait out the timeouts of all the tasks ahead of it.
+            await new_connection.close()
             return
-        self.connection = made
+        self.connection = new_connection
         self.login = result
         try:
             self._store.remember_login(
-                known.name,
-                known.entry.uuid,
+                cluster.name,
+                cluster.entry.uuid,
                 result.servers,
                 str(self.connection.address),
                 result.epoch,
@@ -198,78 +198,78 @@ class Client:
     async def close(self) -> None:
         await self.connection.close()
 
-    async def _connect_and_log_in(self, known: Known, user: str, password: str) -> tuple[Connection, LoginResult]:
+    async def _connect_and_log_in(self, cluster: Known, user: str, password: str) -> tuple[Connection, LoginResult]:
         """Return the first connection on which the login succeeds. The last good address is dialled first."""
-        entry = known.entry
-        asked = LoginParams(auth_tag=f"user-{user}", credentials=password, epoch=entry.epoch)
-        left = _addresses(entry.api_endpoints)
+        entry = cluster.entry
+        params = LoginParams(auth_tag=f"user-{user}", credentials=password, epoch=entry.epoch)
+        remaining = _addresses(entry.api_endpoints)
         skipped: list[str] = []
         not_now = False
-        denied: dict[str, str] = {}
+        denials: dict[str, str] = {}
         pace = self._pace
         login_seconds = _LOGIN_SECONDS
         while True:
             try:
-                made = await _dial(left, entry.ca_cert, pace, self._model_uuid)
+                candidate = await _dial(remaining, entry.ca_cert, pace, self._model_uuid)
             except DialError as error:
-                if denied:
-                    raise _denied(known.name, user, tuple(denied.values()), skipped, error) from error
-                remedy = _IF_REPLACED.format(known.name)
-                raise _cannot_log_in(known.name, skipped, error, remedy, not_now=not_now) from error
-            left = [address for address in left if address != made.address]
-            if made.controller_id in denied:  # This controller has already refused the password, at another address.
-                await made.close()
+                if denials:
+                    raise _denied_error(cluster.name, user, tuple(denials.values()), skipped, error) from error
+                remedy = _REPLACED_REMEDY.format(cluster.name)
+                raise _login_error(cluster.name, skipped, error, remedy, not_now=not_now) from error
+            remaining = [address for address in remaining if address != candidate.address]
+            if candidate.controller_id in denials:  # This controller already rejected the password, at another address.
+                await candidate.close()
                 continue
             try:
-                result = await made.login(asked, deadline_seconds=login_seconds)
-                reason = _not_this_cluster(entry, result)
+                result = await candidate.login(params, deadline_seconds=login_seconds)
+                reason = _rejection_reason(entry, result)
                 if not reason:
-                    return made, result
+                    return candidate, result
             except RPCError as error:
-                reason = await _why_skipped(made, error, known.name, user)
+                reason = await _skip_reason(candidate, error, cluster.name, user)
                 not_now = not_now or error.code == messages.TRY_AGAIN
                 if _has_no_quorum(error):
                     pace = _WITHOUT_QUORUM
                     login_seconds = _WITHOUT_QUORUM_LOGIN_SECONDS
                 if error.code == messages.UNAUTHORIZED:
-                    denied[made.controller_id] = reason
-                    # The password is probably wrong. So do not dial failed addresses again: the user would only wait.
+                    denials[candidate.controller_id] = reason
+                    # The password is probably wrong, so don't keep the user waiting by redialling failed addresses.
                     pace = replace(pace, retry=None)
-                    left = left if len(denied) < _MAX_DENIALS else []
+                    remaining = remaining if len(denials) < _MAX_DENIALS else []
             except (ConnectionEnded, TooLate, BadMessage) as error:
                 reason = str(error)
             except BaseException:
-                await made.close()
+                await candidate.close()
                 raise
-            await made.close()
-            skipped.append(f"{made.address}: {reason}")
+            await candidate.close()
+            skipped.append(f"{candidate.address}: {reason}")
 
 
 async def _set_password(invitation: Registration, password: str, pace: Pace) -> None:
     """Set the password. If a controller cannot do that now, for example without a quorum, try the next one."""
-    left = _addresses(invitation.addresses)
+    remaining = _addresses(invitation.addresses)
     skipped: list[str] = []
-    asked = RegisterParams(user=invitation.user, secret=invitation.secret, password=password)
+    params = RegisterParams(user=invitation.user, secret=invitation.secret, password=password)
     while True:
         try:
-            made = await _dial(left, invitation.ca_cert, pace, "")
+            candidate = await _dial(remaining, invitation.ca_cert, pace, "")
         except DialError as error:
             remedy = "if these addresses are outdated, create a new registration string with `hactl registration`"
-            raise _cannot_log_in(invitation.controller_name, skipped, error, remedy, not_now=bool(skipped)) from error
-        async with made:
+            raise _login_error(invitation.controller_name, skipped, error, remedy, not_now=bool(skipped)) from error
+        async with candidate:
             try:
-                await made.call("Registration", 1, "Complete", asked)
+                await candidate.call("Registration", 1, "Complete", params)
                 return
             except RPCError as error:
                 if error.code != messages.TRY_AGAIN:
                     raise Denied(f"{invitation.user} is not registered: {error}") from error
-                skipped.append(f"{made.address}: {error}")
+                skipped.append(f"{candidate.address}: {error}")
                 pace = _WITHOUT_QUORUM if _has_no_quorum(error) else pace
             except (ConnectionEnded, TooLate, BadMessage) as error:
                 # The controller may have set the password. The caller logs in next, and the login shows whether it did.
                 log.info("the response to the registration request was lost: %s", error)
                 return
-        left = [address for address in left if address != made.address]
+        remaining = [address for address in remaining if address != candidate.address]
 
 
 async def _dial(addresses: Sequence[HostPort], ca_cert: str, pace: Pace, model_uuid: str) -> Connection:
@@ -278,25 +278,25 @@ async def _dial(addresses: Sequence[HostPort], ca_cert: str, pace: Pace, model_u
     except ValueError as error:
         raise Untrusted(f"{error}: register again") from error
     connect = functools.partial(connection.connect, context=context, model_uuid=model_uuid)
-    _, made = await dial.dial(addresses, connect, discard=lambda late: late.close(), pace=pace)
-    return made
+    _, winner = await dial.dial(addresses, connect, discard=lambda extra: extra.close(), pace=pace)
+    return winner
 
 
 def _addresses(endpoints: Sequence[str]) -> list[HostPort]:
-    found = []
+    addresses = []
     for text in endpoints:
         try:
-            found.append(scopes.host_port(text))
-        except ValueError as error:  # A typing error in one endpoint must not make the others unusable.
+            addresses.append(scopes.host_port(text))
+        except ValueError as error:  # A typo in one endpoint must not make the others unusable.
             log.warning("ignoring an endpoint: %s", error)
-    return found
+    return addresses
 
 
-async def _why_skipped(made: Connection, error: RPCError, name: str, user: str) -> str:
+async def _skip_reason(candidate: Connection, error: RPCError, name: str, user: str) -> str:
     """Return the reason to skip this controller. Raises a ClientError if every controller would give this error."""
     if error.code in (messages.TRY_AGAIN, messages.SUPERSEDED, messages.UNAUTHORIZED):
         return str(error)
-    await made.close()
+    await candidate.close()
     if error.code == messages.REDIRECT:
         raise ClientError(f"{name} has moved to other controllers; redirects are not followed") from error
     raise ClientError(f'cannot log in to "{name}" as {user}: {error}') from error
@@ -306,32 +306,32 @@ def _has_no_quorum(error: RPCError) -> bool:
     return messages.NO_QUORUM in (error.info or {})
 
 
-def _not_this_cluster(entry: Entry, result: LoginResult) -> str | None:
+def _rejection_reason(entry: Entry, result: LoginResult) -> str | None:
     """Return why the client must reject a controller that has accepted its login, or None if there is no reason."""
     if result.controller_tag != f"controller-{entry.uuid}":
         return f"it belongs to another cluster ({result.controller_tag})"
     return epoch.why_refused(entry.epoch, result.epoch)
 
 
-def _denied(name: str, user: str, denials: Sequence[str], skipped: Sequence[str], error: DialError) -> Denied:
-    """Return the error for a login that controllers refused. If every address refused, name each reason only once."""
+def _denied_error(name: str, user: str, denials: Sequence[str], skipped: Sequence[str], error: DialError) -> Denied:
+    """Return the error for a rejected login. If every address rejected it, list each reason only once."""
     reasons = [*skipped, *map(str, error.failures)]
     if len(reasons) == len(denials):
         reasons = list(dict.fromkeys(denials))
     return Denied(f'cannot log in to "{name}" as {user}: {"; ".join(reasons)}')
 
 
-def _cannot_log_in(
+def _login_error(
     name: str, skipped: Sequence[str], error: DialError, remedy: str, *, not_now: bool = False
 ) -> ClientError:
     """Return the error for a login that failed at every address, with the reason for each address.
 
-    If `not_now` is true, some controllers answer, but accept no login now. So the addresses are right, and the message
-    leaves out the `remedy`, which is for wrong addresses.
+    If `not_now` is true, some controllers responded but are not accepting logins. The addresses are then correct, so
+    the message omits `remedy`, which applies to wrong addresses.
     """
     reasons = "; ".join([*skipped, *map(str, error.failures)]) or "no known addresses"
-    sentence = f'cannot log in to any controller of "{name}": {reasons}'
+    message = f'cannot log in to any controller of "{name}": {reasons}'
     if not_now:
-        return NotNow(sentence)
-    kind = Untrusted if isinstance(error, dial.Untrusted) and not skipped else Unavailable
-    return kind(f"{sentence}; {remedy}")
+        return NotNow(message)
+    error_class = Untrusted if isinstance(error, dial.Untrusted) and not skipped else Unavailable
+    return error_class(f"{message}; {remedy}")

@@ -1,8 +1,9 @@
 """Stores what a client knows about clusters, in files that all of a user's commands share.
 
-controllers.yaml and accounts.yaml are in a folder of the user, beside the lock file that guards both. To change a file,
-a command takes the lock, reads the *current* content, changes only its own part, and replaces the whole file. So fifty
-simultaneous commands do not undo each other's changes. Readers need no lock: they see the old file or the new one.
+controllers.yaml and accounts.yaml are in a per-user directory, together with the lock file that guards both. To change
+a file, a command takes the lock, reads the *current* content, changes only its own part, and replaces the whole file.
+Concurrent commands therefore do not undo each other's changes. Readers need no lock: they see either the old file or
+the new one.
 """
 
 from __future__ import annotations
@@ -31,8 +32,8 @@ ENVIRONMENT = "HA_CONTROLLER_DATA"
 CONTROLLERS = "controllers.yaml"
 ACCOUNTS = "accounts.yaml"
 LOCK = "store.lock"
-# This folder has one file of cookies for each controller. Our client does not use these files, but python-libjuju does
-# not start without one.
+# This directory has one cookie file per controller. Our client does not use these files, but python-libjuju does not
+# start without one.
 COOKIES = "cookies"
 
 REGISTER = "run `hactl registration` as root on a controller machine, then `hactl register` here"
@@ -47,7 +48,7 @@ _T = TypeVar("_T", Entry, Account)
 
 
 class StoreError(Exception):
-    """The store refuses the operation, and has not changed. The message says what to do."""
+    """The store rejected the operation and is unchanged. The message includes the remedy."""
 
 
 class Unknown(StoreError):
@@ -56,15 +57,17 @@ class Unknown(StoreError):
 
 @dataclass(frozen=True)
 class Known:
+    """A cluster in the store: its local name, its entry, and the user's account, if there is one."""
+
     name: str
     entry: Entry
     account: Account | None
 
 
 def default_directory() -> Path:
-    """Return the store's folder: $HA_CONTROLLER_DATA, or else ha-controller in the user's data folder."""
-    details = os.environ.get(ENVIRONMENT)
-    return Path(details) if details else Path(platformdirs.user_data_dir("ha-controller"))
+    """Return the store's directory: $HA_CONTROLLER_DATA, or else ha-controller in the user's data directory."""
+    override = os.environ.get(ENVIRONMENT)
+    return Path(override) if override else Path(platformdirs.user_data_dir("ha-controller"))
 
 
 class Store:
@@ -85,10 +88,14 @@ class Store:
     def find(self, name: str | None = None) -> Known:
         """Return the controller with this name, or the current one. Raises Unknown, which lists the known names."""
         controllers = self.controllers()
-        chosen = name or controllers.current
-        if chosen in controllers.entries:
-            return Known(chosen, controllers.entries[chosen], self.accounts().entries.get(chosen))
-        problem = f"controller {chosen} not found in {self.directory}" if chosen else "no controller is selected"
+        selected_name = name or controllers.current
+        if selected_name in controllers.entries:
+            return Known(selected_name, controllers.entries[selected_name], self.accounts().entries.get(selected_name))
+        problem = (
+            f"controller {selected_name} not found in {self.directory}"
+            if selected_name
+            else "no controller is selected"
+        )
         if not controllers.entries:
             raise Unknown(f"{problem}, because you have not registered: {REGISTER}")
         raise Unknown(
@@ -100,16 +107,16 @@ class Store:
         with self._locked():
             self.require_free(name, entry.uuid, forget_other=forget_other)
             controllers, accounts = self.controllers(), self.accounts()
-            there = controllers.entries.get(name)
-            if there is not None and there.uuid != entry.uuid:
-                there = None
-            # Write the account first. If this process ends between the two writes, an account without a controller does
+            existing = controllers.entries.get(name)
+            if existing is not None and existing.uuid != entry.uuid:
+                existing = None
+            # Write the account first. If this process dies between the two writes, an account without a controller does
             # no harm. A controller without an account would make the next command ask for a password.
             self._write(ACCOUNTS, accounts, replace(accounts, entries={**accounts.entries, name: account}))
-            fresh = replace(entry, extra={**(there.extra if there else {}), **entry.extra})
-            changed = replace(controllers, entries={**controllers.entries, name: fresh}, current=name)
+            new_entry = replace(entry, extra={**(existing.extra if existing else {}), **entry.extra})
+            updated = replace(controllers, entries={**controllers.entries, name: new_entry}, current=name)
             self._make_cookies(name)
-            self._write(CONTROLLERS, controllers, changed)
+            self._write(CONTROLLERS, controllers, updated)
 
     def require_free(self, name: str, uuid: str, *, forget_other: bool = False) -> None:
         """Raise StoreError if the name is invalid or taken, or if the store has this cluster under another name.
@@ -120,14 +127,14 @@ class Store:
             raise StoreError(
                 f"{name!r} is not a valid name: use up to 100 letters, digits and ._@-, starting with a letter or digit"
             )
-        for there, entry in self.controllers().entries.items():
-            if there == name and entry.uuid != uuid and not forget_other:
+        for existing_name, entry in self.controllers().entries.items():
+            if existing_name == name and entry.uuid != uuid and not forget_other:
                 raise StoreError(
                     f"{name} is already the name of another cluster ({entry.uuid}): choose a different name with "
                     "--name, or overwrite that entry with --replace"
                 )
-            if there != name and entry.uuid == uuid:
-                raise StoreError(f"this cluster is already stored as {there}: use that name")
+            if existing_name != name and entry.uuid == uuid:
+                raise StoreError(f"this cluster is already stored as {existing_name}: use that name")
 
     def require_writable(self) -> None:
         """Raise StoreError if the store cannot be written. Call this before you use up a one-time secret."""
@@ -139,18 +146,22 @@ class Store:
     def remember_login(
         self, name: str, uuid: str, servers: Servers, connected: str, epoch: Epoch | None = None, **details: str
     ) -> bool:
-        """Update a cluster's entry after a login, as `entries.after_login` says. Return whether the file has changed.
+        """Update a cluster's entry after a login (see `entries.after_login`). Return whether the file changed.
 
-        Another command may have changed the file during the login. So the file stays as it is if it no longer has the
-        cluster `uuid` under this name, or if it has a newer epoch for this cluster.
+        Another command may have changed the file during the login. The file is therefore left alone if this name no
+        longer refers to the cluster `uuid`, or if it has a newer epoch for that cluster.
         """
 
         def change(controllers: Content[Entry]) -> Content[Entry]:
-            there = controllers.entries.get(name)
-            if there is None or there.uuid != uuid or (epoch is not None and epoch.number < there.epoch.number):
+            existing = controllers.entries.get(name)
+            if (
+                existing is None
+                or existing.uuid != uuid
+                or (epoch is not None and epoch.number < existing.epoch.number)
+            ):
                 return controllers
-            fresh = entries.after_login(there, servers, connected, epoch, **details)
-            return replace(controllers, entries={**controllers.entries, name: fresh})
+            new_entry = entries.after_login(existing, servers, connected, epoch, **details)
+            return replace(controllers, entries={**controllers.entries, name: new_entry})
 
         # Most logins do not change the file, so check that first, without the lock.
         current = self.controllers()

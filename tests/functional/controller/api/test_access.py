@@ -1,4 +1,4 @@
-"""The table in SECURITY.md, cell by cell, on a running controller: before and after a login is revoked."""
+"""Checks every cell of the access table in SECURITY.md on a running controller, before and after revocation."""
 
 from __future__ import annotations
 
@@ -69,7 +69,7 @@ def cells() -> dict[str, dict[str, bool]]:
 
 @dataclass
 class Caller:
-    """Who asks, with what it logs in, and the connection that it has opened."""
+    """A kind of caller, with its credentials and its open connection."""
 
     kind: str
     tag: str = ""
@@ -123,7 +123,7 @@ class World:
         return made
 
     async def may(self, caller: Caller, name: str) -> bool:
-        """Return whether the controller serves this name to the caller, on the connection that it has open, if any."""
+        """Return whether the controller lets the caller use this name, on its open connection if it has one."""
         if name.startswith("/introspection/") and caller.tag:
             return (await asyncio.to_thread(self.page, caller, name))[0] == 200
         if caller.opened is None and caller.kind != "controller" and name in self.anyone:
@@ -163,7 +163,7 @@ class World:
                 return error.code, error.read()
 
     async def has_certificate(self, caller: Caller) -> bool:
-        """Only a controller's machine has a certificate. Return whether the database is open to it."""
+        """Return whether the caller's certificate gives access to the database. Only controller machines have one."""
         shown = self.cluster.root / "tls-9"
         if caller.kind == "controller" and not shown.exists():
             assert self.cluster.authority is not None

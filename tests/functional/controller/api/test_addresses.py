@@ -1,4 +1,4 @@
-"""The address tables on real libdqlite: every statement, as one controller uses it."""
+"""Runs every statement on the address tables against real libdqlite, as a controller would."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The real agent against real API servers over TLS: its process, its file, and servers that answer wrongly."""
+"""The real agent against real API servers over TLS: its process, its agent.conf, and misbehaving servers."""
 
 from __future__ import annotations
 
@@ -130,7 +130,7 @@ async def listening(
 
 
 async def hold(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-    """Take everything, answer nothing."""
+    """Accept everything and never respond."""
     while await reader.read(1000):
         pass
 

@@ -1,4 +1,4 @@
-"""A hundred agents while controllers die, return, join, leave and move: every agent reconnects, no file is torn."""
+"""A hundred agents reconnect and keep their files intact while controllers die, return, join, leave and move."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ PASSWORD = "0123456789abcdefghij"
 
 @dataclass
 class Seen:
-    """One agent's file as it was last read: which file, what it says, and all addresses that it ever said."""
+    """The last observed state of an agent's file: its identity, its content, and all addresses it has ever listed."""
 
     mark: tuple[int, int, int] = (0, 0, 0)
     text: str = ""
@@ -35,7 +35,7 @@ class Seen:
 
 
 class Fleet:
-    """The agents, the faults, and what must hold at every moment."""
+    """The agents, the faults, and the invariants to check."""
 
     def __init__(self, folder: Path, seed: int, count: int, limit_seconds: float, outage_seconds: float) -> None:
         self.folder = folder
@@ -153,7 +153,7 @@ class Fleet:
         await self.start(n, self.controllers.addresses[n])
 
     async def lose_all_at_once_and_the_quorum(self) -> None:
-        """Nobody is connected any more, and controllers that are back say no until there is a quorum."""
+        """Disconnect every agent. Controllers that come back reject logins until there is a quorum."""
         self.controllers.world.quorum = False
         self.controllers.write()
         for n in sorted(self.members):
@@ -168,7 +168,7 @@ class Fleet:
     # What must hold.
 
     async def settled(self) -> None:
-        """Within the promised time each agent is connected to a living controller and has the published list."""
+        """Check that each agent connects to a live controller and has the published list within the promised time."""
         loop = asyncio.get_running_loop()
         began, limit_seconds = loop.time(), self.limit_seconds
         while late := self.late():
@@ -190,7 +190,7 @@ class Fleet:
         }
 
     async def watch_every_file(self) -> None:
-        """Look at all files again and again, and read each that is another one than before."""
+        """Poll all the files, and read each one that has been replaced."""
         while True:
             self.looks += 1
             for tag in self.agents:
@@ -199,7 +199,7 @@ class Fleet:
             await asyncio.sleep(_POLL_SECONDS)
 
     def check_conf(self, tag: str) -> None:
-        """It is never torn, empty, rewritten without a change, or without an address that lives or just lived."""
+        """Check that the file is never torn, empty, needlessly rewritten, or left without a recently live address."""
         self.note_living()
         before = self.seen.setdefault(tag, Seen())
         with self.conf(tag).open() as file:  # Both of one moment.
@@ -223,7 +223,7 @@ class Fleet:
             )
 
     def whole(self, tag: str, text: str) -> agent_conf.AgentConf:
-        """Return what the file says, which is all that was ever in it: nothing is torn off."""
+        """Return the file's content, after checking that it is complete."""
         conf = agent_conf.parse(text)
         assert text.endswith("later: [kept]\n") or "\nlater: [kept]\n" in text
         assert (conf.tag, conf.apipassword, conf.cacert) == (tag, PASSWORD, self.controllers.cacert)

@@ -1,4 +1,4 @@
-"""API addresses go from the rows of real controllers to the file of a real agent, each in a separate process."""
+"""API addresses propagate from real controllers to a real agent's agent.conf, each in a separate process."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ def published(cluster: Cluster, n: int, audience: str = "agents") -> list[str]:
 
 
 def enrolled(cluster: Cluster, n: int, path: Path) -> Path:
-    """Enrol a machine of one's own, as an operator does."""
+    """Enrol a manual machine, as an operator would."""
     done = hactl.run(cluster.state_dir(n), "add-machine", "--manual")
     assert done.returncode == 0, done
     assert "machine 0 added" in done.stdout

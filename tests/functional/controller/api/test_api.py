@@ -1,4 +1,4 @@
-"""The API of real controllers: registration, login, addresses and models on real Dqlite, and through a loss."""
+"""The API of real controllers on real Dqlite: registration, login, addresses, models, and losing a controller."""
 
 from __future__ import annotations
 

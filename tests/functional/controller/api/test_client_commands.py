@@ -21,13 +21,13 @@ from system import preloaded
 
 
 class Person:
-    """Somebody with a store of her own, and no controller's state directory."""
+    """A remote user, who has a client store but no controller state directory."""
 
     def __init__(self, data: Path) -> None:
         self.data = data
 
     def run(self, *words: str, types: str = "", timeout_seconds: float = 0) -> subprocess.CompletedProcess[str]:
-        """Run hactl; `types` is what stands on its stdin. `timeout_seconds`: for the controllers, else its own."""
+        """Run hactl with `types` on its stdin. `timeout_seconds` overrides its default timeout for the controllers."""
         environment = preloaded.environment(HA_CONTROLLER_DATA=str(self.data))
         constants = {"controller.hactl.verbs.client.PACE.total": timeout_seconds} if timeout_seconds else {}
         told = ["hactl", json.dumps({"constants": constants, "packages": []})]
@@ -113,7 +113,7 @@ def test_hactl_registers_logs_in_and_out_and_fails_over(cluster: Cluster, tmp_pa
         assert f"{cluster.address(n)}:{PORT}: connection refused" in said
 
 
-def test_a_registration_string_is_hidden_among_the_arguments_at_once():
+def test_registration_string_is_immediately_hidden_from_the_process_arguments():
     words = [sys.executable, "-m", "controller.cli", "register", "hac1_secret"]
     pipes = {"stdin": subprocess.PIPE, "stderr": subprocess.PIPE}
     with subprocess.Popen(words, env=preloaded.environment(), text=True, **pipes) as process:

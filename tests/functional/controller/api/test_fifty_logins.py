@@ -1,4 +1,4 @@
-"""Many commands share one store and log in at three API servers at once: all succeed, and the store loses nothing."""
+"""Many commands that share a store log in to three API servers concurrently. All succeed, and no update is lost."""
 
 from __future__ import annotations
 

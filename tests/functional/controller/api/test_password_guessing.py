@@ -21,7 +21,7 @@ SECONDS = 5.0
 
 
 async def guess(served: Served, tag: str, host: int) -> None:
-    """Guess from 127.0.0.HOST as fast as the server lets it, on a new connection whenever one ends."""
+    """Guess passwords from 127.0.0.HOST as fast as the server allows, reconnecting when disconnected."""
     address = f"wss://{served.address}/api"
     for n in range(1_000_000):
         with contextlib.suppress(OSError, EOFError, websockets.WebSocketException):

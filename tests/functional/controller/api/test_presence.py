@@ -17,7 +17,7 @@ from samples import releases
 
 
 def ask(cluster: Cluster, target: str, **document: Any) -> dict[str, Any]:
-    """Return controller 0's answer. Repeat the request during an election."""
+    """Return controller 0's response, retrying during an election."""
     answers = []
 
     def is_answered() -> bool:

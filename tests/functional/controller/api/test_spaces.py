@@ -16,7 +16,7 @@ from message_facts import has_facts
 
 @pytest.fixture(scope="module")
 def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
-    """Three controllers for both tests. The last one ends one of them."""
+    """Three controllers shared by both tests. The last test takes one of them down."""
     with Cluster(tmp_path_factory.mktemp("three"), 87, tls=True) as made:
         made.constants["controller.leases.timing.DURATION_SECONDS"] = 5.0
         made.form(3)

@@ -1,4 +1,4 @@
-"""Which certificate the API serves to which client, with and without one from an outside authority."""
+"""Which certificate the API serves to which client, with and without one from an external CA."""
 
 from __future__ import annotations
 
@@ -37,7 +37,7 @@ def write(folder: Path, begins: datetime.datetime = NOW - DAY, key: str = KEY) -
 
 
 def shown(certificate: ServerCertificate, server_name: str | None = None) -> str:
-    """Connect as a client that asks for this server, and return which authority signed what it sees."""
+    """Connect with this server name, and return which CA signed the presented certificate."""
     context = ssl.create_default_context()
     context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
     inward, outward = ssl.MemoryBIO(), ssl.MemoryBIO()

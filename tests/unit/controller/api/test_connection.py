@@ -18,7 +18,7 @@ from samples.certificate_authority import TestAuthority
 
 
 class Ending:
-    """A websocket whose peer goes away while something is being sent."""
+    """A websocket whose peer disconnects during a send."""
 
     def __init__(self) -> None:
         self.sending = asyncio.Event()

@@ -89,14 +89,14 @@ def test_a_first_address_that_answers_is_the_only_one_dialled():
     assert net.starts() == [(0, A)]
 
 
-def test_the_next_starts_after_the_interval_and_the_first_success_wins():
+def test_next_dial_starts_after_the_interval_and_the_first_success_wins():
     net = Net(a=NEVER, b=(0.1, None), c=(0.1, None))
 
     assert net.dial(A, B, C) == B
     assert net.starts() == [(0, A), (0.2, B)]
 
 
-def test_the_next_starts_at_once_after_a_failure():
+def test_next_dial_starts_immediately_after_a_failure():
     net = Net(a=(0.01, REFUSED), b=(0.01, REFUSED), c=(0, None))
 
     assert net.dial(A, B, C) == C
@@ -136,7 +136,7 @@ def test_an_address_given_twice_is_dialled_once():
     assert net.starts() == [(0, A)]
 
 
-def test_empty_address_list_fails_at_once():
+def test_empty_address_list_fails_immediately():
     assert str(Net().fails()) == "no addresses to dial"
 
 

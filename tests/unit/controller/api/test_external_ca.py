@@ -1,4 +1,4 @@
-"""The API's certificate from an outside authority: what is accepted, and what the link to that authority permits."""
+"""The API certificate from an external CA: which ones are accepted, and what the link to that CA permits."""
 
 from __future__ import annotations
 
@@ -141,7 +141,7 @@ def test_the_link_permits_the_names_of_an_intermediate_but_still_no_member(name:
     assert external_ca.refusal(chain.pem + narrow + KEY, trusted) == "permitted subtree violation"
 
 
-def test_a_chain_may_come_in_any_order_and_packing():
+def test_chain_is_accepted_in_any_order_and_encoding():
     own, middle, root = BELOW.sign(REQUEST)["certificate"] + "\n", pem(BELOW.certificate), pem(COMPANY.certificate)
     middle, root = middle + "\n", root + "\n"
     packings = [

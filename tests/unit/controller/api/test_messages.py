@@ -52,7 +52,7 @@ def test_error_has_the_message_and_code_of_juju():
     assert sent == {"request-id": 4, "response": {}, "error": "permission denied", "error-code": "unauthorized access"}
 
 
-def test_an_answer_with_an_error_is_raised_with_its_code():
+def test_error_response_is_raised_with_its_code():
     found = messages.decode_response(
         messages.encode_error(4, messages.RPCError("no", messages.TRY_AGAIN, {"seconds": 3}))
     )

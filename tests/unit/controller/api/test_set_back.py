@@ -27,7 +27,7 @@ oldpassword: first
 
 
 class Story:
-    """One machine and its controllers. Each `started` is one start of agentd."""
+    """One machine and its controllers. Each call to `started` simulates a start of agentd."""
 
     def __init__(self, root: Path) -> None:
         self.path = root / "agent.conf"

@@ -68,7 +68,7 @@ def test_parse_reads_the_keys_that_an_agent_needs():
     assert conf.epoch is None
 
 
-def test_a_secret_is_in_no_repr_and_in_no_error():
+def test_secrets_appear_in_no_repr_or_error():
     conf = agent_conf.parse(JUJU)
 
     assert "12345678901234567890" not in repr(conf)
@@ -84,7 +84,7 @@ def test_a_secret_is_in_no_repr_and_in_no_error():
         assert refused.value.__cause__ is None
 
 
-def test_the_same_set_in_another_order_changes_no_byte():
+def test_reordered_addresses_leave_the_text_unchanged():
     conf = agent_conf.parse(JUJU)
 
     assert agent_conf.with_servers(conf, [(B,), (A2, A)]) is conf

@@ -105,7 +105,7 @@ def test_caller_logs_in_and_reports_its_controller(tmp_path: Path):
     assert play(tmp_path, script).path.read_text() == TEXT
 
 
-def test_lost_controller_is_replaced_at_once_and_dialled_last(tmp_path: Path):
+def test_lost_controller_is_replaced_immediately_and_dialled_last(tmp_path: Path):
     async def script(story: Story) -> None:
         async with story.running():
             first = await story.caller.connected()
@@ -153,7 +153,7 @@ def test_caller_waits_longer_for_busy_controllers(tmp_path: Path):
     play(tmp_path, script)
 
 
-def test_connection_reset_causes_the_longest_pause_at_once(tmp_path: Path):
+def test_connection_reset_immediately_causes_the_longest_pause(tmp_path: Path):
     async def script(story: Story) -> None:
         dialled: list[float] = []
 

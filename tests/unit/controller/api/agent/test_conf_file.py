@@ -118,7 +118,7 @@ def test_update_replaces_a_leftover_temporary_file(path: Path):
     assert names(path) == {"agent.conf", "agent.conf.lock"}
 
 
-def test_a_disk_that_is_full_leaves_the_old_file(path: Path, monkeypatch: pytest.MonkeyPatch):
+def test_full_disk_leaves_the_old_file_intact(path: Path, monkeypatch: pytest.MonkeyPatch):
     def full(_: int) -> None:
         raise OSError(28, "No space left on device")
 

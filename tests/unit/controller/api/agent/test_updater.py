@@ -97,7 +97,7 @@ class Story:
 
 @pytest.fixture(autouse=True)
 def short_pauses(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(updater, "_AGAIN_SECONDS", 0.05)
+    monkeypatch.setattr(updater, "_RETRY_SECONDS", 0.05)
     monkeypatch.setattr(updater, "_AUTHORITIES_SECONDS", 0.1)
 
 
@@ -160,7 +160,7 @@ def test_a_list_without_any_address_for_this_machine_changes_nothing(tmp_path: P
     assert play(tmp_path, script).path.read_text() == TEXT
 
 
-def test_old_addresses_go_only_after_a_new_one_has_answered(tmp_path: Path):
+def test_old_addresses_are_removed_only_after_a_new_one_responds(tmp_path: Path):
     async def script(story: Story) -> None:
         await story.settled()
         old = {host(0), host(1), host(2)}
@@ -186,7 +186,7 @@ def test_old_addresses_go_only_after_a_new_one_has_answered(tmp_path: Path):
     play(tmp_path, script)
 
 
-def test_while_new_addresses_do_not_answer_a_newer_list_is_taken(tmp_path: Path):
+def test_newer_list_is_applied_while_new_addresses_are_unreachable(tmp_path: Path):
     async def script(story: Story) -> None:
         await story.settled()
         story.world.publish([host(9)])
@@ -219,8 +219,8 @@ def test_slow_failure_is_also_followed_by_a_pause(tmp_path: Path, monkeypatch: p
             async with asyncio.timeout(5):
                 await Story(tmp_path).updater._watch(Quiet())
 
-    monkeypatch.setattr(updater, "_AGAIN_SECONDS", 0.5)
-    monkeypatch.setattr(Updater, "_take_addresses", fail_slowly)
+    monkeypatch.setattr(updater, "_RETRY_SECONDS", 0.5)
+    monkeypatch.setattr(Updater, "_update_addresses", fail_slowly)
     jumping_loop.run(follow())
     assert began == pytest.approx([began[0] + 1.5 * n for n in range(4)])
 
@@ -291,7 +291,7 @@ def test_a_file_that_cannot_be_written_now_is_written_later(tmp_path: Path):
     play(tmp_path, script)
 
 
-def test_new_authorities_are_trusted_also_while_no_new_address_answers(tmp_path):
+def test_new_authorities_are_trusted_even_if_no_new_address_responds(tmp_path):
     async def script(story):
         await story.settled()
         story.world.publish([host(7)])
@@ -306,7 +306,7 @@ def test_new_authorities_are_trusted_also_while_no_new_address_answers(tmp_path)
     play(tmp_path, script)
 
 
-def test_new_authorities_are_trusted_once_a_controller_shows_a_certificate_of_theirs(tmp_path: Path):
+def test_new_authorities_are_trusted_once_a_controller_presents_their_certificate(tmp_path: Path):
     async def script(story: Story) -> None:
         await story.settled()
         # They are said before the controllers have certificates of theirs.
@@ -348,7 +348,7 @@ def test_usable_prefers_local_and_drops_loopback_and_link_local():
     assert chosen(told) == [["10.0.0.1", "fd00::1", "8.8.8.8"], ["8.8.4.4"]]
 
 
-def test_addresses_of_this_machine_s_own_bridges_are_dropped():
+def test_addresses_on_local_bridges_are_dropped():
     told = servers(["10.0.0.1", "10.0.3.1", "10.0.3.77", "fd42::1"], ["10.0.3.5"])
 
     assert chosen(told, ["10.0.3.0/24", "fd42::/64"]) == [["10.0.0.1"]]
@@ -384,7 +384,7 @@ def test_an_outage_does_not_bring_back_the_addresses_of_the_last_login(tmp_path:
         last_good = story.file.last_good
 
         def end_the_outage() -> AgentConf | None:
-            """The agent reads the copy when no address has answered."""
+            """Restore the controllers. The agent falls back to its backup file when no address has responded."""
             for controller in story.world.controllers:
                 controller.alive = True
             return last_good()
@@ -401,7 +401,7 @@ def test_an_outage_does_not_bring_back_the_addresses_of_the_last_login(tmp_path:
 
 
 @pytest.mark.parametrize("changes", ["addresses", "authorities"])
-def test_the_copy_follows_the_controllers_but_not_a_reverted_file(tmp_path: Path, changes: str):
+def test_backup_follows_the_controllers_but_not_a_reverted_file(tmp_path: Path, changes: str):
     async def script(story: Story) -> None:
         await story.settled()
         story.file.update(lambda conf: agent_conf.with_passwords(conf, "", "no longer valid"))
@@ -418,7 +418,7 @@ def test_the_copy_follows_the_controllers_but_not_a_reverted_file(tmp_path: Path
     assert (copy.apiaddresses, copy.cacert, copy.apipassword) == (story.conf.apiaddresses, story.conf.cacert, "first")
 
 
-def test_a_copy_that_cannot_be_changed_does_not_hold_up_the_file(tmp_path: Path, caplog):
+def test_unwritable_backup_does_not_block_updating_agent_conf(tmp_path: Path, caplog):
     async def script(story: Story) -> None:
         await story.settled()
         text = story.conf.text.replace("apiaddresses:", "apiaddresses: &all") + "also: *all\n"
@@ -431,12 +431,12 @@ def test_a_copy_that_cannot_be_changed_does_not_hold_up_the_file(tmp_path: Path,
     assert re.search(r"cannot update \S*agent\.conf\.last-good: ", caplog.text)
 
 
-def test_the_copy_keeps_its_own_addresses_until_the_new_ones_answer(tmp_path: Path):
+def test_backup_keeps_its_own_addresses_until_the_new_ones_respond(tmp_path: Path):
     async def script(story: Story) -> None:
         await story.settled()
         story.file.update(lambda conf: agent_conf.with_servers(conf, ((host(8),),)))
         with pytest.raises(DialError):
-            await story.updater._write(((host(9),),), host(0))
+            await story.updater._switch_addresses(((host(9),),), host(0))
         assert set(story.file.last_good().apiaddresses) == {host(0), host(1), host(2), host(9)}
 
     play(tmp_path, script)

@@ -345,7 +345,7 @@ def test_calls_that_reconnect_together_keep_one_connection(tmp_path: Path, monke
             close = client.connection.close
 
             async def close_slowly() -> None:
-                """Hold one call up until the others have their new connection."""
+                """Delay one call until the others have their new connection."""
                 await close()
                 if asyncio.current_task() is late:
                     await asyncio.wait(early)
