@@ -1,1 +1,1 @@
-"""The API server of one controller: listeners, logins, sessions, and the requests that it can answer."""
+"""The API server of one controller: listeners, logins, sessions, and the requests that it serves."""

@@ -1,7 +1,7 @@
 """The api-server manifold: serves this controller's API at the address and port in controller.conf.
 
-When the address or the port changes, the worker starts again. Without TLS there is no API. TLS can be off only if all
-controllers run on one machine.
+The worker restarts when the address or port changes. The API is only served if TLS is enabled. TLS can only be disabled
+if all controllers run on one machine.
 """
 
 from __future__ import annotations
@@ -65,8 +65,8 @@ class ClientDetails(msgspec.Struct, frozen=True, rename="kebab"):
 class DetailsForCharm:
     """Provides the ClientDetails that the charm passes on to related applications.
 
-    The charm can pass on new details only in a hook. So each hook reports a digest of the details that it has passed
-    on. As long as that digest differs from the digest of the current details, `hooks` requests another hook.
+    The charm can only pass on new details in a hook, so each hook reports a digest of the details that it passed on.
+    While that digest differs from the current one, `hooks` requests another hook.
     """
 
     def __init__(self, controller: ThisController, addresses: PublishedAddresses, hooks: CharmHooks) -> None:
@@ -75,7 +75,7 @@ class DetailsForCharm:
         self._hooks = hooks
 
     async def present(self) -> ClientDetails:
-        """Return the present details. Raises DbAccessorError."""
+        """Return the current details. Raises DbAccessorError."""
         ca_cert = self._controller.ca_cert()
         servers = await self._addresses.for_clients()
         endpoints = tuple(str(address) for group in servers for address in group)
@@ -92,7 +92,7 @@ class DetailsForCharm:
 
 
 class ApiServer:
-    """The worker. `conf` returns the current content of controller.conf."""
+    """The api-server worker. `conf` returns the current content of controller.conf."""
 
     def __init__(
         self,
@@ -111,8 +111,8 @@ class ApiServer:
         if current is None or self._served_endpoint is None:
             return
         tls = state_dir / cert_files.DIRECTORY
-        outside = ExternalCertificate(tls / cert_files.API)
-        certificate = ServerCertificate(Keyring(tls, current.controller_id), outside)
+        external = ExternalCertificate(tls / cert_files.API)
+        certificate = ServerCertificate(Keyring(tls, current.controller_id), external)
         database = databases.database(CONTROLLER)
         self._controller = ThisController(databases, certificate)
         self._users = UserStore(
@@ -130,7 +130,7 @@ class ApiServer:
     async def run(self) -> None:
         """Serve until cancelled. Raises OSError, or Bounce (a restart) when the configured address or port changes."""
         if self._server is None or self._served_endpoint is None:
-            await self._until_moved()
+            await self._until_endpoint_changes()
         else:
             with listen(*self._served_endpoint) as listener:
                 self._listening = str(HostPort(*listener.getsockname()[:2]))
@@ -143,7 +143,7 @@ class ApiServer:
                         self._presence.run(),
                     )
                     tasks = [group.create_task(worker) for worker in workers]
-                    await self._until_moved()
+                    await self._until_endpoint_changes()
                     for task in tasks:
                         task.cancel()
         raise Bounce("the address or port in controller.conf changed")
@@ -156,29 +156,33 @@ class ApiServer:
         """Return the server's report, or the reason why there is no API."""
         if self._server is None:
             return {"served": False, "reason": "TLS is off, and the API requires TLS"}
-        newer = self._controller.newer_epoch
+        newer_epoch = self._controller.newer_epoch
         return {
             "served": True,
             "listening": [self._listening] if self._listening else [],
             **self._server.report(),
             "presence-problem": self._presence.problem,
-            "newer-epoch-heard": None if newer is None else newer.number,
+            "newer-epoch-heard": None if newer_epoch is None else newer_epoch.number,
         }
 
     async def add_user(self, user: str, access: str) -> dict[str, Any]:
         """Add a user, and return the registration string with which the user sets a password. Raises Refused."""
-        return await self._registration(user, lambda hashed, valid: self._users.add(user, access, hashed, valid))
+        return await self._create_registration(
+            user, lambda secret_hash, valid_seconds: self._users.add(user, access, secret_hash, valid_seconds)
+        )
 
     async def open_registration(self, user: str) -> dict[str, Any]:
         """Let this user set a password once, and return the registration string. Earlier strings become invalid."""
-        return await self._registration(user, lambda hashed, valid: self._users.open_registration(user, hashed, valid))
+        return await self._create_registration(
+            user, lambda secret_hash, valid_seconds: self._users.open_registration(user, secret_hash, valid_seconds)
+        )
 
-    async def _registration(self, user: str, store: Callable[[str, int], Awaitable[None]]) -> dict[str, Any]:
+    async def _create_registration(self, user: str, store: Callable[[str, int], Awaitable[None]]) -> dict[str, Any]:
         self._require_server()
         details = await self._details.present()
         secret = passwords.new_secret()
         await store(passwords.hashed_secret(secret), _REGISTRATION_SECONDS)
-        opened = Registration(
+        invitation = Registration(
             user=user,
             secret=secret,
             controller_name=self._controller.name,
@@ -186,13 +190,13 @@ class ApiServer:
             ca_cert=details.ca_cert,
             addresses=details.api_endpoints,
         )
-        return {"user": user, "registration": registration.render(opened), "valid-seconds": _REGISTRATION_SECONDS}
+        return {"user": user, "registration": registration.render(invitation), "valid-seconds": _REGISTRATION_SECONDS}
 
     async def client_details(self) -> dict[str, Any]:
-        """Return what the charm tells related applications, and a digest of it. Raises DbAccessorError."""
+        """Return the details for related applications, and their digest. Raises DbAccessorError."""
         self._require_server()
-        found = await self._details.present()
-        return {**msgspec.to_builtins(found), "digest": found.digest}
+        details = await self._details.present()
+        return {**msgspec.to_builtins(details), "digest": details.digest}
 
     def _require_server(self) -> None:
         if self._server is None:
@@ -200,7 +204,7 @@ class ApiServer:
                 "users cannot log in: the API is disabled because controller.conf specifies `tls: off`"
             )
 
-    async def _until_moved(self) -> None:
+    async def _until_endpoint_changes(self) -> None:
         while _endpoint(self._conf()) == self._served_endpoint:
             await ticks.next_tick(_CONF_SECONDS)
 
@@ -209,7 +213,7 @@ def _endpoint(conf: ControllerConf | None) -> tuple[str, int] | None:
     """Return the address and port to bind, where "" means all addresses. Return None if the API must not be served."""
     if conf is None or conf.tls == "off":
         return None
-    own = conf.local_address
+    address = conf.local_address
     # A controller with a loopback address may share its machine with others, so it binds this address only. Any other
     # controller serves clients from all networks of its machine.
-    return own if own is not None and is_loopback(own) else "", conf.api_port
+    return address if address is not None and is_loopback(address) else "", conf.api_port

@@ -1,8 +1,8 @@
-"""Counts failed logins, and says how long the next attempt must wait. Pure: the caller passes the time.
+"""Rate-limits failed logins. Pure: the caller passes the time.
 
-Each failure takes one token from a bucket, and while the bucket is empty, the next attempt must wait. There is one
-bucket for each pair of a user name and a source (`controller.api.limits.source_of`). So even very many guesses from
-other sources never lock the real user out.
+Each failure takes one token from a bucket, and the next attempt must wait while the bucket is empty. There is one
+bucket for each combination of user name and source (`controller.api.limits.source_of`), so guesses from other sources
+can never lock the real user out.
 """
 
 from __future__ import annotations
@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections import OrderedDict
 from typing import Final, TypeVar
 
-# BURST failures are allowed at once, and then one more every SECONDS seconds.
+# BURST failures are allowed without delay, and then one more every SECONDS seconds.
 BURST: Final = 10
 SECONDS: Final = 5.0
 _MAX_RECORDS: Final = 20_000
@@ -25,7 +25,7 @@ class Attempts:
 
     def __init__(self) -> None:
         # The token buckets that limit failed logins: (user name, source) -> (tokens taken, time of the last update).
-        self._taken: OrderedDict[tuple[str, str], tuple[float, float]] = OrderedDict()
+        self._buckets: OrderedDict[tuple[str, str], tuple[float, float]] = OrderedDict()
         self._ranks: OrderedDict[str, int] = OrderedDict()
         self.failures = 0
         self.refused = 0
@@ -35,7 +35,7 @@ class Attempts:
 
         Each call that returns more than 0 is counted in `refused`.
         """
-        wait = max(0.0, (self._tokens(name, source, now) + 1 - BURST) * SECONDS)
+        wait = max(0.0, (self._tokens_taken(name, source, now) + 1 - BURST) * SECONDS)
         self.refused += wait > 0
         return wait
 
@@ -49,20 +49,20 @@ class Attempts:
 
     def failed(self, name: str, source: str, now: float) -> None:
         self.failures += 1
-        taken = min(self._tokens(name, source, now) + 1, BURST), now
-        self._keep(self._taken, (name[:_MAX_CHARACTERS], source), taken)
-        self._keep(self._ranks, source, max(self.rank(source), 0) + 1)
+        bucket = min(self._tokens_taken(name, source, now) + 1, BURST), now
+        self._remember(self._buckets, (name[:_MAX_CHARACTERS], source), bucket)
+        self._remember(self._ranks, source, max(self.rank(source), 0) + 1)
 
     def succeeded(self, name: str, source: str) -> None:
-        self._taken.pop((name[:_MAX_CHARACTERS], source), None)
-        self._keep(self._ranks, source, -1)
+        self._buckets.pop((name[:_MAX_CHARACTERS], source), None)
+        self._remember(self._ranks, source, -1)
 
-    def _tokens(self, name: str, source: str, now: float) -> float:
-        taken, when = self._taken.get((name[:_MAX_CHARACTERS], source), (0.0, now))
-        return max(0.0, taken - (now - when) / SECONDS)
+    def _tokens_taken(self, name: str, source: str, now: float) -> float:
+        taken, updated_at = self._buckets.get((name[:_MAX_CHARACTERS], source), (0.0, now))
+        return max(0.0, taken - (now - updated_at) / SECONDS)
 
-    def _keep(self, kept: OrderedDict[_K, _V], key: _K, value: _V) -> None:
-        kept[key] = value
-        kept.move_to_end(key)
-        if len(kept) > _MAX_RECORDS:
-            kept.popitem(last=False)
+    def _remember(self, records: OrderedDict[_K, _V], key: _K, value: _V) -> None:
+        records[key] = value
+        records.move_to_end(key)
+        if len(records) > _MAX_RECORDS:
+            records.popitem(last=False)

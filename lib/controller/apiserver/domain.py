@@ -21,7 +21,7 @@ log = logging.getLogger(__name__)
 
 
 class ThisController:
-    """What this controller tells agents and clients about itself. Only the name and the cluster's uuid are fixed."""
+    """What this controller reports about itself to agents and clients. Only the name and cluster uuid are fixed."""
 
     name: Final = "ha-controller"
 
@@ -42,14 +42,14 @@ class ThisController:
         return self._databases.epoch or Epoch(0, "")
 
     def ca_cert(self) -> str:
-        """Return the authorities that a client has to trust, as PEM."""
+        """Return the CA certificates that a client must trust, as PEM."""
         try:
             return self._certificate.authorities()
         except BadCredentials as error:
             raise errors.NotReady(f"{error}; {error.remedy}") from error
 
     def note_newer_epoch(self, epoch: Epoch) -> None:
-        """Record that a client or agent sent an epoch at its login that is newer than this controller's."""
+        """Record that a client or agent logged in with an epoch that is newer than this controller's."""
         if self.newer_epoch is None or epoch.number > self.newer_epoch.number:
             log.warning(
                 "a client or agent has seen epoch %d, but this controller has %d: compare `hactl status -v` on "

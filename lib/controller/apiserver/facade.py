@@ -1,6 +1,6 @@
-"""Defines what agents and clients can ask of the API server, and finds the method for each request. Pure.
+"""Defines the methods that agents and clients can call on the API server, and looks up each request's method. Pure.
 
-A facade is a named table of methods, which also says who may use them. Errors have Juju's texts and codes.
+A facade is a named table of methods, along with who may call them. Errors use Juju's messages and codes.
 """
 
 from __future__ import annotations
@@ -48,6 +48,8 @@ class Method:
 
 
 def constant(result: object) -> Method:
+    """Return a method that takes no parameters and always returns `result`."""
+
     async def answer(*_: object) -> object:
         return result
 
@@ -80,7 +82,7 @@ class Facades:
         self.by_name = {facade.name: facade for facade in facades}
 
     def versions(self, identity: Identity) -> tuple[FacadeVersions, ...]:
-        """Return the facades that this identity may use, with their versions, for the answer to its login."""
+        """Return the facades that this identity may use, with their versions, for its login response."""
         return tuple(
             FacadeVersions(name, (f.version,)) for name, f in sorted(self.by_name.items()) if f.serves(identity)
         )
@@ -103,6 +105,6 @@ class Facades:
             )
             raise RPCError(f"permission denied: {reason}", messages.UNAUTHORIZED)
         if asked.request not in facade.methods:
-            where = f"{asked.type}({asked.version}).{asked.request[:80]}"
-            raise RPCError(f"no such request - method {where} is not implemented", messages.NOT_IMPLEMENTED)
+            method_name = f"{asked.type}({asked.version}).{asked.request[:80]}"
+            raise RPCError(f"no such request - method {method_name} is not implemented", messages.NOT_IMPLEMENTED)
         return facade.methods[asked.request]

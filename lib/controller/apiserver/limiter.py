@@ -1,7 +1,7 @@
-"""Limits how many callers do something expensive at the same time.
+"""A priority semaphore that limits how many callers run an expensive operation concurrently.
 
-Each caller states a rank, and the next turn goes to the lowest rank. The last free turn is reserved for callers with
-rank 0 or lower, so callers with a higher rank can never occupy all turns.
+Each caller has a rank, and the next turn goes to the lowest rank. The last free turn is reserved for callers with rank
+0 or lower, so callers with a higher rank can never occupy all turns.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from collections.abc import AsyncIterator
 
 
 class Limiter:
-    """Gives turns to callers, and never more than `at_once` at the same time. `at_once` is 2 or more."""
+    """Grants at most `at_once` concurrent turns. `at_once` must be at least 2."""
 
     def __init__(self, at_once: int) -> None:
         self._free = at_once
@@ -27,27 +27,27 @@ class Limiter:
         if self._has_turn_for(rank):
             self._free -= 1
         else:
-            given: asyncio.Future[None] = asyncio.get_running_loop().create_future()
-            heapq.heappush(self._waiting, (rank, next(self._order), given))
+            waiter: asyncio.Future[None] = asyncio.get_running_loop().create_future()
+            heapq.heappush(self._waiting, (rank, next(self._order), waiter))
             try:
-                await given
+                await waiter
             except asyncio.CancelledError:
-                if not given.cancelled():
-                    self._pass_on()  # The caller was cancelled just after it got the turn, so release the turn.
+                if not waiter.cancelled():
+                    self._release()  # The caller was cancelled just after it got the turn, so release the turn.
                 raise
         try:
             yield
         finally:
-            self._pass_on()
+            self._release()
 
     def _has_turn_for(self, rank: float) -> bool:
         reserved = 1 if rank > 0 else 0
         return self._free > reserved
 
-    def _pass_on(self) -> None:
+    def _release(self) -> None:
         self._free += 1
         while self._waiting and self._has_turn_for(rank=self._waiting[0][0]):
-            given = heapq.heappop(self._waiting)[2]
-            if not given.done():
-                given.set_result(None)
+            waiter = heapq.heappop(self._waiting)[2]
+            if not waiter.done():
+                waiter.set_result(None)
                 self._free -= 1

@@ -1,8 +1,8 @@
-"""Decides which users and agents may log in, and what the answer to a login tells them.
+"""Authenticates users and agents, and builds the login response.
 
-The error for a failed login gives no reason, and the answer for an unknown user takes as long as for a wrong password.
-After too many failed logins as one user from one source (`controller.api.limits.source_of`), the next login as this
-user from this source must wait. Agents need not wait, because their secrets cannot be guessed.
+The error for a failed login gives no reason, and an unknown user takes as long to reject as a wrong password. After too
+many failed logins for one user from one source (`controller.api.limits.source_of`), further logins for that user from
+that source must wait. Agents are exempt, because their secrets cannot be guessed.
 """
 
 from __future__ import annotations
@@ -31,8 +31,8 @@ from dbaccessor.support.sanitize import plain
 log = logging.getLogger(__name__)
 
 # Password hashing is limited, because one hash needs 16 MiB of memory, and one core for a fifth of a second.
-_HASHES_AT_ONCE = 2
-_WAITING_FROM_ONE_SOURCE = 16
+_MAX_CONCURRENT_HASHES = 2
+_MAX_WAITING_PER_SOURCE = 16
 
 _AGENT = re.compile(r"(machine|unit|controller)-[A-Za-z0-9][A-Za-z0-9-]{0,250}")
 _USER = re.compile(f"user-({users.NAME.pattern}|{users.APPLICATION.pattern})")
@@ -46,19 +46,19 @@ class Logins:
         self._status = status
         self._facades = facades
         self.attempts = Attempts()
-        self._hashing = Limiter(_HASHES_AT_ONCE)
+        self._hashing = Limiter(_MAX_CONCURRENT_HASHES)
         self._waiting: Counter[str] = Counter()
-        self._comparing: dict[tuple[str, str | None], asyncio.Future[bool]] = {}
+        self._comparisons: dict[tuple[str, str | None], asyncio.Future[bool]] = {}
 
     async def login(self, asked: LoginParams, address: str, model_uuid: str) -> tuple[Identity, LoginResult]:
-        """Return the identity that has logged in, and the answer to its login. Raises RPCError and DbAccessorError."""
+        """Return the authenticated identity and its login response. Raises RPCError and DbAccessorError."""
         identity = await self.authenticate(asked.auth_tag or "", asked.credentials or "", address, model_uuid)
         controller = self._domain.controller
-        own = controller.epoch()
-        if asked.epoch is not None and asked.epoch.number > own.number:
+        own_epoch = controller.epoch()
+        if asked.epoch is not None and asked.epoch.number > own_epoch.number:
             controller.note_newer_epoch(asked.epoch)
             raise RPCError(
-                f"this controller has epoch {own.number}, but the caller has seen epoch {asked.epoch.number}: "
+                f"this controller has epoch {own_epoch.number}, but the caller has seen epoch {asked.epoch.number}: "
                 "use another controller",
                 messages.SUPERSEDED,
             )
@@ -84,7 +84,7 @@ class Logins:
             facades=self._facades.versions(identity),
             model_tag=f"model-{model_uuid}" if model_uuid else "",
             user_info=user_info,
-            epoch=own,
+            epoch=own_epoch,
             ca_cert=controller.ca_cert(),
         )
         return identity, result
@@ -96,10 +96,12 @@ class Logins:
         identity: Identity | None = None
         if (user := _USER.fullmatch(tag)) is not None:
             name = user[1]
-            identity = await self._user(name, secret, source)
+            identity = await self._authenticate_user(name, secret, source)
         elif _AGENT.fullmatch(tag) is not None:
-            kept = await self._domain.agents.secret_hash(model_uuid, tag)
-            identity = Identity(tag, secret_hash=kept or "") if passwords.secret_matches(secret, kept) else None
+            stored_hash = await self._domain.agents.secret_hash(model_uuid, tag)
+            identity = (
+                Identity(tag, secret_hash=stored_hash or "") if passwords.secret_matches(secret, stored_hash) else None
+            )
         if identity is None:
             self.attempts.failed(name, source, _now())
             log.info("denied a login as %s from %s", plain(tag, 80) or "(no name)", address)
@@ -111,8 +113,8 @@ class Logins:
     async def register(self, asked: RegisterParams, address: str) -> None:
         """Set the password of a user who has a one-time secret. Raises RPCError and DbAccessorError."""
         await quorum.require(self._status)
-        kept = await self.hashed(asked.password, address)
-        if not await self._domain.users.register(asked.user, passwords.hashed_secret(asked.secret), kept):
+        password_hash = await self.hashed(asked.password, address)
+        if not await self._domain.users.register(asked.user, passwords.hashed_secret(asked.secret), password_hash):
             self.attempts.failed("", source_of(address), _now())
             log.info("denied a registration as %s from %s", plain(asked.user, 80), address)
             raise RPCError(
@@ -122,6 +124,7 @@ class Logins:
         log.info("user %s registered from %s", asked.user, address)
 
     async def hashed(self, password: str, address: str) -> str:
+        """Validate a new password and return its hash. Raises RPCError."""
         try:
             passwords.check(password)
         except passwords.Unsuitable as error:
@@ -129,35 +132,35 @@ class Logins:
         async with self._turn_to_hash(source_of(address)):
             return await asyncio.to_thread(passwords.hashed, password)
 
-    async def _user(self, name: str, password: str, source: str) -> Identity | None:
-        self._require_patience(name, source)
-        found = await quorum.answer(self._domain.users.user(name), self._status)
-        identity = None if found is None else identity_of(found)
-        kept = None if identity is None else identity.secret_hash
-        return identity if await self._matches(password, kept, name, source) else None
+    async def _authenticate_user(self, name: str, password: str, source: str) -> Identity | None:
+        self._check_rate_limit(name, source)
+        user = await quorum.answer(self._domain.users.user(name), self._status)
+        identity = None if user is None else identity_of(user)
+        stored_hash = None if identity is None else identity.secret_hash
+        return identity if await self._matches(password, stored_hash, name, source) else None
 
-    async def _matches(self, password: str, kept: str | None, name: str, source: str) -> bool:
-        """Return whether `password` matches the hash `kept`. Raises RPCError.
+    async def _matches(self, password: str, stored_hash: str | None, name: str, source: str) -> bool:
+        """Return whether `password` matches `stored_hash`. Raises RPCError.
 
-        Simultaneous logins with the same password share one comparison, so fifty commands of one person cost one hash.
-        The result is not kept for later logins.
+        Concurrent logins with the same password share one comparison, so fifty commands from one user cost one hash.
+        The result is not cached for later logins.
         """
-        while (asked := self._comparing.get((password, kept))) is not None:
-            await asyncio.wait([asked])
-            if not asked.cancelled():
-                self._require_patience(name, source)
-                return asked.result()
-        answer: asyncio.Future[bool] = asyncio.get_running_loop().create_future()
-        self._comparing[password, kept] = answer
+        while (pending := self._comparisons.get((password, stored_hash))) is not None:
+            await asyncio.wait([pending])
+            if not pending.cancelled():
+                self._check_rate_limit(name, source)
+                return pending.result()
+        comparison: asyncio.Future[bool] = asyncio.get_running_loop().create_future()
+        self._comparisons[password, stored_hash] = comparison
         try:
             async with self._turn_to_hash(source):
                 # Check the limit on failed logins again: other logins may have failed while this one waited.
-                self._require_patience(name, source)
-                answer.set_result(await asyncio.to_thread(passwords.matches, password, kept))
-            return answer.result()
+                self._check_rate_limit(name, source)
+                comparison.set_result(await asyncio.to_thread(passwords.matches, password, stored_hash))
+            return comparison.result()
         finally:
-            answer.cancel()  # If no result was set, the logins that wait for it must do their own comparison.
-            del self._comparing[password, kept]
+            comparison.cancel()  # If no result was set, the logins that wait for it must do their own comparison.
+            del self._comparisons[password, stored_hash]
 
     @contextlib.asynccontextmanager
     async def _turn_to_hash(self, source: str) -> AsyncIterator[None]:
@@ -167,7 +170,7 @@ class Logins:
         never gets the last free turn. So a source that guesses passwords delays other users only a little.
         """
         waiting = self._waiting[source]
-        if waiting >= _WAITING_FROM_ONE_SOURCE:
+        if waiting >= _MAX_WAITING_PER_SOURCE:
             raise RPCError("too many concurrent logins from this address; try again", messages.TRY_AGAIN)
         self._waiting[source] += 1
         try:
@@ -178,7 +181,7 @@ class Logins:
             if not self._waiting[source]:
                 del self._waiting[source]
 
-    def _require_patience(self, name: str, source: str) -> None:
+    def _check_rate_limit(self, name: str, source: str) -> None:
         wait = self.attempts.wait_seconds(name, source, _now())
         if wait:
             raise RPCError(f"too many failed logins; try again in {math.ceil(wait)} s", messages.TRY_AGAIN)
@@ -196,7 +199,7 @@ def identity_of(user: User) -> Identity | None:
 
 
 def refusal(error: errors.DbAccessorError) -> RPCError:
-    """Return the answer to a client for an error of the database. All database errors are translated here."""
+    """Convert a database error to an error response for the client. All database errors are translated here."""
     match error:
         case quorum.NoQuorum():
             return RPCError(str(error), messages.TRY_AGAIN, {messages.NO_QUORUM: error.remedy})

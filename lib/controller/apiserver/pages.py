@@ -34,7 +34,7 @@ class Page:
 class Sources:
     """The functions that provide the pages.
 
-    `unwell` returns None while this controller serves, otherwise the reason.
+    `unwell` returns the reason why this controller is not serving, or None if it is serving.
     """
 
     unwell: Callable[[], str | None]
@@ -57,13 +57,14 @@ class Pages:
         documents = {"/introspection/depengine": sources.depengine, "/introspection/cluster": sources.cluster}
         if path != "/introspection/metrics" and path not in documents:
             return Page(404, body=b"there is no such page; the API is at /api\n")
-        if (refused := await self._refusal(authorization, address)) is not None:
-            return refused
+        if (error_page := await self._authorize(authorization, address)) is not None:
+            return error_page
         if path in documents:
             return Page(200, _JSON, msgspec.json.encode(await documents[path]()) + b"\n")
         return Page(200, *await sources.metrics())
 
-    async def _refusal(self, authorization: str, address: str) -> Page | None:
+    async def _authorize(self, authorization: str, address: str) -> Page | None:
+        """Return an error page, or None if the request has a superuser's credentials."""
         if not authorization:
             return Page(401, body=b"log in: user-NAME and password\n", headers=(_CHALLENGE,))
         try:

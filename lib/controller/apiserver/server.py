@@ -1,6 +1,7 @@
-"""The API server of one controller: accepts connections, and serves each one in a task of its own.
+"""The API server of one controller: accepts connections, and serves each one in its own task.
 
-If a new connection exceeds a limit (`controller.api.limits`), the server closes it at once, before the TLS handshake.
+If a new connection exceeds a limit (`controller.api.limits`), the server closes it immediately, before the TLS
+handshake.
 """
 
 from __future__ import annotations
@@ -36,8 +37,8 @@ log = logging.getLogger(__name__)
 
 _MODEL_PATH = re.compile(r"/model/([0-9a-f-]{1,64})/api")
 _BACKLOG = 512
-_FULL_SECONDS = 0.1
-# Agents ping every five seconds. One that is silent for this long counts as absent, though its connection is open.
+_ACCEPT_RETRY_SECONDS = 0.1
+# Agents ping every five seconds. One that is silent for this long counts as absent, even if its connection is open.
 _HEARD_SECONDS = 10.0
 # These errors of accept() mean that this process or host has run out of resources, not that the connection failed.
 _EXHAUSTED = {errno.EMFILE, errno.ENFILE, errno.ENOBUFS, errno.ENOMEM}
@@ -60,26 +61,26 @@ class Server:
         self._domain = domain
         # The source and the socket of each connection that has not logged in, the oldest first.
         self._unauthenticated: dict[asyncio.Task[None], tuple[str, socket.socket]] = {}
-        self._open_from: Counter[str] = Counter()  # How many of these connections each source has.
+        self._unauthenticated_per_source: Counter[str] = Counter()  # How many of these connections each source has.
         self._counts: Counter[str] = Counter()
         self._handshaking = asyncio.Lock()
-        self._unusable = ""
+        self._certificate_error = ""
         self._facades = facades.build(domain, sources.cluster)
         self.logins = Logins(domain, self._facades, sources.cluster)
         self._pages = Pages(sources, self.logins)
 
     async def run(self, listener: socket.socket) -> None:
-        """Serve until cancelled. Then tell all clients that this controller stops, and close their connections."""
+        """Serve until cancelled, then tell all clients that this controller is stopping and close their connections."""
         transports.keep_tls_buffers_small()
         async with asyncio.TaskGroup() as group:
-            for follow in (revocation.watch_users, revocation.watch_agents, revocation.watch_membership):
-                group.create_task(follow(self._domain, self._sessions))
+            for watch in (revocation.watch_users, revocation.watch_agents, revocation.watch_membership):
+                group.create_task(watch(self._domain, self._sessions))
             await self._accept(listener, group)
 
     def report(self) -> dict[str, Any]:
-        self._context()  # Updates `_unusable`, so a missing certificate shows even before the first connection.
+        self._context()  # Updates `_certificate_error`, to report a missing certificate before any connection.
         return {
-            "certificate": self._unusable or "ok",
+            "certificate": self._certificate_error or "ok",
             "connections": len(self._connections) - len(self._unauthenticated),
             "agents": len(self._agent_sessions()),
             "not-logged-in": len(self._unauthenticated),
@@ -89,7 +90,7 @@ class Server:
         }
 
     def agents(self) -> set[Agent]:
-        """Return the agents that are logged in here, and were heard recently."""
+        """Return the agents that are logged in here and have been active recently."""
         return {Agent(session.model_uuid, session.identity.tag) for session in self._agent_sessions()}
 
     def hand_over(self, count: int, address: str) -> None:
@@ -108,92 +109,96 @@ class Server:
             # open connections are served even during a flood of new ones.
             await asyncio.sleep(0)
             try:
-                accepted, peer = await accept(listener)
+                client_socket, peer = await accept(listener)
             except OSError as error:
                 if error.errno not in _EXHAUSTED:
                     continue  # The client has closed the connection already.
                 log.warning("cannot accept a connection: %s", error)
-                await asyncio.sleep(_FULL_SECONDS)
+                await asyncio.sleep(_ACCEPT_RETRY_SECONDS)
                 continue
             address = str(peer[0])
             context = None
             source = source_of(address)
-            if _has_left(accepted):
+            if _has_disconnected(client_socket):
                 self._counts["left"] += 1
             elif self._has_room(source) and (context := self._context()) is None:
                 self._counts["no-certificate"] += 1
             if context is None:
-                accepted.close()
+                client_socket.close()
                 continue
-            task = group.create_task(self._serve(accepted, address, context))
+            task = group.create_task(self._serve(client_socket, address, context))
             self._connections.add(task)
-            self._unauthenticated[task] = source, accepted
-            self._open_from[source] += 1
+            self._unauthenticated[task] = source, client_socket
+            self._unauthenticated_per_source[source] += 1
             task.add_done_callback(self._forget)
 
     def _has_room(self, source: str) -> bool:
         """Return whether the server accepts a new connection from `source`.
 
         If too many connections have not logged in, make room: find the source (IPv4 address or IPv6 network) that has
-        the most of them, and end its oldest one. So one source cannot keep the other sources out.
+        the most of them, and close its oldest one. This prevents one source from locking out the others.
         """
         limits = self._limits
         if len(self._connections) >= limits.connections:
             self._counts["too-many"] += 1
             return False
-        open_from = self._open_from
+        counts = self._unauthenticated_per_source
         total = len(self._unauthenticated)
-        if open_from[source] < limits.unauthenticated_per_source and total < limits.unauthenticated:
+        if counts[source] < limits.unauthenticated_per_source and total < limits.unauthenticated:
             return True
         self._counts["too-many-not-logged-in"] += 1
-        ((busiest, count),) = open_from.most_common(1)
-        if count <= open_from[source] + 1:
+        ((busiest, count),) = counts.most_common(1)
+        if count <= counts[source] + 1:
             return False
-        task, oldest = next((task, end) for task, (place, end) in self._unauthenticated.items() if place == busiest)
+        task, oldest = next(
+            (task, client_socket)
+            for task, (task_source, client_socket) in self._unauthenticated.items()
+            if task_source == busiest
+        )
         with contextlib.suppress(OSError):  # The client may have closed the connection.
             oldest.shutdown(socket.SHUT_RDWR)
-        self._count_out(task)
+        self._remove_unauthenticated(task)
         return True
 
     def _forget(self, task: asyncio.Task[None]) -> None:
         self._connections.discard(task)
-        self._count_out(task)
+        self._remove_unauthenticated(task)
 
-    def _count_out(self, task: asyncio.Task[Any] | None) -> None:
+    def _remove_unauthenticated(self, task: asyncio.Task[Any] | None) -> None:
         """Stop counting this task's connection among those that have not logged in. Idempotent."""
         if task in self._unauthenticated:
             source, _ = self._unauthenticated.pop(task)
-            self._open_from[source] -= 1
-            if not self._open_from[source]:
-                del self._open_from[source]
+            self._unauthenticated_per_source[source] -= 1
+            if not self._unauthenticated_per_source[source]:
+                del self._unauthenticated_per_source[source]
 
     def _context(self) -> ssl.SSLContext | None:
         try:
             context = self._contexts()
         except BadCredentials as error:
-            if str(error) != self._unusable:
+            if str(error) != self._certificate_error:
                 log.warning("cannot serve the API: %s; %s", error, error.remedy)
-            self._unusable = str(error)
+            self._certificate_error = str(error)
             return None
-        self._unusable = ""
+        self._certificate_error = ""
         return context
 
-    async def _serve(self, accepted: socket.socket, address: str, context: ssl.SSLContext) -> None:
+    async def _serve(self, client_socket: socket.socket, address: str, context: ssl.SSLContext) -> None:
         try:
-            await self._converse(accepted, address, context)
+            await self._handle_connection(client_socket, address, context)
         except Closed as closed:
             log.debug("%s: %s", address, closed)
         except Exception:
             log.exception("error on a connection from %s", address)
 
-    async def _converse(self, accepted: socket.socket, address: str, context: ssl.SSLContext) -> None:
+    async def _handle_connection(self, client_socket: socket.socket, address: str, context: ssl.SSLContext) -> None:
         loop = asyncio.get_running_loop()
         task = asyncio.current_task()
         deadline = loop.time() + self._limits.login_seconds
-        stream = await self._handshake(accepted, context)
+        stream = await self._handshake(client_socket, context)
         try:
             async with asyncio.timeout_at(deadline):
-                model_uuid = await self._open(stream)
+                model_uuid = await self._handle_http_request(stream)
         except TimeoutError:
             stream.cut("timed out waiting for an HTTP request")
             self._counts["no-request"] += 1
@@ -204,37 +209,37 @@ class Server:
         if model_uuid is None:
             await stream.close()
             return
-        on_login = functools.partial(self._count_out, task)
+        on_login = functools.partial(self._remove_unauthenticated, task)
         session = Session(stream, model_uuid, self.logins, self._facades, self._limits, self._sessions, on_login)
         log.debug("%s: %s", address, await session.run(deadline - loop.time()) or "over")
 
-    async def _until_turn(self, accepted: socket.socket) -> float:
+    async def _until_turn(self, client_socket: socket.socket) -> float:
         """Wait for the client's first bytes, and then for its turn. Return the seconds left for the handshake.
 
-        A handshake blocks the event loop for milliseconds. If hundreds ran in one turn of the loop, every step of a
-        lease renewal would wait for all of them, and this controller would lose its leases. So each turn has only one.
-        Raises Closed.
+        A handshake blocks the event loop for milliseconds. If hundreds ran in one loop iteration, every step of a lease
+        renewal would wait for all of them, and this controller would lose its leases. Only one handshake is therefore
+        started per iteration. Raises Closed.
         """
         deadline = asyncio.get_running_loop().time() + self._limits.handshake_seconds
         try:
             async with asyncio.timeout_at(deadline):
-                await until_ready(accepted.fileno())
+                await until_ready(client_socket.fileno())
         except TimeoutError:
             self._counts["no-tls"] += 1
             raise Closed("no TLS: timed out waiting for the handshake") from None
-        left = deadline - asyncio.get_running_loop().time()
+        remaining = deadline - asyncio.get_running_loop().time()
         async with self._handshaking:
-            if _has_left(accepted):
+            if _has_disconnected(client_socket):
                 self._counts["left"] += 1
                 raise Closed("it disconnected before the handshake")
             await asyncio.sleep(0)
-        return max(left, 0.001)
+        return max(remaining, 0.001)
 
-    async def _handshake(self, accepted: socket.socket, context: ssl.SSLContext) -> Stream:
+    async def _handshake(self, client_socket: socket.socket, context: ssl.SSLContext) -> Stream:
         try:
-            seconds = await self._until_turn(accepted)
+            seconds = await self._until_turn(client_socket)
         except BaseException:
-            accepted.close()
+            client_socket.close()
             raise
         loop = asyncio.get_running_loop()
         reader = asyncio.StreamReader(limit=16 * 1024)
@@ -242,7 +247,7 @@ class Server:
         try:
             transport, _ = await loop.connect_accepted_socket(
                 lambda: protocol,
-                accepted,
+                client_socket,
                 ssl=context,
                 ssl_handshake_timeout=seconds,
                 ssl_shutdown_timeout=2,
@@ -259,10 +264,10 @@ class Server:
             silence_seconds=self._limits.silence_seconds,
         )
 
-    async def _open(self, stream: Stream) -> str | None:
-        """Answer the first request. If it opens a websocket, return the uuid of its model, or "" if it names no model.
+    async def _handle_http_request(self, stream: Stream) -> str | None:
+        """Handle the first HTTP request. If it opens a websocket, return its model's uuid, or "" if it has no model.
 
-        Return None if no websocket is open, for example after the request for a page.
+        Return None if no websocket is open, for example after a request for a page.
         """
         request = await stream.request()
         path = request.path.partition("?")[0]
@@ -288,12 +293,12 @@ def listen(host: str, port: int) -> socket.socket:
     return listener
 
 
-def _has_left(accepted: socket.socket) -> bool:
+def _has_disconnected(client_socket: socket.socket) -> bool:
     """Return whether the client has closed this connection while it was queued.
 
-    When a thousand agents dial at once, some of them give up before the server accepts their connection. Handshakes
-    with these agents would delay the agents that still wait.
+    When a thousand agents dial simultaneously, some give up before the server accepts their connection. Handshakes with
+    those agents would delay the ones that are still waiting.
     """
     poll = select.poll()
-    poll.register(accepted, select.POLLRDHUP)
+    poll.register(client_socket, select.POLLRDHUP)
     return bool(poll.poll(0))

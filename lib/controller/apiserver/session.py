@@ -1,7 +1,7 @@
-"""Serves one API connection, from the login to the end, with its concurrent requests and its watchers.
+"""Serves one API connection from login to close, including its concurrent requests and its watchers.
 
-Every request gets an answer. After an unexpected exception, the answer is "internal error", and the log has the
-details.
+Every request gets a response. After an unexpected exception, the response is "internal error", and the details are
+logged.
 """
 
 from __future__ import annotations
@@ -49,15 +49,15 @@ class Session:
         self._limits = limits
         self._sessions = sessions
         self._on_login = on_login
-        self._valid = asyncio.timeout(None)
-        # The close code and reason for the client, if the login or `_valid` times out.
-        self._farewell = CloseCode.POLICY_VIOLATION, "timed out waiting for a login"
+        self._termination = asyncio.timeout(None)
+        # The close code and reason to send if the login times out or `_termination` fires.
+        self._close_details = CloseCode.POLICY_VIOLATION, "timed out waiting for a login"
         self._identity: Identity | None = None
         self._new_hash: str | None = None
         # The loop time at which the latest check of the login began. The login itself is the first check.
         self.checked_at = 0.0
         self._watchers: dict[str, Watcher] = {}
-        self._made = self._failures = 0
+        self._last_watcher_id = self._failures = 0
         self._requests: set[asyncio.Task[None]] = set()
 
     @property
@@ -73,7 +73,7 @@ class Session:
     def is_valid(self, current: Identity | None, before: Identity) -> bool:
         """Return whether the login is still valid.
 
-        `now` is the identity that the same login would give, as read from the database. `before` is this session's
+        `current` is the identity that the same login would give, as read from the database. `before` is this session's
         identity when that read began.
         """
         # This connection may change the password during the read, which then finds either hash.
@@ -91,21 +91,21 @@ class Session:
         hashed: Callable[[str], Awaitable[str]],
         write: Callable[[str, str], Awaitable[bool]],
     ) -> messages.ErrorResults:
-        """Change the password of the user or agent that has logged in on this connection, and of no other.
+        """Change the password of the user or agent that is logged in on this connection. No other can be changed.
 
-        `hashed` returns the hash of a password, or raises RPCError. `write(new, old)` replaces the stored hash `old` by
-        `new`. It returns False if the database no longer has `old`.
+        `hashed` returns the hash of a password, or raises RPCError. `write(new, old)` replaces the stored hash `old`
+        with `new`. It returns False if the database no longer has `old`.
         """
         if len(asked.changes) > 1:  # Otherwise one request could make the server compute many costly hashes.
             raise RPCError("only one password can be changed per request", messages.BAD_REQUEST)
         try:
-            for wanted in asked.changes:
-                if wanted.tag != self.identity.tag:
+            for change in asked.changes:
+                if change.tag != self.identity.tag:
                     raise RPCError("permission denied: you can change only your own password", messages.UNAUTHORIZED)
-                self._new_hash = new_hash = await hashed(wanted.password)
+                self._new_hash = new_hash = await hashed(change.password)
                 if not await write(new_hash, self.identity.secret_hash):
-                    sentence = f"the password that {wanted.tag} logged in with is no longer valid: log in again"
-                    raise RPCError(sentence, messages.UNAUTHORIZED)
+                    message = f"the password that {change.tag} logged in with is no longer valid: log in again"
+                    raise RPCError(message, messages.UNAUTHORIZED)
                 self._identity = replace(self.identity, secret_hash=new_hash)
         except RPCError as error:
             return messages.ErrorResults((messages.ErrorResult(messages.Fault(str(error), error.code)),))
@@ -123,17 +123,17 @@ class Session:
             self._end(CloseCode.TRY_AGAIN_LATER, f"{messages.MOVE_TO}{address}")
 
     def _end(self, code: CloseCode, reason: str) -> None:
-        self._farewell = code, reason
+        self._close_details = code, reason
         self._sessions.discard(self)
-        self._valid.reschedule(0)
+        self._termination.reschedule(0)
 
     def add_watcher(self, watcher: Watcher) -> str:
         if len(self._watchers) >= self._limits.watchers:
             watcher.stop()
             raise RPCError(f"a connection can have at most {len(self._watchers)} watchers", messages.QUOTA_EXCEEDED)
-        self._made += 1
-        self._watchers[str(self._made)] = watcher
-        return str(self._made)
+        self._last_watcher_id += 1
+        self._watchers[str(self._last_watcher_id)] = watcher
+        return str(self._last_watcher_id)
 
     def watcher(self, id: str) -> Watcher:
         """Return a watcher of this connection. Raises RPCError if the id is unknown."""
@@ -146,24 +146,24 @@ class Session:
         del self._watchers[id]
 
     async def run(self, login_seconds: float) -> str:
-        """Serve the connection until it ends, and return why. If cancelled, tell the client that the server stops."""
+        """Serve the connection until it closes, and return why. On cancellation, the client is told of the shutdown."""
         code = CloseCode.NORMAL_CLOSURE
         reason = ""
         try:
             async with asyncio.timeout(login_seconds):
-                refused = await self._until_login()
-            if refused:
+                rejection = await self._until_login()
+            if rejection:
                 code = CloseCode.POLICY_VIOLATION
-                reason = refused
+                reason = rejection
                 return reason
             self._stream.trust()
             self._on_login()
-            async with self._valid:
+            async with self._termination:
                 self._sessions.add(self)
                 await self._serve()
             return ""
         except TimeoutError:
-            code, reason = self._farewell
+            code, reason = self._close_details
             return reason
         except Closed as closed:
             return str(closed)
@@ -173,68 +173,68 @@ class Session:
             raise
         finally:
             self._sessions.discard(self)
-            await self._end_requests()
+            await self._cancel_requests()
             await self._stream.close(code, reason)
 
     async def _until_login(self) -> str:
         """Serve one request at a time until a login succeeds. Return "", or the reason to end the connection."""
         while self._identity is None:
-            asked = await self._next()
-            if asked is None:
+            request = await self._receive_request()
+            if request is None:
                 return "the first message was not a request"
-            await self._stream.send(await self._answered(asked))
+            await self._stream.send(await self._dispatch(request))
             if self._failures >= self._limits.failures:
                 return "too many failed logins"
         return ""
 
-    async def _next(self) -> Request | None:
+    async def _receive_request(self) -> Request | None:
         """Return the next request. If the next message is not a request, tell the client, and return None."""
         try:
             return messages.decode_request(await self._stream.receive())
-        except messages.BadMessage as bad:
-            await self._stream.send(messages.encode_error(bad.request_id, RPCError(str(bad), messages.BAD_REQUEST)))
+        except messages.BadMessage as error:
+            await self._stream.send(messages.encode_error(error.request_id, RPCError(str(error), messages.BAD_REQUEST)))
             return None
 
     async def _serve(self) -> None:
         while True:
-            asked = await self._next()
-            if asked is None:
+            request = await self._receive_request()
+            if request is None:
                 continue
             if len(self._requests) >= self._limits.requests:
                 error = RPCError(f"the limit is {self._limits.requests} concurrent requests", messages.QUOTA_EXCEEDED)
-                await self._stream.send(messages.encode_error(asked.request_id, error))
+                await self._stream.send(messages.encode_error(request.request_id, error))
                 continue
-            task = asyncio.create_task(self._answer(asked))
+            task = asyncio.create_task(self._respond(request))
             self._requests.add(task)
             task.add_done_callback(self._requests.discard)
 
-    async def _answer(self, asked: Request) -> None:
+    async def _respond(self, request: Request) -> None:
         try:
-            message = await self._answered(asked)
+            message = await self._dispatch(request)
             await self._stream.send(message)
         except Closed as closed:
             # `run` may be waiting for the next message. `cut` ends that wait, and passes on the reason.
             self._stream.cut(str(closed))
 
-    async def _answered(self, asked: Request) -> bytes:
+    async def _dispatch(self, request: Request) -> bytes:
         try:
-            method = self._facades.method(asked, self._identity)
-            params = asked if method.takes is Request else messages.decode_params(asked, method.takes)
+            method = self._facades.method(request, self._identity)
+            params = request if method.takes is Request else messages.decode_params(request, method.takes)
             async with asyncio.timeout(None if method.waits else self._limits.request_seconds):
-                return messages.encode_result(asked.request_id, await method.call(self, params))
+                return messages.encode_result(request.request_id, await method.call(self, params))
         except RPCError as error:
             self._failures += 1
-            return messages.encode_error(asked.request_id, error)
+            return messages.encode_error(request.request_id, error)
         except errors.DbAccessorError as error:
-            return messages.encode_error(asked.request_id, login.refusal(error))
+            return messages.encode_error(request.request_id, login.refusal(error))
         except TimeoutError:
-            late = RPCError(f"timed out after {self._limits.request_seconds:g} s", messages.TRY_AGAIN)
-            return messages.encode_error(asked.request_id, late)
+            timeout_error = RPCError(f"timed out after {self._limits.request_seconds:g} s", messages.TRY_AGAIN)
+            return messages.encode_error(request.request_id, timeout_error)
         except Exception:
-            log.exception("error in %s(%d).%s from %s", asked.type, asked.version, asked.request, self.address)
-            return messages.encode_error(asked.request_id, RPCError("internal error"))
+            log.exception("error in %s(%d).%s from %s", request.type, request.version, request.request, self.address)
+            return messages.encode_error(request.request_id, RPCError("internal error"))
 
-    async def _end_requests(self) -> None:
+    async def _cancel_requests(self) -> None:
         for watcher in self._watchers.values():
             watcher.stop()
         self._watchers.clear()

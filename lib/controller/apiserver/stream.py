@@ -2,8 +2,8 @@
 
 The `websockets` library implements the protocol (sans-I/O). This module adds the limits:
 
-- If a client does not read its messages for some seconds, the connection is cut.
-- A silent client gets a ping. If the client does not answer the ping, the connection is cut.
+- If a client does not read its messages for several seconds, the connection is aborted.
+- A silent client is sent a ping. If it does not respond, the connection is aborted.
 - Before the login, a client can send only a limited number of bytes.
 - Messages are never compressed, so none is larger in memory than on the wire.
 """
@@ -27,11 +27,11 @@ from dbaccessor.support import transports
 
 _READ_BYTES = 64 * 1024
 _WRITE_BUFFER_BYTES = 64 * 1024
-_FAREWELL_SECONDS = 2.0
+_CLOSE_SECONDS = 2.0
 
 # The websockets library logs every connection. Keep only its warnings: `controller.apiserver.session` logs the rest.
-_QUIET = logging.getLogger("controller.api.websocket")
-_QUIET.setLevel(logging.WARNING)
+_WEBSOCKETS_LOG = logging.getLogger("controller.api.websocket")
+_WEBSOCKETS_LOG.setLevel(logging.WARNING)
 
 
 class Closed(Exception):
@@ -42,7 +42,7 @@ class Stream:
     """One connection. Many tasks may send, but only one may receive. `address` is the client's address.
 
     Until `trust` is called, the client can send at most `budget_bytes` in total. If the client is silent for
-    `silence_seconds`, it gets a ping. If the client stays silent for the same time again, the connection is cut.
+    `silence_seconds`, it gets a ping. If the client stays silent for the same time again, the connection is aborted.
     """
 
     def __init__(
@@ -56,7 +56,7 @@ class Stream:
     ) -> None:
         self._reader = reader
         self._writer = writer
-        self._protocol = ServerProtocol(max_size=MAX_BYTES, logger=_QUIET)
+        self._protocol = ServerProtocol(max_size=MAX_BYTES, logger=_WEBSOCKETS_LOG)
         self._budget: int | None = budget_bytes
         self._write_seconds = write_seconds
         self._silence_seconds = silence_seconds
@@ -65,7 +65,7 @@ class Stream:
         self._sending = asyncio.Lock()
         self._frames: list[Frame] = []
         self._message = bytearray()
-        self._over: str | None = None
+        self._closed_reason: str | None = None
         writer.transport.set_write_buffer_limits(high=_WRITE_BUFFER_BYTES)
         peer = writer.get_extra_info("peername")
         # Keep the whole address, because it is recorded for an agent's machine. The limits use only the /64 network of
@@ -73,6 +73,7 @@ class Stream:
         self.address = str(peer[0]) if peer else "?"
 
     def trust(self) -> None:
+        """Lift the limit on how many bytes the client may send. Call this after a successful login."""
         self._budget = None
 
     async def request(self) -> Request:
@@ -84,7 +85,7 @@ class Stream:
                 return event
 
     async def accept(self, request: Request) -> bool:
-        """Answer the handshake of a websocket. Return whether the websocket is open now."""
+        """Respond to a websocket handshake. Return whether the websocket is now open."""
         response = self._protocol.accept(request)
         self._protocol.send_response(response)
         await self._flush()
@@ -93,7 +94,7 @@ class Stream:
     async def respond(
         self, status: int, content_type: str, body: bytes, headers: Iterable[tuple[str, str]] = ()
     ) -> None:
-        """Answer a plain HTTP request, and accept no other on this connection. Raises Closed."""
+        """Respond to a plain HTTP request, which is the last one accepted on this connection. Raises Closed."""
         response = self._protocol.reject(status, "")
         del response.headers["Content-Type"], response.headers["Content-Length"]
         response.headers["Content-Type"] = content_type
@@ -117,50 +118,54 @@ class Stream:
             self._frames = [event for event in self._protocol.events_received() if isinstance(event, Frame)]
 
     async def send(self, message: bytes) -> None:
-        """Send one text message. If the client does not accept it in time, cut the connection. Raises Closed."""
+        """Send one text message. If the client does not accept it in time, abort the connection. Raises Closed."""
         async with self._sending:
-            if self._over is not None or self._protocol.state is not State.OPEN:
-                raise Closed(self._over or "the peer closed the connection")
+            if self._closed_reason is not None or self._protocol.state is not State.OPEN:
+                raise Closed(self._closed_reason or "the peer closed the connection")
             self._protocol.send_text(message)
             await self._flush()
 
     async def close(self, code: int = CloseCode.NORMAL_CLOSURE, reason: str = "") -> None:
-        """Tell the client why, and close the connection. If the client does not answer in time, cut the connection."""
+        """Send the client the reason and close the connection. Abort it if the client does not respond in time."""
         with contextlib.suppress(Closed, TimeoutError, OSError):
-            async with asyncio.timeout(_FAREWELL_SECONDS):
-                if self._protocol.state is State.OPEN and self._over is None:
+            async with asyncio.timeout(_CLOSE_SECONDS):
+                if self._protocol.state is State.OPEN and self._closed_reason is None:
                     # Truncate the reason, because a close frame has room for only 123 bytes of it.
                     self._protocol.send_close(code, reason.encode()[:120].decode(errors="ignore"))
                 await self._flush()
                 # Read and drop what the client still sends, until it closes too. Closing with unread bytes would reset
                 # the connection, and the client would not see the reason.
-                while self._over is None and self._protocol.state is State.CLOSING and not self._protocol.close_rcvd:
+                while (
+                    self._closed_reason is None
+                    and self._protocol.state is State.CLOSING
+                    and not self._protocol.close_rcvd
+                ):
                     data = await self._reader.read(_READ_BYTES)
                     if not data:
                         break
                     self._protocol.receive_data(data)
                     self._protocol.events_received()
-        self._over = self._over or "it was closed"
+        self._closed_reason = self._closed_reason or "it was closed"
         self._writer.close()
         try:
-            async with asyncio.timeout(_FAREWELL_SECONDS):
+            async with asyncio.timeout(_CLOSE_SECONDS):
                 await self._writer.wait_closed()
         except (TimeoutError, OSError):
             transports.abort(self._writer.transport)
 
     def cut(self, reason: str) -> Closed:
-        """End the connection at once, and return the error to raise. If it has ended before, keep the first reason."""
-        self._over = self._over or reason
+        """Abort the connection, and return the error to raise. If it is already closed, keep the original reason."""
+        self._closed_reason = self._closed_reason or reason
         transports.abort(self._writer.transport)
-        return Closed(self._over)
+        return Closed(self._closed_reason)
 
     async def _read(self) -> None:
-        """Read once, pass the data to the protocol, and send its automatic answers, such as pongs. Raises Closed."""
-        if self._over is not None:
-            raise Closed(self._over)
+        """Read once, pass the data to the protocol, and send its automatic replies, such as pongs. Raises Closed."""
+        if self._closed_reason is not None:
+            raise Closed(self._closed_reason)
         if self._protocol.close_expected():
             await self._flush()
-            raise Closed(self._why())
+            raise Closed(self._describe_close())
         data = await self._read_or_ping()
         if self._budget is not None:
             self._budget -= len(data)
@@ -176,7 +181,7 @@ class Stream:
             self._protocol.receive_eof()
         await self._flush()
         if not data or self._protocol.state is State.CLOSED:
-            raise Closed(self._why())
+            raise Closed(self._describe_close())
 
     async def _read_or_ping(self) -> bytes:
         while True:
@@ -185,8 +190,8 @@ class Stream:
                     return await self._reader.read(_READ_BYTES)
             except TimeoutError:
                 if self._pinged or self._protocol.state is not State.OPEN:
-                    silent = f"it was silent for {self._silence_seconds:g} s and did not respond to a ping"
-                    raise self.cut(silent) from None
+                    reason = f"it was silent for {self._silence_seconds:g} s and did not respond to a ping"
+                    raise self.cut(reason) from None
                 self._pinged = True
                 self._protocol.send_ping(b"")
                 await self._flush()
@@ -199,7 +204,7 @@ class Stream:
                 self._writer.write(data)
         try:
             if not self._writer.is_closing() and not self._writer.transport.get_write_buffer_size():
-                await self._writer.drain()  # This cannot wait. A timeout would cost as much as the write.
+                await self._writer.drain()  # This never blocks, and a timeout would cost as much as the write.
                 return
             async with asyncio.timeout(self._write_seconds):
                 await self._writer.drain()
@@ -208,9 +213,9 @@ class Stream:
         except OSError as error:
             raise self.cut(f"the connection was lost: {error}") from error
 
-    def _why(self) -> str:
-        if self._over is not None:
-            return self._over
+    def _describe_close(self) -> str:
+        if self._closed_reason is not None:
+            return self._closed_reason
         sent = self._protocol.close_sent
         received = self._protocol.close_rcvd
         if self._protocol.close_rcvd_then_sent or sent is None:

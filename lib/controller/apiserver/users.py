@@ -1,4 +1,4 @@
-"""Stores the users who may log in, in the tables api_user and api_registration of the controller database.
+"""Stores the users who may log in, in the controller database's api_user and api_registration tables.
 
 A new cluster has one user, admin. A user sets the first password by registering with a one-time secret.
 """
@@ -42,6 +42,7 @@ class User:
 
     @property
     def shown(self) -> dict[str, str]:
+        """The fields that may be shown to operators, which exclude the password hash."""
         state = "disabled" if self.disabled else "not registered" if self.password_hash is None else "registered"
         return {"name": self.name, "access": self.access, "state": state, "created": self.created}
 
@@ -60,7 +61,7 @@ class UserStore:
         return await self._database.run(lambda tx: _find(tx, name), read_only=True)
 
     async def users(self) -> tuple[User, ...]:
-        return await self._database.run(_all, read_only=True)
+        return await self._database.run(_list_users, read_only=True)
 
     async def listed(self) -> list[dict[str, str]]:
         return [user.shown for user in await self.users()]
@@ -76,24 +77,24 @@ class UserStore:
 
         async def change(tx: Transaction) -> None:
             await tx.execute(_ADD, (user, user, access, None))
-            found = await _require(tx, user)
-            if found.access != access or found.disabled or found.password_hash is not None:
+            existing = await _require(tx, user)
+            if existing.access != access or existing.disabled or existing.password_hash is not None:
                 raise errors.Refused(f"user {user} already exists")
             await _open_registration(tx, user, secret_hash, expires)
 
         await run_idempotent(self._database, change)
 
     async def add_application(self, user: str, password: str) -> dict[str, str]:
-        """Add a related application's user, who can log in at once. An existing user stays as it is. Raises Refused."""
+        """Add a related application's user, already registered. An existing user is left unchanged. Raises Refused."""
         if APPLICATION.fullmatch(user) is None:
             raise errors.Refused(f"{user!r} is not a valid application user name, such as wordpress@relation")
         try:
-            kept = await asyncio.to_thread(passwords.hashed, password)
+            password_hash = await asyncio.to_thread(passwords.hashed, password)
         except passwords.Unsuitable as error:
             raise errors.Refused(str(error)) from error
 
         async def change(tx: Transaction) -> User:
-            await tx.execute(_ADD, (user, user, "login", kept))
+            await tx.execute(_ADD, (user, user, "login", password_hash))
             return await _require(tx, user)
 
         return (await run_idempotent(self._database, change)).shown
@@ -102,19 +103,19 @@ class UserStore:
         """Disable a user and delete the user's open registration, or enable the user again. Raises Refused."""
 
         async def change(tx: Transaction) -> User:
-            found = await _require(tx, user)
+            existing = await _require(tx, user)
             if disabled:
-                await _require_other_superuser(tx, found)
+                await _require_other_superuser(tx, existing)
             await tx.execute("UPDATE api_user SET disabled = ? WHERE name = ?", (int(disabled), user))
             if disabled:
                 await tx.execute("DELETE FROM api_registration WHERE name = ?", (user,))
-            return replace(found, disabled=disabled)
+            return replace(existing, disabled=disabled)
 
         return (await run_idempotent(self._database, change)).shown
 
     async def remove(self, user: str) -> dict[str, str]:
         """Remove a user. Raises Refused for the last superuser."""
-        found = await self._database.run(lambda tx: _require(tx, user), read_only=True)
+        existing = await self._database.run(lambda tx: _require(tx, user), read_only=True)
 
         async def change(tx: Transaction) -> None:
             if (current := await _find(tx, user)) is not None:
@@ -123,13 +124,13 @@ class UserStore:
             await tx.execute("DELETE FROM api_user WHERE name = ?", (user,))
 
         await run_idempotent(self._database, change)
-        return {**found.shown, "state": "removed"}
+        return {**existing.shown, "state": "removed"}
 
     async def set_password_hash(self, name: str, hash: str, *, instead_of: str) -> bool:
-        """Replace the stored hash `instead_of` by `hash`, and return whether the database now has `hash`.
+        """Replace the stored hash `instead_of` with `hash`, and return whether the database now has `hash`.
 
-        If the database has neither hash, the password was changed in the meantime, and the database stays as it is.
-        This method may be repeated. Raises Refused for an application's user.
+        If the database has neither hash, the password was changed in the meantime, and nothing is written. This method
+        is idempotent. Raises Refused for an application's user.
         """
         _refuse_application(name)
 
@@ -137,7 +138,7 @@ class UserStore:
             user = await _find(tx, name)
             if user is None or user.disabled or user.password_hash not in (instead_of, hash):
                 return False
-            await _set(tx, name, hash)
+            await _write_password_hash(tx, name, hash)
             return True
 
         if is_set := await run_idempotent(self._database, change):
@@ -166,11 +167,11 @@ class UserStore:
             # Each hash has its own salt. So if this hash is stored already, an earlier attempt of this call succeeded.
             if user.password_hash == password_hash:
                 return True
-            found = await tx.query("SELECT secret_hash, expires FROM api_registration WHERE name = ?", (name,))
-            if not found or found[0]["secret_hash"] != secret_hash or found[0]["expires"] <= time.time():
+            rows = await tx.query("SELECT secret_hash, expires FROM api_registration WHERE name = ?", (name,))
+            if not rows or rows[0]["secret_hash"] != secret_hash or rows[0]["expires"] <= time.time():
                 return False
             await tx.execute("DELETE FROM api_registration WHERE name = ?", (name,))
-            await _set(tx, name, password_hash)
+            await _write_password_hash(tx, name, password_hash)
             return True
 
         if is_set := await run_idempotent(self._database, change):
@@ -178,20 +179,22 @@ class UserStore:
         return is_set
 
 
-async def _all(tx: Transaction) -> tuple[User, ...]:
-    return _users(await tx.query(f"SELECT {_COLUMNS} FROM api_user ORDER BY name"))
+async def _list_users(tx: Transaction) -> tuple[User, ...]:
+    return _parse_users(await tx.query(f"SELECT {_COLUMNS} FROM api_user ORDER BY name"))
 
 
 async def _find(tx: Transaction, name: str) -> User | None:
-    found = _users(await tx.query(f"SELECT {_COLUMNS} FROM api_user WHERE name = ?", (name,)))
-    return found[0] if found else None
+    users = _parse_users(await tx.query(f"SELECT {_COLUMNS} FROM api_user WHERE name = ?", (name,)))
+    return users[0] if users else None
 
 
 async def _require(tx: Transaction, name: str) -> User:
     """Return the user with this name. If there is none, raise Refused with a list of the existing users."""
-    if (found := await _find(tx, name)) is None:
-        raise errors.Refused(f"there is no user {name}; existing users: {', '.join(u.name for u in await _all(tx))}")
-    return found
+    if (user := await _find(tx, name)) is None:
+        raise errors.Refused(
+            f"there is no user {name}; existing users: {', '.join(u.name for u in await _list_users(tx))}"
+        )
+    return user
 
 
 def _refuse_application(name: str) -> None:
@@ -204,8 +207,8 @@ def _refuse_application(name: str) -> None:
 
 
 async def _require_other_superuser(tx: Transaction, user: User) -> None:
-    left = [each.name for each in await _all(tx) if each.access == SUPERUSER and not each.disabled]
-    if left == [user.name]:
+    superusers = [other.name for other in await _list_users(tx) if other.access == SUPERUSER and not other.disabled]
+    if superusers == [user.name]:
         raise errors.Refused(f"{user.name} is the last superuser: first run `hactl add-user NAME --superuser`")
 
 
@@ -217,12 +220,12 @@ async def _open_registration(tx: Transaction, name: str, secret_hash: str, expir
     )
 
 
-async def _set(tx: Transaction, name: str, password_hash: str) -> None:
+async def _write_password_hash(tx: Transaction, name: str, password_hash: str) -> None:
     await tx.execute("UPDATE api_user SET password_hash = ? WHERE name = ?", (password_hash, name))
 
 
-def _users(found: Rows) -> tuple[User, ...]:
+def _parse_users(result: Rows) -> tuple[User, ...]:
     return tuple(
-        User(str(name), str(display), str(access), None if kept is None else str(kept), str(created), bool(disabled))
-        for name, display, access, kept, created, disabled in found.rows
+        User(str(name), str(display), str(access), None if hash_ is None else str(hash_), str(created), bool(disabled))
+        for name, display, access, hash_, created, disabled in result.rows
     )

@@ -1,4 +1,4 @@
-"""The facades of the API server. Each module has one subject, and uses a part of `controller.apiserver.domain`."""
+"""The API server's facades. Each module covers one subject, and uses part of `controller.apiserver.domain`."""
 
 from __future__ import annotations
 

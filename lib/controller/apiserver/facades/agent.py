@@ -1,4 +1,4 @@
-"""The facades for agents: the controllers' addresses and authorities (Machiner), and a new password (Agent)."""
+"""The facades for agents: Machiner for the controllers' addresses and CA certificates, and Agent for passwords."""
 
 from __future__ import annotations
 
@@ -26,12 +26,14 @@ def facades(domain: Domain) -> tuple[Facade, ...]:
     async def ca_cert(_: Session, __: Nothing) -> messages.BytesResult:
         return messages.BytesResult(domain.controller.ca_cert().encode())
 
-    async def set_passwords(caller: Session, asked: messages.EntityPasswords) -> messages.ErrorResults:
+    async def set_passwords(caller: Session, params: messages.EntityPasswords) -> messages.ErrorResults:
         model = caller.model_uuid
         tag = caller.identity.tag
         address = caller.address
         return await caller.change_password(
-            asked, _hashed, lambda new, old: domain.agents.set_secret_hash(model, tag, new, address, instead_of=old)
+            params,
+            _hash_password,
+            lambda new, old: domain.agents.set_secret_hash(model, tag, new, address, instead_of=old),
         )
 
     machiner = {
@@ -46,8 +48,8 @@ def facades(domain: Domain) -> tuple[Facade, ...]:
     )
 
 
-async def _hashed(password: str) -> str:
+async def _hash_password(password: str) -> str:
     if not _MIN_CHARACTERS <= len(password) <= _MAX_CHARACTERS:
-        sentence = f"an agent's password must have {_MIN_CHARACTERS} to {_MAX_CHARACTERS} characters"
-        raise messages.RPCError(sentence, messages.NOT_VALID)
+        message = f"an agent's password must have {_MIN_CHARACTERS} to {_MAX_CHARACTERS} characters"
+        raise messages.RPCError(message, messages.NOT_VALID)
     return passwords.hashed_secret(password)

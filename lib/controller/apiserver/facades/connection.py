@@ -1,4 +1,4 @@
-"""The facades of the connection itself: login (Admin), first password (Registration), pings, and watchers."""
+"""The connection-level facades: login (Admin), setting a first password (Registration), pings and watchers."""
 
 from __future__ import annotations
 
@@ -9,23 +9,23 @@ from controller.apiserver.session import Session
 
 
 def facades() -> tuple[Facade, ...]:
-    async def log_in(caller: Session, asked: LoginParams) -> LoginResult:
-        return await caller.log_in(asked)
+    async def log_in(caller: Session, params: LoginParams) -> LoginResult:
+        return await caller.log_in(params)
 
     async def redirect_info(_: Session, __: Nothing) -> Nothing:
         raise RPCError("not redirected", messages.NOT_FOUND)
 
-    async def register(caller: Session, asked: RegisterParams) -> Nothing:
-        await caller.logins.register(asked, caller.address)
+    async def register(caller: Session, params: RegisterParams) -> Nothing:
+        await caller.logins.register(params, caller.address)
         return Nothing()
 
     # Wait until the watched data changes; the caller then reads it again. A connection sees only its own watchers.
-    async def wait(caller: Session, asked: Request) -> Nothing:
-        await caller.watcher(asked.id).next()
+    async def wait(caller: Session, params: Request) -> Nothing:
+        await caller.watcher(params.id).next()
         return Nothing()
 
-    async def stop(caller: Session, asked: Request) -> Nothing:
-        caller.remove_watcher(asked.id)
+    async def stop(caller: Session, params: Request) -> Nothing:
+        caller.remove_watcher(params.id)
         return Nothing()
 
     admin = {"Login": Method(LoginParams, log_in), "RedirectInfo": Method(Nothing, redirect_info)}

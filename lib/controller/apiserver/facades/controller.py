@@ -1,4 +1,4 @@
-"""The facades about the cluster: its settings, version, addresses and models (Controller), and HighAvailability."""
+"""The cluster-level facades: Controller (settings, version, addresses and models) and HighAvailability."""
 
 from __future__ import annotations
 
@@ -30,25 +30,25 @@ def facades(domain: Domain, status: quorum.AskStatus) -> tuple[Facade, ...]:
         derived = dict(zip(_DERIVED, (controller.ca_cert(), controller.cluster_uuid, controller.name), strict=True))
         return {"config": {**await domain.config.config(), **derived}}
 
-    async def config_set(caller: Session, asked: ConfigSet) -> Nothing:
+    async def config_set(caller: Session, params: ConfigSet) -> Nothing:
         if not caller.identity.is_superuser:
             raise RPCError(f"permission denied: {ONLY_SUPERUSERS}", messages.UNAUTHORIZED)
-        fixed = sorted(set(asked.config) & set(_DERIVED))
-        if fixed:
-            raise RPCError(f"{fixed[0]} cannot be changed", messages.BAD_REQUEST)
-        await domain.config.set({key: _text(value) for key, value in asked.config.items()})
+        read_only_keys = sorted(set(params.config) & set(_DERIVED))
+        if read_only_keys:
+            raise RPCError(f"{read_only_keys[0]} cannot be changed", messages.BAD_REQUEST)
+        await domain.config.set({key: _setting_text(value) for key, value in params.config.items()})
         return Nothing()
 
     async def all_models(_: Session, __: Nothing) -> dict[str, Any]:
         return await user_models(domain)
 
-    async def api_info(_: Session, asked: Entities) -> dict[str, Any]:
+    async def api_info(_: Session, params: Entities) -> dict[str, Any]:
         servers = await domain.addresses.for_clients()
-        found = {"addresses": [str(a) for group in servers for a in group], "cacert": domain.controller.ca_cert()}
-        return {"results": [found for _ in asked.entities or ()]}
+        info = {"addresses": [str(a) for group in servers for a in group], "cacert": domain.controller.ca_cert()}
+        return {"results": [info for _ in params.entities or ()]}
 
-    async def access(caller: Session, asked: Entities) -> dict[str, Any]:
-        return {"results": [await _access(domain, caller, entity.tag) for entity in asked.entities or ()]}
+    async def access(caller: Session, params: Entities) -> dict[str, Any]:
+        return {"results": [await _access_result(domain, caller, entity.tag) for entity in params.entities or ()]}
 
     methods = {
         "ControllerConfig": Method(Nothing, config),
@@ -59,17 +59,17 @@ def facades(domain: Domain, status: quorum.AskStatus) -> tuple[Facade, ...]:
         "GetControllerAccess": Method(Entities, access),
     }
 
-    async def show(_: Session, __: Nothing) -> Status:
+    async def get_status(_: Session, __: Nothing) -> Status:
         return await status()
 
     return (
         Facade("Controller", 11, methods, users=True),
         # Status is our addition to Juju's facade. Like /introspection/cluster, it shows the status to superusers only.
-        Facade("HighAvailability", 2, {"Status": Method(Nothing, show)}, users=True, superuser=True),
+        Facade("HighAvailability", 2, {"Status": Method(Nothing, get_status)}, users=True, superuser=True),
     )
 
 
-async def _access(domain: Domain, caller: Session, tag: str) -> dict[str, Any]:
+async def _access_result(domain: Domain, caller: Session, tag: str) -> dict[str, Any]:
     if tag != caller.identity.tag and not caller.identity.is_superuser:
         return {"error": {"message": f"permission denied: {ONLY_SUPERUSERS}", "code": messages.UNAUTHORIZED}}
     user = await domain.users.user(tag.removeprefix("user-"))
@@ -78,7 +78,7 @@ async def _access(domain: Domain, caller: Session, tag: str) -> dict[str, Any]:
     return {"result": {"user-tag": tag, "access": user.access}}
 
 
-def _text(value: str | int | bool | None) -> str:
+def _setting_text(value: str | int | bool | None) -> str:
     if isinstance(value, bool):
         return "true" if value else "false"
     return "" if value is None else str(value)

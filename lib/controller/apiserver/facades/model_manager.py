@@ -1,4 +1,4 @@
-"""The facades about models: ModelManager lists and describes models, and Cloud describes the cloud of all models."""
+"""The model facades: ModelManager lists and describes models, and Cloud describes the cloud that they all share."""
 
 from __future__ import annotations
 
@@ -15,44 +15,46 @@ from controller.domain.models.model import CONTROLLER, Model
 _OWNER = "admin"
 _CLOUD = "cloud-ha-controller"
 _CLOUD_TYPE = "manual"
-_ABOUT_CLOUD = {"type": _CLOUD_TYPE, "auth-types": ["empty"], "regions": [{"name": "default"}]}
+_CLOUD_DETAILS = {"type": _CLOUD_TYPE, "auth-types": ["empty"], "regions": [{"name": "default"}]}
 
 
 def facades(domain: Domain) -> tuple[Facade, ...]:
-    """Return both facades. Every user sees every model, because access to single models is not supported."""
+    """Return both facades. Every user sees every model, because per-model access control is not supported."""
 
     async def summaries(caller: Session, _: Nothing) -> dict[str, Any]:
         models = await domain.models.all()
         return {"results": [{"result": _summary(domain, model, caller.identity.is_superuser)} for model in models]}
 
-    async def listed(_: Session, __: Nothing) -> dict[str, Any]:
+    async def list_models(_: Session, __: Nothing) -> dict[str, Any]:
         return await user_models(domain)
 
-    async def info(caller: Session, asked: Entities) -> dict[str, Any]:
-        known = {f"model-{m.uuid}": m for m in await domain.models.all()}
-        return {"results": [_info(domain, known.get(e.tag), e.tag, caller) for e in asked.entities or ()]}
+    async def info(caller: Session, params: Entities) -> dict[str, Any]:
+        models_by_tag = {f"model-{m.uuid}": m for m in await domain.models.all()}
+        return {"results": [_info(domain, models_by_tag.get(e.tag), e.tag, caller) for e in params.entities or ()]}
 
     methods = {
         "ListModelSummaries": Method(Nothing, summaries),
-        "ListModels": Method(Nothing, listed),
+        "ListModels": Method(Nothing, list_models),
         "ModelInfo": Method(Entities, info),
     }
 
-    async def clouds(_: Session, asked: Entities) -> dict[str, Any]:
+    async def clouds(_: Session, params: Entities) -> dict[str, Any]:
         return {
-            "results": [{"cloud": _ABOUT_CLOUD} if e.tag == _CLOUD else _missing(e.tag) for e in asked.entities or ()]
+            "results": [
+                {"cloud": _CLOUD_DETAILS} if e.tag == _CLOUD else _not_found(e.tag) for e in params.entities or ()
+            ]
         }
 
-    about_clouds = {
-        "Clouds": constant({"clouds": {_CLOUD: _ABOUT_CLOUD}}),
+    cloud_methods = {
+        "Clouds": constant({"clouds": {_CLOUD: _CLOUD_DETAILS}}),
         "Cloud": Method(Entities, clouds),
         "DefaultCloud": constant({"result": _CLOUD}),
     }
-    return Facade("ModelManager", 9, methods, users=True), Facade("Cloud", 7, about_clouds, users=True)
+    return Facade("ModelManager", 9, methods, users=True), Facade("Cloud", 7, cloud_methods, users=True)
 
 
 async def user_models(domain: Domain) -> dict[str, Any]:
-    """Return all models, in the form of the answers to ListModels and AllModels."""
+    """Return all models, in the response format of ListModels and AllModels."""
     return {
         "user-models": [
             {"model": {"name": m.name, "uuid": m.uuid, "type": "iaas", "owner-tag": f"user-{m.owner or _OWNER}"}}
@@ -63,7 +65,7 @@ async def user_models(domain: Domain) -> dict[str, Any]:
 
 def _info(domain: Domain, model: Model | None, tag: str, caller: Session) -> dict[str, Any]:
     if model is None:
-        return _missing(tag)
+        return _not_found(tag)
     return {"result": {**_summary(domain, model, caller.identity.is_superuser), "machines": [], "users": []}}
 
 
@@ -86,5 +88,5 @@ def _summary(domain: Domain, model: Model, superuser: bool) -> dict[str, Any]:
     }
 
 
-def _missing(tag: str) -> dict[str, Any]:
+def _not_found(tag: str) -> dict[str, Any]:
     return {"error": {"message": f"{tag} not found", "code": messages.NOT_FOUND}}

@@ -15,7 +15,7 @@ from controller.apiserver.users import User
 
 
 class UserInfoRequest(msgspec.Struct, frozen=True, rename="kebab"):
-    """The parameters of UserInfo. Without entities, the answer has all users."""
+    """The parameters of UserInfo. Without entities, the response lists all users."""
 
     entities: SomeEntities | None = None
     include_disabled: bool = False
@@ -24,15 +24,17 @@ class UserInfoRequest(msgspec.Struct, frozen=True, rename="kebab"):
 def facade(domain: Domain) -> Facade:
     """Return the UserManager facade. Users see and change only themselves. Superusers see all users."""
 
-    async def info(caller: Session, asked: UserInfoRequest) -> dict[str, Any]:
-        known = {f"user-{u.name}": u for u in await domain.users.users() if asked.include_disabled or not u.disabled}
-        tags = [e.tag for e in asked.entities or ()] or list(known)
-        return {"results": [_info(known.get(tag), tag, caller) for tag in tags]}
+    async def info(caller: Session, params: UserInfoRequest) -> dict[str, Any]:
+        users_by_tag = {
+            f"user-{u.name}": u for u in await domain.users.users() if params.include_disabled or not u.disabled
+        }
+        tags = [e.tag for e in params.entities or ()] or list(users_by_tag)
+        return {"results": [_info(users_by_tag.get(tag), tag, caller) for tag in tags]}
 
-    async def set_password(caller: Session, asked: EntityPasswords) -> ErrorResults:
+    async def set_password(caller: Session, params: EntityPasswords) -> ErrorResults:
         name = caller.identity.tag.removeprefix("user-")
         return await caller.change_password(
-            asked,
+            params,
             lambda password: caller.logins.hashed(password, caller.address),
             lambda new, old: domain.users.set_password_hash(name, new, instead_of=old),
         )

@@ -1,4 +1,4 @@
-"""The api-server worker: when its configuration has another port, it starts again at once."""
+"""The api-server worker restarts immediately when its configured port changes."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from samples.situations import conf
 
 
 class NoDatabase:
-    """Stands in for a database that does not answer, and for hooks without a relation."""
+    """A fake for an unresponsive database, and for hooks without a relation."""
 
     clients = None
     is_member = True

@@ -62,5 +62,5 @@ def test_made_up_names_do_not_fill_memory(monkeypatch: pytest.MonkeyPatch):
     for n in range(1000):
         attempts.failed(f"{n}" * 1000, f"{n}", 0)
 
-    assert len(attempts._taken) == len(attempts._ranks) == 100
-    assert all(len(name) <= 256 for name, _ in attempts._taken)
+    assert len(attempts._buckets) == len(attempts._ranks) == 100
+    assert all(len(name) <= 256 for name, _ in attempts._buckets)

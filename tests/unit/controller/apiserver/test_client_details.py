@@ -1,4 +1,4 @@
-"""The charm's hooks know the present details as long as an application is related."""
+"""The charm's hooks have the current client details for as long as an application is related."""
 
 from __future__ import annotations
 
@@ -42,7 +42,7 @@ def test_the_details_are_the_clients_addresses_and_the_authorities():
     assert found == ClientDetails(UUID, ("10.0.0.4:17070", "10.0.0.5:17070", "[fd00::5]:17070"), "PEM")
 
 
-def test_the_hooks_know_the_newest_details_once_an_application_is_related():
+def test_hooks_get_the_latest_details_once_an_application_is_related():
     run = Run()
     assert run.later() is None, "no application is related"
     run.hooks.clients = ""

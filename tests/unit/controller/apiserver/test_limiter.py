@@ -1,4 +1,4 @@
-"""A few callers at a time have a turn, and the lowest rank has the next one."""
+"""The limiter admits a few callers at a time, lowest rank first."""
 
 from __future__ import annotations
 

@@ -106,7 +106,7 @@ def test_concurrent_guesses_obey_the_same_limit(tmp_path: Path):
     serve(tmp_path, play)
 
 
-def test_many_logins_with_one_password_at_once_cost_one_hash(tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
+def test_concurrent_logins_with_one_password_cost_one_hash(tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
     hashes: list[str] = []
     go = threading.Event()
     matches = passwords.matches
@@ -141,7 +141,7 @@ def test_many_logins_with_one_password_at_once_cost_one_hash(tmp_path: Path, mon
         go.set()
         await asyncio.gather(*others)
         assert hashes == ["pw", "pw"]
-        assert not logins._comparing, "nothing is remembered"
+        assert not logins._comparisons, "nothing is remembered"
         for connection in opened:
             await connection.close()
         await asyncio.gather(first, return_exceptions=True)

@@ -140,7 +140,7 @@ def test_password_change_keeps_only_its_own_connection(tmp_path: Path):
 def test_a_database_that_does_not_answer_ends_no_connection_and_delays_no_other(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ):
-    monkeypatch.setattr(revocation, "_ANSWER_SECONDS", 0.1)
+    monkeypatch.setattr(revocation, "_TIMEOUT_SECONDS", 0.1)
 
     async def play(served: Served) -> None:
         served.fakes.users.give("bob", "pw")
@@ -177,7 +177,7 @@ def test_a_removed_controller_ends_its_connections_while_its_database_does_not_a
         served.fakes.users.users = users  # type: ignore[method-assign]
         await asked.wait()
         served.fakes.controller.is_member = False
-        async with asyncio.timeout(revocation._ANSWER_SECONDS / 2):
+        async with asyncio.timeout(revocation._TIMEOUT_SECONDS / 2):
             await ends(user)
 
     serve(tmp_path, play)

@@ -1,4 +1,4 @@
-"""The API server as agents and clients meet it: logins, facades, watchers, plain HTTP, certificates."""
+"""The API server as agents and clients see it: logins, facades, watchers, plain HTTP and certificates."""
 
 from __future__ import annotations
 
@@ -243,7 +243,7 @@ def test_users_and_agents_change_only_their_own_password(tmp_path: Path):
     serve(tmp_path, play)
 
 
-def test_an_agent_that_was_enrolled_anew_meanwhile_cannot_replace_its_secret(tmp_path: Path):
+def test_agent_that_was_re_enrolled_meanwhile_cannot_replace_its_secret(tmp_path: Path):
     async def change(connection: Connection, password: str) -> str:
         asked = EntityPasswords((EntityPassword("machine-0", password),))
         result = await connection.call("Agent", 3, "SetPasswords", asked, ErrorResults)

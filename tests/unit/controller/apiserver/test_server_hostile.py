@@ -52,7 +52,7 @@ async def still_serves(served: Served) -> None:
 
 
 def frame(opcode: int, data: bytes, *, fin: bool = True, masked: bool = True) -> bytes:
-    """One frame of a client."""
+    """Build a client frame."""
     head = bytes([(0x80 if fin else 0) | opcode])
     mask = 0x80 if masked else 0
     if len(data) < 126:
@@ -72,7 +72,7 @@ async def upgraded(served: Served) -> tuple[asyncio.StreamReader, asyncio.Stream
 
 
 async def goodbye(reader: asyncio.StreamReader) -> tuple[int, str]:
-    """The code and the reason of the close frame that ends what the server sends."""
+    """Return the code and reason of the server's final close frame."""
     async with asyncio.timeout(10):
         while True:
             opcode, size = await reader.readexactly(2)
@@ -122,7 +122,7 @@ def test_an_older_tls_is_refused_and_counted(tmp_path: Path):
 
 
 def test_silent_client_times_out_at_every_stage(tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
-    monkeypatch.setattr(stream, "_FAREWELL_SECONDS", 0.3)
+    monkeypatch.setattr(stream, "_CLOSE_SECONDS", 0.3)
 
     async def play(served: Served) -> None:
         mute, mute_writer = await asyncio.open_connection("127.0.0.1", served.port)
@@ -198,7 +198,7 @@ def test_oversized_or_invalid_frames_close_with_a_code(tmp_path: Path, sends: by
 
 
 def test_oversized_message_after_login_ends_only_that_connection(tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
-    monkeypatch.setattr(stream, "_FAREWELL_SECONDS", 0.5)
+    monkeypatch.setattr(stream, "_CLOSE_SECONDS", 0.5)
 
     async def play(served: Served) -> None:
         served.fakes.agents.give("machine-0", SECRET)
@@ -367,7 +367,7 @@ def test_concurrent_handshakes_yield_to_the_event_loop(tmp_path: Path):
 
 def test_partial_frames_before_login_do_not_leak_memory(tmp_path: Path):
     async def wave(served: Served) -> int:
-        """Return how many KiB of memory this process, which is both ends, has needed at most so far."""
+        """Run a wave of connections, and return the peak memory in KiB of this process, which hosts both ends."""
         opened = []
         for _ in range(20):
             reader, writer = await upgraded(served)
