@@ -1,7 +1,7 @@
-"""The drain: before a planned stop, this controller starts no scheduled run, and lets those in progress finish.
+"""Drains the controller before a planned stop: no scheduled runs start, and those in progress may finish.
 
-All workers keep running meanwhile, so leases are renewed, and the node keeps its vote. A drain ends by itself when it
-is no longer requested, so a stop that is called off cannot leave the jobs idle.
+All workers keep running meanwhile, so leases are renewed and the node keeps its vote. A drain ends automatically once
+it is no longer requested, so a cancelled stop cannot leave the jobs idle.
 """
 
 from __future__ import annotations
@@ -24,15 +24,15 @@ from dbaccessor.support import decoding
 log = logging.getLogger("controllerd")
 
 _POLL_SECONDS: Final = 0.2
-_ANSWER_SECONDS: Final = 5.0
-# A drain outlasts its last request by this time, in which the charm's next hook can restart controllerd.
+_RESPONSE_SECONDS: Final = 5.0
+# A drain continues for this long after its last request, so that the charm's next hook can restart controllerd.
 _LINGER_SECONDS: Final = 30.0
-# A part of the stop timeout of a unit file that does not let controllerd extend it.
-_HURRIED_SECONDS: Final = 10.0
+# The drain limit if the unit file does not let controllerd extend its stop timeout. It must fit within that timeout.
+_SHORT_DRAIN_SECONDS: Final = 10.0
 
 
 class Jobs(Protocol):
-    """What a drain needs of the job-manager."""
+    """The part of the job-manager that a drain uses."""
 
     def hold_runs_back(self) -> None: ...
 
@@ -43,7 +43,7 @@ class Jobs(Protocol):
 
 @dataclass
 class _Wait:
-    """The times of one drain, by the event loop's clock. `began_at` is `began` in seconds since 1970."""
+    """The times of one drain, on the event loop's clock. `began_at` is `began` as a Unix time."""
 
     began: float
     began_at: float
@@ -54,7 +54,7 @@ class _Wait:
 class Drain:
     """Holds scheduled runs back while a stop is planned. Create it inside the event loop, and keep `run` running.
 
-    `jobs` returns the job-manager if it runs. `ask_for_hook` makes Juju run the charm.
+    `jobs` returns the job-manager if it is running. `ask_for_hook` makes Juju run the charm.
     """
 
     def __init__(self, state_dir: Path, jobs: Callable[[], Jobs | None], ask_for_hook: Callable[[], None]) -> None:
@@ -63,12 +63,12 @@ class Drain:
         self._ask_for_hook = ask_for_hook
         self._loop = asyncio.get_running_loop()
         self._wait: _Wait | None = None
-        self._begun = asyncio.Queue[_Wait]()
+        self._started_drains = asyncio.Queue[_Wait]()
         self._is_stopping = False
 
     @property
     def reason(self) -> str | None:
-        """Why a planned stop waits now."""
+        """The reason why a planned stop must wait now, or None."""
         wait = self._wait
         if wait is None or self._loop.time() >= wait.began + wait.limit_seconds or not (runs := self._runs()):
             return None
@@ -77,47 +77,47 @@ class Drain:
         return f"waiting for {min(runs)}{more} to finish, until {deadline} UTC at the latest"
 
     async def request(self, limit_seconds: float = STOP_SECONDS) -> str | None:
-        """Begin or prolong the drain, and return `reason`. The limit counts from the first request."""
+        """Start or extend the drain, and return `reason`. The limit is measured from the first request."""
         now = self._loop.time()
         if self._wait is None:
             self._wait = _Wait(now, time.time())
-            self._begun.put_nowait(self._wait)
+            self._started_drains.put_nowait(self._wait)
         self._wait.limit_seconds = limit_seconds
         self._wait.last_wanted = now
         self._hold_runs_back()
         return self.reason
 
     async def before_exit(self) -> None:
-        """Return when controllerd, which was told to stop, may stop its workers.
+        """After a stop signal, wait until controllerd may stop its workers.
 
         A hold ends the wait: `stop-service` has waited already, and a restore is about to replace the run's data.
         """
         self._is_stopping = True
         self._hold_runs_back()  # A slot that started while the workers stop would be lost.
-        limit_seconds = _HURRIED_SECONDS if stop_timeout.is_fixed() else STOP_SECONDS
+        limit_seconds = _SHORT_DRAIN_SECONDS if stop_timeout.is_fixed() else STOP_SECONDS
         while self._runs() and not hold.is_held(self._state_dir) and (reason := await self.request(limit_seconds)):
             await stop_timeout.extend(reason, _POLL_SECONDS)
         if runs := self._runs():
             log.warning("stopping interrupts %s", ", ".join(runs))
 
     async def run(self) -> None:
-        """End each drain when it is no longer wanted. Runs until cancelled."""
+        """End each drain when it is no longer requested. Runs until cancelled."""
         while True:
-            await self._attend(await self._begun.get())
+            await self._maintain(await self._started_drains.get())
             self._wait = None
             if (jobs := self._jobs()) is not None:
                 log.info("the planned stop did not happen; resuming scheduled runs on this controller")
                 jobs.allow_runs()
 
     def handlers(self) -> routes.Handlers:
-        """Return the requests of control.socket. They need no quorum."""
+        """Return the control.socket handlers for draining. They need no quorum."""
 
         async def state(request: DrainRequest | None) -> DrainState:
             reason = self.reason if request is None else await self.request(request.seconds)
             return DrainState(reason, self._is_stopping)
 
         def answer(request: DrainRequest | None) -> Response:
-            return routes.as_json(routes.wait(state(request), self._loop, _ANSWER_SECONDS))
+            return routes.as_json(routes.wait(state(request), self._loop, _RESPONSE_SECONDS))
 
         return {
             ("GET", "/drain"): routes.with_errors(lambda _: answer(None)),
@@ -126,8 +126,8 @@ class Drain:
             ),
         }
 
-    async def _attend(self, wait: _Wait) -> None:
-        """Return when the drain is no longer wanted."""
+    async def _maintain(self, wait: _Wait) -> None:
+        """Keep runs held back until the drain is no longer requested."""
         previous = None
         while self._loop.time() < wait.last_wanted + _LINGER_SECONDS:
             self._hold_runs_back()  # The job-manager may have restarted.

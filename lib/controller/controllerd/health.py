@@ -1,4 +1,4 @@
-"""Judges whether this controller's workers are well, for the status, the alerts and the trial of a package."""
+"""Assesses the health of this controller's workers, for the status, the alerts and package trials."""
 
 from __future__ import annotations
 
@@ -20,8 +20,8 @@ from dbaccessor.support.sanitize import MAX_REASON_CHARACTERS, plain
 
 NAME: Final = "health"
 
-# A worker keeps failing after this many failures in a row, which take about seven seconds.
-_FAILURES = 3
+# A worker is reported as failing after this many consecutive failures, which take about seven seconds.
+_FAILURE_THRESHOLD = 3
 # A free lease is normally claimed within a second.
 _VACANT_SECONDS = 15.0
 _POLL_SECONDS = 0.5
@@ -31,8 +31,8 @@ _STARTING_POLL_SECONDS = 0.1
 class Health:
     """A worker that polls the dependency engines.
 
-    `ready` turns true when all workers have opened their databases, and stays true. A refresh waits for that, so it
-    stops at code that cannot use a database.
+    `ready` becomes true once all workers have opened their databases, and stays true. A refresh waits for it, and
+    therefore halts if the new code cannot use a database.
     """
 
     def __init__(self, engine: Callable[[], Engine], plugins: Sequence[Plugins]) -> None:
@@ -53,7 +53,9 @@ class Health:
         leases = self.leases
         now = asyncio.get_running_loop().time()
         self.ready = self.ready or self._has_opened_databases()
-        failing = (f"{worker} keeps failing: {f.reason}" for _, worker, f in self._failures() if f.count >= _FAILURES)
+        failing = (
+            f"{worker} keeps failing: {f.reason}" for _, worker, f in self._failures() if f.count >= _FAILURE_THRESHOLD
+        )
         switched_off = (reason for plugins in self._plugins for reason in plugins.switched_off())
         self._failing = [*switched_off, *failing, *self._refusals()]
         vacant = (model for model, _ in self._models() if leases is not None and leases.is_vacant(key_of(model)))
@@ -68,8 +70,8 @@ class Health:
 
     @property
     def leases(self) -> Manager | None:
-        found = self._output("lease-manager")
-        return found if isinstance(found, Manager) else None
+        output = self._output("lease-manager")
+        return output if isinstance(output, Manager) else None
 
     def bounce(self, package: str, only_missing: bool) -> None:
         """Call `Engine.bounce` for the workers of this package, in all dependency engines."""
@@ -83,8 +85,10 @@ class Health:
     def plugin_problem(self, packages: Collection[str]) -> str | None:
         """Return why a plugin of these packages is not used, or how one of its workers has failed, even once."""
         names = self._manifolds(packages)
-        failed = (f"{worker} failed: {failure.reason}" for name, worker, failure in self._failures() if name in names)
-        return self.import_problem(packages) or next((plain(each, MAX_REASON_CHARACTERS) for each in failed), None)
+        failures = (f"{worker} failed: {failure.reason}" for name, worker, failure in self._failures() if name in names)
+        return self.import_problem(packages) or next(
+            (plain(failure_text, MAX_REASON_CHARACTERS) for failure_text in failures), None
+        )
 
     def report(self) -> dict[str, Any]:
         return {"ready": self.ready, "failing": len(self._failing), "models-without-holder": len(self._vacant)}
@@ -103,7 +107,7 @@ class Health:
         return [refusal for plugins in self._plugins for refusal in plugins.refusals(packages)]
 
     def _failures(self) -> Iterator[tuple[str, str, Failure]]:
-        """Yield the manifold's name, the worker in words, and its failure."""
+        """Yield each failing worker's manifold name, description and failure."""
         for name, failure in self._engine().failures().items():
             yield name, f"worker {name}", failure
         for model, engine in self._models():

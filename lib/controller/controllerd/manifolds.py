@@ -70,7 +70,7 @@ def controller_manifolds(
     model_plugins: Plugins,
     on_model_start: Callable[[str], None],
 ) -> Manifolds:
-    """Return controllerd's manifolds. `own`, `control_sockets` and `notifier` are workers that the caller created."""
+    """Return controllerd's manifolds. `own` (the node), `control_sockets` and `notifier` are existing workers."""
     return {
         SOCKETS: Manifold(lambda _: control_sockets, filter=node.as_fatal),
         "notifier": Manifold(lambda _: notifier),
@@ -190,31 +190,33 @@ def _is_primary(get: Getter) -> Worker:
     return leases.singular(LEASES, Key(SINGULAR_CONTROLLER, uuid, uuid), seconds).start(get)
 
 
-def _api_server(get: Getter, own: Node, pages: Sources) -> ApiServer:
+def _api_server(get: Getter, local_node: Node, pages: Sources) -> ApiServer:
     databases = get(domain_schema.NAME, Databases)
     models = get("models", Models)
-    return ApiServer(own.state_dir, lambda: own.worker.conf, databases, models, pages, own.worker.charm_hooks)
+    return ApiServer(
+        local_node.state_dir, lambda: local_node.worker.conf, databases, models, pages, local_node.worker.charm_hooks
+    )
 
 
-def _address_reporter(get: Getter, own: Node) -> AddressReporter:
+def _address_reporter(get: Getter, local_node: Node) -> AddressReporter:
     controller_id = get(domain_schema.NAME, Databases).identity.controller_id
-    return AddressReporter(_database(get), controller_id, lambda: reporter.local_endpoints(own.worker.conf))
+    return AddressReporter(_database(get), controller_id, lambda: reporter.local_endpoints(local_node.worker.conf))
 
 
-def _address_setter(get: Getter, own: Node) -> AddressSetter:
-    conf = own.worker.conf
+def _address_setter(get: Getter, local_node: Node) -> AddressSetter:
+    conf = local_node.worker.conf
     if conf is None:
         raise Missing("controller.conf does not exist yet")
     return AddressSetter(_fenced(get), conf.api_port)
 
 
-def _space_updater(get: Getter, own: Node) -> SpaceUpdater:
-    return SpaceUpdater(_fenced(get), lambda: own.worker.conf)
+def _space_updater(get: Getter, local_node: Node) -> SpaceUpdater:
+    return SpaceUpdater(_fenced(get), lambda: local_node.worker.conf)
 
 
-def _provider_tracker(get: Getter, own: Node) -> ProviderTracker:
+def _provider_tracker(get: Getter, local_node: Node) -> ProviderTracker:
     config = get("controller-config", ControllerConfig)
-    return ProviderTracker(own.state_dir, get(domain_schema.NAME, Databases), config)
+    return ProviderTracker(local_node.state_dir, get(domain_schema.NAME, Databases), config)
 
 
 def _presence_expiry(get: Getter) -> PresenceExpiry:
@@ -228,24 +230,24 @@ def _agent_census(get: Getter) -> AgentCensus:
 def _model_worker_manager(get: Getter, plugins: Plugins, on_start: Callable[[str], None]) -> ModelWorkerManager:
     models = get("models", Models)
     manager = get(LEASES, Manager)
-    turns = model_manifolds.ConcurrencyLimits()
+    limits = model_manifolds.ConcurrencyLimits()
     config = get("controller-config", ControllerConfig)
     enrolment = get("enrolment", Enrolment)
     providers = get(provider_tracker.NAME, ProviderTracker)
 
     def table(watch: ModelWatch) -> Manifolds:
-        own = model_manifolds.model_manifolds(watch, models, manager, config, enrolment, providers, turns)
-        return plugins.merge(own, watch.model)
+        builtin = model_manifolds.model_manifolds(watch, models, manager, config, enrolment, providers, limits)
+        return plugins.merge(builtin, watch.model)
 
-    async def gone(model: Model) -> None:
+    async def on_model_deleted(model: Model) -> None:
         try:
-            # The model's worker `is-responsible` may have claimed the lease just before it was stopped. So give the
-            # lease up. If the outcome of the claim is unknown, the lease manager frees the lease later.
+            # The model's `is-responsible` worker may have claimed the lease just before it was stopped, so release the
+            # lease. If the outcome of the claim is unknown, the lease manager frees the lease later.
             await manager.revoke(model_manifolds.key_of(model))
         finally:
             models.databases.forget(model.database)
 
-    return ModelWorkerManager(models, table, gone, on_start, plugins.report)
+    return ModelWorkerManager(models, table, on_model_deleted, on_start, plugins.report)
 
 
 def _pruner(get: Getter) -> Pruner:

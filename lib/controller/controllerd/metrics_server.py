@@ -1,7 +1,7 @@
 """The metrics-server manifold: serves this controller's metrics over plain HTTP, without a login, for Prometheus.
 
-The key `metrics` in controller.conf has the addresses and the port. Every client that can connect may read the metrics,
-so they contain no secrets.
+The `metrics` key in controller.conf specifies the addresses and the port. Every client that can connect may read the
+metrics, so they contain no secrets.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ _POLL_SECONDS: Final = 2.0
 
 
 class MetricsServer:
-    """The worker. `conf` returns the content of controller.conf. `page` returns a content type and the metrics."""
+    """Serves the metrics. `conf` returns controller.conf, and `page` returns a content type and the metrics."""
 
     def __init__(self, conf: Callable[[], ControllerConf | None], page: metrics_http.Page) -> None:
         self._conf = conf
@@ -30,10 +30,10 @@ class MetricsServer:
     async def run(self) -> None:
         """Serve until cancelled. Raises OSError, or Bounce to restart if the configured endpoint changes."""
         if self._served_endpoint is None:
-            await self._until_moved()
+            await self._until_endpoint_changes()
         else:
             async with metrics_http.serving(self._served_endpoint.addresses, self._served_endpoint.port, self._page):
-                await self._until_moved()
+                await self._until_endpoint_changes()
         raise Bounce("the metrics endpoint in controller.conf changed")
 
     def report(self) -> dict[str, Any]:
@@ -44,6 +44,6 @@ class MetricsServer:
         conf = self._conf()
         return conf.metrics if conf is not None else None
 
-    async def _until_moved(self) -> None:
+    async def _until_endpoint_changes(self) -> None:
         while self._endpoint() == self._served_endpoint:
             await ticks.next_tick(_POLL_SECONDS)

@@ -1,4 +1,4 @@
-"""Runs the command in HA_CONTROLLER_NOTIFY when controllerd has news for the charm. The command requests a hook."""
+"""Runs the command in HA_CONTROLLER_NOTIFY to request a hook when controllerd has an update for the charm."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ _NOTIFY_LIMIT_SECONDS = 120.0
 
 
 class Notifier:
-    """Runs the command after `ask`: one process at a time, and a pause after each. Without a command, does nothing."""
+    """Runs the command, if there is one, after `ask`. Runs are serialized, with a pause after each."""
 
     def __init__(self, command: list[str]) -> None:
         self._command = command
@@ -27,11 +27,11 @@ class Notifier:
         while True:
             await self._due.wait()
             self._due.clear()
-            await self._once()
+            await self._run_command()
             # Pause, so that a burst of changes, for example of the members' roles, requests only one more hook.
             await asyncio.sleep(_NOTIFY_PAUSE_SECONDS)
 
-    async def _once(self) -> None:
+    async def _run_command(self) -> None:
         try:
             process = await asyncio.create_subprocess_exec(
                 *self._command, stdin=asyncio.subprocess.DEVNULL, stdout=asyncio.subprocess.DEVNULL

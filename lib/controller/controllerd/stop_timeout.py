@@ -1,4 +1,4 @@
-"""systemd's stop timeout, which controllerd extends while it drains. A controllerd that hangs is still killed soon."""
+"""Extends systemd's stop timeout while controllerd drains. A controllerd that hangs is still killed promptly."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from typing import Final
 from controller.unit import confinement
 
 _UNIT_FILE = Path("/etc/systemd/system/ha-controller.service")
-# As TimeoutStopSec in that file, so that the stop after a drain has its usual time.
+# The same as TimeoutStopSec in that file, so that the stop after a drain gets its usual time.
 _STOP_MICROSECONDS: Final = 40_000_000
 # `systemctl daemon-reload` forgets each extension, and then kills a process whose original timeout has passed. Only a
 # message that arrives during the reload prevents that, so this must be much shorter than a reload.
@@ -35,7 +35,7 @@ async def extend(reason: str, seconds: float) -> None:
 
 
 def is_fixed() -> bool:
-    """Return whether systemd ignores `extend`, because a charm of 0.4.0 has written the unit file."""
+    """Return whether systemd ignores `extend`, because the unit file was written by the 0.4.0 charm."""
     if not confinement.is_managed():
         return False
     try:

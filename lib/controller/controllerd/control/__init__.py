@@ -1,1 +1,1 @@
-"""What hactl, the charm and Prometheus ask of controllerd on its unix sockets."""
+"""The requests that controllerd serves on its Unix sockets, for hactl, the charm and Prometheus."""

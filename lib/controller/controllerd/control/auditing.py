@@ -1,4 +1,4 @@
-"""Records in the history the requests of control.socket that have changed something, with their actors."""
+"""Records in the history each control.socket request that changed something, and who made it."""
 
 from __future__ import annotations
 
@@ -19,12 +19,12 @@ from dbaccessor.support import decoding
 _Body = dict[str, Any]
 
 
-def _changes_of_owners(body: _Body) -> str | None:
+def _describe_owner_changes(body: _Body) -> str | None:
     changed = [c["after"] for c in body["changes"] if c["after"].get("owner") != c["before"].get("owner")]
     return "; ".join(f"assign database {r['name']} to {r.get('owner') or 'no application'}" for r in changed) or None
 
 
-# For each request: the kind of its event, and the text for its body, or None if it changes nothing.
+# For each request, its event kind and a function that describes its body, or returns None if it changes nothing.
 _AUDITED: Final[dict[str, tuple[Kind, Callable[[_Body], str | None]]]] = {
     "/sql/write": (
         Kind.SQL,
@@ -36,7 +36,7 @@ _AUDITED: Final[dict[str, tuple[Kind, Callable[[_Body], str | None]]]] = {
     "/users/enable": (Kind.USER, lambda b: f"enable user {b['user']}"),
     "/users/remove": (Kind.USER, lambda b: f"remove user {b['user']}"),
     "/registration": (Kind.USER, lambda b: f"create a registration string for {b.get('user', 'admin')}"),
-    "/databases/records": (Kind.DATABASE, _changes_of_owners),
+    "/databases/records": (Kind.DATABASE, _describe_owner_changes),
     "/databases/restore": (
         Kind.DATABASE,
         lambda b: f"restore {b['database']} from {Path(b['file']).name} as {b['name']}",
@@ -46,16 +46,21 @@ _AUDITED: Final[dict[str, tuple[Kind, Callable[[_Body], str | None]]]] = {
     "/rebuild": (Kind.EPOCH, lambda b: "rebuild-cluster, with force" if b.get("force") else "rebuild-cluster"),
     "/workers/install": (Kind.WORKERS, lambda b: f"install {Path(b['file']).name}"),
     "/workers/remove": (Kind.WORKERS, lambda b: f"remove {', '.join(b['names'])}"),
-    "/jobs/pause": (Kind.JOB, lambda b: f"pause {_job(b)}"),
-    "/jobs/resume": (Kind.JOB, lambda b: f"resume {_job(b)}"),
+    "/jobs/pause": (Kind.JOB, lambda b: f"pause {_describe_job(b)}"),
+    "/jobs/resume": (Kind.JOB, lambda b: f"resume {_describe_job(b)}"),
     "/jobs/run": (
         Kind.JOB,
-        lambda b: f"run {_job(b)} for {format_time(b['slot'])}" if b.get("slot") else f"run {_job(b)} now",
+        lambda b: (
+            f"run {_describe_job(b)} for {format_time(b['slot'])}" if b.get("slot") else f"run {_describe_job(b)} now"
+        ),
     ),
-    "/jobs/move": (Kind.JOB, lambda b: f"move {_job(b)} to controller {b['to']}" if b.get("to") else f"move {_job(b)}"),
+    "/jobs/move": (
+        Kind.JOB,
+        lambda b: f"move {_describe_job(b)} to controller {b['to']}" if b.get("to") else f"move {_describe_job(b)}",
+    ),
     "/jobs/config": (
         Kind.JOB,
-        lambda b: f"change {', '.join(b['changes'])} of {_job(b)}" if b.get("changes") else None,
+        lambda b: f"change {', '.join(b['changes'])} of {_describe_job(b)}" if b.get("changes") else None,
     ),
     "/models/add": (Kind.MODEL, lambda b: f"add model {b['name']}"),
     "/models/destroy": (Kind.MODEL, lambda b: f"destroy model {b['model']}"),
@@ -64,25 +69,25 @@ _AUDITED: Final[dict[str, tuple[Kind, Callable[[_Body], str | None]]]] = {
 _IN_DOUBT: Final = 409
 
 
-def _job(body: _Body) -> str:
+def _describe_job(body: _Body) -> str:
     return f"job {body['name']} of model {body['model']}" if body.get("model") else f"job {body['name']}"
 
 
 def audited(handlers: Handlers, state_dir: Path) -> dict[tuple[str, str], Handler]:
     return {
-        (method, path): _recording(handler, path, state_dir) if method == "POST" and path in _AUDITED else handler
+        (method, path): _with_audit(handler, path, state_dir) if method == "POST" and path in _AUDITED else handler
         for (method, path), handler in handlers.items()
     }
 
 
-def _recording(handler: Handler, path: str, state_dir: Path) -> Handler:
+def _with_audit(handler: Handler, path: str, state_dir: Path) -> Handler:
     kind, describe = _AUDITED[path]
 
     def handle(body: bytes) -> Response:
-        status, _, answer = response = handler(body)
-        if status in (200, _IN_DOUBT) and isinstance(answer, bytes):
+        status, _, response_body = response = handler(body)
+        if status in (200, _IN_DOUBT) and isinstance(response_body, bytes):
             text = describe(decoding.from_json(body or b"{}", _Body))
-            outcome = decoding.from_json(answer, _Body)
+            outcome = decoding.from_json(response_body, _Body)
             if text is not None and outcome.get("done", True):
                 text = f"outcome unknown: {text}" if status == _IN_DOUBT else text
                 text += f": {without_node_ids(outcome['reason'])}" if "done" in outcome else ""

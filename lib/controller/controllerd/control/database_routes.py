@@ -1,4 +1,4 @@
-"""Serves `hactl sql` and `hactl backup`: the requests of control.socket about the content of databases."""
+"""Serves `hactl sql` and `hactl backup`, the control.socket requests that access database contents."""
 
 from __future__ import annotations
 
@@ -26,9 +26,9 @@ from dbaccessor.support import decoding
 
 _MAX_SECONDS = 3600.0
 _DATABASES_SECONDS = 10.0
-# The handler waits this much longer than the request's own deadline. So the request normally fails first, with a more
-# specific error than the handler's timeout.
-_LATE_SECONDS = 60.0
+# The handler waits this much longer than the request's own deadline, so that the request normally fails first, with a
+# more specific error than the handler's timeout.
+_GRACE_SECONDS = 60.0
 # The timeout for one part of a backup. The first part comes only after all databases have been copied.
 _PART_SECONDS = 600.0
 _MAX_ROWS = 100_000
@@ -57,7 +57,7 @@ class BackupRequest(msgspec.Struct, frozen=True, rename="kebab", kw_only=True):
     unlisted: bool = False
 
 
-_Asked = TypeVar("_Asked", SqlRequest, DatabasesRequest)
+_Request = TypeVar("_Request", SqlRequest, DatabasesRequest)
 
 
 class DatabaseRoutes:
@@ -77,67 +77,68 @@ class DatabaseRoutes:
         }
 
     def _handler(
-        self, kind: type[_Asked], answer: Callable[[_Asked, float], Coroutine[Any, Any, dict[str, Any]]]
+        self, kind: type[_Request], respond: Callable[[_Request, float], Coroutine[Any, Any, dict[str, Any]]]
     ) -> unix_http.Handler:
-        """Return a handler that decodes the body as `kind`, and calls `answer` with it and the deadline in seconds."""
+        """Return a handler that decodes the body as `kind`, and calls `respond` with it and the deadline in seconds."""
 
         def handle(body: bytes) -> Response:
-            asked = decoding.from_json(body or b"{}", kind)
-            seconds = min(max(asked.deadline_seconds, 0.1), _MAX_SECONDS)
-            changes = getattr(asked, "apply", False)
-            return routes.as_json(self._wait(answer(asked, seconds), seconds + _LATE_SECONDS, changes=changes))
+            request = decoding.from_json(body or b"{}", kind)
+            seconds = min(max(request.deadline_seconds, 0.1), _MAX_SECONDS)
+            changes = getattr(request, "apply", False)
+            return routes.as_json(self._wait(respond(request, seconds), seconds + _GRACE_SECONDS, changes=changes))
 
         return routes.with_errors(handle)
 
     async def _databases(self, _: DatabasesRequest, seconds: float) -> dict[str, Any]:
         return {"databases": await self._worker.databases.names(deadline_seconds=seconds)}
 
-    async def _read(self, question: SqlRequest, seconds: float) -> dict[str, Any]:
+    async def _read(self, request: SqlRequest, seconds: float) -> dict[str, Any]:
         deadline = asyncio.get_running_loop().time() + seconds
-        await self._require(question, seconds)
-        limit = min(max(question.limit, 1), _MAX_ROWS)
-        sql, params = bounded(question.sql, limit + 1, question.params)
-        database = self._worker.databases.unlisted(question.namespace)
-        found = await database.read(sql, params, deadline_seconds=retry.left(deadline))
+        await self._require_listed(request, seconds)
+        limit = min(max(request.limit, 1), _MAX_ROWS)
+        sql, params = bounded(request.sql, limit + 1, request.params)
+        database = self._worker.databases.unlisted(request.namespace)
+        result = await database.read(sql, params, deadline_seconds=retry.left(deadline))
         return {
-            "columns": column_names(found.columns),
-            "rows": [[_value(v) for v in row] for row in found.rows[:limit]],
-            "truncated": len(found.rows) > limit,
+            "columns": column_names(result.columns),
+            "rows": [[_json_value(v) for v in row] for row in result.rows[:limit]],
+            "truncated": len(result.rows) > limit,
         }
 
-    async def _write(self, question: SqlRequest, seconds: float) -> dict[str, Any]:
+    async def _write(self, request: SqlRequest, seconds: float) -> dict[str, Any]:
         await quorum.require(self._status)
         deadline = asyncio.get_running_loop().time() + seconds
-        await self._require(question, seconds)
-        database = self._worker.databases.unlisted(question.namespace)
+        await self._require_listed(request, seconds)
+        database = self._worker.databases.unlisted(request.namespace)
         with contextlib.suppress(_RollBack):
             async with database.transaction(deadline_seconds=retry.left(deadline)) as transaction:
-                gone = await _rows_dropped(transaction, question.sql)
+                dropped_rows = await _rows_dropped(transaction, request.sql)
                 before = await _counters(transaction)
-                await transaction.execute(question.sql, question.params)
+                await transaction.execute(request.sql, request.params)
                 after = await _counters(transaction)
-                if not question.apply:
+                if not request.apply:
                     raise _RollBack
-        # Use SQLite's own counter, because Dqlite's reply leaves out rows that triggers and foreign keys changed. That
-        # counter misses the rows of a dropped table unless other tables refer to it, so `gone` covers that case.
-        rows = max(after[0] - before[0], gone)
-        return {"rows-affected": rows, "applied": question.apply, **({"schema": True} if after[1] != before[1] else {})}
+        # Use SQLite's own counter, because Dqlite's response leaves out rows that triggers and foreign keys changed.
+        # That counter misses the rows of a dropped table unless other tables refer to it, so `dropped_rows` covers that
+        # case.
+        rows = max(after[0] - before[0], dropped_rows)
+        return {"rows-affected": rows, "applied": request.apply, **({"schema": True} if after[1] != before[1] else {})}
 
-    async def _require(self, question: SqlRequest, seconds: float) -> None:
-        """Refuse a database that is not in the cluster's list. A misspelled name would create an empty database."""
-        if not question.unlisted:
-            _refuse_unlisted((question.namespace,), await self._worker.databases.names(deadline_seconds=seconds))
+    async def _require_listed(self, request: SqlRequest, seconds: float) -> None:
+        """Reject a database that is not in the cluster's list. A misspelled name would create an empty database."""
+        if not request.unlisted:
+            _refuse_unlisted((request.namespace,), await self._worker.databases.names(deadline_seconds=seconds))
 
     def _backup(self, body: bytes) -> Response:
-        asked = decoding.from_json(body or b"{}", BackupRequest)
-        listed = self._wait(self._worker.databases.names(), _DATABASES_SECONDS)
-        wanted = listed if asked.databases is None else asked.databases
-        if not asked.unlisted:
+        request = decoding.from_json(body or b"{}", BackupRequest)
+        listed_names = self._wait(self._worker.databases.names(), _DATABASES_SECONDS)
+        names = listed_names if request.databases is None else request.databases
+        if not request.unlisted:
             # Check all names first: once the response has begun, an error can be logged, but not sent to the client.
-            _refuse_unlisted(wanted, listed)
-        parts = self._parts(self._worker.backup(wanted, listed, *self._versions))
-        first = next(parts)  # Fetch one part before answering, so that an early error becomes an error response.
-        return 200, "application/x-tar", _chained(first, parts)
+            _refuse_unlisted(names, listed_names)
+        parts = self._parts(self._worker.backup(names, listed_names, *self._versions))
+        first = next(parts)  # Fetch one part before responding, so that an early error becomes an error response.
+        return 200, "application/x-tar", _prepend(first, parts)
 
     def _parts(self, stream: AsyncIterator[bytes]) -> Generator[bytes]:
         async def step() -> bytes | None:
@@ -155,23 +156,23 @@ class DatabaseRoutes:
     def _wait(
         self, work: Coroutine[Any, Any, Any], limit_seconds: float, *, watch: bool = True, changes: bool = False
     ) -> Any:
-        answered = quorum.answer(work, self._status, changes=changes)
-        return routes.wait(answered, self._loop, limit_seconds, watch=watch, changes=changes)
+        guarded_work = quorum.answer(work, self._status, changes=changes)
+        return routes.wait(guarded_work, self._loop, limit_seconds, watch=watch, changes=changes)
 
     async def _status(self) -> Status:
         return self._worker.status()
 
 
-def _refuse_unlisted(names: Sequence[str], known: Sequence[str]) -> None:
+def _refuse_unlisted(names: Sequence[str], listed_names: Sequence[str]) -> None:
     for name in names:
-        if name not in known:
-            raise errors.Refused(f"there is no database {name}; existing databases: {', '.join(known)}")
+        if name not in listed_names:
+            raise errors.Refused(f"there is no database {name}; existing databases: {', '.join(listed_names)}")
 
 
 async def _counters(transaction: Transaction) -> tuple[int, int]:
-    """Return SQLite's counters: rows changed by this connection, and changes of the database's schema."""
-    found = await transaction.query("SELECT total_changes(), (SELECT schema_version FROM pragma_schema_version)")
-    changes, version = found.one()
+    """Return two SQLite counters: the rows changed by this connection, and the schema version."""
+    result = await transaction.query("SELECT total_changes(), (SELECT schema_version FROM pragma_schema_version)")
+    changes, version = result.one()
     return changes, version
 
 
@@ -180,8 +181,8 @@ async def _rows_dropped(transaction: Transaction, sql: str) -> int:
     name = statements.dropped_table(sql)
     if name is None:
         return 0
-    there = "SELECT name FROM sqlite_schema WHERE type = 'table' AND name = ? COLLATE NOCASE"
-    if not (await transaction.query(there, (name,))).rows:
+    find_table = "SELECT name FROM sqlite_schema WHERE type = 'table' AND name = ? COLLATE NOCASE"
+    if not (await transaction.query(find_table, (name,))).rows:
         return 0
     return int((await transaction.query(f"SELECT count(*) FROM {quoted(name)}")).scalar())
 
@@ -202,29 +203,29 @@ def bounded(sql: str, rows: int, params: tuple[Any, ...]) -> tuple[str, tuple[An
     if statement.verb not in ("SELECT", "VALUES"):
         return sql, params
     # The line break before ")" keeps a trailing SQL comment from swallowing the LIMIT. If such a comment follows a
-    # semicolon, `check` refuses the outer SELECT, and the statement runs without a limit.
+    # semicolon, `check` rejects the outer SELECT, and the statement runs without a limit.
     text = re.sub(r";\s*\Z", "", sql)
-    inside = f"SELECT * FROM (\n{text}\n) LIMIT ?"
+    wrapped_sql = f"SELECT * FROM (\n{text}\n) LIMIT ?"
     try:
-        statements.check(inside, (*params, rows))
+        statements.check(wrapped_sql, (*params, rows))
     except errors.Refused:
         return sql, params
-    return inside, (*params, rows)
+    return wrapped_sql, (*params, rows)
 
 
 def column_names(found: Sequence[str]) -> list[str]:
     """Undo SQLite's renaming of duplicate columns (`id:1`), which the outer SELECT of `bounded` causes."""
-    split = (re.fullmatch(r"(.*):\d+", name, re.DOTALL) for name in found)
-    return [again[1] if again and again[1] in found else name for name, again in zip(found, split, strict=True)]
+    matches = (re.fullmatch(r"(.*):\d+", name, re.DOTALL) for name in found)
+    return [match[1] if match and match[1] in found else name for name, match in zip(found, matches, strict=True)]
 
 
-def _chained(first: bytes, rest: Generator[bytes]) -> Iterator[bytes]:
+def _prepend(first: bytes, rest: Generator[bytes]) -> Iterator[bytes]:
     with contextlib.closing(rest):
         yield first
         yield from rest
 
 
-def _value(value: object) -> object:
+def _json_value(value: object) -> object:
     """Return the value in a form that JSON can express. JSON has neither bytes nor infinities."""
     if isinstance(value, bytes):
         return {"blob": value.hex()}

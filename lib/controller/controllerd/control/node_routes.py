@@ -1,4 +1,4 @@
-"""Answers questions about this controller's Dqlite node and its workers, for hactl, the charm and Prometheus.
+"""Serves requests about this controller's Dqlite node and its workers, for hactl, the charm and Prometheus.
 
 These requests work in every state of the node: without a controller.conf, without a quorum, and while the node stops.
 """
@@ -43,9 +43,9 @@ class _Switchover(msgspec.Struct, frozen=True):
 class NodeRoutes:
     """Handles requests about the node and the dependency engine. `facts` are fixed fields of `Status`.
 
-    `report` returns the dependency engine's report, and `counted` its metrics. `address_notes` returns the notes on
-    the published API addresses, as this controller saw them last. `leave` first gives up all leases that this
-    controller holds, and then leaves the cluster.
+    `report` returns the dependency engine's report, and `counted` its metrics. `address_notes` returns the notes on the
+    published API addresses, as last seen by this controller. `leave` first releases all leases that this controller
+    holds, and then leaves the cluster.
     """
 
     def __init__(
@@ -62,12 +62,12 @@ class NodeRoutes:
         self._loop = loop
         self._facts = facts
         self._report = report
-        self._counted = counted
+        self._collect_metrics = counted
         self._address_notes = address_notes
-        self._leave_in_order = leave
+        self._leave_cluster = leave
 
     def configchange(self) -> dict[tuple[str, str], Handler]:
-        return {("POST", "/reload"): _order(lambda _: self._worker.nudge()), ("GET", "/agent-id"): self._agent_id}
+        return {("POST", "/reload"): _no_content(lambda _: self._worker.nudge()), ("GET", "/agent-id"): self._agent_id}
 
     def control(self) -> dict[tuple[str, str], Handler]:
         handlers: dict[tuple[str, str], Handler] = {
@@ -76,10 +76,10 @@ class NodeRoutes:
             ("GET", "/report"): lambda _: as_json(self._call(self.report(), _STATUS_LIMIT_SECONDS)),
             ("GET", "/metrics"): self._metrics,
             ("GET", "/db-state"): self._db_state,
-            ("POST", "/shown"): _order(
+            ("POST", "/shown"): _no_content(
                 lambda body: self._worker.charm_hooks.has_shown(decoding.from_json(body, Shown))
             ),
-            ("POST", "/unit-leaves"): _order(lambda _: self._worker.charm_hooks.end()),
+            ("POST", "/unit-leaves"): _no_content(lambda _: self._worker.charm_hooks.end()),
             ("POST", "/leave"): self._leave,
             ("POST", "/rebuild"): self._rebuild,
             ("POST", "/switchover"): self._switch_over,
@@ -87,26 +87,26 @@ class NodeRoutes:
         return {request: with_errors(handler) for request, handler in handlers.items()}
 
     async def status(self) -> Status:
-        """Return the status document of docs/reference/control-socket.md."""
+        """Return the status document (docs/reference/control-socket.md)."""
         status = self._worker.status()
         endpoints = []
         with contextlib.suppress(OSError):  # If the network interfaces cannot be read, the list stays empty.
             endpoints = list(local_endpoints(self._worker.conf)[0])
         notes = list(self._address_notes())
-        whole = msgspec.structs.replace(
+        full_status = msgspec.structs.replace(
             status, **self._facts, headline=headline.of(status), address_notes=notes, api_addresses=endpoints
         )
-        return decoding.convert(plain_document(msgspec.to_builtins(whole)), Status)
+        return decoding.convert(plain_document(msgspec.to_builtins(full_status)), Status)
 
     async def report(self) -> dict[str, Any]:
         """Return the dependency engine's report (docs/reference/control-socket.md)."""
         return self._report()
 
     async def metrics(self) -> tuple[str, bytes]:
-        return metrics.CONTENT_TYPE, self._worker.metrics.text(await self.status(), self._counted())
+        return metrics.CONTENT_TYPE, self._worker.metrics.text(await self.status(), self._collect_metrics())
 
     def unwell(self) -> str | None:
-        """Return why this controller does not serve; None if it does."""
+        """Return the reason why this controller is not serving, or None if it is serving."""
         status = self._worker.status()
         return None if status.state == "serving" else plain(f"{status.state}: {status.reason}")
 
@@ -128,33 +128,33 @@ class NodeRoutes:
 
     def _leave(self, _: bytes) -> Response:
         try:
-            outcome = self._call(self._leave_in_order(), _LEAVE_LIMIT_SECONDS)
+            outcome = self._call(self._leave_cluster(), _LEAVE_LIMIT_SECONDS)
         except FutureTimeout:
             return as_json({"left": False, "reason": f"timed out after {_LEAVE_LIMIT_SECONDS:g} s"})
         return as_json({"left": outcome.done, "reason": outcome.reason})
 
     def _switch_over(self, body: bytes) -> Response:
         target = decoding.from_json(body or b"{}", _Switchover).to
-        return _answer(self._call(self._worker.commands.switch_over(target), _SWITCHOVER_SECONDS))
+        return _outcome_response(self._call(self._worker.commands.switch_over(target), _SWITCHOVER_SECONDS))
 
     def _rebuild(self, body: bytes) -> Response:
-        wanted = decoding.from_json(body or b"{}", _Rebuild)
+        request = decoding.from_json(body or b"{}", _Rebuild)
         try:
-            outcome = self._call(self._worker.commands.rebuild(wanted.force), _REBUILD_LIMIT_SECONDS)
+            outcome = self._call(self._worker.commands.rebuild(request.force), _REBUILD_LIMIT_SECONDS)
         except FutureTimeout:
-            # The work is not cancelled: a half-done change of epoch must be completed.
+            # Don't cancel the work: a partial epoch change must be completed.
             reason = (
                 f"not finished after {_REBUILD_LIMIT_SECONDS:g} s, but still in progress: check the outcome with "
                 "hactl status"
             )
             return as_json({"done": False, "reason": reason})
-        return _answer(outcome)
+        return _outcome_response(outcome)
 
     def _call(self, work: Coroutine[Any, Any, Any], limit_seconds: float) -> Any:
         return asyncio.run_coroutine_threadsafe(work, self._loop).result(timeout=limit_seconds)
 
 
-def _order(execute: Callable[[bytes], object]) -> Handler:
+def _no_content(execute: Callable[[bytes], object]) -> Handler:
     def handle(body: bytes) -> Response:
         execute(body)
         return 204, "text/plain", b""
@@ -162,5 +162,5 @@ def _order(execute: Callable[[bytes], object]) -> Handler:
     return handle
 
 
-def _answer(outcome: Outcome) -> Response:
+def _outcome_response(outcome: Outcome) -> Response:
     return as_json({"done": outcome.done, "reason": outcome.reason})

@@ -1,8 +1,8 @@
-"""Serves requests of control.socket: runs them on the daemon's event loop, and encodes results and errors as JSON.
+"""Serves control.socket requests: runs them on the daemon's event loop, and encodes results and errors as JSON.
 
-`controller.controllerd.control.worker_routes` has the table of these requests. If the worker for a request does not
-run, the answer is NotReady with the worker's name. If the cluster has no quorum, the answer comes within seconds, with
-the remedy from the status document.
+The table of requests is in `controller.controllerd.control.worker_routes`. If a request's worker is not running, the
+response is NotReady with the worker's name. If the cluster has no quorum, the response arrives within seconds, and
+includes the remedy from the status document.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ from controller.unit.unix_http import Handler, Response
 from dbaccessor import errors
 from dbaccessor.support import decoding
 
-_GONE_SECONDS = 0.1
+_DISCONNECT_POLL_SECONDS = 0.1
 
 Handlers = Mapping[tuple[str, str], Handler]
 
@@ -32,7 +32,7 @@ Handlers = Mapping[tuple[str, str], Handler]
 class Sockets:
     """A worker that serves the config-change socket and the control socket of a state directory, on separate threads.
 
-    The node's manifold has this worker as an input. So controllerd answers before the node starts, and until the node
+    The node's manifold has this worker as an input, so controllerd responds from before the node starts until after it
     has stopped.
     """
 
@@ -47,7 +47,7 @@ class Sockets:
 
 @dataclass(frozen=True)
 class Route:
-    """One request of control.socket. `handle` gets the output of `manifold`, and the `fields` of the body by name.
+    """A control.socket request. `handle` is passed the output of `manifold`, and the body's `fields` by name.
 
     `handle` runs on the daemon's event loop, and its result becomes the JSON response, under `key` if that is set. A
     DbAccessorError becomes an error response. If `handle` takes longer than `limit_seconds` or is cancelled, the error
@@ -79,25 +79,25 @@ def handlers(
 def _handler(
     route: Route, output: Callable[[str], object], loop: asyncio.AbstractEventLoop, status: quorum.AskStatus
 ) -> Handler:
-    kind = msgspec.defstruct("Body", route.fields, frozen=True, kw_only=True)
+    body_type = msgspec.defstruct("Body", route.fields, frozen=True, kw_only=True)
 
     async def work(body: msgspec.Struct) -> Any:
         if route.changes:
             await quorum.require(status)
         try:
-            offered = output(route.manifold)
+            service = output(route.manifold)
         except Missing as error:
             await quorum.require(status)
             raise errors.NotReady(
                 f"{error} is not running on this controller; run `hactl engine` to see why"
             ) from error
-        handled = route.handle(offered, **msgspec.structs.asdict(body))
-        result = await quorum.answer(handled, status, changes=route.changes)
+        operation = route.handle(service, **msgspec.structs.asdict(body))
+        result = await quorum.answer(operation, status, changes=route.changes)
         return {route.key: result} if route.key else result
 
     def handle(body: bytes) -> Response:
-        parsed = decoding.from_json(body or b"{}", kind)
-        return as_json(wait(work(parsed), loop, route.limit_seconds, changes=route.changes))
+        request = decoding.from_json(body or b"{}", body_type)
+        return as_json(wait(work(request), loop, route.limit_seconds, changes=route.changes))
 
     return with_errors(handle)
 
@@ -115,40 +115,42 @@ def wait(
     With `watch`, also cancel it when the client disconnects. After a cancellation, raise NotReady. With `changes`,
     raise Indefinite instead, because a COMMIT may have been sent.
     """
-    undecided = errors.Indefinite if changes else errors.NotReady
+    error_class = errors.Indefinite if changes else errors.NotReady
     future = asyncio.run_coroutine_threadsafe(work, loop)
-    left = limit_seconds
+    remaining = limit_seconds
     try:
         while True:
             try:
-                return future.result(timeout=min(left, _GONE_SECONDS) if watch else left)
+                return future.result(timeout=min(remaining, _DISCONNECT_POLL_SECONDS) if watch else remaining)
             except FutureTimeout:
-                left -= _GONE_SECONDS if watch else left
+                remaining -= _DISCONNECT_POLL_SECONDS if watch else remaining
                 if future.done():
-                    return future.result()  # The work ended just now, or raised TimeoutError itself.
-                if left <= 0:
-                    raise undecided(f"no result within {limit_seconds:g} s") from None
+                    return future.result()  # The work has just finished, or raised TimeoutError itself.
+                if remaining <= 0:
+                    raise error_class(f"no result within {limit_seconds:g} s") from None
                 if unix_http.client_gone():
-                    raise undecided("the client has disconnected") from None
+                    raise error_class("the client has disconnected") from None
     except (TimeoutError, CancelledError) as error:
-        raise undecided("the request was cancelled: it timed out, or controllerd is stopping") from error
+        raise error_class("the request was cancelled: it timed out, or controllerd is stopping") from error
     finally:
         future.cancel()
 
 
 def with_errors(handler: Handler) -> Handler:
-    def answer(body: bytes) -> Response:
+    """Wrap a handler so that database errors and invalid request bodies become JSON error responses."""
+
+    def handle(body: bytes) -> Response:
         try:
             return handler(body)
         except errors.DbAccessorError as error:
-            return _refusal(_status(error), type(error).__name__, str(error))
+            return _error_response(_http_status(error), type(error).__name__, str(error))
         except msgspec.DecodeError as error:
-            return _refusal(400, "Refused", f"invalid request: {error}")
+            return _error_response(400, "Refused", f"invalid request: {error}")
 
-    return answer
+    return handle
 
 
-def _status(error: errors.DbAccessorError) -> int:
+def _http_status(error: errors.DbAccessorError) -> int:
     if isinstance(error, errors.LATER):
         return 503
     return 409 if isinstance(error, errors.Indefinite) else 400
@@ -158,5 +160,5 @@ def as_json(document: Any) -> Response:
     return 200, "application/json", msgspec.json.encode(document) + b"\n"
 
 
-def _refusal(status: int, kind: str, reason: str) -> Response:
+def _error_response(status: int, kind: str, reason: str) -> Response:
     return status, "application/json", msgspec.json.encode({"error": kind, "reason": reason}) + b"\n"

@@ -1,4 +1,4 @@
-"""The requests of control.socket that a worker serves, in one table (docs/reference/control-socket.md)."""
+"""The table of control.socket requests that are served by workers (docs/reference/control-socket.md)."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The model-worker-manager: on every controller, it runs a dependency engine for each model that has a row."""
+"""The model-worker-manager, which runs a dependency engine for each model on every controller."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ _ABANDON_SECONDS = 8.0
 
 
 class ModelWatch:
-    """A copy of one model's row, refreshed every second. The event `machines_changed` wakes the model's provisioner."""
+    """A copy of one model's row, refreshed every second. The `machines_changed` event wakes the model's provisioner."""
 
     def __init__(self, model: Model, machine_changes: int = 0) -> None:
         self.model = model
@@ -55,7 +55,7 @@ class ModelWatch:
 
 
 @dataclass
-class _Running:
+class _RunningModel:
     watch: ModelWatch
     engine: Engine | None = None
 
@@ -64,7 +64,7 @@ class ModelWorkerManager:
     """Watches the list of models, and keeps a dependency engine running for each.
 
     `make` returns a model's table of manifolds. `gone` is awaited after the dependency engine of a deleted model has
-    ended.
+    stopped.
     """
 
     def __init__(
@@ -76,16 +76,16 @@ class ModelWorkerManager:
         plugins: Callable[[], dict[str, Any]] = dict,
     ) -> None:
         self._models = models
-        self._make = make
-        self._gone = gone
+        self._make_manifolds = make
+        self._on_deleted = gone
         self._on_start = on_start
         self._plugins = plugins
-        self._running: dict[str, _Running] = {}
+        self._running: dict[str, _RunningModel] = {}
         self._listed: Watched = {}
         self._problem = ""
 
     async def run(self) -> None:
-        """Run the dependency engines until cancelled. All of them have ended when this returns."""
+        """Run the dependency engines until cancelled. All of them have stopped when this returns."""
         async with asyncio.TaskGroup() as group:
             while True:
                 before = self._listed
@@ -104,26 +104,26 @@ class ModelWorkerManager:
     def _start_and_stop(self, group: asyncio.TaskGroup, before: Watched) -> None:
         for uuid, entry in self._listed.items():
             if uuid not in self._running:
-                running = self._running[uuid] = _Running(ModelWatch(*entry))
-                group.create_task(self._run_one(running), name=f"model {entry.model.name}")
+                running = self._running[uuid] = _RunningModel(ModelWatch(*entry))
+                group.create_task(self._run_model(running), name=f"model {entry.model.name}")
             elif entry is not before.get(uuid):
                 self._running[uuid].watch.update(*entry)
         for uuid in self._running.keys() - self._listed.keys():
             if (engine := self._running[uuid].engine) is not None:
                 engine.end()
 
-    async def _run_one(self, running: _Running) -> None:
+    async def _run_model(self, running: _RunningModel) -> None:
         """Run one model's dependency engine. Its errors do not affect other models."""
         model = running.watch.model
         log.info("model %s (%s): starting its workers", model.name, model.uuid)
         try:
             running.engine = Engine(
-                self._make(running.watch), on_start=self._on_start, abandon_seconds=lambda _: _ABANDON_SECONDS
+                self._make_manifolds(running.watch), on_start=self._on_start, abandon_seconds=lambda _: _ABANDON_SECONDS
             )
             await running.engine.run()
             log.info("model %s (%s) was removed: its workers have stopped", model.name, model.uuid)
             try:
-                await self._gone(model)
+                await self._on_deleted(model)
             except Exception as error:  # noqa: BLE001 - The pruner deletes what is left.
                 log.warning("model %s (%s): %s", model.name, model.uuid, error)
         except Exception:
@@ -132,7 +132,9 @@ class ModelWorkerManager:
             self._running.pop(model.uuid, None)
 
     def engines(self) -> list[tuple[Model, Engine]]:
-        return [(each.watch.model, each.engine) for each in self._running.values() if each.engine is not None]
+        return [
+            (running.watch.model, running.engine) for running in self._running.values() if running.engine is not None
+        ]
 
     def report(self) -> dict[str, Any]:
         return {

@@ -29,7 +29,7 @@ from controller.transactor import until_done
 
 @dataclass(frozen=True)
 class ConcurrencyLimits:
-    """Limits how many models of one controller create their databases, or look at their machines, at the same time."""
+    """Limits how many models of one controller create their databases, or inspect their machines, concurrently."""
 
     creating: asyncio.Semaphore = field(default_factory=lambda: asyncio.Semaphore(4))
     looking: asyncio.Semaphore = field(default_factory=lambda: asyncio.Semaphore(2))
@@ -103,9 +103,9 @@ def _database(get: Getter, turns: asyncio.Semaphore) -> Callable[[], Awaitable[O
     async def prepare() -> Offer:
         if watch.model.life == DEAD:
             raise Missing("the model is dead")
-        make = functools.partial(models.make_database, watch.model)
+        create_database = functools.partial(models.make_database, watch.model)
         async with turns:
-            waiting = await until_done(make)
-        return Patched(models.database(watch.model), waiting, make)
+            waiting_patches = await until_done(create_database)
+        return Patched(models.database(watch.model), waiting_patches, create_database)
 
     return prepare

@@ -1,4 +1,4 @@
-"""When a planned stop waits for scheduled runs, on a clock that jumps."""
+"""How long a planned stop waits for scheduled runs, in simulated time."""
 
 import asyncio
 import math

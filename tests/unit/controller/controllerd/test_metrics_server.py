@@ -30,7 +30,7 @@ class Source:
 
 
 async def ask(path: str = "/metrics") -> bytes:
-    """Return the whole answer; b"" if the connection is closed without one."""
+    """Return the whole response, or b"" if the connection is closed without one."""
     async with asyncio.timeout(10):
         reader, writer = await asyncio.open_connection(HOST, PORT)
         writer.write(f"GET {path} HTTP/1.1\r\nHost: {HOST}\r\n\r\n".encode())
@@ -43,7 +43,7 @@ async def ask(path: str = "/metrics") -> bytes:
 
 
 async def served(source: Source) -> asyncio.Task[None]:
-    """Return the running server, when it has answered."""
+    """Return the running server, once it responds."""
     task = asyncio.create_task(MetricsServer(source.conf, source.page).run())
     async with asyncio.timeout(10):
         while not task.done():

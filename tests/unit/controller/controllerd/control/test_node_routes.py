@@ -19,7 +19,7 @@ from samples.statuses import typed
 
 @pytest.fixture
 def loop() -> Iterator[asyncio.AbstractEventLoop]:
-    """A loop on a thread of its own, as the daemon's is for the sockets' threads."""
+    """An event loop on its own thread, as the daemon's loop is from the socket threads' point of view."""
     made = asyncio.new_event_loop()
     thread = threading.Thread(target=made.run_forever)
     thread.start()

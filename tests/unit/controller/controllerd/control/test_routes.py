@@ -1,4 +1,4 @@
-"""The answers to requests whose work has no outcome: it was cancelled, it took too long, or there is no quorum."""
+"""Responses to requests that have no result, because of cancellation, a timeout or a lost quorum."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ LOST = typed(
 
 
 class Work:
-    """The output of a route's manifold. `begun` is set once `never` runs, which does not end by itself."""
+    """The output of a route's manifold. `never` sets `begun` and then blocks forever."""
 
     def __init__(self) -> None:
         self.begun = threading.Event()
@@ -100,7 +100,7 @@ def test_timed_out_change_is_indefinite_and_read_not_ready(
 
 
 @pytest.mark.parametrize("method", ["GET", "POST"])
-def test_without_a_quorum_the_remedy_is_answered_at_once(loop: asyncio.AbstractEventLoop, method: str):
+def test_without_a_quorum_the_remedy_is_returned_immediately(loop: asyncio.AbstractEventLoop, method: str):
     found, answer = ask(Work(), loop, method, Work.never, LOST)
 
     remedy = {"error": "NoQuorum", "reason": "the cluster has no quorum: revive controller 1"}
