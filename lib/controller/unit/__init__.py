@@ -1,1 +1,1 @@
-"""What the charm, hactl and controllerd share on a unit: files in the state directory, and the control socket."""
+"""Code shared by the charm, hactl and controllerd on a unit: files in the state directory, and the control socket."""

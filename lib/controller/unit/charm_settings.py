@@ -1,4 +1,4 @@
-"""The file in which the charm gives controllerd the settings, the secrets and the proxy of jobs."""
+"""The file through which the charm passes job settings, secrets and proxy variables to controllerd."""
 
 from __future__ import annotations
 
@@ -13,8 +13,10 @@ FILE_NAME: Final = "job-settings.json"
 
 
 class CharmSettings(msgspec.Struct, frozen=True):
-    """`settings` are by job, then by key. `secrets` has the keys of the Juju secret: `census-token` is `token` of the
-    job `census`. `proxy` has environment variables, such as `https_proxy`.
+    """The job settings from the charm.
+
+    `settings` is keyed by job, then by setting. `secrets` holds the keys of the Juju secret: `census-token` is the
+    `token` of the `census` job. `proxy` holds environment variables, such as `https_proxy`.
     """
 
     settings: dict[str, dict[str, str]] = {}
@@ -22,11 +24,11 @@ class CharmSettings(msgspec.Struct, frozen=True):
     proxy: dict[str, str] = {}
 
     def __repr__(self) -> str:
-        return "CharmSettings(…)"  # No value may reach a log.
+        return "CharmSettings(…)"  # Keep the values out of logs.
 
 
 def read(state_dir: Path) -> CharmSettings:
-    """Return no values if there is no file. Raises OSError and msgspec.DecodeError."""
+    """Return the settings, which are empty if the file does not exist. Raises OSError and msgspec.DecodeError."""
     try:
         return decoding.from_json((state_dir / FILE_NAME).read_bytes(), CharmSettings)
     except FileNotFoundError:

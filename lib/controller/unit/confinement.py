@@ -1,8 +1,8 @@
-"""The sandbox that systemd puts around controllerd on a unit, and its removal for manifolds, which were promised root.
+"""controllerd's systemd sandbox on a unit, which is lifted for plugin manifolds because they are promised root.
 
 The charm writes `SANDBOX` into the unit file. Before each start of controllerd, `controller.prestart` calls `adjust`.
-If that process will load manifolds, this adds a drop-in that takes each setting back. So no hook is needed. The drop-in
-only restores systemd's defaults, and does no harm to the unit file of an older charm.
+If that process will load manifolds, `adjust` adds a drop-in that reverts each setting, so no hook is needed. The
+drop-in only restores systemd's defaults, so it is harmless with an older charm's unit file.
 """
 
 from __future__ import annotations
@@ -19,10 +19,10 @@ from dbaccessor.support import files
 DROP_IN = Path("/run/systemd/system/ha-controller.service.d/10-unconfined.conf")
 
 _VARIABLE: Final = "HA_CONTROLLER_CONFINED"
-# Each setting with its value in the sandbox, and the value that takes it back.
+# Each setting with its value in the sandbox, and the value that reverts it.
 SANDBOX: Final = {
     "Environment": (f'"{_VARIABLE}=yes"', f'"{_VARIABLE}=no"'),
-    # For the files of other users, such as the one that `install-workers` gets, and for ports below 1024.
+    # For other users' files, such as the one passed to `install-workers`, and for ports below 1024.
     "CapabilityBoundingSet": ("CAP_DAC_OVERRIDE CAP_NET_BIND_SERVICE", "~"),
     "NoNewPrivileges": ("yes", "no"),
     "ProtectSystem": ("strict", "no"),
@@ -46,7 +46,7 @@ _RELOAD_SECONDS = 60.0
 
 
 def is_managed() -> bool:
-    """Return whether systemd chooses the sandbox at each start. Executing controllerd again would keep the old one."""
+    """Return whether systemd chooses the sandbox at each start. Re-executing controllerd would keep the old one."""
     return _VARIABLE in os.environ
 
 
@@ -54,13 +54,15 @@ def outside(command: Sequence[str], limit_seconds: float) -> list[str]:
     """Return a command line that runs `command` as a manifold would run: outside this process's sandbox."""
     if not _is_confined():
         return list(command)
-    passed = [f"--setenv={name}={os.environ[name]}" for name in ("PYTHONPATH", "LD_LIBRARY_PATH") if name in os.environ]
+    environment = [
+        f"--setenv={name}={os.environ[name]}" for name in ("PYTHONPATH", "LD_LIBRARY_PATH") if name in os.environ
+    ]
     limits = [f"--property={text}" for text in (f"RuntimeMaxSec={limit_seconds:g}", "KillSignal=KILL", "UMask=0077")]
-    return ["systemd-run", "--quiet", "--pipe", "--wait", "--collect", *limits, *passed, "--", *command]
+    return ["systemd-run", "--quiet", "--pipe", "--wait", "--collect", *limits, *environment, "--", *command]
 
 
 def loads_manifolds(state_dir: Path) -> bool:
-    """Return whether `controller.plugins.folder` will give the next controllerd a release."""
+    """Return whether the next controllerd will load a release of manifolds from `controller.plugins.folder`."""
     try:
         state = json.loads((state_dir / "workers" / "state.json").read_bytes())
         is_tried = state.get("trial") and not state.get("is-started")  # A trial that has crashed is not repeated.
@@ -74,7 +76,7 @@ def write_drop_in(state_dir: Path) -> bool:
     if not loads_manifolds(state_dir):
         DROP_IN.unlink(missing_ok=True)
         return False
-    lines = ["[Service]", "ReadWritePaths=", *(f"{name}={free}" for name, (_, free) in SANDBOX.items()), ""]
+    lines = ["[Service]", "ReadWritePaths=", *(f"{name}={default}" for name, (_, default) in SANDBOX.items()), ""]
     DROP_IN.parent.mkdir(parents=True, exist_ok=True)
     files.replace(DROP_IN, "\n".join(lines).encode(), mode=0o644)
     return True
@@ -85,6 +87,6 @@ def _is_confined() -> bool:
 
 
 def adjust(state_dir: Path) -> None:
-    """Give the next controllerd the sandbox that fits it."""
-    if write_drop_in(state_dir) == _is_confined():  # The variable says which settings systemd has loaded.
+    """Enable or lift the sandbox for the next controllerd, depending on whether it will load manifolds."""
+    if write_drop_in(state_dir) == _is_confined():  # The variable shows which settings systemd has loaded.
         subprocess.run(["systemctl", "daemon-reload"], check=True, timeout=_RELOAD_SECONDS)

@@ -1,4 +1,4 @@
-"""Asks this machine's controllerd, for hactl and the charm. Each error becomes a Failure with reason and remedy."""
+"""A client of the local controllerd, for hactl and the charm. Errors become a Failure with a reason and a remedy."""
 
 from __future__ import annotations
 
@@ -23,13 +23,13 @@ SERVICE = "ha-controller"
 STATE_DIR = "HA_CONTROLLER_STATE_DIR"
 UNIT = "HA_CONTROLLER_UNIT"
 
-# controllerd may need this long for an answer from the database, because it waits for the leader for up to 20 s.
+# How long controllerd may take to get a response from the database. It waits up to 20 s for the leader.
 DATABASE_SECONDS = 25.0
 REBUILD_SECONDS = 70.0
 _SWITCHOVER_SECONDS = 20.0
-# How long `post` keeps repeating a request. After a restart, controllerd's workers may need this long to answer.
-_BACK_SECONDS = 10.0
-_BACK_POLL_SECONDS = 0.2
+# How long `post` keeps retrying. After a restart, controllerd's workers may take this long to respond.
+_RETRY_SECONDS = 10.0
+_RETRY_INTERVAL_SECONDS = 0.2
 
 _T = TypeVar("_T")
 
@@ -44,11 +44,11 @@ class Refused(msgspec.Struct, frozen=True):
 class _Outcome(msgspec.Struct, frozen=True):
     reason: str = ""
     done: bool = False
-    left: bool = False  # What POST /leave answers in place of `done`.
+    left: bool = False  # POST /leave returns this instead of `done`.
 
 
 class AfterDoubt(InDoubt):
-    """controllerd refused a retry after an attempt with an unknown outcome. That attempt may have succeeded."""
+    """controllerd rejected a retry after an attempt with an unknown outcome. That attempt may have succeeded."""
 
     def __init__(self, doubt: str, reason: str) -> None:
         super().__init__(f"{doubt}; on retry: {reason}")
@@ -65,24 +65,24 @@ def ask(
     instead: str = "",
     changes: bool = False,
 ) -> bytes:
-    """Return the body of controllerd's answer. Raises Failure.
+    """Send a request to controllerd, and return the response body. Raises Failure.
 
-    `instead` is a sentence for the Failure. It says what the user can do instead, without root or on a machine without
-    a controller. If the request `changes` something, the Failure for a lost answer says that the outcome is unknown.
+    `instead` is a sentence for the Failure that suggests an alternative for users without root or without a local
+    controller. If the request `changes` something, a lost response is reported as an unknown outcome.
     """
     path = state_dir / unix_http.CONTROL
     body = b"" if document is None else _encode(document)
     if changes:
         interrupts.defer()
     try:
-        status, answer = unix_http.request(path, method, target, body, timeout_seconds)
+        status, response = unix_http.request(path, method, target, body, timeout_seconds)
     except (NoSocket, SocketTimeout) as error:
         if changes and error.sent:
             raise InDoubt(str(error)) from error
         raise unreachable(path, error, instead) from error
     if status != 200:
-        raise refusal(status, answer)
-    return answer
+        raise refusal(status, response)
+    return response
 
 
 def get(state_dir: Path, target: str, kind: type[_T], timeout_seconds: float = DATABASE_SECONDS) -> _T:
@@ -92,48 +92,48 @@ def get(state_dir: Path, target: str, kind: type[_T], timeout_seconds: float = D
 def post(
     state_dir: Path, target: str, document: object, kind: type[_T], timeout_seconds: float = DATABASE_SECONDS
 ) -> _T:
-    """Post an idempotent request, and return the answer as `kind`. Retry while the outcome is unknown.
+    """Post an idempotent request, and return the response as `kind`. Retry while the outcome is unknown.
 
-    Raises Failure, or its subclass AfterDoubt if a retry was refused.
+    Raises Failure, or its subclass AfterDoubt if a retry was rejected.
     """
     path = state_dir / unix_http.CONTROL
     body = _encode(document)
-    doubt = ""
+    first_error = ""
     deadline = 0.0
     interrupts.defer()
     while True:
         try:
-            status, answer = unix_http.request(path, "POST", target, body, timeout_seconds)
+            status, response = unix_http.request(path, "POST", target, body, timeout_seconds)
         except (NoSocket, SocketTimeout) as error:
-            if not doubt and not error.sent:
+            if not first_error and not error.sent:
                 raise unreachable(path, error) from error
-            if not doubt and not isinstance(error, ConnectionLost):
+            if not first_error and not isinstance(error, ConnectionLost):
                 raise InDoubt(str(error)) from error
-            latest = str(error)
+            latest_error = str(error)
         else:
             if status == 200:
-                return decoded(answer, kind)
-            # Retry after 409 (outcome unknown). On a retry, 503 (not done) is no final answer either: an earlier
+                return decoded(response, kind)
+            # Retry after 409 (outcome unknown). On a retry, 503 (not done) is not final either, because an earlier
             # attempt may still have succeeded.
-            if status != 409 and not (doubt and status == 503):
-                raise AfterDoubt(doubt, refused(answer).reason) if doubt else refusal(status, answer)
-            latest = refused(answer).reason
-            if doubt and refused(answer).error == "NoQuorum":
-                raise InDoubt(latest)
-        if not doubt:
-            doubt = latest
-            deadline = time.monotonic() + _BACK_SECONDS
+            if status != 409 and not (first_error and status == 503):
+                raise AfterDoubt(first_error, refused(response).reason) if first_error else refusal(status, response)
+            latest_error = refused(response).reason
+            if first_error and refused(response).error == "NoQuorum":
+                raise InDoubt(latest_error)
+        if not first_error:
+            first_error = latest_error
+            deadline = time.monotonic() + _RETRY_SECONDS
             continue
         if time.monotonic() >= deadline:
-            raise InDoubt(f"{doubt}; on retry: {latest}")
-        time.sleep(_BACK_POLL_SECONDS)
+            raise InDoubt(f"{first_error}; on retry: {latest_error}")
+        time.sleep(_RETRY_INTERVAL_SECONDS)
 
 
 def command(state_dir: Path, target: str, document: object, timeout_seconds: float) -> str:
-    """Give the node a command, such as POST /leave. Return the sentence that says what it did. Raises Failure."""
-    answer = ask(state_dir, "POST", target, document, timeout_seconds, changes=True)
+    """Send the node a command, such as POST /leave, and return its description of the result. Raises Failure."""
+    response = ask(state_dir, "POST", target, document, timeout_seconds, changes=True)
     try:
-        outcome = decoding.from_json(answer, _Outcome)
+        outcome = decoding.from_json(response, _Outcome)
     except msgspec.DecodeError as error:
         raise InDoubt(f"cannot parse controllerd's response: {error}") from error
     if not (outcome.done or outcome.left):
@@ -142,8 +142,8 @@ def command(state_dir: Path, target: str, document: object, timeout_seconds: flo
 
 
 def switch_over(state_dir: Path, target: str | None) -> str:
-    """Let another controller lead, and return the sentence that says which. Raises Failure."""
-    # Both released versions call themselves 0.1.0. They would ignore the target, and choose any voter.
+    """Transfer leadership to another controller, and return a message that names the new leader. Raises Failure."""
+    # Two released versions report themselves as 0.1.0. They would ignore the target, and choose any voter.
     if target is not None and get(state_dir, "/status", Status).version == "0.1.0":
         raise Failure("this controllerd does not accept a target until it has restarted with the new code")
     return command(state_dir, "/switchover", {"to": target}, _SWITCHOVER_SECONDS)
@@ -174,6 +174,7 @@ def parse_status(body: bytes) -> Status:
 
 
 def refusal(status: int, answer: bytes) -> Failure:
+    """Convert an error response to a Failure."""
     reason = refused(answer).reason
     match refused(answer).error:
         case "NoQuorum":
@@ -199,20 +200,20 @@ def refused(answer: bytes) -> Refused:
 
 
 def unreachable(path: Path, error: NoSocket | SocketTimeout, instead: str = "") -> Failure:
-    """Return the Failure for a socket on which no controllerd answers. `instead` is the same as for `ask`."""
+    """Return the Failure for a socket on which controllerd does not respond. `instead` is the same as for `ask`."""
     instead = f". {instead}" if instead else ""
     if isinstance(error.__cause__, PermissionError):
         return Failure(f"only root can connect to controllerd ({path}): run this command with sudo{instead}", REFUSED)
     if isinstance(error, SocketTimeout | ConnectionLost):
         return Failure(f"{error}; check journalctl -u {SERVICE}", UNREACHABLE)
     if (unit := _unit_of(path.parent)) and not _has_files(path.parent):
-        sentence = f"the charm has not started controllerd on {unit} yet"
-        return Failure(f"{sentence}: `juju status {unit}` shows what the unit needs", UNREACHABLE)
+        message = f"the charm has not started controllerd on {unit} yet"
+        return Failure(f"{message}: `juju status {unit}` shows what the unit needs", UNREACHABLE)
     if is_controller(path.parent):
-        sentence = f"controllerd is not running on this machine (no {path}); check the service with systemctl status"
-        return Failure(f"{sentence} {SERVICE}", UNREACHABLE)
-    sentence = f"there is no controller on this machine (no {path}): run this command as root on a controller machine"
-    return Failure(f"{sentence}{instead}", UNREACHABLE)
+        message = f"controllerd is not running on this machine (no {path}); check the service with systemctl status"
+        return Failure(f"{message} {SERVICE}", UNREACHABLE)
+    message = f"there is no controller on this machine (no {path}): run this command as root on a controller machine"
+    return Failure(f"{message}{instead}", UNREACHABLE)
 
 
 def is_controller(state_dir: Path) -> bool:
@@ -229,5 +230,5 @@ def _unit_of(state_dir: Path) -> str | None:
 
 
 def _has_files(state_dir: Path) -> bool:
-    """Return whether controllerd has files here. A stopped one leaves no socket, but its lock and controller.conf."""
+    """Return whether controllerd has files here. A stopped one leaves its lock and controller.conf, but no socket."""
     return any((state_dir / name).exists() for name in (unix_http.CONTROL, directory_lock.LOCK, conf.FILE_NAME))

@@ -1,8 +1,8 @@
-"""How a command fails: its message, and the exit code that hactl ends with."""
+"""The errors that commands raise, each with a message and an exit code for hactl."""
 
 from __future__ import annotations
 
-# The exit codes of all of hactl's verbs.
+# The exit codes of all hactl subcommands.
 HEALTHY, REFUSED, USAGE, DEGRADED, NO_QUORUM, UNREACHABLE = range(6)
 
 
@@ -15,7 +15,7 @@ class Failure(Exception):
 
 
 class InDoubt(Failure):
-    """The command may have been carried out."""
+    """The command may or may not have taken effect."""
 
     def __init__(self, reason: str) -> None:
         super().__init__(f"outcome unknown, check before you retry: {reason}")

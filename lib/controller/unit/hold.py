@@ -1,4 +1,4 @@
-"""The hold: while this empty file is in the state directory, the unit's service stays stopped."""
+"""The hold: an empty file in the state directory that keeps the unit's service stopped."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ def is_held(state_dir: Path) -> bool:
 
 
 def hold(state_dir: Path) -> bool:
-    """Durably create the file that keeps the service stopped. Return False if it existed already."""
+    """Durably create the file that keeps the service stopped. Return False if it already existed."""
     if is_held(state_dir):
         return False
     (state_dir / FILE_NAME).touch(mode=0o600)

@@ -1,4 +1,4 @@
-"""The file that tells controllerd which LXD starts machines. The charm writes it, or else an operator.
+"""The file that specifies which LXD server starts machines. It is written by the charm or by an operator.
 
 The settings are not in the database, so that no query, backup or API call can reveal the credential.
 """
@@ -27,11 +27,11 @@ _IMAGE: Final = re.compile(r"\w[\w.@/+-]{0,199}", re.ASCII)
 
 
 class Invalid(Exception):
-    """A setting cannot be used. The message names the remedy, and quotes no value."""
+    """A setting cannot be used. The message includes the remedy, but never the value."""
 
 
 class LxdSettings(msgspec.Struct, frozen=True, rename="kebab"):
-    """The server, the project and the image of new containers, and the credential as PEM."""
+    """The LXD server, the project and image for new containers, and the credential as PEM."""
 
     url: str
     project: str
@@ -41,7 +41,7 @@ class LxdSettings(msgspec.Struct, frozen=True, rename="kebab"):
     server_cert: str
 
     def __repr__(self) -> str:
-        return "LxdSettings(…)"  # The key must reach no log.
+        return "LxdSettings(…)"  # Keep the key out of logs.
 
     def check(self) -> None:
         """Raise Invalid unless all settings are well-formed. This does not contact the server."""
@@ -67,7 +67,7 @@ class LxdSettings(msgspec.Struct, frozen=True, rename="kebab"):
             raise invalid from None
 
     def pinned_certificate(self) -> bytes:
-        """Return the certificate that the server must show, as DER. In a chain it is the first. Raises Invalid."""
+        """Return the certificate that the server must present (the first one in a chain), as DER. Raises Invalid."""
         first, footer, _ = pem.clean(self.server_cert).partition(ssl.PEM_FOOTER)
         try:
             openssl.check_syntax(first + footer)
@@ -76,10 +76,10 @@ class LxdSettings(msgspec.Struct, frozen=True, rename="kebab"):
             raise Invalid("server-cert in lxd-credential is not a PEM certificate: use LXD's server.crt") from None
 
     def tls_context(self) -> ssl.SSLContext:
-        """Return a context that shows the client's certificate. Raises Invalid.
+        """Return a context that presents the client certificate. Raises Invalid.
 
-        The context accepts any server, so the caller must compare the peer with `pinned_certificate`. LXD signs its own
-        certificate, and does not name its addresses in it.
+        The context accepts any server, so the caller must compare the peer with `pinned_certificate`. LXD's certificate
+        is self-signed, and does not list the server's addresses.
         """
         context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
         context.minimum_version = ssl.TLSVersion.TLSv1_3

@@ -1,4 +1,4 @@
-"""The deadlines and messages with which a planned stop waits for scheduled runs (`controller.controllerd.drain`)."""
+"""The timeouts and messages that a planned stop uses to wait for scheduled runs (`controller.controllerd.drain`)."""
 
 from __future__ import annotations
 
@@ -13,13 +13,13 @@ REFRESH_SECONDS: Final = 3600.0
 
 
 class DrainRequest(msgspec.Struct, frozen=True):
-    """The body of POST /drain: how long the stop may wait, counted from its first request."""
+    """The body of POST /drain: how long the stop may wait, measured from its first request."""
 
     seconds: Annotated[float, msgspec.Meta(ge=0, le=REFRESH_SECONDS)] = STOP_SECONDS
 
 
 class DrainState(msgspec.Struct, frozen=True, rename="kebab"):
-    """Why a planned stop must wait, if it must. With `is_stopping`, controllerd exits by itself after the wait."""
+    """Why a planned stop must wait, if it must. With `is_stopping`, controllerd exits automatically after the wait."""
 
     reason: str | None = None
     is_stopping: bool = False

@@ -1,4 +1,4 @@
-"""HTTP over controllerd's unix sockets, for hactl and the charm. Only root can use them.
+"""HTTP over controllerd's Unix sockets, for hactl and the charm. Only root can use them.
 
 With `reload`, the charm tells controllerd that controller.conf has changed. If this message is lost, controllerd
 notices the change within seconds.
@@ -27,19 +27,20 @@ log = logging.getLogger(__name__)
 CONFIG_CHANGE = "configchange.socket"
 CONTROL = "control.socket"
 
-# A handler takes the request's body and returns (status, content type, body). If the body is an iterator, it is sent
-# part by part. If the iterator raises, the connection ends early, so that the client sees that something is missing.
+# A handler takes the request's body and returns (status, content type, body). If the body is an iterator, it is sent in
+# chunks. If the iterator raises, the connection is closed early, so that the client can tell that the body is
+# incomplete.
 Response = tuple[int, str, bytes | Iterator[bytes]]
 Handler = Callable[[bytes], Response]
 
 _MAX_BODY = 4 << 20
 _CHUNK = 1 << 18
-# How many connections may wait until the server accepts them. A script may call hactl many times at once.
-_QUEUE = 128
+# The listen backlog. A script may run many hactl commands concurrently.
+_BACKLOG = 128
 _MAX_PATH = 107  # The kernel's limit for the path of a unix socket.
-_FULL_SECONDS = 0.05  # How long the server pauses when no file descriptor is free.
+_ACCEPT_RETRY_SECONDS = 0.05  # How long the server pauses when no file descriptor is free.
 
-_current = threading.local()  # `connection` is the socket of the request that this thread answers.
+_current = threading.local()  # `connection` is the socket of the request that this thread is handling.
 
 
 class NoSocket(ConnectionError):
@@ -59,7 +60,7 @@ class EndedEarly(ConnectionLost):
 
 
 class SocketTimeout(TimeoutError):
-    """A process listens on the socket, but did not answer. If `sent`, the request may have been carried out."""
+    """A process is listening on the socket, but did not respond. If `sent`, the request may have taken effect."""
 
     def __init__(self, message: str, *, sent: bool = True) -> None:
         super().__init__(message)
@@ -77,9 +78,9 @@ def request(
     """Send one request to the unix socket at `path`; return (status, body). Raises NoSocket or SocketTimeout.
 
     If `write` is given, it is called with each part of a successful response's body, and `timeout_seconds` applies to
-    each part. If the response then breaks off or stops, EndedEarly is raised.
+    each part. If the response then is cut off or stalls, EndedEarly is raised.
     """
-    began = False
+    is_streaming = False
     with contextlib.closing(_UnixConnection(path, timeout_seconds)) as connection:
         try:
             connection.connect()
@@ -94,12 +95,12 @@ def request(
             response = connection.getresponse()
             if write is None or response.status != 200:
                 return response.status, response.read()
-            began = True
+            is_streaming = True
             while part := response.read(_CHUNK):
                 write(part)
             return response.status, b""
         except (TimeoutError, ConnectionError, http.client.HTTPException) as error:
-            if began:
+            if is_streaming:
                 raise EndedEarly(f"the response from {path} is incomplete: {type(error).__name__}") from error
             if isinstance(error, TimeoutError):
                 raise SocketTimeout(f"no response from {path} within {timeout_seconds:g} s") from error
@@ -107,7 +108,7 @@ def request(
 
 
 def actor() -> str:
-    """Return on whose behalf this process acts. `request` sends it, for the history. It grants nothing."""
+    """Return who this process is acting for. `request` sends this for the history; it grants no permissions."""
     if action := os.environ.get("JUJU_ACTION_NAME"):
         return f"action {action}"
     if "JUJU_CONTEXT_ID" in os.environ:
@@ -132,7 +133,7 @@ def client_gone() -> bool:
     poll = select.poll()
     poll.register(connection, select.POLLIN)
     try:
-        # Poll first: if a socket has a timeout, Python's recv waits for bytes whatever the flags say.
+        # Poll first: if a socket has a timeout, Python's recv waits for bytes regardless of the flags.
         return bool(poll.poll(0)) and connection.recv(1, socket.MSG_PEEK) == b""
     except OSError:
         return True
@@ -147,7 +148,7 @@ def reload(state_dir: Path) -> bool:
 
 
 def require_short(state_dir: Path) -> None:
-    """Raise OSError if the sockets in this directory would have longer paths than the kernel accepts."""
+    """Raise OSError if the socket paths in this directory would exceed the kernel's length limit."""
     limit = _MAX_PATH - len(f"/{CONFIG_CHANGE}")
     if len(os.fsencode(state_dir)) > limit:
         raise OSError(f"{state_dir} is too long to hold Unix sockets: use a path of at most {limit} bytes")
@@ -178,12 +179,12 @@ class _UnixConnection(http.client.HTTPConnection):
     def __init__(self, path: Path, timeout_seconds: float) -> None:
         super().__init__("localhost", timeout=timeout_seconds)
         self._path = path
-        self._limit = struct.pack("ll", int(timeout_seconds), int(timeout_seconds % 1 * 1e6))
+        self._connect_timeout = struct.pack("ll", int(timeout_seconds), int(timeout_seconds % 1 * 1e6))
 
     def connect(self) -> None:
         self.sock = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
-        # If the server's queue is full, connect() waits for a place in it, but at most for this time.
-        self.sock.setsockopt(socket.SOL_SOCKET, socket.SO_SNDTIMEO, self._limit)
+        # If the server's backlog is full, connect() blocks for at most this long.
+        self.sock.setsockopt(socket.SOL_SOCKET, socket.SO_SNDTIMEO, self._connect_timeout)
         try:
             self.sock.connect(str(self._path))
         except BlockingIOError as error:
@@ -193,7 +194,7 @@ class _UnixConnection(http.client.HTTPConnection):
 
 class _Server(socketserver.ThreadingMixIn, socketserver.UnixStreamServer):
     daemon_threads = True
-    request_queue_size = _QUEUE
+    request_queue_size = _BACKLOG
     # A handler may wait for the cluster, for example 30 s when a member leaves. The server must stop without waiting.
     block_on_close = False
 
@@ -203,7 +204,7 @@ class _Server(socketserver.ThreadingMixIn, socketserver.UnixStreamServer):
         self._ending = False
 
     def end(self) -> None:
-        """End `serve_forever`, which runs on another thread."""
+        """Stop `serve_forever`, which runs on another thread."""
         self._ending = True
         self.socket.shutdown(socket.SHUT_RDWR)
         self.shutdown()
@@ -213,22 +214,24 @@ class _Server(socketserver.ThreadingMixIn, socketserver.UnixStreamServer):
             return super().get_request()
         except OSError:
             if not self._ending:
-                time.sleep(_FULL_SECONDS)  # Pause, or the accept loop would spin while file descriptors are exhausted.
+                time.sleep(
+                    _ACCEPT_RETRY_SECONDS
+                )  # Pause, or the accept loop would spin while file descriptors are exhausted.
             raise
 
 
 class _RequestHandler(http.server.BaseHTTPRequestHandler):
     server: _Server
     protocol_version = "HTTP/1.1"
-    timeout = 60  # Seconds that a client may be silent. Others do not wait for it: each client has its own thread.
+    timeout = 60  # Seconds that a client may be idle. This blocks no other client, because each has its own thread.
 
     def do_GET(self) -> None:
         _current.connection, _current.actor = self.connection, self.headers.get("From", "")
-        status, kind, body = self._respond()
+        status, content_type, body = self._respond()
         self.close_connection = True
-        with contextlib.suppress(BrokenPipeError, ConnectionResetError):  # The client has gone.
+        with contextlib.suppress(BrokenPipeError, ConnectionResetError):  # The client has disconnected.
             self.send_response(status)
-            self.send_header("Content-Type", kind)
+            self.send_header("Content-Type", content_type)
             if isinstance(body, bytes):
                 self.send_header("Content-Length", str(len(body)))
                 self.end_headers()
@@ -263,11 +266,11 @@ class _RequestHandler(http.server.BaseHTTPRequestHandler):
             return 413, "text/plain", b"the request is too large: %d bytes at most\n" % _MAX_BODY
         handler = self.server.routes.get((self.command, self.path))
         if handler is None:
-            known = ", ".join(sorted(f"{m} {t}" for m, t in self.server.routes))
-            return 404, "text/plain", f"no such request; known: {known}\n".encode()
+            routes = ", ".join(sorted(f"{m} {t}" for m, t in self.server.routes))
+            return 404, "text/plain", f"no such request; known: {routes}\n".encode()
         try:
             return handler(self.rfile.read(length))
-        except Exception:  # One bad request must not end the server; the log has the traceback.
+        except Exception:  # One bad request must not stop the server; the log has the traceback.
             log.exception("%s %s failed", self.command, self.path)
             return 500, "text/plain", b"internal error; see the log of controllerd\n"
 

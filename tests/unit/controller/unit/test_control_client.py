@@ -1,4 +1,4 @@
-"""How hactl retries and reports a change whose answer from controllerd is lost."""
+"""How hactl retries and reports a change when controllerd's response is lost."""
 
 from __future__ import annotations
 
@@ -37,7 +37,7 @@ def state_dir() -> Iterator[Path]:
 
 @pytest.fixture(autouse=True)
 def _asks_again_soon(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(control_client, "_BACK_POLL_SECONDS", 0.01)
+    monkeypatch.setattr(control_client, "_RETRY_INTERVAL_SECONDS", 0.01)
 
 
 def hactl(state_dir: Path, *words: str) -> Result:
@@ -80,7 +80,7 @@ def test_request_is_retried_after_controllerd_restarts(state_dir: Path):
 def test_unresolved_indefinite_prints_outcome_unknown(
     state_dir: Path, monkeypatch: pytest.MonkeyPatch, words: tuple[str, ...], rest: bytes
 ):
-    monkeypatch.setattr(control_client, "_BACK_SECONDS", 0.05)
+    monkeypatch.setattr(control_client, "_RETRY_SECONDS", 0.05)
     answers = iter([TORN])
 
     with raw_socket(state_dir / unix_http.CONTROL, lambda a: models(a) or next(answers, rest)) as asked:

@@ -27,14 +27,14 @@ def path() -> Iterator[Path]:
         yield Path(folder) / unix_http.CONTROL
 
 
-def test_a_socket_is_for_its_owner_only(path: Path):
+def test_socket_is_accessible_only_to_its_owner(path: Path):
     with unix_http.serving(path, {}):
         assert stat.S_IMODE(path.stat().st_mode) == 0o600
 
 
 @contextlib.contextmanager
 def listening(path: Path) -> Iterator[socket.socket]:
-    """A socket that listens, but does not accept by itself."""
+    """A socket that listens, but does not accept connections automatically."""
     with socket.socket(socket.AF_UNIX, socket.SOCK_STREAM) as listener:
         listener.bind(str(path))
         listener.listen(1)
@@ -171,7 +171,7 @@ def test_server_without_a_free_descriptor_pauses_then_answers(path: Path):
     assert answer == (200, b"ok")
     pauses = [later - earlier for earlier, later in itertools.pairwise(listener.tried_at[:6])]
     assert len(pauses) == 5
-    assert min(pauses) >= unix_http._FULL_SECONDS
+    assert min(pauses) >= unix_http._ACCEPT_RETRY_SECONDS
 
 
 def test_busy_server_has_a_backlog_for_100_callers(path: Path):
