@@ -16,19 +16,19 @@ if TYPE_CHECKING:
 
 __all__ = ["Databases", "Model", "__version__"]
 
-_HOMES = {"Databases": "controller.node", "Model": "controller.domain.models.model"}
+_MODULES = {"Databases": "controller.node", "Model": "controller.domain.models.model"}
 
 
 def _load(name: str) -> object:
     """Load each name on its first use, because hooks, agents and jobs import this package too."""
-    if name not in _HOMES:
+    if name not in _MODULES:
         return compatibility.moved_module(__name__, name)
-    return getattr(importlib.import_module(_HOMES[name]), name)
+    return getattr(importlib.import_module(_MODULES[name]), name)
 
 
 def __dir__() -> list[str]:
     return sorted({*globals(), *__all__})
 
 
-if not TYPE_CHECKING:  # A type checker would accept any misspelt name.
+if not TYPE_CHECKING:  # A type checker would accept any misspelled name.
     __getattr__ = _load

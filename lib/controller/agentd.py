@@ -1,17 +1,17 @@
-"""agentd, the agent of one machine: it stays connected to a controller, and stores the controllers' addresses.
+"""agentd, a machine's agent, which stays connected to a controller and stores the controllers' addresses.
 
 agentd is not a controller and does not use Dqlite. Its two workers are in `lib/controller/api/agent/`, and
 docs/reference/files.md describes the files in its state directory. Without an agent.conf, it waits for one.
 
-agentd runs in the foreground under a service manager, logs to stderr, and ends with
+agentd runs in the foreground under a service manager, logs to stderr, and exits with
 
 | status | meaning |
 |---|---|
-| 0 | told to stop (SIGTERM, SIGINT); with --status: connected |
+| 0 | stopped by a signal (SIGTERM, SIGINT); with --status: connected |
 | 1 | a restart may help, or agentd does not know which machine this is; the log has the reason |
-| 2 | wrong usage |
-| 5 | with --status: not connected to a controller, or no agentd runs; the output says which |
-| 75 | another agentd uses this state directory |
+| 2 | usage error |
+| 5 | with --status: not connected to a controller, or agentd is not running; the output says which |
+| 75 | another agentd is using this state directory |
 """
 
 from __future__ import annotations
@@ -36,7 +36,7 @@ log = logging.getLogger("agentd")
 
 _LOCK = "agentd.lock"
 _UNREACHABLE = 5
-_ALREADY_RUNS = 75
+_ALREADY_RUNNING = 75
 
 
 def main(arguments: list[str] | None = None) -> int:
@@ -55,17 +55,17 @@ def main(arguments: list[str] | None = None) -> int:
         "--status", action="store_true", help="print the connection status of the running agentd as JSON"
     )
     options = parser.parse_args(arguments)
-    beside = None if options.agent_conf is None else options.agent_conf.parent
-    state_dir: Path = options.state_dir or beside or local_machine.STATE_DIR
+    conf_dir = None if options.agent_conf is None else options.agent_conf.parent
+    state_dir: Path = options.state_dir or conf_dir or local_machine.STATE_DIR
     if options.status:
-        return _status(state_dir)
+        return _print_status(state_dir)
     logs.start(options.log_level)
     try:
         with directory_lock.sole_owner(state_dir, _LOCK):
             _run_until_signal(state_dir, options.agent_conf or state_dir / FILE_NAME)
     except directory_lock.Owned as error:
         log.error("%s", error)
-        return _ALREADY_RUNS
+        return _ALREADY_RUNNING
     except (local_machine.Unknown, OSError) as error:
         log.error("%s", error)
         return 1
@@ -78,8 +78,8 @@ def main(arguments: list[str] | None = None) -> int:
 
 def _run_until_signal(state_dir: Path, agent_conf: Path) -> None:
     log.info("agentd %s, %s", __version__, agent_conf)
-    needed = (state_dir / local_machine.MACHINE).exists() or not agent_conf.exists()
-    machine = local_machine.read_machine(state_dir) if needed else None
+    needs_machine = (state_dir / local_machine.MACHINE).exists() or not agent_conf.exists()
+    machine = local_machine.read_machine(state_dir) if needs_machine else None
     asyncio.run(_run(Agent(agent_conf, state_dir / STATE_FILE), state_dir, machine))
 
 
@@ -87,18 +87,19 @@ async def _run(agent: Agent, state_dir: Path, machine: local_machine.Machine | N
     stop = asyncio.Event()
     for number in (signal.SIGTERM, signal.SIGINT):
         asyncio.get_running_loop().add_signal_handler(number, stop.set)
-    # `introduce` writes our pid to agentd.json. Set the handlers first: a reader of that file may signal us at once.
+    # `introduce` writes our pid to agentd.json. Install the handlers first, because a reader of that file may signal us
+    # immediately.
     if machine is not None:
         local_machine.introduce(state_dir, machine)
         log.info("machine %d of model %s (%s)", machine.number, machine.model, machine.uuid)
     async with asyncio.TaskGroup() as group:
-        running = group.create_task(agent.run())
+        agent_task = group.create_task(agent.run())
         await stop.wait()
         log.info("received a stop signal")
-        running.cancel()
+        agent_task.cancel()
 
 
-def _status(state_dir: Path) -> int:
+def _print_status(state_dir: Path) -> int:
     if not directory_lock.is_owned(state_dir, _LOCK):
         print(f"agentd is not running in {state_dir}", file=sys.stderr)
         return _UNREACHABLE

@@ -1,4 +1,4 @@
-"""Counters of changes in a database. A watcher polls one counter, and reads rows only if the counter has changed.
+"""Change counters in a database. A watcher polls a counter, and only reads the rows when the counter has changed.
 
 Each counter belongs to a subject, a named group of rows. Every transaction that changes these rows increments it.
 """
@@ -23,6 +23,6 @@ async def bump(tx: Transaction, subject: str) -> None:
 
 
 async def count(read: Callable[[str, Parameters], Awaitable[Rows]], subject: str) -> int:
-    """Return the counter of `subject`. `read` may return an old answer, which only delays the watcher."""
+    """Return the counter of `subject`. `read` may return a stale result, which only delays the watcher."""
     rows = (await read(_COUNT, (subject,))).rows
     return int(rows[0][0]) if rows else 0

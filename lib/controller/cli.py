@@ -1,7 +1,7 @@
-"""hactl, the operator's command: it asks controllers, or repairs the data of a stopped controller.
+"""hactl, the operator's command, which queries and manages controllers, or repairs a stopped controller's data.
 
-The exit codes are the same for every verb: 0 done or healthy, 1 refused or failed, 2 wrong usage, 3 degraded, 4 no
-quorum, 5 no answer. The verbs are in `lib/controller/hactl/verbs/`.
+The exit codes are the same for every subcommand: 0 done or healthy, 1 refused or failed, 2 usage error, 3 degraded, 4
+no quorum, 5 no response. The subcommands are in `lib/controller/hactl/verbs/`.
 """
 
 from __future__ import annotations

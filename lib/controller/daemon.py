@@ -1,17 +1,18 @@
-"""controllerd, the daemon of one controller: start-up, signals, exit codes. `controllerd.manifolds` has its workers.
+"""controllerd, the controller daemon: start-up, signals and exit codes. Its workers are in `controllerd.manifolds`.
 
-controllerd runs in the foreground under a service manager, logs to stderr, and ends with
+controllerd runs in the foreground under a service manager, logs to stderr, and exits with
 
 | status | meaning |
 |---|---|
-| 0 | told to stop (SIGTERM, SIGINT). A leader has handed over its leadership if another member could take it |
-| 1 | an error that a restart can cure; the log has the reason |
-| 2 | wrong usage |
-| 75 | another controllerd uses the state directory |
+| 0 | stopped by SIGTERM or SIGINT. A leader has transferred its leadership if another member could take it |
+| 1 | an error that a restart can fix; the log has the reason |
+| 2 | usage error |
+| 75 | another controllerd is using the state directory |
 
-At the first signal, scheduled runs may finish (`controller.controllerd.drain`). A second one interrupts them.
+After the first signal, scheduled runs are allowed to finish (`controller.controllerd.drain`). A second signal
+interrupts them.
 
-To load other packages of workers, it stops in order and executes itself again, under the same process id. On a
+To load different worker packages, controllerd shuts down cleanly and re-executes itself under the same process id. On a
 unit it exits instead, so that systemd can change its sandbox (`controller.unit.confinement`).
 """
 
@@ -75,15 +76,15 @@ log = logging.getLogger("controllerd")
 
 STATE_DIR = Path("/var/lib/ha-controller")
 
-# When controllerd ends, the dependency engine stops each worker before the worker's inputs. If a worker other than the
+# When controllerd exits, the dependency engine stops each worker before the worker's inputs. If a worker other than the
 # node does not stop within this time, the dependency engine stops its inputs anyway. Keep this well below the 40
 # seconds after which the service manager kills the process.
 _ABANDON_SECONDS = 12.0
-_LEFT_SECONDS = 1.0
-# Before this controller leaves the cluster, its workers get this much time to give up their leases.
+_CANCEL_SECONDS = 1.0
+# Before this controller leaves the cluster, its workers get this much time to release their leases.
 _WITHDRAW_SECONDS = 4.0
 _POLL_SECONDS = 0.05
-_ALREADY_RUNS = 75
+_ALREADY_RUNNING = 75
 
 _T = TypeVar("_T")
 
@@ -91,7 +92,7 @@ _T = TypeVar("_T")
 class Daemon:
     """The dependency engine, sockets and signal handlers for one state directory. Create it inside its event loop.
 
-    The parts are created from the bottom up. A part that needs a later one gets a method of this class.
+    The components are created from the bottom up. One that needs a later component is passed a method of this class.
     """
 
     def __init__(
@@ -100,7 +101,7 @@ class Daemon:
         self._loop = asyncio.get_running_loop()
         self._state_dir = state_dir
         self._code = os.environ.get("HA_CONTROLLER_CODE", "")
-        self._told_to_stop = asyncio.Event()
+        self._stop_requested = asyncio.Event()
         self._starts: Counter[tuple[str, ...]] = Counter()
 
         self._create_plugins(folder)
@@ -117,7 +118,7 @@ class Daemon:
 
     def _create_node(self, start_permit: Path | None) -> None:
         self._notifier = Notifier(shlex.split(os.environ.get("HA_CONTROLLER_NOTIFY", "")))
-        self._node = Node(self._state_dir, start_permit, self._notifier.ask, self._workers)
+        self._node = Node(self._state_dir, start_permit, self._notifier.ask, self._workers_status)
         self._drain = Drain(self._state_dir, self._jobs, lambda: self._node.worker.charm_hooks.notify())
 
     def _create_routes(self, library: native.Library) -> None:
@@ -164,7 +165,7 @@ class Daemon:
     async def run(self) -> bool:
         """Run the dependency engine until SIGTERM or SIGINT, or until a restart is due. Return True in the last case.
 
-        Raises Fatal. Workers that did not stop in time may still run.
+        Raises Fatal. Workers that did not stop in time may still be running.
         """
         for number in (signal.SIGTERM, signal.SIGINT):
             self._loop.add_signal_handler(number, self._stop)
@@ -180,23 +181,23 @@ class Daemon:
     def _stop(self) -> None:
         log.info("received a stop signal")
         self._node.restarts = False
-        if self._told_to_stop.is_set():
+        if self._stop_requested.is_set():
             self._end()
-        self._told_to_stop.set()
+        self._stop_requested.set()
 
     async def _end_after_runs(self) -> None:
-        await self._told_to_stop.wait()
+        await self._stop_requested.wait()
         try:
             await self._drain.before_exit()
         finally:
             self._end()
 
     def _restart(self) -> None:
-        self._node.restarts = not self._told_to_stop.is_set()
+        self._node.restarts = not self._stop_requested.is_set()
         self._end()
 
     def _end(self) -> None:
-        gc.disable()  # Each collection takes a quarter of a second with 1,000 models, and the process ends anyway.
+        gc.disable()  # Each collection takes a quarter of a second with 1,000 models, and the process is exiting.
         self._engine.end()
 
     def report(self) -> dict[str, Any]:
@@ -234,13 +235,13 @@ class Daemon:
             metrics.of_jobs([jobs.status_of(job) for job in jobs.jobs()] if jobs else []),
         )
 
-    def _workers(self) -> Workers:
-        packages = self._running(installer.NAME, installer.Installer)
-        providers = self._running(provider_tracker.NAME, provider_tracker.ProviderTracker)
-        census = self._running(agent_census.NAME, agent_census.AgentCensus)
+    def _workers_status(self) -> Workers:
+        packages = self._running_worker(installer.NAME, installer.Installer)
+        providers = self._running_worker(provider_tracker.NAME, provider_tracker.ProviderTracker)
+        census = self._running_worker(agent_census.NAME, agent_census.AgentCensus)
         jobs = self._jobs()
         rollout = packages.workers if packages else Workers()
-        note = next((each.note for each in (rollout, jobs, providers, census) if each and each.note), None)
+        note = next((source.note for source in (rollout, jobs, providers, census) if source and source.note), None)
         return Workers(
             ready=self._health.ready,
             problem=self._health.problem or rollout.problem,
@@ -250,21 +251,21 @@ class Daemon:
         )
 
     def _jobs(self) -> JobManager | None:
-        return self._running(job_manager.NAME, JobManager)
+        return self._running_worker(job_manager.NAME, JobManager)
 
-    def _running(self, name: str, kind: type[_T]) -> _T | None:
+    def _running_worker(self, name: str, kind: type[_T]) -> _T | None:
         try:
-            found = self._engine.output(name)
+            output = self._engine.output(name)
         except Missing:
             return None
-        return found if isinstance(found, kind) else None
+        return output if isinstance(output, kind) else None
 
     def _address_notes(self) -> tuple[str, ...]:
         try:
-            served = self._engine.output(apiserver.NAME)
+            server = self._engine.output(apiserver.NAME)
         except Missing:
             return ()
-        return served.address_notes if isinstance(served, ApiServer) else ()
+        return server.address_notes if isinstance(server, ApiServer) else ()
 
 
 def main(arguments: list[str] | None = None) -> int:
@@ -318,18 +319,21 @@ def main(arguments: list[str] | None = None) -> int:
             gc.freeze()  # Speeds up the exit: Python's last garbage collection then skips all existing objects.
     except directory_lock.Owned as error:
         log.error("%s", error)
-        return _ALREADY_RUNS
+        return _ALREADY_RUNNING
     except (errors.DbAccessorError, NewerFile, OSError) as error:
         log.error("%s", error)
-        return _without_threads(1)
+        return _exit_status(1)
     except Fatal as error:
         log.error("controllerd is exiting: %s", error, exc_info=error.__cause__)
-        return _without_threads(1)
-    return _without_threads(0)
+        return _exit_status(1)
+    return _exit_status(0)
 
 
-def _without_threads(status: int) -> int:
-    """Return the status. Exit at once if a plugin's thread still works: another controller has its lease by now."""
+def _exit_status(status: int) -> int:
+    """Return `status`, or exit with it immediately if a plugin's thread is still running.
+
+    By now, another controller holds that plugin's lease.
+    """
     if isolation.has_busy_threads():
         log.warning("exiting while plugin threads are still running")
         logging.shutdown()
@@ -340,7 +344,7 @@ def _without_threads(status: int) -> int:
 def _read_patches() -> None:
     """Load all schema patches into memory at start-up, when the files on disk still match this process's version.
 
-    A refresh of the charm replaces these files, but this process may run for days after it. If it loaded the patches on
+    A charm refresh replaces these files, but this process may run for days after it. If it loaded the patches on
     demand, a new database could get a newer schema than this process understands.
     """
     patching.controller_patches()
@@ -366,12 +370,12 @@ async def _run(
             os.execv(command[0], command)
         folder.close()
     finally:
-        # Cancel the remaining tasks. If one does not end, exit at once, because asyncio.run would wait for it for ever.
-        # This loses nothing: the node has stopped already.
-        left = asyncio.all_tasks() - {asyncio.current_task()}
-        for task in left:
+        # Cancel the remaining tasks. If one does not stop, exit immediately, because asyncio.run would wait for it
+        # forever. Nothing is lost, because the node has already stopped.
+        tasks = asyncio.all_tasks() - {asyncio.current_task()}
+        for task in tasks:
             task.cancel()
-        pending = (await asyncio.wait(left, timeout=_LEFT_SECONDS))[1] if left else ()
+        pending = (await asyncio.wait(tasks, timeout=_CANCEL_SECONDS))[1] if tasks else ()
         if pending:
             log.error(
                 "exiting while these tasks are still running: %s",

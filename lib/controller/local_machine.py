@@ -1,4 +1,4 @@
-"""The two files that say which machine this is, and which agent runs on it. Both are in agentd's state directory.
+"""The two files in agentd's state directory that identify this machine and the agent that runs on it.
 
 The provisioner writes machine.json for a new machine. agentd writes agentd.json.
 """
@@ -21,7 +21,7 @@ SCHEMA = 1
 
 
 class Machine(msgspec.Struct, frozen=True, rename="kebab", kw_only=True):
-    """machine.json: which machine of which model this is."""
+    """The content of machine.json, which identifies this machine and its model."""
 
     schema: int = SCHEMA
     uuid: str
@@ -30,7 +30,7 @@ class Machine(msgspec.Struct, frozen=True, rename="kebab", kw_only=True):
 
 
 class Unknown(Exception):
-    """machine.json is missing or does not say which machine this is. The text names the problem."""
+    """machine.json is missing or does not identify this machine. The message describes the problem."""
 
 
 def read_machine(state_dir: Path) -> Machine:
@@ -45,7 +45,7 @@ def read_machine(state_dir: Path) -> Machine:
 
 
 def introduce(state_dir: Path, machine: Machine) -> None:
-    """Write agentd.json, which says that this process is the agent of `machine`."""
+    """Write agentd.json, which records that this process is the agent of `machine`."""
     started = time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime())
-    about = {"schema": SCHEMA, "uuid": machine.uuid, "hostname": socket.gethostname(), "pid": os.getpid()}
-    files.replace(state_dir / AGENT, msgspec.json.encode({**about, "started": started}) + b"\n")
+    details = {"schema": SCHEMA, "uuid": machine.uuid, "hostname": socket.gethostname(), "pid": os.getpid()}
+    files.replace(state_dir / AGENT, msgspec.json.encode({**details, "started": started}) + b"\n")

@@ -1,4 +1,4 @@
-"""The log of controllerd and agentd: one line on stderr for each event."""
+"""Logging for controllerd and agentd: one line on stderr per event."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from typing import Final
 from dbaccessor.support.sanitize import PlainFormatter
 
 FORMATTER: Final = PlainFormatter("%(asctime)s.%(msecs)03dZ %(levelname)s %(name)s: %(message)s", "%Y-%m-%dT%H:%M:%S")
-_OURS: Final = ("controller", "controllerd", "dbaccessor")
+_OWN_PACKAGES: Final = ("controller", "controllerd", "dbaccessor")
 
 
 def start(level: str) -> None:
@@ -18,14 +18,14 @@ def start(level: str) -> None:
 
 
 def protect() -> None:
-    """Let our present loggers keep their level and handlers, however a plugin configures `logging` later."""
+    """Pin the levels and handlers of our existing loggers, so that a plugin cannot change them through `logging`."""
     handlers = tuple(logging.root.handlers)
-    ours = [
+    loggers = [
         logger
         for name, logger in logging.root.manager.loggerDict.items()
-        if isinstance(logger, logging.Logger) and name.partition(".")[0] in _OURS
+        if isinstance(logger, logging.Logger) and name.partition(".")[0] in _OWN_PACKAGES
     ]
-    levels = {logger.name: logger.getEffectiveLevel() for logger in ours}
+    levels = {logger.name: logger.getEffectiveLevel() for logger in loggers}
 
     class Protected(logging.Logger):
         def isEnabledFor(self, level: int) -> bool:
@@ -35,5 +35,5 @@ def protect() -> None:
             for handler in handlers:
                 handler.handle(record)
 
-    for logger in ours:
+    for logger in loggers:
         logger.__class__ = Protected

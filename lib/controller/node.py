@@ -27,11 +27,11 @@ log = logging.getLogger(__name__)
 
 NAME = "db-accessor"
 
-_SERVING_SECONDS = 0.1
+_POLL_SECONDS = 0.1
 
 
 class Fatal(Exception):
-    """An error that requires a new process. The dependency engine stops all workers, and controllerd ends."""
+    """An error that requires a new process. The dependency engine stops all workers, and controllerd exits."""
 
 
 class Node:
@@ -47,7 +47,7 @@ class Node:
         self.state_dir = state_dir
         self.worker = db_worker.Worker(state_dir, schema.VERSION, start_permit, request_hook, workers)
         self.databases = Databases(self.worker)
-        self.restarts = False  # Whether controllerd will start again by itself after it has stopped.
+        self.restarts = False  # Whether controllerd will restart automatically after it has stopped.
         self._started = False
 
     async def run(self) -> None:
@@ -58,18 +58,18 @@ class Node:
         except asyncio.CancelledError:
             if not task.done():
                 # Use a new task: before Python 3.11.3, a timeout in a cancelled task raises CancelledError.
-                await asyncio.create_task(self._stop_in_order())
+                await asyncio.create_task(self._stop_gracefully())
             raise
         finally:
             task.cancel()
             with contextlib.suppress(asyncio.CancelledError):
                 await task
 
-    async def _stop_in_order(self) -> None:
+    async def _stop_gracefully(self) -> None:
         log.info("stopping the node")
         await self.worker.commands.stop(self._absence())
         if self.worker.stuck:
-            # A thread is blocked in libdqlite for ever, so the process cannot exit normally.
+            # A thread is blocked in libdqlite permanently, so the process cannot exit normally.
             log.error("the node did not stop; controllerd is exiting without waiting for it")
             logging.shutdown()
             os._exit(1)
@@ -126,7 +126,7 @@ class Databases:
 
     @property
     def identity(self) -> Identity:
-        """This node's identity in its cluster. The epoch may rise while the process runs. Raises NotReady."""
+        """This node's identity in its cluster. The epoch may increase while the process runs. Raises NotReady."""
         identity = self._worker.identity
         if identity is None:
             raise errors.NotReady("this controller is not in a cluster")
@@ -134,7 +134,7 @@ class Databases:
 
     @property
     def epoch(self) -> Epoch | None:
-        """The current epoch of the cluster; None while this node is in no cluster."""
+        """The cluster's current epoch, or None while this node is not in a cluster."""
         return None if self._worker.identity is None else self._worker.identity.epoch
 
     @property
@@ -142,9 +142,9 @@ class Databases:
         return self._worker.is_member
 
     async def until_serving(self) -> Identity:
-        """Wait without a deadline until the node serves. Return its identity. The status says why the node waits."""
+        """Wait indefinitely until the node is serving, and return its identity. The status shows why it is waiting."""
         while True:
             identity = self._worker.identity
             if self._worker.state == "serving" and identity is not None:
                 return identity
-            await asyncio.sleep(_SERVING_SECONDS)
+            await asyncio.sleep(_POLL_SECONDS)

@@ -14,7 +14,7 @@ DEADLINE_SECONDS = 5.0
 
 
 class Poller:
-    problem = ""  # The error of the last call of `poll`, or "" if it succeeded.
+    problem = ""  # The error from the last call to `poll`, or "" if it succeeded.
     without = ""  # The consequence if `poll` fails, such as "rows of deleted models stay". Logged before the error.
     poll_seconds = 1.0
 

@@ -1,6 +1,6 @@
-"""What systemd runs before each start of controllerd, outside its sandbox: `python -m controller.prestart STATE_DIR`.
+"""The pre-start step that systemd runs outside controllerd's sandbox: `python -m controller.prestart STATE_DIR`.
 
-This module delays each start, and so imports little.
+It delays every start, so it imports as little as possible.
 """
 
 from __future__ import annotations
@@ -13,10 +13,10 @@ from controller.unit import confinement
 
 
 def store_byte_code() -> None:
-    """Let Python store controllerd's byte code. The sandbox forbids that, so each start would be slow."""
+    """Have Python cache controllerd's bytecode. The sandbox prevents that, which would make every start slow."""
     source = Path(__file__).parent / "daemon.py"
-    stored = source.parent / "__pycache__" / f"daemon.{sys.implementation.cache_tag}.pyc"
-    if not stored.exists() or stored.stat().st_mtime < source.stat().st_mtime:
+    cached = source.parent / "__pycache__" / f"daemon.{sys.implementation.cache_tag}.pyc"
+    if not cached.exists() or cached.stat().st_mtime < source.stat().st_mtime:
         importlib.import_module("controller.daemon")
 
 

@@ -1,6 +1,6 @@
-"""What most modules need of a database: transactions, dry runs, and retries of idempotent transactions.
+"""Transaction helpers: dry runs, retries of idempotent transactions, and the interface that they need.
 
-`Database` and `FencedDatabase` both are Transactors.
+Both `Database` and `FencedDatabase` are Transactors.
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ class Transactor(Protocol):
 async def run_idempotent(
     database: Transactor, change: Callable[[Transaction], Awaitable[_T]], deadline_seconds: float = 10
 ) -> _T:
-    """Run an idempotent `change` like Database.run, and run it again as long as its outcome is unknown."""
+    """Run an idempotent `change` like Database.run, retrying for as long as its outcome is unknown."""
     deadline = asyncio.get_running_loop().time() + deadline_seconds
     return await retry.run_idempotent(lambda: database.run(change, deadline_seconds=retry.left(deadline)), deadline)
 
@@ -57,11 +57,11 @@ async def dry_run(
 
 
 async def until_done(attempt: Callable[[], Awaitable[_T]]) -> _T:
-    """Return the result of `attempt` (idempotent). Repeat it while it raises Indefinite or one of `errors.LATER`.
+    """Return the result of the idempotent `attempt`, retrying while it raises Indefinite or one of `errors.LATER`.
 
     Raises Refused, or Indefinite if the refusal follows an attempt that may have taken effect.
     """
-    told = ""
+    last_message = ""
     with retry.Doubt() as doubt:
         while True:
             try:
@@ -69,6 +69,6 @@ async def until_done(attempt: Callable[[], Awaitable[_T]]) -> _T:
             except (*errors.LATER, errors.Indefinite) as error:
                 if isinstance(error, errors.Indefinite):
                     doubt.error = error
-                log.log(logging.DEBUG if told == str(error) else logging.INFO, "trying again: %s", error)
-                told = str(error)
+                log.log(logging.DEBUG if last_message == str(error) else logging.INFO, "trying again: %s", error)
+                last_message = str(error)
             await asyncio.sleep(_RETRY_SECONDS)

@@ -24,7 +24,7 @@ LEASE_SECONDS = timings.for_latency(LATENCY_MS).duration_seconds
 
 @contextlib.contextmanager
 def busy_cores() -> Iterator[None]:
-    """One process for each core that never rests, at the priority of everybody else."""
+    """Run one busy-looping process per core, at normal priority."""
     program = ["setpriv", "--pdeathsig", "KILL", "--", sys.executable, "-c", "while True: pass"]
     spinning = [subprocess.Popen(program) for _ in range(os.cpu_count() or 1)]
     try:

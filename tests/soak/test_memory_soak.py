@@ -1,4 +1,4 @@
-"""Three members live within the memory that docs/how-to/sizing.md advises. None is killed, and no row is lost."""
+"""Three members stay within the memory that docs/how-to/sizing.md advises. None is killed, and no row is lost."""
 
 import contextlib
 import os

@@ -28,7 +28,7 @@ _SERVICE = Path(__file__).parents[2] / "src" / "templates" / "ha-controller.serv
 
 @contextlib.contextmanager
 def busy_cores() -> Iterator[None]:
-    """One process for each core that never rests, at the priority that programs have unless they say otherwise."""
+    """Run one busy-looping process per core, at the default priority."""
     count = os.cpu_count() or 1
     spinning = [subprocess.Popen([sys.executable, "-c", "while True: pass"]) for _ in range(count)]
     try:

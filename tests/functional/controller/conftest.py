@@ -1,4 +1,4 @@
-"""What the tests of whole controllers and their workers share."""
+"""Shared fixtures for the tests of whole controllers and their workers."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ def cluster(tmp_path: Path) -> Iterator[Cluster]:
 
 @pytest.fixture
 def installed(cluster: Cluster, tmp_path: Path):
-    """Return what installs a module as a package with entry points, for every controller that is started later."""
+    """Return a function that installs a module as a package with entry points, for controllers started later."""
     folder = tmp_path / "packages"
     cluster.paths.append(folder)
 

@@ -1,4 +1,4 @@
-"""The distribution's Prometheus scrapes a real cluster, and each alert fires in its own fault."""
+"""The distribution's Prometheus scrapes a real cluster, and each alert fires for its corresponding fault."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ STORY = Path(__file__).parents[2] / "support" / "scenarios" / "alerts_story.py"
 @pytest.mark.long
 @pytest.mark.timeout(600)
 @pytest.mark.needs("namespaces")
-def test_a_healthy_cluster_is_silent_and_each_alert_fires_in_its_fault(tmp_path: Path):
+def test_healthy_cluster_is_silent_and_each_alert_fires_for_its_fault(tmp_path: Path):
     prometheus_server.program("prometheus")
     command = ["unshare", "--mount", sys.executable, str(STORY), str(tmp_path)]
 

@@ -1,4 +1,4 @@
-"""One database is restored or dropped on real nodes, through interruptions, while the others are in use."""
+"""Restoring and dropping one database on real nodes, with interruptions, while the others are in use."""
 
 import asyncio
 import contextlib
@@ -119,7 +119,7 @@ def after_commit(monkeypatch, number, then):
 
 
 async def is_interrupted(work, number):
-    """Run `work`, and cancel it after its commit of this number, which ends it as a kill does."""
+    """Run `work`, and cancel it after the given commit, which has the same effect as a kill."""
     with pytest.MonkeyPatch.context() as patch:
         task = asyncio.ensure_future(work)
         after_commit(patch, number, lambda _: task.cancel())
@@ -162,7 +162,7 @@ def test_a_restored_database_remembers_its_application(cluster, tmp_path):
 
 @pytest.mark.parametrize("is_whole", [True, False], ids=["whole backup", "backup without records"])
 @library_version.patched
-def test_a_restore_of_an_abandoned_database_names_the_last_successor_and_needs_a_word(cluster, tmp_path, is_whole):
+def test_restoring_an_abandoned_database_names_the_last_successor_and_needs_confirmation(cluster, tmp_path, is_whole):
     backup = str(tmp_path / "all.tar") if is_whole else backup_of(tmp_path, "CREATE TABLE item (n)")
     names = ("app-shop", "app-shop.20250101t000000", "app-shop.2")
 
@@ -185,7 +185,7 @@ def test_a_restore_of_an_abandoned_database_names_the_last_successor_and_needs_a
     on_one_node(cluster, play)
 
 
-def test_a_backup_without_records_from_before_the_hand_over_needs_no_word(cluster, tmp_path):
+def test_backup_without_records_from_before_the_handover_needs_no_confirmation(cluster, tmp_path):
     backup = backup_of(tmp_path, "CREATE TABLE item (n)")
     after = Record(name="app-shop", owner="shop", request="orders").abandoned("app-shop.20260102t000000", "shop")
 
@@ -245,7 +245,7 @@ def test_a_step_whose_answer_is_lost_takes_effect_once(cluster, tmp_path, monkey
 
 
 @library_version.patched
-def test_an_interrupted_restore_is_never_ready_with_a_part_and_can_be_dropped(cluster, tmp_path):
+def test_interrupted_restore_is_never_ready_with_partial_data_and_can_be_dropped(cluster, tmp_path):
     backup = backup_of(tmp_path, COUNTED.format(rows=1500))
 
     async def play(_, databases):
@@ -274,7 +274,7 @@ def test_an_interrupted_restore_is_never_ready_with_a_part_and_can_be_dropped(cl
 
 
 @library_version.patched
-def test_an_interrupted_drop_gives_no_application_a_part_and_is_completed(cluster):
+def test_interrupted_drop_exposes_no_partial_data_and_is_completed(cluster):
     async def play(_, databases):
         for number in itertools.count(1):
             name = f"app-shop.{number}"
@@ -299,7 +299,7 @@ def test_an_interrupted_drop_gives_no_application_a_part_and_is_completed(cluste
     on_one_node(cluster, play)
 
 
-def test_a_request_that_rests_on_an_outdated_record_changes_nothing(cluster):
+def test_request_based_on_an_outdated_record_changes_nothing(cluster):
     async def play(_, databases):
         await databases.create("app-worker")
         await application_databases.add(databases, "app-shop", "shop")
@@ -360,7 +360,7 @@ def resident_mib(pid):
 
 @contextlib.contextmanager
 def writing(post):
-    """Write to app-blog all the while. At the end, it has every acknowledged row."""
+    """Write to app-blog throughout the block, then check that it has every acknowledged row."""
     acknowledged = []
     has_ended = threading.Event()
 

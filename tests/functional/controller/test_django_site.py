@@ -81,7 +81,7 @@ def test_the_admin_and_the_date_functions_work_through_the_relation(alone):
 
 
 @pytest.mark.long
-def test_the_settings_that_0_6_0_has_shown_still_work(tmp_path):
+def test_settings_documented_in_0_6_0_still_work(tmp_path):
     page = Path(__file__).parents[2] / "golden" / "released-docs" / "21d2124b" / "django.md"
     with related(tmp_path, count=1, block=133) as cluster:
         run_site(cluster, "set-up", page)
@@ -117,7 +117,7 @@ def test_many_calls_at_the_limit_take_little_memory(alone):
     assert peak_mib(alone) - before < 100
 
 
-def test_the_values_that_aggregates_keep_count_against_the_limit_on_memory(alone):
+def test_values_retained_by_aggregates_count_against_the_memory_limit(alone):
     kept = " + ".join(f"length(any_value(zeroblob({udf_limits.MAX_CONFINED_BYTES - n})))" for n in range(100))
 
     with pytest.raises(dbapi.OperationalError, match="more memory than the leader's limit"):

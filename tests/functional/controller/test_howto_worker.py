@@ -20,7 +20,7 @@ RELEASED = Path(__file__).parents[2] / "golden" / "released-docs" / "20f16146" /
 
 
 def written(page: Path, folder: Path) -> Path:
-    """Return the folder with the page's two files."""
+    """Return the directory that contains the page's two files."""
     folder.mkdir()
     for name, language in (("census.py", "python"), ("pyproject.toml", "toml")):
         (text,) = re.findall(rf"```{language}\n(.*?)```", page.read_text(), re.DOTALL)
@@ -30,7 +30,7 @@ def written(page: Path, folder: Path) -> Path:
 
 @pytest.fixture
 def package(tmp_path: Path) -> Path:
-    """The folder into which the page's wheel is unpacked. pip makes `wheels/` first, which setuptools must not take."""
+    """The directory with the page's unpacked wheel. pip creates `wheels/` first, which setuptools must not package."""
     folder = written(PAGE, tmp_path / "source")
     build = [sys.executable, "-m", "pip", "wheel", "-q", "--wheel-dir", "wheels", "."]
     subprocess.run([*build, "--no-index", "--no-build-isolation", "--no-cache-dir"], cwd=folder, check=True, timeout=60)
@@ -39,7 +39,7 @@ def package(tmp_path: Path) -> Path:
 
 
 def census(cluster: Cluster, n: int, database: str) -> list[list[str]]:
-    """The rows of the table in order; [] while there is none."""
+    """Return the table's rows in order, or [] while the table does not exist."""
     question = {"namespace": database, "sql": "SELECT holder, token FROM census ORDER BY number"}
     status, answer = cluster.request(n, "POST", "/sql", document=question)
     return answer["rows"] if status == 200 else []

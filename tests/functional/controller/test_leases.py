@@ -1,4 +1,4 @@
-"""What hactl says about leases, and what becomes of their rows when their model is gone."""
+"""What hactl reports about leases, and how their rows are pruned after their model is destroyed."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Machines on real controllers and a real Dqlite, with localjuju's cloud without hosts as their provider."""
+"""Machines on real controllers and real Dqlite, with localjuju's hostless cloud as the provider."""
 
 from __future__ import annotations
 
@@ -49,7 +49,7 @@ def states(cluster: Cluster, n: int, model: str = "controller") -> list[str]:
 
 
 def holder(cluster: Cluster, n: int) -> int | None:
-    """Who is responsible for the controllers' own model; None where that cannot be told."""
+    """Return the controller that is responsible for the controller model, or None if that is unknown."""
     status, answer = cluster.request(n, "GET", "/models", 20)
     if status != 200:
         return None
@@ -63,13 +63,13 @@ def holder(cluster: Cluster, n: int) -> int | None:
 
 
 def provide(cluster: Cluster, cloud: Provided) -> None:
-    """Set the provider, as soon as anybody can be told."""
+    """Set the provider, as soon as a controller accepts the request."""
     setting = {"key": "local-provider", "value": cloud.url}
     cluster.wait(lambda: cluster.request(0, "POST", "/controller-config", 20, setting)[0] == 200, "it serves")
 
 
 def add(cluster: Cluster, n: int, count: int) -> list[str]:
-    """Add machines; ask again as long as there is any doubt. Returns their uuids."""
+    """Add machines, retrying while the outcome is unknown. Return their uuids."""
     uuids = [str(uuid.uuid4()) for _ in range(count)]
 
     def added() -> bool:
@@ -127,7 +127,7 @@ def test_hactl_adds_and_removes_machines(cluster: Cluster, cloud: Provided):
 
 
 def counted(cluster: Cluster, n: int) -> dict[tuple[str, ...], float]:
-    """What the controller's metrics page says of machines and leases."""
+    """Return the machine and lease metrics from the controller's metrics page."""
     status, body = unix_http.request(cluster.state_dir(n) / unix_http.CONTROL, "GET", "/metrics")
     assert status == 200
     return {
@@ -187,7 +187,7 @@ def test_machine_with_dead_instance_is_lost_and_not_restarted(cluster: Cluster, 
 
 
 @pytest.mark.long
-def test_a_model_that_is_destroyed_ends_its_machines_first(cluster: Cluster, cloud: Provided):
+def test_destroying_a_model_stops_its_machines_first(cluster: Cluster, cloud: Provided):
     cluster.form(1)
     here = cluster.state_dir(0)
     provide(cluster, cloud)

@@ -18,7 +18,7 @@ PROMISED_SECONDS = 5.0
 
 
 def engines(cluster: Cluster, n: int) -> dict[str, Any]:
-    """The reports of the dependency engines of models, by the model's name; {} while there is none."""
+    """Return the models' dependency engine reports by model name, or {} while there are none."""
     try:
         report = cluster.request(n, "GET", "/report")[1]
     except ConnectionError:
@@ -43,7 +43,7 @@ def databases(cluster: Cluster, n: int) -> list[str]:
 
 
 def leases(cluster: Cluster, n: int) -> dict[str, dict[str, Any]]:
-    """The rows of the table, by the uuid of the model."""
+    """Return the lease rows by model uuid."""
     question = {"namespace": "leases", "sql": "SELECT model, holder, token_epoch, token_count FROM lease"}
     rows = cluster.request(n, "POST", "/sql", document=question)[1]["rows"]
     return {model: {"holder": holder, "token": (epoch, count)} for model, holder, epoch, count in rows}
@@ -68,7 +68,7 @@ def shared(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
 
 @pytest.fixture
 def three(shared: Cluster) -> Cluster:
-    """Three controllers that several tests share: each starts again what it has ended."""
+    """Three controllers shared by several tests. Each test restarts the ones that it stopped."""
     shared.settled(3, steady_seconds=0.5)
     wait_for_a_holder(shared)
     return shared
@@ -180,7 +180,7 @@ def test_killed_holder_is_replaced_in_time_with_a_higher_token(three: Cluster, c
     assert len(holders(three, "staging", 0, 1, 2)) == 1
 
 
-def test_a_clean_stop_of_the_holder_hands_over_at_once(three: Cluster, capsys):
+def test_clean_stop_of_the_holder_hands_over_immediately(three: Cluster, capsys):
     (holder,) = holders(three, "controller", 0, 1, 2)
     others = [n for n in range(3) if n != holder]
 

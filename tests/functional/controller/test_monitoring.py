@@ -1,4 +1,4 @@
-"""What Prometheus gets from a running controller has all that the alert rules and the dashboard ask for."""
+"""A running controller exports every metric that the alert rules and the dashboard use."""
 
 from __future__ import annotations
 

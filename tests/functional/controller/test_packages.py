@@ -1,4 +1,4 @@
-"""`hactl install-workers` on real controllers: the worker of the manual, new versions of it, and broken ones."""
+"""`hactl install-workers` on real controllers: the manual's example worker, new versions of it, and broken ones."""
 
 import itertools
 import os

@@ -1,4 +1,4 @@
-"""The undertaker on a real node: step by step, with machines in the model, and by a successor."""
+"""The undertaker on a real node: each step, a model with machines, and resumption by a successor."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Single-instance workers write only to fenced databases, which is checked in their source."""
+"""Checks in the source code that single-instance workers write only to fenced databases."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ TABLES = (manifolds, model_manifolds)
 
 
 def starts(table: ModuleType) -> Iterator[ast.FunctionDef]:
-    """The functions of this table that make the workers housed by is_responsible."""
+    """Return the table's start functions for the workers that is_responsible wraps."""
     tree = ast.parse(inspect.getsource(table))
     functions = {node.name: node for node in tree.body if isinstance(node, ast.FunctionDef)}
     for node in ast.walk(tree):
@@ -69,7 +69,7 @@ def test_scan_finds_every_single_instance_worker():
 
 
 @pytest.mark.parametrize("name", sorted(single_instance()))
-def test_a_single_instance_worker_takes_databases_only_to_fence_them(name: str):
+def test_single_instance_workers_fence_every_database_they_write_to(name: str):
     assert unfenced(single_instance()[name]) == []
 
 

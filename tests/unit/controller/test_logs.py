@@ -1,4 +1,4 @@
-"""Each event is one line of the log, and a traceback's lines look like no event."""
+"""Each event is one log line, and traceback lines cannot be mistaken for events."""
 
 from __future__ import annotations
 
