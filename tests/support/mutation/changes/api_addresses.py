@@ -35,7 +35,7 @@ def changed(*facts):
     Change(
         "an empty list leaves an agent without any address",
         "controller.api.agent.agent_conf:with_servers",
-        'lambda conf, groups: original(conf, groups) if groups else _changed(conf, {"apiaddresses": []})',
+        'lambda conf, groups: original(conf, groups) if groups else _with_changes(conf, {"apiaddresses": []})',
         "tests/unit/controller/api/agent/test_agent_conf.py::test_empty_addresses_or_authorities_are_refused",
     ),
     Change(
@@ -45,7 +45,7 @@ def changed(*facts):
 async def changed(self, wanted, conf):
     return None
 """,
-        "tests/unit/controller/api/agent/test_updater.py::test_old_addresses_go_only_after_a_new_one_has_answered",
+        "tests/unit/controller/api/agent/test_updater.py::test_old_addresses_are_removed_only_after_a_new_one_responds",
     ),
     Change(
         "an agent goes back to a controller that was left behind",
@@ -57,7 +57,7 @@ async def changed(self, wanted, conf):
         "a client sends its password to a server with any certificate",
         "controller.api.connection:client_context",
         """
-_controller = lambda websocket: "0"  # It looks at the certificate once more.
+_peer_controller_id = lambda websocket: "0"  # It looks at the certificate once more.
 
 def changed(ca_cert):
     context = original(ca_cert)

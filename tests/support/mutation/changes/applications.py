@@ -88,7 +88,7 @@ CHANGES = (
         "an abandoned database is restored without the operator's word",
         "controller.domain.database_upkeep:choose_source",
         "lambda saved, database, confirm: original(saved, database, database)",
-        _UPKEEP + "test_a_restore_of_an_abandoned_database_names_the_last_successor_and_needs_a_word",
+        _UPKEEP + "test_restoring_an_abandoned_database_names_the_last_successor_and_needs_confirmation",
     ),
     Change(
         "a database in use is dropped",
@@ -100,7 +100,7 @@ CHANGES = (
         "a database is dropped although it has got a relation since the check",
         "controller.domain.application_databases:replace",
         "lambda tx, change: write(tx, change.after)",
-        _UPKEEP + "test_a_request_that_rests_on_an_outdated_record_changes_nothing",
+        _UPKEEP + "test_request_based_on_an_outdated_record_changes_nothing",
     ),
     Change(
         "a restore writes to a database that exists",
@@ -118,12 +118,12 @@ CHANGES = (
         "an application can get a database whose restore was interrupted",
         "controller.unit.database_records:Record.is_whole",
         "property(lambda self: self.state not in ('dropping', 'dropped'))",
-        _UPKEEP + "test_an_interrupted_restore_is_never_ready_with_a_part_and_can_be_dropped",
+        _UPKEEP + "test_interrupted_restore_is_never_ready_with_partial_data_and_can_be_dropped",
     ),
     Change(
         "a dropped database keeps its pages",
         "dbaccessor.client.aio.shrinking:shrink",
         "lambda connector, name, deadline_seconds: asyncio.sleep(0, True)",
-        _UPKEEP + "test_an_interrupted_drop_gives_no_application_a_part_and_is_completed",
+        _UPKEEP + "test_interrupted_drop_exposes_no_partial_data_and_is_completed",
     ),
 )

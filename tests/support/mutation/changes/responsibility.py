@@ -7,7 +7,7 @@ CHANGES = (
         "a claim takes a lease whatever its row says by then",
         "controller.leases.store:MOVES",
         'Batch(original.write.replace(" WHERE ", " WHERE 1 OR "), original.ask, original.key_width, original.rising)',
-        "tests/unit/controller/leases/test_store.py::test_the_real_statements_keep_the_contract",
+        "tests/unit/controller/leases/test_store.py::test_real_statements_satisfy_the_contract",
     ),
     Change(
         "a heartbeat bypasses the trigger for the first release",
@@ -40,7 +40,7 @@ CHANGES = (
 async def changed(self, why, seconds):
     return None
 """,
-        "tests/unit/controller/leases/test_manager_release.py::test_a_clean_stop_gives_the_lease_up_at_once",
+        "tests/unit/controller/leases/test_manager_release.py::test_clean_stop_releases_the_lease_immediately",
     ),
     Change(
         "a former holder can still write: no fence in its transaction",
