@@ -1,4 +1,4 @@
-"""Gets a replicated SQLite database from the charm ha-controller. This library needs only ops.
+"""Gives a charm a replicated SQLite database from the ha-controller charm. This library depends only on ops.
 
 Declare the relation in `charmcraft.yaml`:
 
@@ -7,7 +7,7 @@ requires:
   controller: {interface: controller, limit: 1}
 ```
 
-Then write the connection's files whenever they change, and give your service the URL:
+Then write the connection files whenever they change, and pass the URL to your service:
 
 ```python
 from charms.ha_controller.v0.database import DatabaseRequires
@@ -27,9 +27,9 @@ class Shop(ops.CharmBase):
             self._stop_service()
 ```
 
-The service needs the Python package `dbaccessor`. It reads the files again for each new connection, so it follows new
-addresses and certificates without a restart. Restart it when the URL changes: the operator has then handed over another
-database, such as a restored one.
+The service needs the `dbaccessor` Python package, which rereads the files for each new connection, so it picks up new
+addresses and certificates without a restart. Restart the service when the URL changes, because that means the operator
+has handed over a different database, such as a restored one.
 
 For a second database, declare a second endpoint, and give it its own `database_name`.
 """
@@ -57,7 +57,10 @@ _FIELDS = ("database", "endpoints", "tls-ca", "secret-tls")
 
 @dataclasses.dataclass(frozen=True)
 class Database:
-    """All that a client needs. `endpoints` are the members as HOST:PORT, and the other texts but `name` are PEM."""
+    """The connection details for a database.
+
+    `endpoints` lists the members as HOST:PORT. The `tls_` fields are in PEM format.
+    """
 
     name: str
     endpoints: tuple[str, ...]
@@ -67,7 +70,7 @@ class Database:
 
     @property
     def files(self) -> dict[str, str]:
-        """The content of a client's folder, by file name. Only the service's user may be able to read `key.pem`."""
+        """The contents of the client's connection files, by name. Only the service's user should read `key.pem`."""
         members = ",".join(self.endpoints)
         return {"ca.pem": self.tls_ca, "key.pem": self.tls_key, "cert.pem": self.tls_cert, "members": members}
 
@@ -81,15 +84,15 @@ class Database:
         path.mkdir(parents=True, exist_ok=True)
         for name, content in self.files.items():
             with tempfile.TemporaryDirectory(dir=path) as scratch:
-                new = pathlib.Path(scratch, name)
-                new.touch(mode=0o600)
-                with new.open("w") as file:
+                temporary_file = pathlib.Path(scratch, name)
+                temporary_file.touch(mode=0o600)
+                with temporary_file.open("w") as file:
                     file.write(content)
                     file.flush()
                     os.fsync(file)
                 if user is not None:
-                    shutil.chown(new, user)
-                new.replace(path / name)
+                    shutil.chown(temporary_file, user)
+                temporary_file.replace(path / name)
         return self.url(path)
 
 
@@ -100,7 +103,7 @@ class DatabaseChangedEvent(ops.EventBase):
 class DatabaseGoneEvent(ops.EventBase):
     """The relation was removed, or the controllers have withdrawn the database.
 
-    The credential opens nothing any more, and the data stays with the controllers.
+    The credential is no longer valid. The controllers keep the data.
     """
 
 
@@ -112,10 +115,11 @@ class DatabaseRequiresEvents(ops.ObjectEvents):
 
 
 class DatabaseRequires(ops.Object):
-    """Asks for a database on the charm's endpoint `relation_name`.
+    """Requests a database on the charm's `relation_name` endpoint.
 
-    Each `database_name` is a database of its own, and the default is the application's name. Keep it unchanged, because
-    a new relation finds the data by it. The controllers choose the name that `Database` has.
+    Each `database_name` identifies a separate database, and defaults to the application's name. Don't change it,
+    because a new relation uses it to find the existing data. The actual name, `Database.name`, is chosen by the
+    controllers.
     """
 
     on = DatabaseRequiresEvents()  # pyright: ignore[reportAssignmentType]
@@ -136,35 +140,38 @@ class DatabaseRequires(ops.Object):
         self.framework.observe(events.relation_broken, self._on_gone)
 
     def get_database(self) -> Database | None:
-        """Return the database; None without a relation, and until the controllers have answered."""
-        told = self._read_answer()
-        if told is None:
+        """Return the database, or None if there is no relation or the controllers have not responded yet."""
+        response = self._read_answer()
+        if response is None:
             return None
         try:
-            # A new credential comes in a new secret, so there is no revision to follow.
-            secret = self.model.get_secret(id=told["secret-tls"]).get_content()
+            # A new credential always comes in a new secret, so there are no revisions to track.
+            secret = self.model.get_secret(id=response["secret-tls"]).get_content()
         except ops.ModelError as error:
-            # Juju may grant the secret after it shows the databag, and revoke it before it removes the relation.
+            # Juju may show the databag before it grants the secret, and revoke the secret before the relation ends.
             if _is_refusal(error):
                 return None
             raise
-        endpoints = tuple(dict.fromkeys([*told["endpoints"].split(","), *self._read_unit_endpoints()]))
-        return Database(told["database"], endpoints, told["tls-ca"], secret["tls-cert"], secret["tls-key"])
+        endpoints = tuple(dict.fromkeys([*response["endpoints"].split(","), *self._read_unit_endpoints()]))
+        return Database(response["database"], endpoints, response["tls-ca"], secret["tls-cert"], secret["tls-key"])
 
     def _read_answer(self) -> dict[str, str] | None:
         relation = self.model.get_relation(self._relation_name)
         if relation is None or relation.app is None:
             return None
         try:
-            told = dict(relation.data[relation.app])
+            response = dict(relation.data[relation.app])
         except ops.ModelError as error:
             if _is_refusal(error):  # The other side was removed by force.
                 return None
             raise
-        return told if all(told.get(key) for key in _FIELDS) else None
+        return response if all(response.get(key) for key in _FIELDS) else None
 
     def _read_unit_endpoints(self) -> list[str]:
-        """Return each unit's own endpoint. The application's list lags while the controllers' leader is replaced."""
+        """Return the endpoint that each unit publishes.
+
+        The list in the application databag is out of date while the controllers' leader unit is being replaced.
+        """
         relation = self.model.get_relation(self._relation_name)
         if relation is None:
             return []
@@ -198,22 +205,22 @@ class DatabaseRequires(ops.Object):
             return True
 
     def _application_id(self, relation: ops.Relation) -> str:
-        """Return the random id that proves who asks through an offer.
+        """Return the random id that identifies this application in a cross-model relation.
 
-        The controllers repeat it in their answer, so every unit stores it, and a later leader can show it. It is not in
-        a secret, because removing the owner of a secret empties all secrets of its model on Juju 4.0.12.
+        The controllers echo it in their response, so that every unit can store it and a later leader can present it. It
+        is not kept in a secret, because on Juju 4.0.12, removing a secret's owner empties all secrets in the model.
         """
-        shown = relation.data[self.model.app].get("application-id")
-        self._stored.application_id = shown or self._stored.application_id or secrets.token_hex(16)
+        published_id = relation.data[self.model.app].get("application-id")
+        self._stored.application_id = published_id or self._stored.application_id or secrets.token_hex(16)
         return str(self._stored.application_id)
 
     def _remember_id(self) -> None:
-        told = self._read_answer()
-        if told is not None and told.get("application-id"):
-            self._stored.application_id = told["application-id"]
+        response = self._read_answer()
+        if response is not None and response.get("application-id"):
+            self._stored.application_id = response["application-id"]
 
     def _on_upgrade(self, _: ops.UpgradeCharmEvent) -> None:
-        """An earlier library has stored nothing, and a new pod has lost what was stored."""
+        """Rebuild the stored state, which is missing after an upgrade from an older library or in a new pod."""
         self._stored.has_database = self._read_answer() is not None
         self._remember_id()
 
@@ -223,7 +230,7 @@ class DatabaseRequires(ops.Object):
             self._stored.has_database = True
             self.on.database_changed.emit()
         elif self._read_answer() is not None:
-            event.defer()  # Juju runs no hook when it grants the secret, so each later hook looks again.
+            event.defer()  # Juju runs no hook when it grants the secret, so check again in each later hook.
         elif self._stored.has_database:
             self._on_gone(event)
 
@@ -234,4 +241,4 @@ class DatabaseRequires(ops.Object):
 
 def _is_refusal(error: ops.ModelError) -> bool:
     is_missing = isinstance(error, (ops.SecretNotFoundError, ops.RelationNotFoundError))
-    return is_missing or any(words in str(error) for words in ("permission denied", "is not allowed to read"))
+    return is_missing or any(phrase in str(error) for phrase in ("permission denied", "is not allowed to read"))
