@@ -21,12 +21,12 @@ from backup import archives
 from controller.unit.database_records import Record, State, last_successor
 from controller.unit.failure import Failure, InDoubt
 
-# A unit changes this key of its peer databag to give the leader unit a hook. No unit reads it.
+# A unit changes this key in its peer databag to trigger a hook on the leader unit. The value is never read.
 _RESTORED_KEY = "restored-database"
 
 
 class Listed(msgspec.Struct, frozen=True, rename="kebab", kw_only=True):
-    """A row of list-databases. `size` and `limit` are bytes, and `used_by` has Juju's names of applications."""
+    """A row of list-databases. `size` and `limit` are in bytes, and `used_by` lists Juju application names."""
 
     name: str
     state: State | Literal["missing"]
@@ -42,7 +42,7 @@ class Listed(msgspec.Struct, frozen=True, rename="kebab", kw_only=True):
 
 
 class DatabaseActions(ops.Object):
-    """Handles the actions. `reconcile` is the charm's method, which gives the relations what the records say."""
+    """Handles the database actions. `reconcile` is the charm's method that applies the records to the relations."""
 
     def __init__(self, charm: ops.CharmBase, reconcile: Callable[[ops.EventBase], None]) -> None:
         super().__init__(charm, "database-actions")
@@ -51,11 +51,11 @@ class DatabaseActions(ops.Object):
 
     def list_databases(self, event: ops.ActionEvent) -> None:
         with results.failing(event):
-            users = self._users()
+            users = self._users_by_database()
             sizes = records.sizes()
             limit = databases.limit_mib(hook_facts.checked_options(self._charm).application_mib) << 20
-            found = records.read()
-            absent = self._absent(found)
+            db_records = records.read()
+            absent = self._find_absent(db_records)
             rows = [
                 Listed(
                     name=record.name,
@@ -70,37 +70,37 @@ class DatabaseActions(ops.Object):
                     used_by=users.get(record.name, []),
                     note=record.note,
                 )
-                for record in (*found, *absent)
+                for record in (*db_records, *absent)
                 if record.state != "dropped"
             ]
-            event.set_results(results.listing("databases", rows, _line))
+            event.set_results(results.listing("databases", rows, _format_row))
 
     def hand_over_database(self, event: ops.ActionEvent) -> None:
-        asked = event.load_params(parameters.HandOverDatabase)
+        params = event.load_params(parameters.HandOverDatabase)
         with results.failing(event):
             self._require_leadership("hand-over-database")
-            found = records.read()
-            missing = databases.read_missing(self._charm, found)
-            requests = self._requests()
-            requester = _choose(requests.requesters, asked)
-            if asked.database == databases.NEW:
-                name = ownership.new_name(requester, {record.name for record in (*found, *missing)})
+            db_records = records.read()
+            missing = databases.read_missing(self._charm, db_records)
+            requests = self._read_requests()
+            requester = _choose_requester(requests.requesters, params)
+            if params.database == databases.NEW:
+                name = ownership.new_name(requester, {record.name for record in (*db_records, *missing)})
                 target = records.create(requester.record(name))
-            elif any(record.name == asked.database for record in self._absent(found)):
+            elif any(record.name == params.database for record in self._find_absent(db_records)):
                 raise Failure(
-                    f"{asked.database} is missing: restore it with restore-database and hand over the copy,"
+                    f"{params.database} is missing: restore it with restore-database and hand over the copy,"
                     f" or pass database={databases.NEW} for an empty database"
                 )
             else:
-                target = _find(found, asked.database)
+                target = _find_record(db_records, params.database)
                 if not target.is_whole:
                     raise Failure(f"{target.name} is incomplete (state: {target.state}): see list-databases")
                 if target.name != requester.current:
-                    self._require_unused(target.name, found)
-            changes = ownership.hand_over(found, requester, target, is_new=asked.database == databases.NEW)
+                    self._require_unused(target.name, db_records)
+            changes = ownership.hand_over(db_records, requester, target, is_new=params.database == databases.NEW)
             records.update(changes)
-            after = {record.name: record for record in (*found, *(change.after for change in changes))}
-            remembered.write(self._charm, ownership.remember(missing, after.values()))
+            updated_records = {record.name: record for record in (*db_records, *(change.after for change in changes))}
+            remembered.write(self._charm, ownership.remember(missing, updated_records.values()))
             previous = [change.before for change in changes[:-1]]
             self._reconcile(event)
             event.set_results({"database": target.name, "done": f"{requester.title} now owns {target.name}"})
@@ -108,17 +108,17 @@ class DatabaseActions(ops.Object):
                 event.set_results({"previous": ", ".join(record.name for record in previous)})
 
     def restore_database(self, event: ops.ActionEvent) -> None:
-        asked = event.load_params(parameters.RestoreDatabase)
+        params = event.load_params(parameters.RestoreDatabase)
         with results.failing(event):
-            file = Path(archives.fetched(asked.file)).absolute()
+            file = Path(archives.fetched(params.file)).absolute()
             if not file.is_file():
                 raise Failure(f"{self._charm.unit.name} has no file {file}: copy it to the unit with `juju scp`")
-            name = f"{ownership.stem(asked.database)}.{datetime.datetime.now(datetime.UTC):%Y%m%dt%H%M%S}"
-            receiver = self._receiver(asked.database)
+            name = f"{ownership.stem(params.database)}.{datetime.datetime.now(datetime.UTC):%Y%m%dt%H%M%S}"
+            receiver = self._find_receiver(params.database)
             was_leader = self._charm.unit.is_leader()
-            event.log(f"reading {asked.database} from {file}")
+            event.log(f"reading {params.database} from {file}")
             try:
-                restored = records.restore(file, asked.database, name, asked.confirm)
+                restored = records.restore(file, params.database, name, params.confirm)
             except Failure as error:
                 if not isinstance(error, InDoubt) and not _may_exist(name):
                     raise
@@ -138,81 +138,89 @@ class DatabaseActions(ops.Object):
                     "next": f"juju run {self._charm.app.name}/leader {hand_over}",
                 }
             )
-            # The leader unit's status must offer the copy to an application that waits. A unit that has become the
-            # leader during the restore has read outdated databags, and gets a hook anyway.
+            # Trigger a hook on the leader unit, so that its status offers the copy to a waiting application. A unit
+            # that became the leader during the restore has read outdated databags, but will get a hook anyway.
             if was_leader:
                 self._reconcile(event)
             elif (peers := self.model.get_relation(db_cluster.ENDPOINT)) is not None:
                 db_cluster.write(peers.data[self._charm.unit], {_RESTORED_KEY: name})
 
     def drop_database(self, event: ops.ActionEvent) -> None:
-        asked = event.load_params(parameters.DropDatabase)
+        params = event.load_params(parameters.DropDatabase)
         with results.failing(event):
             self._require_leadership("drop-database")
-            found = records.read()
-            absent = self._absent(found)
-            record = _find([*found, *absent], asked.database)
-            self._require_unused(record.name, found)
-            if asked.confirm != record.name:
+            db_records = records.read()
+            absent = self._find_absent(db_records)
+            record = _find_record([*db_records, *absent], params.database)
+            self._require_unused(record.name, db_records)
+            if params.confirm != record.name:
                 raise Failure(f"this deletes all data in {record.name}: to proceed, add confirm={record.name}")
             self._require_one_version()
-            earlier = ownership.remember(databases.read_missing(self._charm, found), found)
-            remembered.write(self._charm, [each for each in earlier if each.name != record.name])
+            owner_records = ownership.remember(databases.read_missing(self._charm, db_records), db_records)
+            remembered.write(self._charm, [entry for entry in owner_records if entry.name != record.name])
             if record not in absent:
                 records.drop(record)
-            elif stored := next((each for each in records.read_missing() if each.name == record.name), None):
-                records.drop(stored)
-            self._reconcile(event)  # An application may have waited because of this database.
+            elif missing_record := next((entry for entry in records.read_missing() if entry.name == record.name), None):
+                records.drop(missing_record)
+            self._reconcile(event)  # An application may have been blocked by this database.
             event.set_results({"done": f"{record.name} was deleted. Existing backups still contain it"})
 
     def _require_leadership(self, action: str) -> None:
-        """Only the leader unit gives databases to relations, and it runs no hook during an action."""
+        """Raise Failure unless this is the leader unit.
+
+        Only the leader unit assigns databases to relations, and no hook can run on it during an action.
+        """
         if not self._charm.unit.is_leader():
             raise Failure(f"this action must run on the leader unit: juju run {self._charm.app.name}/leader {action}")
 
     def _require_one_version(self) -> None:
-        """A leader of 0.5.0 may crash on a database that has shrunk, and no member of 0.5.0 frees it at once."""
+        """Raise Failure if a unit is running different code from this one.
+
+        A leader on 0.5.0 may crash when a database shrinks, and members on 0.5.0 don't free the space immediately.
+        """
         relation = self.model.get_relation(db_cluster.ENDPOINT)
         if relation is None:
             return
-        own = self._charm.unit
-        peers = hook_facts.peers(relation, own, hook_facts.goal_state())
-        for unit, bag in {own.name: db_cluster.UnitBag.parse(relation.data[own]), **peers}.items():
+        own_unit = self._charm.unit
+        peers = hook_facts.peers(relation, own_unit, hook_facts.goal_state())
+        for unit, bag in {own_unit.name: db_cluster.UnitBag.parse(relation.data[own_unit]), **peers}.items():
             if bag.code and bag.serves_with != workload.installed_code():
                 raise Failure(
                     f"{unit} is not running the same code as this unit yet: wait for its refresh or restart to finish"
                 )
 
-    def _requests(self) -> databases.Requests:
+    def _read_requests(self) -> databases.Requests:
         return databases.read_requests(
             self.model, client_relation.existing(self._charm), databases.read_accesses(self._charm)
         )
 
-    def _absent(self, found: Sequence[Record]) -> list[Record]:
-        """Return the missing databases, except those whose name the cluster has with another owner or request."""
-        present = {record.name for record in found if record.state != "dropped"}
-        return [record for record in databases.read_missing(self._charm, found) if record.name not in present]
+    def _find_absent(self, db_records: Sequence[Record]) -> list[Record]:
+        """Return the missing databases, except those whose name now belongs to another owner or request."""
+        present = {record.name for record in db_records if record.state != "dropped"}
+        return [record for record in databases.read_missing(self._charm, db_records) if record.name not in present]
 
-    def _receiver(self, database: str) -> Record | None:
-        """Return the record of the related application that has this database or its successor, or that misses it."""
-        found = records.read()
-        record = last_successor({each.name: each for each in (*found, *self._absent(found))}, database)
+    def _find_receiver(self, database: str) -> Record | None:
+        """Return the record of the related application that owns, or is missing, this database or its successor."""
+        db_records = records.read()
+        record = last_successor(
+            {entry.name: entry for entry in (*db_records, *self._find_absent(db_records))}, database
+        )
         related = {relation.app.name for relation in self.model.relations[client_relation.ENDPOINT]}
         return record if record is not None and record.owner.partition("@")[0] in related else None
 
-    def _users(self) -> dict[str, list[str]]:
+    def _users_by_database(self) -> dict[str, list[str]]:
         """Return the applications that have a credential, by database."""
         users: dict[str, list[str]] = {}
         for access in databases.accesses_in_force(self._charm).values():
             users.setdefault(access.database, []).append(access.owner.partition("@")[0])
         return users
 
-    def _require_unused(self, name: str, found: Sequence[Record]) -> None:
+    def _require_unused(self, name: str, db_records: Sequence[Record]) -> None:
         """Raise Failure if a relation has the database, or would get it in the next hook."""
-        requests = self._requests()
-        missing = databases.read_missing(self._charm, found)
-        decisions = requests.decide(found, databases.read_accesses(self._charm), missing)
-        users = set(self._users().get(name, []))
+        requests = self._read_requests()
+        missing = databases.read_missing(self._charm, db_records)
+        decisions = requests.decide(db_records, databases.read_accesses(self._charm), missing)
+        users = set(self._users_by_database().get(name, []))
         for requester in requests.requesters:
             decision = decisions[requester.relation]
             if isinstance(decision, Record) and decision.name == name:
@@ -221,8 +229,8 @@ class DatabaseActions(ops.Object):
             raise Failure(f"{name} is in use by {', '.join(sorted(users))}: remove that relation first")
 
 
-def _find(found: Sequence[Record], name: str) -> Record:
-    present = {record.name: record for record in found if record.state != "dropped"}
+def _find_record(db_records: Sequence[Record], name: str) -> Record:
+    present = {record.name: record for record in db_records if record.state != "dropped"}
     if name not in present:
         raise Failure(f"application database {name} not found: run list-databases to see the available names")
     return present[name]
@@ -235,23 +243,26 @@ def _may_exist(name: str) -> bool:
         return True
 
 
-def _choose(requesters: Sequence[Requester], asked: parameters.HandOverDatabase) -> Requester:
-    """Return the relation that the operator means. Only Juju's name counts, because any consumer can claim another."""
-    named = [each for each in requesters if each.name == asked.application]
-    if not named:
-        titles = ", ".join(sorted({each.title for each in requesters})) or "none"
+def _choose_requester(requesters: Sequence[Requester], params: parameters.HandOverDatabase) -> Requester:
+    """Return the requester that the operator specified.
+
+    Only the name assigned by Juju is matched, because a consumer can claim any other name.
+    """
+    by_name = [requester for requester in requesters if requester.name == params.application]
+    if not by_name:
+        titles = ", ".join(sorted({requester.title for requester in requesters})) or "none"
         raise Failure(
-            f"no related application named {asked.application} has requested a database; applications that have:"
+            f"no related application named {params.application} has requested a database; applications that have:"
             f" {titles}"
         )
-    chosen = [each for each in named if asked.request in ("", each.request)]
-    if len({each.request for each in chosen}) != 1:
-        choices = " or ".join(sorted({f"request={each.request}" for each in named}))
-        raise Failure(f"specify which database of {asked.application} you mean: {choices}")
-    return min(chosen, key=lambda each: each.relation)
+    by_request = [requester for requester in by_name if params.request in ("", requester.request)]
+    if len({requester.request for requester in by_request}) != 1:
+        choices = " or ".join(sorted({f"request={requester.request}" for requester in by_name}))
+        raise Failure(f"specify which database of {params.application} you mean: {choices}")
+    return min(by_request, key=lambda requester: requester.relation)
 
 
-def _line(row: Listed) -> str:
+def _format_row(row: Listed) -> str:
     owner = f"owner {row.owner}" if row.owner else "no owner"
     if row.owner and "@" in row.owner and row.application:
         owner += f" ({row.application})"

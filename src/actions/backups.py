@@ -1,4 +1,4 @@
-"""The actions create-backup and list-backups."""
+"""The create-backup and list-backups actions."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from controller.unit.failure import Failure
 
 
 class BackupActions(ops.Object):
-    """Handles the backup actions that change no data of the cluster. `UnitActions` handles restore-backup."""
+    """Handles the backup actions that don't modify the cluster's data. `UnitActions` handles restore-backup."""
 
     def __init__(self, charm: ops.CharmBase) -> None:
         super().__init__(charm, "backup-actions")
@@ -18,25 +18,27 @@ class BackupActions(ops.Object):
 
     def create_backup(self, event: ops.ActionEvent) -> None:
         try:
-            made = archives.make(self._unit, event.log)
+            backup = archives.make(self._unit, event.log)
         except Failure as error:
             event.fail(str(error))
             return
         event.set_results(
             {
-                "file": str(made.file),
-                "size": str(made.size),
-                "databases": str(made.databases),
-                **({"s3": made.copy} if made.copy else {}),
-                "to-restore": f"juju run {self._unit} restore-backup file={made.file.name}",
+                "file": str(backup.file),
+                "size": str(backup.size),
+                "databases": str(backup.databases),
+                **({"s3": backup.copy} if backup.copy else {}),
+                "to-restore": f"juju run {self._unit} restore-backup file={backup.file.name}",
             }
         )
 
     def list_backups(self, event: ops.ActionEvent) -> None:
-        found, problem = archives.listed()
-        shown = results.listing("backups", found, lambda b: f"{b.file}  {b.size} bytes  {_places(self._unit, b)}")
-        event.set_results(shown | ({"s3-problem": problem} if problem else {}))
+        backups, problem = archives.listed()
+        listing = results.listing(
+            "backups", backups, lambda b: f"{b.file}  {b.size} bytes  {_format_locations(self._unit, b)}"
+        )
+        event.set_results(listing | ({"s3-problem": problem} if problem else {}))
 
 
-def _places(unit: str, backup: archives.ListedBackup) -> str:
-    return " and ".join(place for place, there in ((unit, backup.here), ("S3", backup.s3)) if there)
+def _format_locations(unit: str, backup: archives.ListedBackup) -> str:
+    return " and ".join(place for place, is_present in ((unit, backup.here), ("S3", backup.s3)) if is_present)

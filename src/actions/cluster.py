@@ -1,4 +1,4 @@
-"""The charm's actions. Each one asks controllerd, hactl or systemd, and returns flat results for people."""
+"""The actions that manage the cluster and the controllerd service, by calling controllerd, hactl or systemd."""
 
 from __future__ import annotations
 
@@ -34,14 +34,18 @@ class UnitActions(ops.Object):
     # The cluster
 
     def get_cluster(self, event: ops.ActionEvent) -> None:
-        status = self._status()
+        status = self._read_status()
         if isinstance(status, str):
             event.fail(status)
         else:
             event.set_results(unit_status.action_results(status, json=event.load_params(parameters.GetCluster).json))
 
     def switchover(self, event: ops.ActionEvent) -> None:
-        status, (_, app), target = self._status(), self._bags(), event.load_params(parameters.Switchover).to.strip()
+        status, (_, app), target = (
+            self._read_status(),
+            self._read_bags(),
+            event.load_params(parameters.Switchover).to.strip(),
+        )
         if not target and (problem := preparation.against_switchover(status, app.units)):
             event.fail(problem)
             return
@@ -49,26 +53,26 @@ class UnitActions(ops.Object):
             event.set_results({"result": control_client.switch_over(paths.STATE_DIR, target or None)})
 
     def pre_refresh_check(self, event: ops.ActionEvent) -> None:
-        units, app = self._bags()
-        if problems := preparation.against_refresh(self._status(), units):
+        units, app = self._read_bags()
+        if problems := preparation.against_refresh(self._read_status(), units):
             event.fail("; ".join(problems))
             return
-        writes = (
+        impact = (
             "the units will restart one at a time"
             if len(units) > 2
             else "each restart will interrupt writes for a few seconds"
         )
-        if (running := runs.in_cluster(app.units)) is not None:
-            event.set_results({"runs-in-progress": running})
+        if (active_runs := runs.in_cluster(app.units)) is not None:
+            event.set_results({"runs-in-progress": active_runs})
             if len(units) == 2:  # A lease cannot be renewed while one of two voters is away.
-                writes += (
+                impact += (
                     "; restarting one unit may interrupt a job run on the other,"
                     " so wait for the runs to finish before you refresh"
                 )
             else:
-                writes += "; each unit will first wait up to an hour for its job runs in progress"
+                impact += "; each unit will first wait up to an hour for its job runs in progress"
         command = f"juju refresh {self._charm.app.name} --path FILE  # omit --path to use Charmhub"
-        event.set_results({"result": f"ready; {writes}", "next": command})
+        event.set_results({"result": f"ready; {impact}", "next": command})
 
     def resume_refresh(self, event: ops.ActionEvent) -> None:
         if workload.due_seconds() is None:
@@ -77,7 +81,7 @@ class UnitActions(ops.Object):
         self._reconcile(event, resumes=True)
         if workload.due_seconds() is None:
             event.set_results({"result": "controllerd is running the new code"})
-        elif (own := self._bags()[0].get(self._unit)) is not None and own.resumed:
+        elif (own_bag := self._read_bags()[0].get(self._unit)) is not None and own_bag.resumed:
             event.set_results({"result": "refresh resumed; this unit's status shows what its restart is waiting for"})
         else:
             event.fail("controllerd has not restarted yet: see this unit's status for the reason")
@@ -85,11 +89,13 @@ class UnitActions(ops.Object):
     def rebuild_cluster(self, event: ops.ActionEvent) -> None:
         force = event.load_params(parameters.RebuildCluster).force
         with results.failing(event):
-            done = control_client.command(paths.STATE_DIR, "/rebuild", {"force": force}, control_client.REBUILD_SECONDS)
-            event.set_results({"result": done})
+            outcome = control_client.command(
+                paths.STATE_DIR, "/rebuild", {"force": force}, control_client.REBUILD_SECONDS
+            )
+            event.set_results({"result": outcome})
 
-    def _status(self) -> control_socket.Status | str:
-        """Return controllerd's status, or why it does not answer and what to do."""
+    def _read_status(self) -> control_socket.Status | str:
+        """Return controllerd's status or, if it is not responding, a message with the reason and the remedy."""
         if (status := control_socket.status(paths.STATE_DIR)) is not None:
             return status
         if hold.is_held(paths.STATE_DIR):
@@ -98,14 +104,14 @@ class UnitActions(ops.Object):
             return f"{self._unit} is not set up yet: try again when `juju status` shows it as active"
         return "controllerd is not responding on this unit: see `journalctl -u ha-controller`"
 
-    def _bags(self) -> tuple[dict[str, db_cluster.UnitBag], db_cluster.AppBag]:
-        """Return the databags of all units, and of the application."""
+    def _read_bags(self) -> tuple[dict[str, db_cluster.UnitBag], db_cluster.AppBag]:
+        """Return all unit databags, by unit name, and the application databag."""
         relation = self.model.get_relation(db_cluster.ENDPOINT)
         if relation is None:
             return {}, db_cluster.AppBag()
-        own = db_cluster.UnitBag.parse(relation.data[self._charm.unit])
+        own_bag = db_cluster.UnitBag.parse(relation.data[self._charm.unit])
         peers = hook_facts.peers(relation, self._charm.unit, hook_facts.goal_state())
-        return {self._unit: own, **peers}, db_cluster.AppBag.parse(relation.data[self._charm.app])
+        return {self._unit: own_bag, **peers}, db_cluster.AppBag.parse(relation.data[self._charm.app])
 
     def rotate_certificates(self, event: ops.ActionEvent) -> None:
         relation = self.model.get_relation(db_cluster.ENDPOINT)
@@ -114,14 +120,14 @@ class UnitActions(ops.Object):
                 f"this action must run on the leader unit: juju run {self._charm.app.name}/leader rotate-certificates"
             )
             return
-        _, app = self._bags()
+        _, app = self._read_bags()
         pki = app.pki
         if problem := certificates.against_rotation(pki):
             event.fail(problem)
             return
         db_cluster.write(relation.data[self._charm.app], {"certificates": certificates.expired(pki).dump()})
         self._reconcile(event)
-        _, app = self._bags()
+        _, app = self._read_bags()
         if app.pki.authority == pki.authority:
             event.fail("the new CA has not been created yet; the next hook will retry: see this unit's status")
             return
@@ -137,7 +143,7 @@ class UnitActions(ops.Object):
             self._charm.unit.status = ops.MaintenanceStatus(f"a stop is {reason}")
 
         runs.wait_until_finished(show)
-        cost = preparation.cost_of_stop(self._status())
+        warning = preparation.cost_of_stop(self._read_status())
         try:
             hold.hold(paths.STATE_DIR)
             workload.stop()
@@ -149,7 +155,7 @@ class UnitActions(ops.Object):
             {
                 "result": "controllerd is stopped, and will stay stopped across hooks and reboots",
                 "next": f"juju run {self._unit} start-service",
-                **({"careful": cost} if cost else {}),
+                **({"careful": warning} if warning else {}),
             }
         )
 
@@ -164,28 +170,29 @@ class UnitActions(ops.Object):
     # The data
 
     def restore_backup(self, event: ops.ActionEvent) -> None:
-        wanted = event.load_params(parameters.RestoreBackup)
+        params = event.load_params(parameters.RestoreBackup)
 
         def work(apply: bool) -> dict[str, str]:
-            file = archives.fetched(wanted.file)
-            new_cluster = wanted.new_cluster
+            file = archives.fetched(params.file)
+            new_cluster = params.new_cluster
             return data_repair.restore(self._unit, file, new_cluster=new_cluster, apply=apply, log=event.log)
 
-        self._repair(event, wanted.apply, work)
+        self._repair(event, params.apply, work)
 
     def recover_cluster(self, event: ops.ActionEvent) -> None:
-        wanted = event.load_params(parameters.RecoverCluster)
+        params = event.load_params(parameters.RecoverCluster)
 
         def work(apply: bool) -> dict[str, str]:
-            switches = {"salvage": wanted.salvage, "force": wanted.force, "apply": apply}
-            return data_repair.recover(self._unit, wanted.directories.split(), **switches, log=event.log)
+            switches = {"salvage": params.salvage, "force": params.force, "apply": apply}
+            return data_repair.recover(self._unit, params.directories.split(), **switches, log=event.log)
 
-        self._repair(event, wanted.apply, work)
+        self._repair(event, params.apply, work)
 
-    def _repair(self, event: ops.ActionEvent, unit: str, work: Callable[[bool], dict[str, str]]) -> None:
+    def _repair(self, event: ops.ActionEvent, confirmed_unit: str, work: Callable[[bool], dict[str, str]]) -> None:
+        """Run a restore or a recovery. It is a dry run unless `confirmed_unit` names this unit."""
         apply = False
         try:
-            apply = data_repair.is_confirmed(self._unit, unit)
+            apply = data_repair.is_confirmed(self._unit, confirmed_unit)
             if apply:
                 self._charm.unit.status = ops.MaintenanceStatus("replacing the cluster's data")
             event.set_results(work(apply))

@@ -91,7 +91,7 @@ class ListJobs:
 class Job:
     name: str
     model: str = ""
-    to: str = ""  # Only move-job has it.
+    to: str = ""  # Used only by move-job.
 
 
 @dataclass(frozen=True)

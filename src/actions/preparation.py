@@ -1,4 +1,4 @@
-"""The reasons why a refresh or a switchover should not begin now, as sentences for the operator. Pure."""
+"""Checks whether a refresh, a switchover or a stop is safe now, and explains any problem to the operator. Pure."""
 
 from __future__ import annotations
 
@@ -11,14 +11,14 @@ from dbaccessor.support import natural_order
 
 
 def against_refresh(status: Status | str, units: Mapping[str, UnitBag]) -> list[str]:
-    """Return everything that would delay a refresh, or make it stop the cluster. `units` has each unit's databag.
+    """Return the problems that would delay a refresh or cause an outage during it.
 
-    `status` is controllerd's status, or a string that says why controllerd does not answer.
+    `status` is controllerd's status, or the reason why it is not responding. `units` maps unit names to databags.
     """
     problems = []
     if isinstance(status, str):
         problems.append(status)
-    elif problem := _against_any(status.cluster):
+    elif problem := _find_cluster_problem(status.cluster):
         problems.append(problem)
     elif status.workers.problem:
         problems.append(status.workers.problem)
@@ -36,13 +36,13 @@ def against_refresh(status: Status | str, units: Mapping[str, UnitBag]) -> list[
 
 
 def against_switchover(status: Status | str, units: Mapping[str, str]) -> str | None:
-    """Return why this unit must not hand leadership over, None if it may. `units` maps controller ids to units.
+    """Return the reason why this unit must not transfer the database leadership, or None if it may.
 
-    `status` is controllerd's status, or a string that says why controllerd does not answer.
+    `status` is controllerd's status, or the reason why it is not responding. `units` maps controller ids to unit names.
     """
     if isinstance(status, str):
         return status
-    if problem := _against_any(status.cluster):
+    if problem := _find_cluster_problem(status.cluster):
         return problem
     assert status.cluster is not None
     leader = next((member for member in status.cluster.members if member.leader), None)
@@ -57,7 +57,7 @@ def against_switchover(status: Status | str, units: Mapping[str, str]) -> str | 
 
 
 def cost_of_stop(status: Status | str) -> str | None:
-    """Return what the cluster loses if this unit's controllerd stops now."""
+    """Return a warning if stopping this unit's controllerd would lose the quorum or leave no voter to spare."""
     cluster = None if isinstance(status, str) else status.cluster
     if cluster is None or cluster.leader is None or not any(m.here and m.role == "voter" for m in cluster.members):
         return None
@@ -68,14 +68,14 @@ def cost_of_stop(status: Status | str) -> str | None:
     )
 
 
-def _against_any(cluster: Cluster | None) -> str | None:
+def _find_cluster_problem(cluster: Cluster | None) -> str | None:
     if cluster is None:
         return "this unit is not in a cluster"
     if cluster.leader is None:
         return f"the cluster has no leader: {cluster.advice or 'see `hactl status`'}"
     if cluster.silent:
-        silent = ", ".join(m.unit or f"controller {m.controller_id}" for m in cluster.members if not m.answers)
-        return f"{silent} is not responding: unless it is restarting, bring it back up or remove its unit"
+        unresponsive = ", ".join(m.unit or f"controller {m.controller_id}" for m in cluster.members if not m.answers)
+        return f"{unresponsive} is not responding: unless it is restarting, bring it back up or remove its unit"
     if problem := cluster.restart_problem():
         return f"{problem}: wait for the members' roles to settle"
     return None

@@ -1,4 +1,4 @@
-"""The results and failures of actions."""
+"""Formats action results and reports action failures."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ import ops
 
 from controller.unit.failure import Failure
 
-# Each result is one argument of `action-set`, and Linux allows it 128 KiB.
+# Each result is passed to `action-set` as a single argument, which Linux limits to 128 KiB.
 _MAX_ENTRIES = 300
 _MAX_BYTES = 120_000
 
@@ -19,21 +19,21 @@ _T = TypeVar("_T")
 
 
 def listing(name: str, entries: Sequence[_T], line: Callable[[_T], str]) -> dict[str, str]:
-    """Return the count of all entries, and the first ones as lines and as JSON."""
-    shown = entries[:_MAX_ENTRIES]
-    while len(msgspec.json.encode(shown)) > _MAX_BYTES:
-        shown = shown[:-1]
+    """Return the results of a list action: the total count, and as many entries as fit, as text and as JSON."""
+    included = entries[:_MAX_ENTRIES]
+    while len(msgspec.json.encode(included)) > _MAX_BYTES:
+        included = included[:-1]
     results = {
         "count": str(len(entries)),
-        name: "\n".join(map(line, shown)),
-        "json": msgspec.json.encode(shown).decode(),
+        name: "\n".join(map(line, included)),
+        "json": msgspec.json.encode(included).decode(),
     }
-    return results | ({"not-shown": str(len(entries) - len(shown))} if len(entries) > len(shown) else {})
+    return results | ({"not-shown": str(len(entries) - len(included))} if len(entries) > len(included) else {})
 
 
 @contextlib.contextmanager
 def failing(event: ops.ActionEvent) -> Iterator[None]:
-    """If controllerd refuses the request, or if the disk fails, let the action fail with the reason."""
+    """Fail the action with the error message if the block raises Failure or OSError."""
     try:
         yield
     except (Failure, OSError) as error:

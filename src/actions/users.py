@@ -1,4 +1,4 @@
-"""The actions about the users who can log in to the controllers."""
+"""The actions that manage the users who can log in to the controllers."""
 
 from __future__ import annotations
 
@@ -20,44 +20,47 @@ class UserActions(ops.Object):
 
     def list_users(self, event: ops.ActionEvent) -> None:
         with results.failing(event):
-            found = control_client.get(paths.STATE_DIR, "/users", dict[str, Any])["users"]
-            event.set_results(results.listing("users", found, lambda u: f"{u['name']}  {u['access']}  {u['state']}"))
+            users = control_client.get(paths.STATE_DIR, "/users", dict[str, Any])["users"]
+            event.set_results(results.listing("users", users, lambda u: f"{u['name']}  {u['access']}  {u['state']}"))
 
     def add_user(self, event: ops.ActionEvent) -> None:
-        wanted = event.load_params(parameters.AddUser)
+        params = event.load_params(parameters.AddUser)
         with results.failing(event):
-            access = "superuser" if wanted.superuser else "login"
-            self._keep_registration(event, _post("/users/add", user=wanted.user, access=access))
+            access = "superuser" if params.superuser else "login"
+            self._save_registration(event, _post("/users/add", user=params.user, access=access))
 
     def get_client_config(self, event: ops.ActionEvent) -> None:
         with results.failing(event):
             user = event.load_params(parameters.GetClientConfig).user
-            self._keep_registration(event, _post("/registration", user=user))
+            self._save_registration(event, _post("/registration", user=user))
 
     def disable_user(self, event: ops.ActionEvent) -> None:
-        _change(event, "disable")
+        _change_user(event, "disable")
 
     def enable_user(self, event: ops.ActionEvent) -> None:
-        _change(event, "enable")
+        _change_user(event, "enable")
 
     def remove_user(self, event: ops.ActionEvent) -> None:
-        _change(event, "remove")
+        _change_user(event, "remove")
 
-    def _keep_registration(self, event: ops.ActionEvent, opened: dict[str, Any]) -> None:
+    def _save_registration(self, event: ops.ActionEvent, response: dict[str, Any]) -> None:
         # Write the secret registration string to a file, because anyone who can see the model can read action results.
-        folder = paths.STATE_DIR / storage.REGISTRATIONS
-        folder.mkdir(mode=0o700, exist_ok=True)
-        path = folder / opened["user"]
-        with files.replacing(path, temporary=folder / ".new") as file:  # A user's name can fill a whole file name.
-            file.write(f"{opened['registration']}\n".encode())
+        directory = paths.STATE_DIR / storage.REGISTRATIONS
+        directory.mkdir(mode=0o700, exist_ok=True)
+        path = directory / response["user"]
+        # The temporary name is fixed, because a user name can be as long as the longest file name.
+        with files.replacing(path, temporary=directory / ".new") as file:
+            file.write(f"{response['registration']}\n".encode())
         (paths.STATE_DIR / "registration").unlink(missing_ok=True)  # Up to 0.2.0, all users shared this file.
-        event.set_results({"user": opened["user"], "file": str(path), "next": f"juju ssh {self._unit} sudo cat {path}"})
+        event.set_results(
+            {"user": response["user"], "file": str(path), "next": f"juju ssh {self._unit} sudo cat {path}"}
+        )
 
 
-def _change(event: ops.ActionEvent, verb: str) -> None:
+def _change_user(event: ops.ActionEvent, operation: str) -> None:
     with results.failing(event):
-        event.set_results(_post(f"/users/{verb}", user=event.load_params(parameters.KnownUser).user))
+        event.set_results(_post(f"/users/{operation}", user=event.load_params(parameters.KnownUser).user))
 
 
-def _post(target: str, **wanted: str) -> dict[str, Any]:
-    return control_client.post(paths.STATE_DIR, target, wanted, dict[str, Any])
+def _post(target: str, **fields: str) -> dict[str, Any]:
+    return control_client.post(paths.STATE_DIR, target, fields, dict[str, Any])
