@@ -1,1 +1,1 @@
-"""Other applications that use the API: what the charm gives them."""
+"""Provides API access and databases to related applications."""

@@ -1,9 +1,9 @@
-"""Gives a database and a credential to each application that asks for them on the endpoint `controller`.
+"""Gives a database and a credential to each application that requests one on the `controller` endpoint.
 
-The leader unit creates both, and publishes an `Access` for each relation in the peer relation. From these, every unit
-writes the grants that its controllerd enforces (`dbaccessor.network.tls.grants`). A unit leaves out the relations that
-it no longer sees, so ending an access needs neither a quorum nor the leader unit. No backup contains a grant, so a
-restore brings none back.
+The leader unit creates both, and publishes an `Access` for each relation in the peer databag. Every unit turns these
+into the grants that its controllerd enforces (`dbaccessor.network.tls.grants`). A unit omits the relations that it no
+longer sees, so revoking access needs neither a quorum nor the leader unit. Grants are not included in backups, so a
+restore never brings one back.
 
 Every unit also publishes its own endpoint, because the leader unit publishes nothing while it is leaving, or before it
 has installed the charm.
@@ -39,19 +39,19 @@ from tls import certificate_files
 logger = logging.getLogger(__name__)
 
 PEER_KEY = "applications"
-# For all units of one application together, on each controller.
+# The limit on each controller, shared by all units of an application.
 MAX_CONNECTIONS = 128
-# The names are those of Canonical's data interfaces.
+# The field names match Canonical's data interfaces.
 _FIELDS = ("database", "endpoints", "tls", "tls-ca", "secret-tls", "application-id")
 _MAX_ID_CHARACTERS = 100
-# The value of the parameter `database` with which the operator hands over an empty database.
+# The operator passes this as the `database` parameter to hand over a new, empty database.
 NEW = "new"
 
 
 class Access(msgspec.Struct, frozen=True):
-    """The public part of a relation's credential. `secret` is an id, and `renew` the day on which it is replaced.
+    """The public part of a relation's credential. `secret` is the secret's id, and `renew` is the renewal date.
 
-    `request` and `charm` are what the application said in the last hook.
+    `request` and `charm` are the values that the application's databag had in the last hook.
     """
 
     database: str
@@ -65,9 +65,10 @@ class Access(msgspec.Struct, frozen=True):
 
 @dataclass(frozen=True)
 class Requests:
-    """What the relations ask for. `unreadable` has the error for each relation about which Juju does not answer.
+    """The database requests of all relations.
 
-    `going` has the databases of applications that Juju is removing.
+    `going` contains the databases of applications that Juju is removing. `unreadable` has the error for each relation
+    that could not be read.
     """
 
     requesters: list[Requester]
@@ -77,14 +78,15 @@ class Requests:
     def decide(
         self, found: Sequence[Record], accesses: Mapping[int, Access], missing: Sequence[Record]
     ) -> dict[int, Decision]:
+        """Return a decision for each relation id. `found` contains the cluster's current records."""
         busy = {accesses[relation.id].database for relation in self.unreadable if relation.id in accesses}
         return ownership.decide(self.requesters, found, busy, self.going, missing)
 
 
 def sync(charm: ops.CharmBase, facts: Facts, status: HookStatus, *, serves: bool) -> bool:
-    """Bring databases, secrets, databags and grants in line with the relations. Return False if work is left.
+    """Update the databases, secrets, databags and grants to match the relations. Return False if work remains.
 
-    `serves` says whether this unit's node serves. Addresses and authorities are published even if it does not.
+    `serves` is whether this unit's node is serving. Addresses and CA certificates are published even if it is not.
     """
     if facts.relation is None or facts.problem:
         return True
@@ -94,21 +96,21 @@ def sync(charm: ops.CharmBase, facts: Facts, status: HookStatus, *, serves: bool
         accesses = read_accesses(charm)
         relations = client_relation.existing(charm)
         if serves:
-            is_complete = _settle(charm, relations, accesses, status)
+            is_complete = _assign_databases(charm, relations, accesses, status)
             db_cluster.write(peers, {PEER_KEY: msgspec.json.encode(accesses).decode() if accesses else ""})
         for relation in relations:
             try:
-                db_cluster.write(relation.data[charm.app], _describe(relation, accesses.get(relation.id), peers))
+                db_cluster.write(relation.data[charm.app], _build_databag(relation, accesses.get(relation.id), peers))
             except ops.ModelError as error:
                 is_complete = False
-                _report(relation, error, status)
+                _report_problem(relation, error, status)
         write_grants(charm, facts, status)
     _publish_endpoint(charm, facts)
     return is_complete
 
 
 def write_grants(charm: ops.CharmBase, facts: Facts, status: HookStatus) -> None:
-    """Admit the related applications to this unit's controllerd. Call this before its node can join, and so vote."""
+    """Give the related applications access to this unit's controllerd. Call this before the node can join and vote."""
     if facts.relation is not None and not facts.problem:
         with status.going_on_after_a_failed_write():
             _write_grants(list(accesses_in_force(charm).values()), facts.options.application_mib)
@@ -120,19 +122,19 @@ def _publish_endpoint(charm: ops.CharmBase, facts: Facts) -> None:
     address = conf.local_address if conf is not None else None
     accesses = accesses_in_force(charm)
     for relation in charm.model.relations[client_relation.ENDPOINT]:
-        endpoint = _endpoint(address, facts.ports.dqlite) if address and relation.id in accesses else ""
+        endpoint = _format_endpoint(address, facts.ports.dqlite) if address and relation.id in accesses else ""
         try:
             db_cluster.write(relation.data[charm.unit], {"endpoint": endpoint})
         except ops.ModelError as error:  # Juju may still list a relation that was removed by force.
             logger.info("cannot publish this unit's endpoint on relation %s: %s", relation.id, error)
 
 
-def _endpoint(ip: str, port: int) -> str:
+def _format_endpoint(ip: str, port: int) -> str:
     return f"[{ip}]:{port}" if ":" in ip else f"{ip}:{port}"
 
 
 def read_accesses(charm: ops.CharmBase) -> dict[int, Access]:
-    """Return what the leader unit has published, by the relations' ids."""
+    """Return the accesses that the leader unit has published, by relation id."""
     peers = charm.model.get_relation(db_cluster.ENDPOINT)
     text = "{}" if peers is None else peers.data[charm.app].get(PEER_KEY, "{}")
     try:
@@ -152,18 +154,23 @@ def accesses_in_force(charm: ops.CharmBase) -> dict[int, Access]:
 
 
 def read_missing(charm: ops.CharmBase, found: Sequence[Record]) -> list[Record]:
-    """Return the records that the cluster had, and lacks now. Before 0.7.0, only the accesses were remembered."""
-    earlier = remembered.read(charm) or [
+    """Return the records of databases that the cluster once had, but that are not in `found`, its current records.
+
+    Versions before 0.7.0 remembered only the accesses, so those are used as a fallback.
+    """
+    past_records = remembered.read(charm) or [
         Record(name=access.database, owner=access.owner, request=access.request, charm=access.charm, relation=relation)
         for relation, access in read_accesses(charm).items()
     ]
     # A new deployment remembers nothing, but the backup that it has restored may know the owners.
-    earlier += [record for record in records.read_missing() if all(record.name != each.name for each in earlier)]
-    return ownership.find_missing(earlier, found)
+    past_records += [
+        record for record in records.read_missing() if all(record.name != past.name for past in past_records)
+    ]
+    return ownership.find_missing(past_records, found)
 
 
 def serves_another_model(charm: ops.CharmBase) -> bool:
-    """Return whether the consumer of an offer has a database."""
+    """Return whether an application in another model has a database."""
     return any("@" in access.owner for access in accesses_in_force(charm).values())
 
 
@@ -186,12 +193,15 @@ def read_requests(model: ops.Model, relations: Sequence[ops.Relation], accesses:
         except ops.ModelError as error:
             requests.unreadable[relation] = error
     if any(not requester.current for requester in requests.requesters):
-        requests.going.update(_going(relations, accesses))
+        requests.going.update(_find_leaving_databases(relations, accesses))
     return requests
 
 
-def _going(relations: Sequence[ops.Relation], accesses: Mapping[int, Access]) -> Iterator[str]:
-    """Yield the databases of leaving applications. goal-state omits the consumers of offers, so their units count."""
+def _find_leaving_databases(relations: Sequence[ops.Relation], accesses: Mapping[int, Access]) -> Iterator[str]:
+    """Yield the databases of applications that are leaving.
+
+    goal-state omits the consumers of offers, so such a consumer counts as leaving when the relation has no units.
+    """
     goal = hook_facts.goal_state()
     for relation in relations:
         if (access := accesses.get(relation.id)) is None:
@@ -204,82 +214,91 @@ def _going(relations: Sequence[ops.Relation], accesses: Mapping[int, Access]) ->
 
 
 def _other_model(model: ops.Model, relation: ops.Relation, access: Access | None) -> str:
-    """Return the uuid of the application's model, "" if that is the controllers' own."""
+    """Return the UUID of the application's model, or "" if it is in the same model as the controllers."""
     if access is not None:
         return access.owner.partition("@")[2]
     uuid = relation.remote_model.uuid
     return "" if uuid == model.uuid else uuid
 
 
-def _settle(
+def _assign_databases(
     charm: ops.CharmBase, relations: list[ops.Relation], accesses: dict[int, Access], status: HookStatus
 ) -> bool:
-    """Update `accesses`, which has the relations' ids as keys. Return False if work is left."""
+    """Assign databases to the relations and update `accesses` in place. Return False if work remains."""
     by_id = {relation.id: relation for relation in relations}
-    for gone in accesses.keys() - by_id.keys():
-        _withdraw(charm.model, accesses, gone)
+    for relation_id in accesses.keys() - by_id.keys():
+        _revoke_credential(charm.model, accesses, relation_id)
     requests = read_requests(charm.model, relations, accesses)
     problems: dict[ops.Relation, Exception] = dict(requests.unreadable)
     try:
-        found = records.read() if requests.requesters else []
-        missing = read_missing(charm, found) if requests.requesters else []
+        db_records = records.read() if requests.requesters else []
+        missing = read_missing(charm, db_records) if requests.requesters else []
     except Failure as error:
-        # During a refresh, controllerd may not know this request yet. An application that has its database needs none.
-        waiting = (each for each in requests.requesters if not each.current or _is_passing(error))
-        problems |= {by_id[each.relation]: error for each in waiting}
+        # During a refresh, controllerd may not support this request yet. That doesn't affect applications that already
+        # have their database.
+        waiting = (requester for requester in requests.requesters if not requester.current or _is_transient(error))
+        problems |= {by_id[requester.relation]: error for requester in waiting}
     else:
-        decisions = requests.decide(found, accesses, missing)
-        stored = {record.name: record for record in found}
+        decisions = requests.decide(db_records, accesses, missing)
+        stored = {record.name: record for record in db_records}
         for requester in requests.requesters:
             relation = by_id[requester.relation]
             decision = decisions[relation.id]
             try:
                 if not isinstance(decision, Record) or decision.name != requester.current:
-                    _withdraw(charm.model, accesses, relation.id)
+                    _revoke_credential(charm.model, accesses, relation.id)
                 if isinstance(decision, Record):
                     if decision.name not in stored:
-                        _warn_of_a_possible_rename(requester, found, accesses)
-                    _store(decision, stored)
-                    _provide(charm, relation, requester, decision.name, accesses)
+                        _warn_of_a_possible_rename(requester, db_records, accesses)
+                    _store_record(decision, stored)
+                    _ensure_credential(charm, relation, requester, decision.name, accesses)
                 else:
-                    status.add(ops.BlockedStatus(_explain(decision, requester, stored, charm.app.name)))
+                    status.add(ops.BlockedStatus(_explain_wait(decision, requester, stored, charm.app.name)))
             except (Failure, ops.ModelError) as error:
                 problems[relation] = error
         if requests.requesters:
             remembered.write(charm, ownership.remember(missing, stored.values()))
     for relation, problem in problems.items():
-        _report(relation, problem, status)
+        _report_problem(relation, problem, status)
     return not problems
 
 
-def _explain(
-    decision: Duplicate | Uncertain | Missing, requester: Requester, stored: Mapping[str, Record], controllers: str
+def _explain_wait(
+    decision: Duplicate | Uncertain | Missing, requester: Requester, stored: Mapping[str, Record], app_name: str
 ) -> str:
+    """Return the status message for a requester that gets no database, with the remedy."""
     if isinstance(decision, Duplicate):
         return (
             f"{requester.title} requested database {requester.request} twice, so relation {requester.relation} has no"
             " database: give each endpoint its own database_name, or remove one relation"
         )
     request = shlex.quote(requester.request)
-    command = f"juju run {controllers}/leader hand-over-database application={requester.name} request={request}"
+    command = f"juju run {app_name}/leader hand-over-database application={requester.name} request={request}"
     if isinstance(decision, Missing):
         return (
             f"{requester.title} is waiting because database {decision.database} is missing: restore its data,"
             f" or run {command} database={NEW}"
         )
     likeliest = decision.databases[0]
-    when = "" if stored[likeliest].is_whole else f"when the restore of {likeliest} has finished, "
+    precondition = "" if stored[likeliest].is_whole else f"when the restore of {likeliest} has finished, "
     return (
-        f"{requester.title} may be the owner of {' or '.join(decision.databases[:3])}: {when}{command}"
+        f"{requester.title} may be the owner of {' or '.join(decision.databases[:3])}: {precondition}{command}"
         f" database={likeliest}, or database={NEW}"
     )
 
 
-def _warn_of_a_possible_rename(requester: Requester, found: Sequence[Record], accesses: Mapping[int, Access]) -> None:
-    """Without the charm's name, a renamed application looks like a new one."""
+def _warn_of_a_possible_rename(
+    requester: Requester, db_records: Sequence[Record], accesses: Mapping[int, Access]
+) -> None:
+    """Log a warning if the requester may own an unused database under a previous name.
+
+    When the charm name is unknown, a renamed application is indistinguishable from a new one.
+    """
     used = {access.database for access in accesses.values()}
-    unused = (each for each in found if each.owner and each.model == requester.model and each.name not in used)
-    if names := [each.name for each in unused if "" in (each.charm, requester.charm)]:
+    unused = (
+        record for record in db_records if record.owner and record.model == requester.model and record.name not in used
+    )
+    if names := [record.name for record in unused if "" in (record.charm, requester.charm)]:
         logger.warning(
             "%s is getting an empty database. If it used %s under another application name,"
             " run hand-over-database application=%s",
@@ -289,35 +308,38 @@ def _warn_of_a_possible_rename(requester: Requester, found: Sequence[Record], ac
         )
 
 
-def _report(relation: ops.Relation, error: Exception, status: HookStatus) -> None:
+def _report_problem(relation: ops.Relation, error: Exception, status: HookStatus) -> None:
     problem = f"{relation.app.name} is waiting for its database: {' '.join(str(error).split())}"
     logger.info("leader: %s", problem)
-    if not _is_passing(error):
+    if not _is_transient(error):
         status.add(ops.WaitingStatus(problem))
 
 
-def _is_passing(error: Exception) -> bool:
-    """Return whether the cluster or controllerd is away. The node's status says that already."""
+def _is_transient(error: Exception) -> bool:
+    """Return whether the error means no quorum or no controllerd, which the node's status already reports."""
     return isinstance(error, Failure) and error.code in (NO_QUORUM, UNREACHABLE)
 
 
-def _store(wanted: Record, stored: dict[str, Record]) -> None:
-    """Create the database, and update its record. This precedes the credential, so none opens another owner's data."""
-    before = stored.get(wanted.name) or records.create(wanted)
-    if before != wanted:
-        records.update([Change(before, wanted)])
-        stored[wanted.name] = wanted
-    records.create(wanted)  # This completes a creation that a kill or a restore has interrupted.
+def _store_record(record: Record, stored: dict[str, Record]) -> None:
+    """Create the database and update its record.
+
+    Call this before issuing the credential, so that a credential never gives access to another owner's data.
+    """
+    old_record = stored.get(record.name) or records.create(record)
+    if old_record != record:
+        records.update([Change(old_record, record)])
+        stored[record.name] = record
+    records.create(record)  # Complete a creation that was interrupted by a kill or a restore.
 
 
-def _provide(
+def _ensure_credential(
     charm: ops.CharmBase, relation: ops.Relation, requester: Requester, database: str, accesses: dict[int, Access]
 ) -> None:
     """Give the relation a credential for the database, unless it has one."""
     access = accesses.get(relation.id)
     if access is None or not _is_usable(charm.model, access):
-        access = _issue(charm, relation, database, requester.owner)
-        _withdraw(charm.model, accesses, relation.id)
+        access = _issue_credential(charm, relation, database, requester.owner)
+        _revoke_credential(charm.model, accesses, relation.id)
     if requester.request:
         access = msgspec.structs.replace(access, request=requester.request, charm=requester.charm)
     accesses[relation.id] = access
@@ -331,8 +353,8 @@ def _is_usable(model: ops.Model, access: Access) -> bool:
     return datetime.datetime.now(datetime.UTC).date() < access.renew
 
 
-def _issue(charm: ops.CharmBase, relation: ops.Relation, database: str, owner: str) -> Access:
-    # Import it only here: it loads the cryptography package, which most hooks do not need.
+def _issue_credential(charm: ops.CharmBase, relation: ops.Relation, database: str, owner: str) -> Access:
+    # Imported lazily because it loads the cryptography package, which most hooks don't need.
     from dbaccessor.network.tls import signing
 
     logger.info("leader: issuing %s a credential for database %s", owner, database)
@@ -344,43 +366,43 @@ def _issue(charm: ops.CharmBase, relation: ops.Relation, database: str, owner: s
     return Access(database, owner, credential.authority, secret.id or secret.get_info().id, renew.date())
 
 
-def _withdraw(model: ops.Model, accesses: dict[int, Access], relation_id: int) -> None:
+def _revoke_credential(model: ops.Model, accesses: dict[int, Access], relation_id: int) -> None:
     if (access := accesses.pop(relation_id, None)) is not None:
         logger.info("leader: revoking a credential of %s; database %s is kept", access.owner, access.database)
-        with contextlib.suppress(ops.ModelError):  # Without its grant, the secret opens nothing.
+        with contextlib.suppress(ops.ModelError):  # The secret is useless without its grant anyway.
             model.get_secret(id=access.secret).remove_all_revisions()
 
 
-def _describe(relation: ops.Relation, access: Access | None, peers: Mapping[str, str]) -> dict[str, str]:
+def _build_databag(relation: ops.Relation, access: Access | None, peers: Mapping[str, str]) -> dict[str, str]:
     """Return the fields for an application's databag. `peers` has what the leader unit has just published."""
     if access is None:
         return dict.fromkeys(_FIELDS, "")
     cluster = db_cluster.AppBag.parse(peers)
     return {
         "database": access.database,
-        "endpoints": ",".join(_endpoint(ip, cluster.ports.dqlite) for ip in sorted(cluster.addresses.values())),
+        "endpoints": ",".join(_format_endpoint(ip, cluster.ports.dqlite) for ip in sorted(cluster.addresses.values())),
         "tls": "True",
         # A client also checks its own certificate against these authorities.
         "tls-ca": "".join((*cluster.pki.trusted, access.authority)),
         "secret-tls": access.secret,
-        # Of the application's units, only the leader can read its own databag.
+        # Echo the id to all of the application's units, because only its leader can read its application databag.
         "application-id": relation.data[relation.app].get("application-id", "")[:_MAX_ID_CHARACTERS],
     }
 
 
 def limit_mib(option: int | None) -> int:
-    """Return the size limit of each database. While the option is invalid, which is None, the last valid one holds."""
-    in_force = (grant.max_mib for grant in grants.read(paths.STATE_DIR / certificate_files.DIRECTORY))
-    return option or next(in_force, options.APPLICATION_MIB_DEFAULT)
+    """Return the size limit for each database. If the option is invalid (None), the last valid value applies."""
+    current_limits = (grant.max_mib for grant in grants.read(paths.STATE_DIR / certificate_files.DIRECTORY))
+    return option or next(current_limits, options.APPLICATION_MIB_DEFAULT)
 
 
 def _write_grants(accesses: list[Access], max_mib: int | None) -> None:
     """Replace this unit's grants. `max_mib` is None while the option is invalid."""
-    folder = paths.STATE_DIR / certificate_files.DIRECTORY
+    directory = paths.STATE_DIR / certificate_files.DIRECTORY
     if not accesses:
-        (folder / grants.FILE_NAME).unlink(missing_ok=True)
+        (directory / grants.FILE_NAME).unlink(missing_ok=True)
         return
     max_mib = limit_mib(max_mib)
-    wanted = (grants.Grant(access.database, access.authority, max_mib, MAX_CONNECTIONS) for access in accesses)
-    folder.mkdir(mode=0o700, exist_ok=True)
-    files.replace(folder / grants.FILE_NAME, grants.render(wanted))
+    new_grants = (grants.Grant(access.database, access.authority, max_mib, MAX_CONNECTIONS) for access in accesses)
+    directory.mkdir(mode=0o700, exist_ok=True)
+    files.replace(directory / grants.FILE_NAME, grants.render(new_grants))

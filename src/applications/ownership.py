@@ -1,9 +1,9 @@
-"""Ownership of the applications' databases: which relation gets which database, and which must wait. Pure.
+"""Decides which relation gets which database, and which relations must wait. Pure.
 
-Juju vouches for a relation's model, and for the application's name if that model is the controllers' own. The consumer
-of an offer has a generated name instead, which on Juju 4.0 is new for each relation. So the charm library also shows a
-random id that only its application knows. Everything else in a databag is a claim. A claim can make an application wait
-for the operator, but never gives it another application's data.
+Juju guarantees a relation's model, and also the application's name if it is in the controllers' model. The consumer of
+an offer has a generated name instead, which on Juju 4.0 differs for each relation, so the charm library also sends a
+random id that only its application knows. Everything else in a databag is an unverified claim. A claim can make an
+application wait for the operator, but never gives it another application's data.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ _MAX_CLAIM_CHARACTERS = 100
 
 @dataclass(frozen=True)
 class Granted:
-    """The database that a relation has, and its request and charm in the last hook. 0.5.0 has stored neither."""
+    """A relation's current database, with its request and charm as of the last hook (which 0.5.0 didn't store)."""
 
     database: str = ""
     request: str = ""
@@ -35,9 +35,9 @@ class Granted:
 
 @dataclass(frozen=True, kw_only=True)
 class Requester:
-    """A relation that asks for a database. `name` and `model` come from Juju. The other texts are those of `Record`.
+    """A relation that requests a database. `name` and `model` come from Juju. See `Record` for the other strings.
 
-    `model` is "" for the controllers' own, so that an application finds its data after a restore in a new model.
+    `model` is "" for the controllers' own model, so that an application finds its data after a restore in a new model.
     """
 
     relation: int
@@ -51,6 +51,7 @@ class Requester:
 
     @property
     def current(self) -> str:
+        """The name of the relation's current database, or "" if it has none."""
         return self.granted.database
 
     @property
@@ -59,10 +60,11 @@ class Requester:
 
     @property
     def title(self) -> str:
+        """The application's name as shown in messages."""
         return f"{self.name} (which calls itself {self.application})" if self.model else self.name
 
     def record(self, database: str, shared_by: Collection[str] = ()) -> Record:
-        """Return the record of a database that this relation has. A shared database stays shared."""
+        """Return the record that assigns `database` to this relation. A shared database stays shared."""
         return Record(
             name=database,
             owner=self.owner,
@@ -77,21 +79,21 @@ class Requester:
 
 @dataclass(frozen=True)
 class Duplicate:
-    """Another relation of the same application has asked for this name, and has the database."""
+    """Another relation of the same application has requested this name and already has the database."""
 
     database: str
 
 
 @dataclass(frozen=True)
 class Uncertain:
-    """These databases may be the application's, the likeliest first."""
+    """The application may own one of these databases, which are sorted with the most likely first."""
 
     databases: tuple[str, ...]
 
 
 @dataclass(frozen=True)
 class Missing:
-    """The application had this database, or may have had it, before a restore or a new cluster took it away."""
+    """The application had, or may have had, a database that was lost in a restore or with the previous cluster."""
 
     database: str
 
@@ -100,18 +102,21 @@ Decision = Record | Duplicate | Uncertain | Missing
 
 
 def parse(bag: Mapping[str, str], *, relation: int, name: str, model: str, granted: Granted) -> Requester:
-    """Return what an application's databag asks for. The library of 0.5.0 sends only `database`, with its own name."""
-    request = _claim(bag.get("database", ""))
-    claimed_name = _claim(bag.get("application", "")) or request
-    shown_id = bag.get("application-id", "")
+    """Parse the request in an application's databag.
+
+    The 0.5.0 library sends only `database`, which it sets to the application's name.
+    """
+    request = _sanitize_claim(bag.get("database", ""))
+    claimed_name = _sanitize_claim(bag.get("application", "")) or request
+    claimed_id = bag.get("application-id", "")
     return Requester(
         relation=relation,
         name=name,
         model=model,
         request=request,
         application=claimed_name if model else name,
-        charm=_claim(bag.get("charm", "")),
-        identity=_digest(shown_id) if shown_id else "",
+        charm=_sanitize_claim(bag.get("charm", "")),
+        identity=_digest(claimed_id) if claimed_id else "",
         granted=granted,
     )
 
@@ -123,21 +128,21 @@ def decide(
     going: Collection[str] = (),
     missing: Collection[Record] = (),
 ) -> dict[int, Decision]:
-    """Return a decision for each relation's id. A `Record` is the one that its database must have, and may be new.
+    """Return a decision for each relation id. A `Record` is the desired record of its database, which may be new.
 
-    `busy` are the databases of relations that cannot be read now, and `going` those of applications that are leaving.
-    `missing` comes from `find_missing`.
+    `busy` contains the databases of relations that cannot be read now, and `going` those of applications that are
+    leaving. `missing` is the result of `find_missing`.
     """
     table = _Table(records, busy, going, missing)
     decisions: dict[int, Decision] = {}
-    # Of two names, the application's own gets the plain `app-APPLICATION`.
-    ordered = sorted(requesters, key=lambda each: (each.request != each.application, each.relation))
+    # If an application makes several requests, the one for its own name gets the plain `app-APPLICATION`.
+    ordered = sorted(requesters, key=lambda requester: (requester.request != requester.application, requester.relation))
     keepers = [requester for requester in ordered if table.may_keep(requester)]
     for requester in keepers:
         is_shared = any(other.current == requester.current for other in keepers if other != requester)
         decisions[requester.relation] = table.keep(requester, is_shared=is_shared)
     table.reserve_missing(ordered)
-    # All certain owners come first, so that their databases raise no doubt about the others.
+    # Match the definite owners first, so that their databases aren't considered as candidates for the other requesters.
     for step in (table.find, table.find_or_create):
         for requester in ordered:
             if requester.relation not in decisions and (decision := step(requester)) is not None:
@@ -147,42 +152,45 @@ def decide(
 
 
 def hand_over(records: Iterable[Record], requester: Requester, target: Record, *, is_new: bool) -> list[Change]:
-    """Return the changes that give `target` to the requester, the last of which is that of `target`.
+    """Return the record changes that give `target` to the requester. The change to `target` comes last.
 
-    The database that the requester had loses its owner. All relations that shared it move to `target`, unless that is
-    new and empty: then those with other requests stay.
+    The requester's previous database loses its owner, and all relations that shared it move to `target`. However, if
+    `target` is new and empty, relations with other requests stay with the previous database.
     """
     changes = []
     shared_by = set(target.shared_by)
     for record in records:
         requests = record.requests or (requester.application,)
         is_own = is_same_application(record, requester) and requester.request in requests
-        is_kept = (record.name, record.owner) == (requester.current, requester.owner)
-        if record.name == target.name or not (is_own or is_kept):
+        is_current = (record.name, record.owner) == (requester.current, requester.owner)
+        if record.name == target.name or not (is_own or is_current):
             continue
         staying = tuple(request for request in record.shared_by if request != requester.request)
         if is_new and staying:
-            after = msgspec.structs.replace(record, request=staying[0], shared_by=staying)
+            updated = msgspec.structs.replace(record, request=staying[0], shared_by=staying)
         else:
             shared_by.update(record.shared_by)
-            after = record.abandoned(target.name, requester.application)
-        changes.append(Change(record, after))
+            updated = record.abandoned(target.name, requester.application)
+        changes.append(Change(record, updated))
     return [*changes, Change(target, requester.record(target.name, shared_by))]
 
 
 def find_missing(remembered: Iterable[Record], records: Collection[Record]) -> list[Record]:
-    """Return the earlier records for whose owner and requests the cluster has no database now."""
+    """Return the remembered records whose owner no longer has a database for each of their requests."""
     missing = []
-    for earlier in remembered:
-        owned = [record for record in records if _has_same_owner(record, earlier)]
-        served = {request for record in owned for request in record.requests or (record.known_as,)}
-        if not owned or not served.issuperset(earlier.requests):
-            missing.append(earlier)
+    for past_record in remembered:
+        owned = [record for record in records if _has_same_owner(record, past_record)]
+        served_requests = {request for record in owned for request in record.requests or (record.known_as,)}
+        if not owned or not served_requests.issuperset(past_record.requests):
+            missing.append(past_record)
     return missing
 
 
 def remember(missing: Iterable[Record], records: Collection[Record]) -> list[Record]:
-    """Return what `find_missing` needs next time. `missing` is from before a change, and `records` from after it."""
+    """Return the records to pass to `find_missing` next time.
+
+    `missing` is from before a change, and `records` from after it.
+    """
     owned = sorted((record for record in records if record.owner), key=lambda record: record.name)
     return [*owned, *find_missing(missing, owned)]
 
@@ -203,7 +211,7 @@ def is_same_application(record: Record, requester: Requester) -> bool:
 
 
 def new_name(requester: Requester, taken: Collection[str]) -> str:
-    """Return `app-APPLICATION` if Juju vouches for that name and it is free. Otherwise add a dot and a digest."""
+    """Return `app-APPLICATION` if Juju guarantees that name and it is free. Otherwise, append a dot and a digest."""
     name = PREFIX + requester.application
     if not requester.model and _PLAIN_NAME.fullmatch(name) and name not in taken:
         return name
@@ -213,12 +221,12 @@ def new_name(requester: Requester, taken: Collection[str]) -> str:
 
 
 def stem(name: str) -> str:
-    """Return the readable part of a database's name, which leaves room for a dot and 16 characters."""
+    """Return the readable part of a database name, shortened to leave room for a dot and 16 characters."""
     return re.sub(r"[^a-z0-9]+", "-", name.partition(".")[0].lower())[:_MAX_STEM_CHARACTERS]
 
 
 class _Table:
-    """The records while `decide` gives them away."""
+    """The working copy of the records that `decide` updates as it assigns databases."""
 
     def __init__(
         self, records: Iterable[Record], busy: Collection[str], going: Collection[str], missing: Collection[Record]
@@ -232,7 +240,10 @@ class _Table:
         return self._records[record.name]
 
     def may_keep(self, requester: Requester) -> bool:
-        """Return False if a hand-over or a restore has put another's data, or another request's, under the name."""
+        """Return whether the requester may keep its current database.
+
+        It may not if, after a hand-over or a restore, that name holds the data of another owner or another request.
+        """
         record = self._records.get(requester.current)
         if record is None or record.owner != requester.owner:
             return False
@@ -240,84 +251,90 @@ class _Table:
         # The databag of an application that is being removed may read as empty.
         if not requester.request:
             return True
-        if any(requester.request in other.requests for other in self._owned(requester) if other != record):
+        if any(requester.request in other.requests for other in self._find_owned(requester) if other != record):
             return False
         is_same_charm = record.charm == granted.charm or is_same_application(record, requester)
         is_same_request = not record.requests or not {granted.request, requester.request}.isdisjoint(record.requests)
         return is_same_charm and is_same_request
 
     def keep(self, requester: Requester, *, is_shared: bool) -> Record:
-        """Let a relation keep its database, even if it asks for a new name now. The record follows that name."""
+        """Let a relation keep its database even if it now requests a different name, and record the new name."""
         record = self._records[requester.current]
         if not requester.request:
-            return self._give(record)
+            return self._assign(record)
         shared_by = (*record.requests, requester.request) if is_shared else record.shared_by
-        return self._give(requester.record(record.name, shared_by))
+        return self._assign(requester.record(record.name, shared_by))
 
     def reserve_missing(self, requesters: Collection[Requester]) -> None:
-        """Count a missing database as in use while its owner waits for it, so that it raises no doubt about others."""
+        """Mark a missing database as in use while its owner waits for it, so that it doesn't block others."""
         for record in self._missing:
             if record.name not in self._records and any(_has_lost(requester, record) for requester in requesters):
                 self._in_use.add(record.name)
 
     def find(self, requester: Requester) -> Record | Duplicate | None:
-        """Return the application's database for this name. One that 0.5.0 has created is for the application's own."""
-        owned = self._owned(requester)
-        found = [record for record in owned if requester.request in record.requests]
+        """Return the application's existing database for this request, if any.
+
+        A database created by 0.5.0 has no recorded request, and matches a request for the application's own name.
+        """
+        owned = self._find_owned(requester)
+        matches = [record for record in owned if requester.request in record.requests]
         if requester.request == requester.application:
-            found += [record for record in owned if not record.requests]
-        if not found:
+            matches += [record for record in owned if not record.requests]
+        if not matches:
             return None
-        record = found[0]
+        record = matches[0]
         if record.name in self._in_use and not (record.shared_by and record.owner == requester.owner):
             return Duplicate(record.name)
-        return self._give(requester.record(record.name, record.shared_by))
+        return self._assign(requester.record(record.name, record.shared_by))
 
     def find_or_create(self, requester: Requester) -> Decision:
-        if (found := self.find(requester)) is not None:
-            return found
-        lost = [requester.current] if requester.current else []
-        lost += [record.name for record in self._missing if _has_lost(requester, record)]
-        had = lost + [record.name for record in self._missing if self._may_be_owner(record, requester)]
-        doubts = [
+        """Return the requester's database, or a new one unless the requester may own an existing or a missing one."""
+        if (decision := self.find(requester)) is not None:
+            return decision
+        lost_names = [requester.current] if requester.current else []
+        lost_names += [record.name for record in self._missing if _has_lost(requester, record)]
+        past_names = lost_names + [record.name for record in self._missing if self._may_be_owner(record, requester)]
+        candidates = [
             record
             for record in self._records.values()
-            if (self._may_be_owner(record, requester) and (not lost or _fits_request(record, requester)))
-            or (record.name in had and record.is_whole and record.name not in self._in_use)
+            if (self._may_be_owner(record, requester) and (not lost_names or _fits_request(record, requester)))
+            or (record.name in past_names and record.is_whole and record.name not in self._in_use)
         ]
-        if doubts:
-            doubts.sort(key=lambda record: _likelihood(record, requester), reverse=True)
-            return Uncertain(tuple(record.name for record in doubts))
-        if had:
-            return Missing(had[0])
+        if candidates:
+            candidates.sort(key=lambda record: _likelihood(record, requester), reverse=True)
+            return Uncertain(tuple(record.name for record in candidates))
+        if past_names:
+            return Missing(past_names[0])
         taken = {*self._records, *(record.name for record in self._missing)}
-        return self._give(requester.record(new_name(requester, taken)))
+        return self._assign(requester.record(new_name(requester, taken)))
 
     def _may_be_owner(self, record: Record, requester: Requester) -> bool:
-        """Return whether the requester may be the owner after a new name, a new deployment or a move."""
+        """Return whether the requester may be the owner after being renamed, redeployed or moved."""
         if record.state in ("dropping", "dropped"):
             return False
         if is_same_application(record, requester):
             return not record.requests
-        is_namesake = record.known_as == requester.application
+        is_same_name = record.known_as == requester.application
         if not record.owner:
-            # A worker's database is unrecorded too, so its owner counts as unknown only under a name of ours.
-            is_ours = record.state != "unrecorded" or record.name.startswith(f"{PREFIX}remote-")
-            is_unknown = is_ours and not record.known_as
-            return is_namesake or is_unknown or stem(record.name) == stem(PREFIX + requester.application)
+            # A worker's database is also unrecorded, so assume an unknown owner only for a name that the charm
+            # generates.
+            is_charm_database = record.state != "unrecorded" or record.name.startswith(f"{PREFIX}remote-")
+            is_unknown = is_charm_database and not record.known_as
+            return is_same_name or is_unknown or stem(record.name) == stem(PREFIX + requester.application)
         is_same_model = record.model == requester.model
         is_same_request = requester.request in record.requests
         if record.name in self._in_use and record.name not in self._going:
-            # Names are unique within a model, so Juju still lists a relation that the requester has replaced.
-            return is_same_model and is_namesake and is_same_request
-        is_same_charm = record.charm == requester.charm != ""  # The library of 0.5.0 does not name its charm.
-        is_alike = is_same_charm or is_same_request or not record.known_as  # An unknown application can be any.
-        return is_namesake or (is_same_model and is_alike)
+            # Names are unique within a model, so a match means that Juju still lists a relation that the requester has
+            # replaced.
+            return is_same_model and is_same_name and is_same_request
+        is_same_charm = record.charm == requester.charm != ""  # The 0.5.0 library sends no charm name.
+        is_similar = is_same_charm or is_same_request or not record.known_as  # An unknown owner could be anyone.
+        return is_same_name or (is_same_model and is_similar)
 
-    def _owned(self, requester: Requester) -> list[Record]:
+    def _find_owned(self, requester: Requester) -> list[Record]:
         return [record for record in self._records.values() if is_same_application(record, requester)]
 
-    def _give(self, record: Record) -> Record:
+    def _assign(self, record: Record) -> Record:
         self._records[record.name] = record
         self._in_use.add(record.name)
         return record
@@ -329,7 +346,7 @@ def _has_lost(requester: Requester, missing: Record) -> bool:
 
 
 def _is_same_request(record: Record, requester: Requester) -> bool:
-    """The default request is the application's name, so two defaults count as the same request."""
+    """Return whether the requests match. Two defaults (the application's name) match even if the names differ."""
     was_default = not record.requests or record.known_as in record.requests
     return (was_default and requester.request == requester.application) or requester.request in record.requests
 
@@ -339,12 +356,13 @@ def _fits_request(record: Record, requester: Requester) -> bool:
 
 
 def _likelihood(record: Record, requester: Requester) -> tuple[bool, ...]:
-    is_namesake = record.known_as == requester.application
-    return _is_same_request(record, requester), is_namesake, bool(record.owner), not record.successor, record.is_whole
+    """Return a sort key that is higher the more likely it is that this is the requester's database."""
+    is_same_name = record.known_as == requester.application
+    return _is_same_request(record, requester), is_same_name, bool(record.owner), not record.successor, record.is_whole
 
 
-def _claim(text: str) -> str:
-    """Return a consumer's text, short and printable. Different texts stay different."""
+def _sanitize_claim(text: str) -> str:
+    """Return a consumer's string in a short, printable form. Distinct inputs give distinct results."""
     short = plain(text, _MAX_CLAIM_CHARACTERS)
     return short if short == text else f"{short}{_digest(text)[:8]}"
 

@@ -1,4 +1,4 @@
-"""The records of the applications' databases in controllerd. Every function raises Failure."""
+"""Reads and updates controllerd's records of application databases. Every function may raise Failure."""
 
 from __future__ import annotations
 
@@ -16,34 +16,35 @@ def read() -> list[Record]:
 
 
 def read_missing() -> list[Record]:
-    """Return the records whose databases a restored backup lacked. A controllerd before 0.8.0 reports none."""
+    """Return the records of databases that were absent from a restored backup. Always empty before 0.8.0."""
     return control_client.get(paths.STATE_DIR, "/databases/records", dict[str, list[Record]]).get("missing", [])
 
 
 def create(wanted: Record) -> Record:
-    """Create the database for its owner unless it exists. Return the record of a new one, which has no details yet."""
+    """Create the database for its owner if it does not exist. Return a record with only the name and the owner."""
     request = {"name": wanted.name, "owner": wanted.owner}
-    answer = control_client.post(paths.STATE_DIR, "/databases/add-application", request, dict[str, str])
-    if answer["owner"] != wanted.owner:
+    response = control_client.post(paths.STATE_DIR, "/databases/add-application", request, dict[str, str])
+    if response["owner"] != wanted.owner:
         raise Failure(f"database {wanted.name} was assigned to another owner in the meantime")
     return Record(name=wanted.name, owner=wanted.owner)
 
 
 def update(changes: Sequence[Change]) -> None:
-    """Make all these changes, or none if a record has changed since it was read."""
+    """Apply these changes atomically. Nothing is changed if a record was modified after it was read."""
     control_client.post(paths.STATE_DIR, "/databases/records", {"changes": changes}, dict[str, None])
 
 
 def sizes() -> dict[str, int]:
+    """Return the size of each database in bytes, by name."""
     return control_client.get(paths.STATE_DIR, "/databases/sizes", dict[str, int])
 
 
 def restore(file: Path, database: str, name: str, confirm: str) -> Record:
-    """Copy the backup's `database` into the new database `name`. A second attempt would find that name taken."""
+    """Copy `database` from the backup into the new database `name`. Not idempotent: a retry finds the name taken."""
     request = {"file": str(file), "database": database, "name": name, "confirm": confirm}
     seconds = RESTORE_SECONDS + control_client.DATABASE_SECONDS
-    answer = control_client.ask(paths.STATE_DIR, "POST", "/databases/restore", request, seconds, changes=True)
-    return control_client.decoded(answer, Record)
+    response = control_client.ask(paths.STATE_DIR, "POST", "/databases/restore", request, seconds, changes=True)
+    return control_client.decoded(response, Record)
 
 
 def drop(record: Record) -> None:

@@ -1,7 +1,8 @@
-"""The leader unit's copy of the owners' records, in the peer relation.
+"""Keeps a copy of the database ownership records in the peer relation. The leader unit writes it.
 
-The cluster's own records go back in time with a restore, and a new cluster has none. This copy outlasts both. So it
-shows that an application had a database, even after its relation was removed. It makes it wait, and grants nothing.
+The cluster's own records are rolled back by a restore, and a new cluster has none. This copy survives both, so it shows
+that an application once had a database, even after its relation was removed. It can only make an application wait, and
+never grants access.
 """
 
 from __future__ import annotations
