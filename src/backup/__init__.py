@@ -1,1 +1,1 @@
-"""The charm's backups: made by an action or on schedule, kept in a folder of the unit and in an S3 bucket."""
+"""Creates backups on demand or on a schedule, and stores them on the unit and in an S3 bucket."""

@@ -1,4 +1,4 @@
-"""Makes, lists and fetches backups: in this unit's folder, and in the S3 bucket if the charm has one."""
+"""Creates, lists and fetches backups, in this unit's backup directory and in the S3 bucket if one is configured."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ _LOCK_SECONDS = 600
 
 @dataclass(frozen=True)
 class NewBackup:
-    """A new backup. `copy` is the URL of its copy in S3, "" without a bucket."""
+    """A backup that was just created. `copy` is the URL of its copy in S3, or "" if there is no bucket."""
 
     file: Path
     databases: int
@@ -47,22 +47,22 @@ class ListedBackup(msgspec.Struct, frozen=True):
 
 
 def make(unit: str, say: Callable[[str], None], *, keep: int = 0) -> NewBackup:
-    """Save all databases in a new file, and copy it to S3. Keep the outcome for the unit's status. Raises Failure.
+    """Back up all databases to a new file, copy it to S3, and record the outcome for the unit status. Raises Failure.
 
-    If `keep` is not 0, this is a scheduled backup. Then delete all scheduled backups except the newest `keep`.
+    A non-zero `keep` marks a scheduled backup, after which only the newest `keep` scheduled backups are kept.
     """
     try:
-        with _folder():
+        with _lock_directory():
             last_backup.remember(last_backup.UNFINISHED)
-            made = _make(unit, say, keep)
+            backup = _create_and_upload(unit, say, keep)
     except (Failure, OSError) as error:
         last_backup.remember(str(error))
         raise Failure(str(error)) from error
     last_backup.remember()
-    return made
+    return backup
 
 
-def _make(unit: str, say: Callable[[str], None], keep: int) -> NewBackup:
+def _create_and_upload(unit: str, log: Callable[[str], None], keep: int) -> NewBackup:
     status = control_socket.status(paths.STATE_DIR)
     if status is None or status.cluster is None:
         raise Failure(
@@ -71,45 +71,47 @@ def _make(unit: str, say: Callable[[str], None], keep: int) -> NewBackup:
     uuid = status.cluster.uuid
     now = datetime.datetime.now(datetime.UTC)
     file = paths.BACKUPS / names.new(now, uuid, unit, scheduled=keep > 0)
-    manifest = hactl_process.run(["backup"], [str(file)], say)
-    copy = ""
-    for name in names.expired(_sizes(), uuid, keep, file.name) if keep else ():
+    manifest = hactl_process.run(["backup"], [str(file)], log)
+    s3_url = ""
+    for name in names.expired(_local_sizes(), uuid, keep, file.name) if keep else ():
         (paths.BACKUPS / name).unlink(missing_ok=True)
     try:
-        with _bucket() as bucket:
+        with _open_bucket() as bucket:
             if bucket is not None:
                 bucket.put(file.name, file)
-                copy = bucket.url + file.name
+                s3_url = bucket.url + file.name
                 for name in names.expired(bucket.sizes(), uuid, keep, file.name) if keep else ():
                     bucket.delete(name)
                 bucket.abort_uploads(lambda name: names.is_abandoned(name, file.name))
     except Failure as error:
-        what = "an old copy could not be deleted from S3" if copy else "it could not be uploaded to S3"
-        raise Failure(f"{file} was created, but {what}: {error}") from error
+        problem = "an old copy could not be deleted from S3" if s3_url else "it could not be uploaded to S3"
+        raise Failure(f"{file} was created, but {problem}: {error}") from error
     due_times.made()
-    return NewBackup(file, len(manifest["databases"]), file.stat().st_size, copy)
+    return NewBackup(file, len(manifest["databases"]), file.stat().st_size, s3_url)
 
 
 def listed() -> tuple[list[ListedBackup], str]:
-    """Return all backups, the newest first, and why the S3 bucket could not be listed ("" if there was no error)."""
-    here = _sizes()
-    there = dict[str, int]()
+    """Return all backups, newest first, and the error from listing the S3 bucket ("" if there was none)."""
+    local = _local_sizes()
+    in_s3 = dict[str, int]()
     problem = ""
     try:
-        with _bucket() as bucket:
-            there = bucket.sizes() if bucket is not None else {}
+        with _open_bucket() as bucket:
+            in_s3 = bucket.sizes() if bucket is not None else {}
     except Failure as error:
         problem = str(error)
-    found = [
-        ListedBackup(name.text, name.made.isoformat(), (here | there)[name.text], name.text in here, name.text in there)
-        for text in sorted(here | there, reverse=True)
+    backups = [
+        ListedBackup(
+            name.text, name.made.isoformat(), (local | in_s3)[name.text], name.text in local, name.text in in_s3
+        )
+        for text in sorted(local | in_s3, reverse=True)
         if (name := names.parse(text))
     ]
-    return found, problem
+    return backups, problem
 
 
 def fetched(file: str) -> str:
-    """Return the path of the backup with this name. Fetch it from S3 if this unit does not have it. Raises Failure.
+    """Return the local path of the named backup, downloading it from S3 if necessary. Raises Failure.
 
     If `file` is not a backup's name (a path, for example), return it unchanged.
     """
@@ -118,7 +120,7 @@ def fetched(file: str) -> str:
     path = paths.BACKUPS / file
     if not path.exists() and paths.S3_ACCESS.exists():
         try:
-            with _folder(), _bucket() as bucket, files.replacing(path) as copy:
+            with _lock_directory(), _open_bucket() as bucket, files.replacing(path) as copy:
                 assert bucket is not None
                 bucket.get(file, copy.write)
         except (Failure, OSError) as error:
@@ -126,8 +128,8 @@ def fetched(file: str) -> str:
     return str(path)
 
 
-def _bucket() -> contextlib.AbstractContextManager[s3.Bucket | None]:
-    """Open the bucket whose settings the last hook has stored, if there is one. Raises Failure."""
+def _open_bucket() -> contextlib.AbstractContextManager[s3.Bucket | None]:
+    """Open the bucket with the settings stored by the last hook, if there are any. Raises Failure."""
     try:
         access = msgspec.json.decode(paths.S3_ACCESS.read_bytes(), type=Access)
     except FileNotFoundError:
@@ -142,19 +144,19 @@ def _bucket() -> contextlib.AbstractContextManager[s3.Bucket | None]:
 
 
 @contextlib.contextmanager
-def _folder() -> Iterator[None]:
-    """Lock the backups' folder, and delete what an interrupted backup or download has left there. Raises OSError."""
+def _lock_directory() -> Iterator[None]:
+    """Lock the backup directory, and delete the leftovers of an interrupted backup or download. Raises OSError."""
     import filelock
 
     paths.BACKUPS.mkdir(mode=0o700, parents=True, exist_ok=True)
     with filelock.FileLock(paths.BACKUPS / ".lock", timeout=_LOCK_SECONDS, mode=0o600):
-        for left in paths.BACKUPS.glob(".*"):
-            if left.name.startswith(".check-"):
-                shutil.rmtree(left)
-            elif names.parse(left.stem[1:]):
-                left.unlink()
+        for leftover in paths.BACKUPS.glob(".*"):
+            if leftover.name.startswith(".check-"):
+                shutil.rmtree(leftover)
+            elif names.parse(leftover.stem[1:]):
+                leftover.unlink()
         yield
 
 
-def _sizes() -> dict[str, int]:
+def _local_sizes() -> dict[str, int]:
     return {path.name: path.stat().st_size for path in paths.BACKUPS.glob("*.tar")}

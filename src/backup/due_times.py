@@ -1,4 +1,4 @@
-"""Keeps the times of this unit's backups for the metrics, so that Prometheus warns when a backup is overdue."""
+"""Records this unit's backup times for the metrics, so that Prometheus can alert when a backup is overdue."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ def sync(calendar: str) -> None:
 
 
 def made() -> None:
-    """Remember that a backup has succeeded now. The next backup is due at the next time of the schedule."""
+    """Record that a backup has just succeeded, and when the next one is due."""
     now = datetime.datetime.now(datetime.UTC)
     times = backup_times.read(paths.STATE_DIR)
     due = next_time(times.calendar, now)
@@ -34,6 +34,6 @@ def next_time(calendar: str, after: datetime.datetime) -> datetime.datetime | No
         return None
     if calendar == "hourly":
         return after.replace(minute=0, second=0, microsecond=0) + datetime.timedelta(hours=1)
-    clock = datetime.datetime.strptime(calendar, _DAILY).replace(tzinfo=datetime.UTC).timetz()
-    today = datetime.datetime.combine(after.date(), clock)
+    time_of_day = datetime.datetime.strptime(calendar, _DAILY).replace(tzinfo=datetime.UTC).timetz()
+    today = datetime.datetime.combine(after.date(), time_of_day)
     return today if today > after else today + datetime.timedelta(days=1)

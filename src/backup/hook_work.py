@@ -1,4 +1,4 @@
-"""The part of a hook that concerns backups."""
+"""Applies the backup settings during a hook."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ logger = logging.getLogger(__name__)
 
 
 def sync(charm: ops.CharmBase, s3_library: object, options: Options) -> str | None:
-    """Update the S3 keys and the schedule of backups. Return a note for the unit's status. Raises OSError."""
+    """Update the S3 credentials and the backup schedule. Return a note for the unit status. Raises OSError."""
     notes = [s3_relation.sync(charm, s3_library)]
     try:
         schedule.apply(options.backups, charm.charm_dir, charm.unit.name)

@@ -1,7 +1,7 @@
 """Stores the result of this unit's last backup, which the unit's status shows.
 
-Only the unit whose node leads the database makes the scheduled backup. The other units delete their own last result at
-that time, so their status no longer shows it (`backup.scheduled`).
+Only the unit whose node is the database leader makes the scheduled backup. At the same time, the other units delete
+their own last result, so that it disappears from their status (`backup.scheduled`).
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ UNFINISHED = "it has not finished"
 
 
 class LastBackup(msgspec.Struct, frozen=True):
-    """The time and result of this unit's last backup attempt. `problem` says why it failed, "" if it succeeded."""
+    """The time and result of this unit's last backup attempt. `problem` is the error, or "" on success."""
 
     at: datetime.datetime
     problem: str = ""
@@ -35,7 +35,7 @@ class LastBackup(msgspec.Struct, frozen=True):
 
 
 def remember(problem: str = "") -> None:
-    """Remember the result of a backup that has just ended. Ignore a full disk: the unit's status shows that anyway."""
+    """Record the result of a backup. Write errors are ignored, because the unit status reports a full disk anyway."""
     now = datetime.datetime.now(datetime.UTC)
     with contextlib.suppress(OSError):
         paths.BACKUPS.mkdir(mode=0o700, parents=True, exist_ok=True)
@@ -47,7 +47,7 @@ def forget() -> None:
 
 
 def note() -> str | None:
-    """Return the note for the unit's status, None if there is nothing to say."""
+    """Return the note for the unit status, or None if no result is stored."""
     try:
         return msgspec.json.decode((paths.BACKUPS / _FILE).read_bytes(), type=LastBackup).note
     except (OSError, msgspec.DecodeError):

@@ -1,6 +1,7 @@
-"""The file name of a backup says when it was made, of which cluster, by which unit, and whether on schedule. Pure.
+"""Builds and parses backup file names. Pure.
 
-So the names alone are enough to list backups, and to find those that are too old.
+A name encodes the creation time, the cluster, the unit, and whether the backup was scheduled, so backups can be listed
+and expired without being opened.
 """
 
 from __future__ import annotations
@@ -16,7 +17,7 @@ _TIME = "%Y%m%dT%H%M%SZ"
 
 @dataclass(frozen=True)
 class Name:
-    """What a file name says. `cluster` is the beginning of the cluster's uuid."""
+    """A parsed backup file name. `cluster` is a prefix of the cluster UUID."""
 
     text: str
     made: datetime.datetime
@@ -26,38 +27,40 @@ class Name:
 
 
 def new(made: datetime.datetime, cluster_uuid: str, unit: str, *, scheduled: bool) -> str:
-    """Return the name of a backup that this unit makes now."""
+    """Return the file name for a new backup."""
     number = unit.rpartition("/")[2]
-    return f"{made:{_TIME}}-{_begin(cluster_uuid)}-{number}{'-scheduled' if scheduled else ''}.tar"
+    return f"{made:{_TIME}}-{_uuid_prefix(cluster_uuid)}-{number}{'-scheduled' if scheduled else ''}.tar"
 
 
 def parse(text: str) -> Name | None:
-    """Return what this file name says; None if this is not the name of a backup."""
-    found = _NAME.fullmatch(text)
-    if found is None:
+    """Parse a backup file name. Return None if it is not one."""
+    match = _NAME.fullmatch(text)
+    if match is None:
         return None
     try:
-        made = datetime.datetime.strptime(found[1], _TIME).replace(tzinfo=datetime.UTC)
+        created_at = datetime.datetime.strptime(match[1], _TIME).replace(tzinfo=datetime.UTC)
     except ValueError:
         return None
-    return Name(text, made, found[2], int(found[3]), found[4] is not None)
+    return Name(text, created_at, match[2], int(match[3]), match[4] is not None)
 
 
 def expired(files: Iterable[str], cluster_uuid: str, keep: int, new: str) -> list[str]:
-    """Return this cluster's scheduled backups to delete, so that `keep` are left with `new`. Other files never expire.
+    """Return this cluster's scheduled backups to delete so that `keep` remain, including `new`.
 
-    Only backups before `new` count. So it stays although the clock was set back, and so does a later one that another
-    unit has put into the same bucket.
+    Other files never expire. Only backups older than `new` are considered, so `new` is kept even if the clock was set
+    back, as is any later backup that another unit has put in the same bucket.
     """
-    found = [
-        name for file in files if (name := parse(file)) and name.scheduled and name.cluster == _begin(cluster_uuid)
+    scheduled = [
+        name
+        for file in files
+        if (name := parse(file)) and name.scheduled and name.cluster == _uuid_prefix(cluster_uuid)
     ]
-    earlier = sorted((name.text for name in found if name.text < new), reverse=True)
+    earlier = sorted((name.text for name in scheduled if name.text < new), reverse=True)
     return sorted(earlier[keep - 1 :])
 
 
 def is_abandoned(upload: str, newest: str) -> bool:
-    """Return whether an unfinished upload is that of the unit that has just made `newest`, or over a day older."""
+    """Return whether an unfinished upload is from the same unit as `newest`, or is at least a day older."""
     old = parse(upload)
     new = parse(newest)
     if old is None or new is None:
@@ -65,5 +68,5 @@ def is_abandoned(upload: str, newest: str) -> bool:
     return (old.cluster, old.unit) == (new.cluster, new.unit) or (new.made - old.made).days > 0
 
 
-def _begin(cluster_uuid: str) -> str:
+def _uuid_prefix(cluster_uuid: str) -> str:
     return cluster_uuid.replace("-", "")[:8]

@@ -1,4 +1,4 @@
-"""Keeps the settings from the relation s3-credentials in a file that only root can read, and tries new ones out.
+"""Stores the settings from the s3-credentials relation in a root-only file, and tests them when they change.
 
 A scheduled backup needs this file, because it runs without Juju.
 """
@@ -22,12 +22,12 @@ from dbaccessor.support import files
 logger = logging.getLogger(__name__)
 
 ENDPOINT = "s3-credentials"
-# A bucket that has failed is tried again no sooner, because each attempt can delay a hook by seconds.
+# The minimum time before a failed bucket is tested again, because each attempt can delay a hook by seconds.
 RETRY_SECONDS = 60.0
 
 
 def requirer(charm: ops.CharmBase) -> Any:
-    """Return s3-integrator's library, which observes the relation; None without a relation. Call this once."""
+    """Return s3-integrator's requirer, which observes the relation, or None if there is no relation. Call this once."""
     if not charm.model.relations[ENDPOINT]:
         return None
     from object_storage import S3Requirer
@@ -40,29 +40,29 @@ def requirer(charm: ops.CharmBase) -> Any:
                 logger.warning("%s contains an invalid value: %s", ENDPOINT, type(error).__name__)
 
         def _on_secret_changed_event(self, _: ops.SecretChangedEvent) -> None:
-            """`sync` reads the secret."""
+            """Do nothing, because `sync` reads the secret."""
 
     return Requirer(charm, ENDPOINT)
 
 
 def sync(charm: ops.CharmBase, library: Any) -> str | None:
-    """Update the file. Return a note for the unit's status, None if there is no problem."""
+    """Update the settings file. Return a note for the unit status, or None if there is no problem."""
     relation = next(iter(charm.model.relations[ENDPOINT]), None)
-    verdict = paths.S3_ACCESS.with_name("s3-problem")
+    problem_file = paths.S3_ACCESS.with_name("s3-problem")
     if relation is None or library is None:
         forget()
         return None
     paths.S3_ACCESS.parent.mkdir(mode=0o755, parents=True, exist_ok=True)
     try:
-        # Not `get_storage_connection_info`: it turns a key such as 1e5 into a number.
+        # Avoid `get_storage_connection_info`, which converts a key such as 1e5 into a number.
         access = s3_settings.parse(library.fetch_relation_data([relation.id])[relation.id], os.environ)
     except (ValueError, ops.ModelError) as error:
         access = Access(problem=f"{relation.app.name}: {error}")
-    if files.replace(paths.S3_ACCESS, msgspec.json.encode(access)) or not verdict.exists():
-        files.replace(verdict, _try_out(access, charm.unit.name).encode())
-    elif verdict.read_text() and not 0 <= time.time() - verdict.stat().st_mtime < RETRY_SECONDS:
-        verdict.write_text(_try_out(access, charm.unit.name))
-    return f"cannot back up to S3: {problem}" if (problem := verdict.read_text()) else None
+    if files.replace(paths.S3_ACCESS, msgspec.json.encode(access)) or not problem_file.exists():
+        files.replace(problem_file, _try_out(access, charm.unit.name).encode())
+    elif problem_file.read_text() and not 0 <= time.time() - problem_file.stat().st_mtime < RETRY_SECONDS:
+        problem_file.write_text(_try_out(access, charm.unit.name))
+    return f"cannot back up to S3: {problem}" if (problem := problem_file.read_text()) else None
 
 
 def forget() -> None:
@@ -71,6 +71,7 @@ def forget() -> None:
 
 
 def _try_out(access: Access, unit: str) -> str:
+    """Test access to the bucket. Return the error message, or "" on success."""
     if access.problem:
         return access.problem
     from backup import s3

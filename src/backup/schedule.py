@@ -1,4 +1,4 @@
-"""Sets systemd's timer for scheduled backups as the charm's options say. The timer works without Juju."""
+"""Configures the systemd timer for scheduled backups from the charm's options. The timer works without Juju."""
 
 from __future__ import annotations
 
@@ -40,7 +40,7 @@ def apply(wanted: Backups | None, charm_dir: Path, unit: str) -> None:
 
 
 def remove() -> None:
-    """Remove the timer. A backup that is being made goes on."""
+    """Remove the timer. A backup in progress is not interrupted."""
     if not _path(TIMER).exists():
         return
     systemd.service_stop(TIMER)

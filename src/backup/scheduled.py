@@ -1,7 +1,7 @@
-"""Makes a scheduled backup: the program of ha-controller-backup.service. It does not need Juju.
+"""Makes a scheduled backup. This is the program that ha-controller-backup.service runs, and it does not need Juju.
 
-The timer starts it on all units at the same time. Only the unit whose node leads the database makes a backup.
-It then deletes the backups that `backup.names` calls expired.
+The timer starts it on all units at the same time. Only the unit whose node is the database leader makes a backup, and
+then deletes the expired ones (`backup.names.expired`).
 """
 
 from __future__ import annotations
@@ -15,14 +15,14 @@ from backup import archives, last_backup
 from controller.unit import hold
 from controller.unit.failure import Failure
 
-# How long each unit keeps checking whether its node leads. With a single check, every unit could miss a leadership that
-# is just moving. This way, two units may both make a backup, but at least one does.
+# How long each unit keeps checking whether its node is the leader. With a single check during a leadership change,
+# every unit could skip the backup. With polling, two units may both make one, but at least one does.
 POLL_SECONDS = 60.0
 _POLL_SECONDS = 1.0
 
 
 def leads(seconds: float) -> bool:
-    """Return whether this unit's node leads the database now, or at some moment within `seconds`.
+    """Return whether this unit's node is the database leader now, or becomes the leader within `seconds`.
 
     Raises Failure if there is no leader at the end.
     """
@@ -42,18 +42,18 @@ def leads(seconds: float) -> bool:
 
 
 def main(unit: str, keep: int) -> int:
-    """Make a backup if this unit's node leads the database. Return the exit code."""
+    """Make a backup if this unit's node is the database leader. Return the exit code."""
     try:
         if not leads(POLL_SECONDS):
             last_backup.forget()
             print("skipping the backup: another unit is making it, or controllerd was stopped on purpose")
             return 0
-        made = archives.make(unit, print, keep=keep)
+        saved = archives.make(unit, print, keep=keep)
     except Failure as error:
         last_backup.remember(str(error))
         print(f"backup failed: {error}", file=sys.stderr)
         return 1
-    print(f"{made.file}: {made.databases} databases, {made.size} bytes{made.copy and f'; copied to {made.copy}'}")
+    print(f"{saved.file}: {saved.databases} databases, {saved.size} bytes{saved.copy and f'; copied to {saved.copy}'}")
     return 0
 
 
