@@ -1,1 +1,1 @@
-"""Certificates: what the leader signs, where the authority's key is, and the files on each unit."""
+"""Manages TLS certificates: signing by the leader unit, the CA key, and the files on each unit."""

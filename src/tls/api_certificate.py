@@ -1,12 +1,12 @@
-"""The API's certificate from an outside authority: asks for it, renews it, and puts it where controllerd finds it.
+"""Requests and renews the API certificate from an external CA, and installs it for controllerd.
 
-While this certificate is missing or not valid, controllerd uses its own (`lib/controller/api/certificate.py`). So a
-problem here causes only a note in the unit's status.
+While this certificate is missing or invalid, controllerd uses its own (`lib/controller/api/certificate.py`), so a
+problem here only adds a note to the unit status.
 
 | file in `<state dir>/tls/` | what it holds |
 |---|---|
-| api-request.json | the key and the request that the authority has to answer |
-| api.pem | for controllerd: the certificate, its chain, the link to the cluster's authority, and the key |
+| api-request.json | the private key and the certificate signing request |
+| api.pem | for controllerd: the certificate, its chain, the link to the cluster's CA, and the key |
 """
 
 from __future__ import annotations
@@ -52,132 +52,137 @@ class Header(msgspec.Struct, frozen=True):
 def sync(
     charm: ops.CharmBase, pki: PublishedCertificates, node: Status | None, hostnames: Iterable[str] | None
 ) -> str | None:
-    """Update the request and the certificate. Return a note for the unit's status, None if there is no problem.
+    """Update the request and the certificate. Return a note for the unit status, or None if there is no problem.
 
-    `pki` must come from an earlier, successful hook. `node` is controllerd's status. `hostnames` is None while their
+    `pki` must come from an earlier, successful hook. `node` is controllerd's status. `hostnames` is None while that
     option is invalid. Raises OSError.
     """
     now = datetime.datetime.now(datetime.UTC)
-    folder = paths.STATE_DIR / DIRECTORY
+    directory = paths.STATE_DIR / DIRECTORY
     answers = tls_relation.read(charm)
     if answers is None:
         for name in (_REQUEST, _CERTIFICATE):
-            (folder / name).unlink(missing_ok=True)
+            (directory / name).unlink(missing_ok=True)
         return None
-    served = _head(folder)
-    names = _names(charm, node.api_addresses, hostnames) if node is not None and hostnames is not None else ()
-    asked = _asked(folder, names, served, now)
-    if asked is None:
+    installed = _read_header(directory)
+    names = _collect_names(charm, node.api_addresses, hostnames) if node is not None and hostnames is not None else ()
+    request = _ensure_request(directory, names, installed, now)
+    if request is None:
         return "the API is using its own certificate until controllerd reports the API addresses"
-    tls_relation.ask(charm, asked.request)
-    problem = _install(charm, answers, asked, pki, served, now)
+    tls_relation.ask(charm, request.request)
+    problem = _install(charm, answers, request, pki, installed, now)
     if not problem:
         return None
-    ends = _head(folder).ends
-    shown = (
-        f"the API certificate expires at {ends:%Y-%m-%d %H:%M} UTC"
-        if now < ends
+    expires_at = _read_header(directory).ends
+    summary = (
+        f"the API certificate expires at {expires_at:%Y-%m-%d %H:%M} UTC"
+        if now < expires_at
         else "the API is using its own certificate"
     )
-    return f"{shown}: {problem}"
+    return f"{summary}: {problem}"
 
 
-def _names(charm: ops.CharmBase, addresses: Iterable[str], hostnames: Iterable[str]) -> tuple[str, ...]:
-    """Return the addresses that clients dial: the API's own, and others that Juju knows, such as a floating address."""
-    own = set(addresses)
-    if own:
-        own.update(hostnames)
+def _collect_names(charm: ops.CharmBase, addresses: Iterable[str], hostnames: Iterable[str]) -> tuple[str, ...]:
+    """Return the names for the certificate, or none if the API has no addresses yet.
+
+    They are the API addresses, the configured hostnames, and Juju's ingress addresses, such as a floating IP.
+    """
+    names = set(addresses)
+    if names:
+        names.update(hostnames)
         try:
-            own |= {
+            names |= {
                 str(address) for address in charm.model.get_binding(tls_relation.ENDPOINT).network.ingress_addresses
             }
         except (ops.ModelError, ValueError) as error:  # ValueError: ops cannot parse an address in the reply.
             logger.info("cannot get addresses for the API certificate from Juju: %s", error)
-    return tuple(sorted(own))
+    return tuple(sorted(names))
 
 
-def _asked(folder: Path, names: tuple[str, ...], served: Header, now: datetime.datetime) -> Request | None:
-    """Return the request for the certificate. Create a new one if the names have changed, or if a renewal is due.
+def _ensure_request(
+    directory: Path, names: tuple[str, ...], installed: Header, now: datetime.datetime
+) -> Request | None:
+    """Return the certificate request, creating a new one if the names have changed or a renewal is due.
 
     If `names` is empty, keep the previous request.
     """
     try:
-        asked = msgspec.json.decode((folder / _REQUEST).read_bytes(), type=Request)
+        request = msgspec.json.decode((directory / _REQUEST).read_bytes(), type=Request)
     except (FileNotFoundError, msgspec.DecodeError):
-        asked = None
-    is_spent = asked is not None and served.request == digest(asked.request) and now >= served.renew
-    if not names or (asked is not None and asked.names == names and not is_spent):
-        return asked
-    # Import it only here: it loads the cryptography package, which most hooks do not need.
+        request = None
+    is_renewal_due = request is not None and installed.request == digest(request.request) and now >= installed.renew
+    if not names or (request is not None and request.names == names and not is_renewal_due):
+        return request
+    # Imported lazily because it loads the cryptography package, which most hooks don't need.
     from controller.api import external_ca
 
-    asked = Request(names, *external_ca.request(names))
-    files.replace(folder / _REQUEST, msgspec.json.encode(asked))
+    request = Request(names, *external_ca.request(names))
+    files.replace(directory / _REQUEST, msgspec.json.encode(request))
     logger.info("requesting an API certificate for %s", ", ".join(names))
-    return asked
+    return request
 
 
 def _install(
     charm: ops.CharmBase,
     answers: Answers,
-    asked: Request,
+    request: Request,
     pki: PublishedCertificates,
-    served: Header,
+    installed: Header,
     now: datetime.datetime,
 ) -> str | None:
-    """Write api.pem if there is something new. Return why the certificate is not used, None if it is."""
-    folder = paths.STATE_DIR / DIRECTORY
-    see = f"see `juju status {answers.app}`"
+    """Write api.pem if it has changed. Return the reason why the certificate cannot be used, or None on success."""
+    directory = paths.STATE_DIR / DIRECTORY
+    hint = f"see `juju status {answers.app}`"
     if answers.problem:
-        return f"{answers.problem}; {see}"
-    signed = answers.to(asked.request)
+        return f"{answers.problem}; {hint}"
+    signed = answers.to(request.request)
     if signed is None or signed.revoked:
-        if served.request == digest(asked.request):
+        if installed.request == digest(request.request):
             logger.warning("%s has withdrawn the API certificate", answers.app)
-            (folder / _CERTIFICATE).unlink(missing_ok=True)
-        return f"{_why_none(answers, asked, signed)}; {see}"
+            (directory / _CERTIFICATE).unlink(missing_ok=True)
+        return f"{_explain_missing_certificate(answers, request, signed)}; {hint}"
     link = pki.links.get(digest(signed.certificate))
     authorities = (*signed.authorities, tls_relation.root(charm))
     source = digest("".join((signed.certificate, *authorities, link.certificate if link else "", *pki.chain)))
-    if served.source == source and now < served.ends:
+    if installed.source == source and now < installed.ends:
         return None
     from controller.api import external_ca
 
     try:
         chain = external_ca.chain(signed.certificate, authorities)
-        external_ca.check(chain, asked.key, now)
+        external_ca.check(chain, request.key, now)
     except external_ca.Unusable as error:
         if isinstance(error, external_ca.NoRoot) or (tls_relation.root(charm) and str(error) == "cannot be read"):
-            see = f"provide the root certificate as PEM: juju config {charm.app.name} {options.ROOT_CA}=@FILE"
-        return f"the certificate issued by {answers.app} {error}; {see}"
+            hint = f"provide the root certificate as PEM: juju config {charm.app.name} {options.ROOT_CA}=@FILE"
+        return f"the certificate issued by {answers.app} {error}; {hint}"
     if link is None:
         return f"the leader has not accepted the certificate from {answers.app} yet"
-    begins = chain.certificate.not_valid_before_utc
-    ends = chain.certificate.not_valid_after_utc
-    head = Header(source, digest(asked.request), ends - (ends - begins) / 3, ends)
-    text = "".join((chain.pem, link.certificate, *pki.chain, asked.key))
-    if why := external_ca.refusal(text, "".join(pki.trusted)):
+    valid_from = chain.certificate.not_valid_before_utc
+    valid_until = chain.certificate.not_valid_after_utc
+    header = Header(source, digest(request.request), valid_until - (valid_until - valid_from) / 3, valid_until)
+    text = "".join((chain.pem, link.certificate, *pki.chain, request.key))
+    if reason := external_ca.refusal(text, "".join(pki.trusted)):
         return (
             "python-libjuju and other clients that trust the cluster's CA would reject the certificate from"
-            f" {answers.app}: {why}; {see}"
+            f" {answers.app}: {reason}; {hint}"
         )
-    files.replace(folder / _CERTIFICATE, b"# " + msgspec.json.encode(head) + b"\n" + text.encode())
-    logger.info("the API is serving a certificate from %s, valid until %s", answers.app, ends.isoformat())
+    files.replace(directory / _CERTIFICATE, b"# " + msgspec.json.encode(header) + b"\n" + text.encode())
+    logger.info("the API is serving a certificate from %s, valid until %s", answers.app, valid_until.isoformat())
     return None
 
 
-def _why_none(answers: Answers, asked: Request, signed: Signed | None) -> str:
+def _explain_missing_certificate(answers: Answers, request: Request, signed: Signed | None) -> str:
     if signed is not None:
         return f"{answers.app} has revoked the previous certificate"
-    if refusal := answers.refusal(asked.request):
+    if refusal := answers.refusal(request.request):
         return f"{answers.app} refused to issue a certificate: {refusal}"
     return f"{answers.app} has not issued a certificate yet"
 
 
-def _head(folder: Path) -> Header:
-    """Return the first line of api.pem. If there is no such file, return a `Header` that belongs to no request."""
+def _read_header(directory: Path) -> Header:
+    """Parse the first line of api.pem. If that is missing or invalid, return a `Header` that matches no request."""
     try:
-        with (folder / _CERTIFICATE).open("rb") as file:
+        with (directory / _CERTIFICATE).open("rb") as file:
             return msgspec.json.decode(file.readline().removeprefix(b"# "), type=Header)
     except (FileNotFoundError, msgspec.DecodeError):
         return Header()

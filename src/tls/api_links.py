@@ -1,8 +1,8 @@
-"""Lets the leader link an outside authority, which issues the API's certificates, to the cluster's own authority.
+"""Cross-signs the external CA that issues the API certificates with the cluster's CA. Runs on the leader unit.
 
-Clients that dial an address know only the cluster's authority. A link is a certificate that the cluster's authority
-signs for the outside authority (`dbaccessor.network.tls.signing.link_to`). With the link, these clients also accept the
-outside authority's certificates. So a unit uses an outside certificate only after the leader has published its link.
+Clients that connect by address trust only the cluster's CA. A *link* is a certificate that the cluster's CA signs for
+the external CA (`dbaccessor.network.tls.signing.link_to`), which makes those clients accept the external CA's
+certificates too. A unit therefore uses an external certificate only after the leader has published its link.
 """
 
 from __future__ import annotations
@@ -19,17 +19,17 @@ logger = logging.getLogger(__name__)
 
 
 def add(charm: ops.CharmBase, pki: PublishedCertificates) -> PublishedCertificates:
-    """Return `pki` with a `Link` for each certificate in the relation, signed by the cluster's current authority."""
+    """Return `pki` with a `Link` for each certificate in the relation, signed by the cluster's current CA."""
     answers = tls_relation.read(charm)
     if answers is not None and answers.problem:
         return pki  # The units still serve the certificates that they have.
-    wanted = {digest(s.certificate): s for s in (answers.signed if answers is not None else ()) if not s.revoked}
-    links = {key: link for key, link in pki.links.items() if key in wanted}
-    due = wanted.keys() - {
+    external = {digest(s.certificate): s for s in (answers.signed if answers is not None else ()) if not s.revoked}
+    links = {key: link for key, link in pki.links.items() if key in external}
+    unlinked = external.keys() - {
         k for k, link in links.items() if link.authority == pki.authority and link.permits_intermediates
     }
-    if due:
-        # Import them only here: they load the cryptography package, which most hooks do not need.
+    if unlinked:
+        # Imported lazily because they load the cryptography package, which most hooks don't need.
         from controller.api import external_ca
         from dbaccessor.network.tls import signing
         from tls import certificate_secret
@@ -39,16 +39,16 @@ def add(charm: ops.CharmBase, pki: PublishedCertificates) -> PublishedCertificat
         except certificate_secret.Refused as error:
             logger.warning("leader: cannot cross-sign the CA of the API certificates: %s", error)
             authority = None
-        # Sign only with the authority that `pki` names. If the secret still has an older one, the next hook signs.
+        # Sign only with the CA that `pki` names. If the secret still holds an older one, leave it to the next hook.
         if authority is not None and authority.id == pki.authority:
-            for key in due:
+            for key in unlinked:
                 try:
                     chain = external_ca.chain(
-                        wanted[key].certificate, (*wanted[key].authorities, tls_relation.root(charm))
+                        external[key].certificate, (*external[key].authorities, tls_relation.root(charm))
                     )
-                    signed = signing.link_to(authority, chain.root, chain.certificate, *chain.between)
+                    link_certificate = signing.link_to(authority, chain.root, chain.certificate, *chain.between)
                 except (ValueError, TypeError) as error:  # The unit that requested this certificate reports it.
                     logger.debug("leader: cannot cross-sign a CA: %s", error)
                     continue
-                links[key] = Link(signed, authority.id, permits_intermediates=True)
+                links[key] = Link(link_certificate, authority.id, permits_intermediates=True)
     return msgspec.structs.replace(pki, links=dict(sorted(links.items())))

@@ -26,7 +26,7 @@ _REQUEST = "request.pem"
 
 @dataclass(frozen=True)
 class Installed:
-    """The result of `install`. `uses` is the digest of the certificate in use, `waiting` says why the unit waits."""
+    """The result of `install`. `uses` is the digest of the certificate in use, and `waiting` is a status message."""
 
     uses: str = ""
     changed: bool = False
@@ -35,13 +35,13 @@ class Installed:
 
 def request(state_dir: Path) -> str:
     """Return this unit's certificate request, which changes only with the key. Create the key if it is missing."""
-    folder = state_dir / DIRECTORY
-    folder.mkdir(mode=0o700, parents=True, exist_ok=True)
-    key = _read(folder / KEY)
-    asked = _read(folder / _REQUEST)
-    # The first line of the request's file has a digest of the key. So most hooks need not parse the key or the request.
-    head, _, text = asked.partition("\n")
-    if key and head == _head(key):
+    directory = state_dir / DIRECTORY
+    directory.mkdir(mode=0o700, parents=True, exist_ok=True)
+    key = _read(directory / KEY)
+    request_file = _read(directory / _REQUEST)
+    # The request file starts with a digest of the key, so that most hooks need not parse the key or the request.
+    header, _, text = request_file.partition("\n")
+    if key and header == _request_header(key):
         return text
     from dbaccessor.network.tls import signing
 
@@ -49,11 +49,11 @@ def request(state_dir: Path) -> str:
         text = signing.request(key)
     except (ValueError, TypeError):
         if key:
-            logger.warning("%s does not contain a private key: generating a new one", folder / KEY)
+            logger.warning("%s does not contain a private key: generating a new one", directory / KEY)
         key = signing.new_key()
         text = signing.request(key)
-    files.replace(folder / KEY, key.encode())
-    files.replace(folder / _REQUEST, f"{_head(key)}\n{text}".encode())
+    files.replace(directory / KEY, key.encode())
+    files.replace(directory / _REQUEST, f"{_request_header(key)}\n{text}".encode())
     return text
 
 
@@ -64,33 +64,38 @@ def has_certificate(state_dir: Path) -> bool:
 def install(state_dir: Path, pki: PublishedCertificates, controller_id: str, now: datetime.datetime) -> Installed:
     """Write the certificate files from `pki`, which must come from an earlier, successful hook.
 
-    Keep the old files if the new ones do not fit together, or if the new certificate is not valid now. Otherwise the
-    unit would report an unusable certificate as in use, and the leader could retire the old authority that still works.
+    The old files are kept if the new ones are inconsistent, or if the new certificate is not currently valid.
+    Otherwise, the unit would report an unusable certificate as in use, and the leader could retire the old CA that
+    still works.
     """
-    folder = state_dir / DIRECTORY
-    here = certificates.digest(_first(_read(folder / "cert.pem"))) if has_certificate(state_dir) else ""
+    directory = state_dir / DIRECTORY
+    current_digest = (
+        certificates.digest(_first_certificate(_read(directory / "cert.pem"))) if has_certificate(state_dir) else ""
+    )
     issued = pki.issued.get(controller_id)
-    asked = _read(folder / _REQUEST).partition("\n")[2]
-    if issued is None or issued.request != certificates.digest(asked):
-        return Installed(here, waiting="" if here else "waiting for the leader to sign this unit's certificate")
-    # Write the authorities first: controllerd accepts cert.pem only if it already knows the signing authority.
-    wanted = {
+    own_request = _read(directory / _REQUEST).partition("\n")[2]
+    if issued is None or issued.request != certificates.digest(own_request):
+        return Installed(
+            current_digest, waiting="" if current_digest else "waiting for the leader to sign this unit's certificate"
+        )
+    # Write the CA certificates first, because controllerd accepts cert.pem only if it already knows the signing CA.
+    new_files = {
         "ca.pem": "".join(pki.trusted),
         "retired.pem": "".join(pki.retired),
         "cert.pem": issued.certificate + "".join(pki.chain),
     }
-    if all(_read(folder / name) == text for name, text in wanted.items()):
-        return Installed(here)
+    if all(_read(directory / name) == text for name, text in new_files.items()):
+        return Installed(current_digest)
     from dbaccessor.network.tls import cert_files
 
     try:
-        contents = {name: text.encode() for name, text in {**wanted, KEY: _read(folder / KEY)}.items()}
+        contents = {name: text.encode() for name, text in {**new_files, KEY: _read(directory / KEY)}.items()}
         cert_files.check(contents, controller_id).at(now)
     except cert_files.BadCredentials as error:
         logger.warning("cannot use the published certificate: %s", error)
-        return Installed(here, waiting=f"cannot use the published certificate: {error}")
-    for name, text in wanted.items():
-        files.replace(folder / name, text.encode())
+        return Installed(current_digest, waiting=f"cannot use the published certificate: {error}")
+    for name, text in new_files.items():
+        files.replace(directory / name, text.encode())
     logger.info("installed certificate %s, signed by CA %s", certificates.digest(issued.certificate), issued.authority)
     return Installed(certificates.digest(issued.certificate), changed=True)
 
@@ -102,11 +107,11 @@ def _read(path: Path) -> str:
         return ""
 
 
-def _first(text: str) -> str:
-    """Return the first certificate of several."""
+def _first_certificate(text: str) -> str:
+    """Return the first certificate in a PEM bundle."""
     end = "-----END CERTIFICATE-----\n"
     return text[: text.index(end) + len(end)] if end in text else ""
 
 
-def _head(key: str) -> str:
+def _request_header(key: str) -> str:
     return f"# for the key {sha256(key.encode()).hexdigest()}"

@@ -1,4 +1,4 @@
-"""Keeps the certificate authority's key in a Juju secret, for whichever unit is the leader."""
+"""Stores the CA key in a Juju secret, so that whichever unit is the leader can sign certificates."""
 
 from __future__ import annotations
 
@@ -21,11 +21,11 @@ LABEL = "certificate-authority"
 
 
 class Refused(Exception):
-    """Juju does not let this unit use the secret. The message has Juju's reason."""
+    """Juju denied this unit access to the secret. The message includes Juju's reason."""
 
 
 class Vault:
-    """The Juju secret with the authority's key. Any unit may have created it while that unit was the leader.
+    """The Juju secret that holds the CA key. It may have been created by any previous leader unit.
 
     Other units see new content only after this hook has succeeded.
     """
@@ -34,11 +34,11 @@ class Vault:
         self._model = model
 
     def authority(self) -> Authority | None:
-        """Return the authority in the secret, None if there is none. Raises Refused."""
+        """Return the CA from the secret, or None if there is none. Raises Refused."""
         try:
             return self._read()
         except ops.ModelError as error:
-            raise _refused(error) from error
+            raise _to_refused(error) from error
 
     def issue(
         self,
@@ -47,14 +47,14 @@ class Vault:
         departed: Collection[str],
         now: datetime.datetime,
     ) -> tuple[PublishedCertificates, list[str]]:
-        """Sign the certificates that are due, with the authority in the secret.
+        """Sign the certificates that are due, using the CA from the secret.
 
         Return the new `PublishedCertificates`, and the problems that prevented signing. Raises Refused.
         """
         try:
             return self._issue(pki, units, departed, now)
         except ops.ModelError as error:
-            raise _refused(error) from error
+            raise _to_refused(error) from error
 
     def _issue(
         self,
@@ -63,21 +63,21 @@ class Vault:
         departed: Collection[str],
         now: datetime.datetime,
     ) -> tuple[PublishedCertificates, list[str]]:
-        """As `issue`, but raises ops.ModelError if Juju refuses the secret."""
-        held = self._read()
-        if held is None and pki.authority:
+        """Implement `issue`. Raises ops.ModelError if Juju denies access to the secret."""
+        stored_authority = self._read()
+        if stored_authority is None and pki.authority:
             logger.warning("the secret of CA %s is missing: creating a new CA", pki.authority)
         try:
-            fresh, authority, problems = certificates.issue(pki, held, units, departed, now)
+            new_pki, authority, problems = certificates.issue(pki, stored_authority, units, departed, now)
         except signing.BadClock as error:
             return pki, [str(error)]
-        if authority != held:
+        if authority != stored_authority:
             logger.info("CA %s now signs the certificates", authority.id)
-            fresh = msgspec.structs.replace(fresh, secret=self._write(authority) or pki.secret)
-        return fresh, problems
+            new_pki = msgspec.structs.replace(new_pki, secret=self._write(authority) or pki.secret)
+        return new_pki, problems
 
     def _read(self) -> Authority | None:
-        """Return the authority in the secret, None if there is none. Raises ops.ModelError."""
+        """Return the CA from the secret, or None if there is none. Raises ops.ModelError."""
         try:
             secret = self._model.get_secret(label=LABEL)
             # Track the newest revision: Juju cannot remove an old revision, with its old key, while a unit tracks it.
@@ -90,7 +90,7 @@ class Vault:
             return None
 
     def _write(self, authority: Authority) -> str:
-        """Store this authority in the secret, and return the secret's id."""
+        """Store this CA in the secret, and return the secret's id."""
         if (secret := self._find()) is None:
             secret = self._model.app.add_secret(
                 authority.dump(), label=LABEL, description="The key that signs the controllers' certificates"
@@ -100,11 +100,11 @@ class Vault:
         return secret.get_info().id
 
     def _find(self) -> ops.Secret | None:
-        """Return the secret, even if it has no content; None if there is none. Raises ops.ModelError."""
+        """Return the secret even if it has no content, or None if it does not exist. Raises ops.ModelError."""
         with contextlib.suppress(ops.SecretNotFoundError):
             return self._model.get_secret(label=LABEL)
-        # `get_secret` reads the content. Juju 4.0.12 deletes the content of all secrets of a model when it removes the
-        # owner of any one. The secret itself remains, so its label cannot be used again.
+        # `get_secret` also fails if the content is gone, and Juju 4.0.12 deletes the content of all secrets in a model
+        # when it removes the owner of any one of them. The secret itself remains, so its label cannot be reused.
         secret = ops.Secret(self._model._backend, label=LABEL)
         try:
             secret.get_info()
@@ -113,7 +113,7 @@ class Vault:
         return secret
 
 
-def _refused(error: ops.ModelError) -> Refused:
+def _to_refused(error: ops.ModelError) -> Refused:
     reason = " ".join(str(error).split()) or "not found"
     return Refused(f"secret {LABEL}: {reason}; check its owner with `juju secrets`")
 
@@ -130,7 +130,7 @@ def track_newest_revision(event: ops.SecretChangedEvent) -> None:
 
 
 def forget_old_revision(event: ops.SecretRemoveEvent) -> None:
-    """Remove a revision of the secret that no unit tracks any more. It contains the key of a replaced authority.
+    """Remove a secret revision that no unit tracks any more, because it contains the key of a replaced CA.
 
     Only the leader may remove revisions. If this unit no longer leads, the revision stays.
     """

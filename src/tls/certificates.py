@@ -1,21 +1,21 @@
-"""Decides which certificates the leader publishes for the requests in the unit bags. Pure.
+"""Decides which certificates the leader unit publishes for the requests in the unit databags. Pure.
 
-The cluster has its own certificate authority. The authority's key is in a secret of the application
-(`src/tls/certificate_secret.py`). This module handles only `PublishedCertificates`, one public JSON value in the app
-bag. The rules are:
+The cluster has its own certificate authority (CA), whose key is in an application secret
+(`src/tls/certificate_secret.py`). This module handles only `PublishedCertificates`, a public JSON value in the
+application databag. The rules are:
 
-- The leader signs a request only for the unit whose own bag contains it. The certificate gets the controller id that
-  the app bag has for this unit. The name in the request does not count.
-- A certificate stays the same until its request or its authority changes, or until only a third of its validity is
-  left. So running a hook again changes no byte.
-- When a controller departs, a new authority takes over, to invalidate that controller's certificate. The leader knows
-  that this is due because the app bag still contains the certificate of the departed controller.
-- Both authorities are trusted until every unit has reported that it uses a certificate of the new one. Then the old
-  authority is retired. With a certificate of a retired authority, a removed controller can still connect, but only to
-  learn that it was removed (`lib/dbaccessor/network/tls/tls_contexts.py`).
+- The leader signs a request only for the unit whose databag contains it. The certificate is issued to that unit's
+  controller id in the application databag. The name in the request is ignored.
+- A certificate stays the same until its request or its CA changes, or only a third of its validity period is left.
+  Running a hook again therefore changes nothing.
+- When a controller departs, the CA is rotated to invalidate that controller's certificate. The leader knows that a
+  rotation is due because the application databag still contains the departed controller's certificate.
+- Both CAs are trusted until every unit reports that it uses a certificate from the new one. The old CA is then retired.
+  A removed controller can still connect with a certificate from a retired CA, but only to learn that it was removed
+  (`lib/dbaccessor/network/tls/tls_contexts.py`).
 
-Units use only certificates that a successful hook has published. If a hook creates an authority and then fails, Juju
-drops the authority's secret and the new certificates together.
+Units use only certificates that a successful hook has published. If a hook creates a CA and then fails, Juju discards
+both the CA's secret and the new certificates.
 """
 
 from __future__ import annotations
@@ -33,13 +33,12 @@ from dbaccessor.support import natural_order
 if TYPE_CHECKING:
     from dbaccessor.network.tls.signing import Authority
 
-# The maximum length of each list of authorities in `PublishedCertificates`. The lists grow: every departure brings a
-# new authority.
+# The maximum length of each list of CAs in `PublishedCertificates`. Every departure adds a new CA.
 MAX_AUTHORITIES = 8
 
 
 class Issued(msgspec.Struct, frozen=True):
-    """A certificate, with the digests of its request and authority, and the day from which it must be renewed."""
+    """A certificate, with the digests of its request and its CA, and the date on which renewal is due."""
 
     certificate: str
     request: str
@@ -48,21 +47,21 @@ class Issued(msgspec.Struct, frozen=True):
 
 
 class Link(msgspec.Struct, frozen=True):
-    """A certificate for an outside authority, signed by the cluster's authority. `authority` is the signer's digest."""
+    """An external CA's certificate, cross-signed by the cluster's CA. `authority` is the signer's digest."""
 
     certificate: str
     authority: str
-    permits_intermediates: bool = False  # An earlier version left their names out.
+    permits_intermediates: bool = False  # Links from an earlier version omitted the intermediates' names.
 
 
 class PublishedCertificates(msgspec.Struct, frozen=True):
-    """All that the leader publishes about certificates. The certificates are PEM texts.
+    """The certificate data that the leader unit publishes. All certificates are in PEM format.
 
-    - `trusted`: the trusted authorities, the current one first
-    - `chain`: certificates with which a controller that knows only an earlier authority can verify the current one
-    - `secret`: the id of the Juju secret with the authority's key, for operators
+    - `trusted`: the trusted CAs, with the current one first
+    - `chain`: certificates that let a controller that knows only an earlier CA verify the current one
+    - `secret`: the id of the Juju secret that holds the CA key, for operators
     - `issued`: the controllers' certificates, by controller id
-    - `links`: one `Link` for each API certificate from an outside authority, by its digest (`src/tls/api_links.py`)
+    - `links`: a `Link` for each API certificate from an external CA, by its digest (`src/tls/api_links.py`)
     """
 
     authority: str = ""
@@ -76,20 +75,20 @@ class PublishedCertificates(msgspec.Struct, frozen=True):
 
     @classmethod
     def parse(cls, text: str) -> PublishedCertificates:
-        """Return the certificates in a text that `dump` made; "" means none. Raises msgspec.DecodeError."""
+        """Parse the output of `dump`. An empty string means no certificates. Raises msgspec.DecodeError."""
         return msgspec.json.decode(text, type=cls) if text else cls()
 
     def dump(self) -> str:
         return msgspec.json.encode(self, order="sorted").decode() if self != PublishedCertificates() else ""
 
     def in_use(self, controller_id: str) -> tuple[object, ...]:
-        """Return everything that one controller must have on its disk according to these certificates."""
+        """Return the published values that this controller must have on its disk."""
         return (self.issued.get(controller_id), self.trusted, self.chain, self.retired, self.links)
 
 
 @dataclass(frozen=True)
 class CertificateRequest:
-    """What a unit bag says about certificates: the request, and the digest of the certificate in use."""
+    """The certificate fields of a unit databag: the request, and the digest of the certificate in use."""
 
     request: str
     uses: str = ""
@@ -101,9 +100,9 @@ def digest(text: str) -> str:
 
 
 def settle(pki: PublishedCertificates, units: Mapping[str, CertificateRequest | None]) -> PublishedCertificates:
-    """Retire the old authorities when all controllers report that they use a certificate of the current authority.
+    """Retire the old CAs once all controllers report that they use a certificate from the current CA.
 
-    `units` contains every controller that is not leaving, with None if the leader does not see its unit bag.
+    `units` contains every controller that is not leaving, with None if the leader cannot see its unit databag.
     """
     if len(pki.trusted) < 2:
         return pki
@@ -118,7 +117,7 @@ def settle(pki: PublishedCertificates, units: Mapping[str, CertificateRequest | 
 
 
 def against_rotation(pki: PublishedCertificates) -> str | None:
-    """Return why the certificate authority cannot be rotated now; None if it can."""
+    """Return the reason why the CA cannot be rotated now, or None if it can."""
     if not pki.authority:
         return "the cluster has no CA yet: wait for the first certificates to be issued"
     if len(pki.trusted) > 1:
@@ -130,7 +129,7 @@ def against_rotation(pki: PublishedCertificates) -> str | None:
 
 
 def expired(pki: PublishedCertificates) -> PublishedCertificates:
-    """Return a copy of `pki` in which the authority is due for renewal. Publishing it forces a rotation."""
+    """Return a copy of `pki` in which the CA is due for renewal. Publishing it forces a rotation."""
     return msgspec.structs.replace(pki, renew="")
 
 
@@ -140,10 +139,10 @@ def due(
     departed: Collection[str],
     now: datetime.datetime,
 ) -> list[str]:
-    """Return why the authority's key is needed now, one sentence for each reason; [] if it is not needed."""
+    """Return the reasons why the CA key is needed now, one sentence each. The list is empty if nothing is due."""
     today = now.date().isoformat()
-    lost = natural_order.sort(set(pki.issued) & set(departed))
-    reasons = [f"controller {i} departed with a valid certificate: rotating the CA" for i in lost]
+    departed_ids = natural_order.sort(set(pki.issued) & set(departed))
+    reasons = [f"controller {i} departed with a valid certificate: rotating the CA" for i in departed_ids]
     if pki.authority and today >= pki.renew:
         reasons.append("the CA expires soon: rotating it")
     for controller_id, applicant in units.items():
@@ -168,9 +167,9 @@ def issue(
 ) -> tuple[PublishedCertificates, Authority, list[str]]:
     """Sign the certificates that are missing or due for renewal.
 
-    Return what to publish, the signing authority (which may be new), and the reasons why requests were refused.
-    `authority` comes from the Juju secret, and is None if there is no secret. It takes precedence over a different
-    authority in `pki`. Raises signing.BadClock.
+    Return the certificates to publish, the signing CA (which may be new), and the reasons why any requests were
+    rejected. `authority` comes from the Juju secret, and is None if there is no secret. It takes precedence over a
+    different CA in `pki`. Raises signing.BadClock.
     """
     from dbaccessor.network.tls import signing
 
@@ -179,10 +178,10 @@ def issue(
         authority = signing.found(now, pki.trusted[0] if pki.trusted else "")
     elif set(pki.issued) & set(departed) or (authority.id == pki.authority and today >= pki.renew):
         authority = signing.succeed(authority, now, MAX_AUTHORITIES)
-    before = tuple(c for c in pki.trusted if c != authority.certificate)
+    older_cas = tuple(c for c in pki.trusted if c != authority.certificate)
     problems = []
     # Keep the certificates of controllers that are still leaving, although they are not in `units`. Once such a
-    # controller has departed, its entry here tells a later hook to replace the authority.
+    # controller has departed, its entry tells a later hook to rotate the CA.
     issued = {i: old for i, old in pki.issued.items() if i not in departed}
     for controller_id, applicant in units.items():
         old = issued.get(controller_id)
@@ -199,12 +198,12 @@ def issue(
         renew = (signing.ends(certificate) - signing.LEAF_RENEWAL).date().isoformat()
         issued[controller_id] = Issued(certificate, request, authority.id, renew)
     renew = (signing.ends(authority.certificate) - signing.AUTHORITY_RENEWAL).date().isoformat()
-    fresh = msgspec.structs.replace(
+    new_pki = msgspec.structs.replace(
         pki,
         authority=authority.id,
         renew=renew,
-        trusted=(authority.certificate, *before)[:MAX_AUTHORITIES],
+        trusted=(authority.certificate, *older_cas)[:MAX_AUTHORITIES],
         chain=authority.chain,
         issued=dict(sorted(issued.items())),
     )
-    return fresh, authority, problems
+    return new_pki, authority, problems

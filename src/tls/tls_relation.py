@@ -1,4 +1,4 @@
-"""The relation `certificates`: what this unit asks of an outside authority, and what that authority has answered.
+"""Sends this unit's request to an external CA over the `certificates` relation, and reads the responses.
 
 The interface is tls-certificates, version 1, which charms such as self-signed-certificates and vault offer. Its library
 takes as long to load as the rest of a hook, so this module implements the interface itself.
@@ -22,7 +22,7 @@ _REQUESTS = "certificate_signing_requests"
 
 
 class Signed(msgspec.Struct, frozen=True):
-    """A certificate, with the request that it answers and the certificates of its authorities. All are PEM texts."""
+    """An issued certificate, with its signing request and its CA certificates, all in PEM format."""
 
     certificate_signing_request: str
     certificate: str
@@ -46,7 +46,7 @@ class Refusal(msgspec.Struct, frozen=True):
 
 @dataclass(frozen=True)
 class Answers:
-    """All that the authority's application `app` has published. If its databag cannot be read, `problem` says why."""
+    """The responses published by `app`, the CA's application. If its databag is unreadable, `problem` is the error."""
 
     app: str
     signed: tuple[Signed, ...] = ()
@@ -54,19 +54,19 @@ class Answers:
     problem: str = ""
 
     def to(self, request: str) -> Signed | None:
-        """Return the certificate for this request, None if there is none."""
-        return next((s for s in self.signed if _same(s.certificate_signing_request, request)), None)
+        """Return the certificate for this request, or None if there is none."""
+        return next((s for s in self.signed if _is_same_pem(s.certificate_signing_request, request)), None)
 
     def refusal(self, request: str) -> str | None:
-        """Return why there is no certificate for this request, if the authority has said so, in its words."""
+        """Return the CA's reason for rejecting this request, or None if it has not given one."""
         return next(
-            (plain(r.error.message, MAX_REASON_CHARACTERS) for r in self.refusals if _same(r.csr, request)), None
+            (plain(r.error.message, MAX_REASON_CHARACTERS) for r in self.refusals if _is_same_pem(r.csr, request)), None
         )
 
 
 def read(charm: ops.CharmBase) -> Answers | None:
-    """Return what the authority has published, or None if there is no relation."""
-    relation = _relation(charm)
+    """Return the CA's responses, or None if there is no relation."""
+    relation = _find_relation(charm)
     if relation is None or relation.app is None:
         return None
     try:
@@ -76,12 +76,12 @@ def read(charm: ops.CharmBase) -> Answers | None:
 
 
 def root(charm: ops.CharmBase) -> str:
-    """Return the certificates that an operator has added to those of the authority."""
+    """Return the additional CA certificates that the operator has set in the `api-root-ca` option."""
     return str(charm.config.get(options.ROOT_CA, ""))
 
 
 def parse(app: str, bag: Mapping[str, str]) -> Answers:
-    """Return the answers in the databag of the application `app`. Pure."""
+    """Parse the responses in the application databag of `app`. Pure."""
     try:
         return Answers(
             app,
@@ -93,18 +93,18 @@ def parse(app: str, bag: Mapping[str, str]) -> Answers:
 
 
 def ask(charm: ops.CharmBase, request: str) -> None:
-    """Publish this unit's only request. The authority drops the certificates for earlier requests."""
-    if (relation := _relation(charm)) is None:
+    """Publish this unit's only request. The CA drops the certificates for earlier requests."""
+    if (relation := _find_relation(charm)) is None:
         return
-    wanted = json.dumps([{"certificate_signing_request": request.strip(), "ca": False}])
-    with contextlib.suppress(ops.ModelError):  # `read` reports a relation that Juju refuses.
-        if relation.data[charm.unit].get(_REQUESTS) != wanted:
-            relation.data[charm.unit][_REQUESTS] = wanted
+    requests_json = json.dumps([{"certificate_signing_request": request.strip(), "ca": False}])
+    with contextlib.suppress(ops.ModelError):  # `read` reports an inaccessible relation.
+        if relation.data[charm.unit].get(_REQUESTS) != requests_json:
+            relation.data[charm.unit][_REQUESTS] = requests_json
 
 
-def _relation(charm: ops.CharmBase) -> ops.Relation | None:
+def _find_relation(charm: ops.CharmBase) -> ops.Relation | None:
     return next(iter(charm.model.relations[ENDPOINT]), None)
 
 
-def _same(one: str, other: str) -> bool:
+def _is_same_pem(one: str, other: str) -> bool:
     return one.split() == other.split()
