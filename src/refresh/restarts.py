@@ -1,22 +1,23 @@
-"""Decides whether it is this unit's turn to restart its controllerd after a refresh of the charm. Pure.
+"""Decides whether it is this unit's turn to restart controllerd after a charm refresh. Pure.
 
-Juju refreshes all units at about the same time. If all controllers restarted at that time, there would be no quorum and
-no API until they are back, and a version that does not start would stop all of them. So the members restart one by one,
-in the order of their controller ids. Each unit publishes in its databag which code its controllerd runs.
+Juju refreshes all units at about the same time. If all controllers restarted together, there would be no quorum and no
+API until they were back, and a version that fails to start would take all of them down. The members therefore restart
+one at a time, in controller id order. Each unit publishes in its databag which code its controllerd is running.
 
-- It is a unit's turn when every member before it serves with the new code. If an earlier member has the new code but
-  does not serve with it yet, the unit waits without a limit: it loses nothing, because it serves with the old code. An
-  earlier member may report no new code, because its agent is down, its charm is older, or an operator keeps its
-  controllerd stopped. For such a member, the unit waits only until the deadline.
-- The operator can ask for a pause after the first unit, or after each (the option `pause-after-unit-refresh`). Then no
-  other unit restarts until the operator runs the action `resume-refresh`, whichever units are down, and for how long.
-- When its turn has come, the unit still waits until the cluster can do without its node. Three voters must answer
-  (fewer if fewer members answer), and the voters on other units must be a quorum. This wait, too, ends at the deadline.
-- A unit that is in no cluster does not wait.
-- If controllerd has not answered or has had no leader for `UNWELL_SECONDS`, the unit restarts it without waiting for
-  its turn, because a restart may help. If the operator has asked for pauses, only the first unit does that.
+- A unit's turn comes when every earlier member is serving with the new code. If an earlier member has the new code but
+  is not serving with it yet, the unit waits indefinitely, which is harmless because it keeps serving with the old code.
+  An earlier member may not report the new code at all, because its agent is down, its charm is older, or an operator
+  keeps its controllerd stopped. The unit waits for such a member only until the deadline.
+- The operator can request a pause after the first unit or after every unit (the `pause-after-unit-refresh` option). No
+  other unit then restarts until the operator runs the `resume-refresh` action, no matter which units are down or for
+  how long.
+- When its turn comes, the unit still waits until the cluster can spare its node. Three voters must be responding (fewer
+  if fewer members are), and the voters on other units must form a quorum. This wait also ends at the deadline.
+- A unit that is not in a cluster does not wait.
+- If controllerd has been unresponsive or leaderless for `UNWELL_SECONDS`, the unit restarts it out of turn, because a
+  restart may help. If the operator has requested pauses, only the first unit does this.
 
-This does not exclude every conflict: after the deadline or without a quorum, two units may restart at the same moment.
+Conflicts are still possible: after the deadline or without a quorum, two units may restart at the same time.
 """
 
 from __future__ import annotations
@@ -29,11 +30,11 @@ from db_cluster import UnitBag
 from dbaccessor.status import Cluster
 from dbaccessor.support import natural_order
 
-# How long a unit postpones its restart. The time counts from the refresh. It stops during a `Pause` or an unlimited
-# `Wait`, and then starts again from zero.
+# The longest that a unit postpones its restart, counted from the refresh. The timer stops during a `Pause` or an
+# unlimited `Wait`, and then restarts from zero.
 DEADLINE_SECONDS = 600.0
-# A controllerd that has not answered or has had no leader for this long is restarted out of turn. An election, or the
-# restart of another member, takes less time.
+# A controllerd that has been unresponsive or leaderless for this long is restarted out of turn. An election or another
+# member's restart takes less time.
 UNWELL_SECONDS = 10.0
 # How long one hook waits for the restart to become possible. This must exceed UNWELL_SECONDS, because each hook
 # counts those seconds from zero.
@@ -42,10 +43,10 @@ TIMEOUT_SECONDS = 15.0
 
 @dataclass(frozen=True)
 class View:
-    """The input of `decide`. `unwell_seconds` is how long controllerd has not answered or has had no leader.
+    """The input to `decide`. `unwell_seconds` is how long controllerd has been unresponsive or leaderless.
 
-    `peers` are the other units, except leaving ones. `pause` is the option `pause-after-unit-refresh`. `resumes` is
-    true during the action `resume-refresh`, and after it while a scheduled run delays the restart.
+    `peers` are the other units, except leaving ones. `pause` is the `pause-after-unit-refresh` option. `resumes` is
+    true during the `resume-refresh` action, and afterwards while a scheduled run delays the restart.
     """
 
     controller_id: str
@@ -59,7 +60,7 @@ class View:
 
     @property
     def expired(self) -> bool:
-        # A negative time means that the clock was changed. Then the time since the refresh is unknown: do not wait.
+        # A negative value means that the clock was changed. The time since the refresh is then unknown, so don't wait.
         return not 0 <= self.due_seconds < DEADLINE_SECONDS
 
 
@@ -95,14 +96,14 @@ def decide(view: View) -> Restart | Wait | Pause:
         return Restart("this unit is not in a cluster")
     earlier = _units_before_pause(view)
     if cluster is None or cluster.leader is None:
-        lacking = "no leader" if cluster is not None else "no response from controllerd"
+        symptom = "no leader" if cluster is not None else "no response from controllerd"
         if view.unwell_seconds >= UNWELL_SECONDS and not earlier:
-            return Restart(f"{lacking}, so a restart may help")
-        return Wait(lacking, soon=True)
+            return Restart(f"{symptom}, so a restart may help")
+        return Wait(symptom, soon=True)
     if not any(member.here for member in cluster.members):
         return Restart("this unit is not a member of the cluster")
-    if before := _before(view, cluster):
-        return before
+    if wait := _check_earlier_units(view, cluster):
+        return wait
     if earlier:
         return Pause(next((unit for unit in earlier[::-1] if view.peers[unit].serves_with == view.code), earlier[-1]))
     if problem := cluster.restart_problem():
@@ -115,12 +116,12 @@ def _units_before_pause(view: View) -> list[str]:
     was_resumed = view.pause == "first" and any(bag.resumed == view.code for bag in view.peers.values())
     if view.pause == "none" or view.resumes or was_resumed:
         return []
-    own = natural_order.key(view.controller_id)
+    own_rank = natural_order.key(view.controller_id)
     ranks = {unit: natural_order.key(bag.controller_id) for unit, bag in view.peers.items() if bag.controller_id}
-    return sorted((unit for unit, rank in ranks.items() if rank < own), key=ranks.__getitem__)
+    return sorted((unit for unit, rank in ranks.items() if rank < own_rank), key=ranks.__getitem__)
 
 
-def _before(view: View, cluster: Cluster) -> Wait | None:
+def _check_earlier_units(view: View, cluster: Cluster) -> Wait | None:
     """Return a `Wait` if another unit must restart before this one, otherwise None."""
     members = {member.controller_id for member in cluster.members}
     ranked = sorted(

@@ -25,11 +25,11 @@ POLL_SECONDS = 0.2
 
 
 def is_its_turn(unit: ops.Unit, facts: Facts, report: HookStatus, *, resumes: bool = False) -> bool:
-    """Return whether this hook may do the restart that is due. If the answer may soon change to yes, wait for that.
+    """Return whether this hook may perform the pending restart. Polls briefly if that may soon become true.
 
-    `resumes` says that an operator has permitted this restart, so the refresh does not pause before it.
+    `resumes` means that an operator has approved this restart, so the refresh does not pause before it.
 
-    A scheduled run delays the restart. controllerd requests a hook when it has ended, which checks the quorum again.
+    A scheduled run delays the restart. When the run ends, controllerd requests a hook, which checks the quorum again.
     """
     leaving = (facts.goal.dying if facts.goal else frozenset[str]()) | {
         name for i, name in facts.app.units.items() if i in facts.app.departed
@@ -44,18 +44,18 @@ def is_its_turn(unit: ops.Unit, facts: Facts, report: HookStatus, *, resumes: bo
         pause=facts.options.pause,
         resumes=resumes or facts.own.resumed == workload.installed_code(),
     )
-    begin = unwell_since = time.monotonic()
-    shown = ""
+    started_at = unwell_since = time.monotonic()
+    last_reason = ""
     while True:
         status = control_socket.status(paths.STATE_DIR)
-        clock = time.monotonic()
+        now = time.monotonic()
         if status is not None and status.cluster is not None and status.cluster.leader is not None:
-            unwell_since = clock
+            unwell_since = now
         if status is not None and workload.is_taken_back(status.code):
             logger.info("the refresh was rolled back before controllerd restarted")
             workload.settle()
             return False
-        match restarts.decide(dataclasses.replace(view, status=status, unwell_seconds=clock - unwell_since)):
+        match restarts.decide(dataclasses.replace(view, status=status, unwell_seconds=now - unwell_since)):
             case restarts.Restart(reason):
                 if resumes and facts.relation is not None:
                     facts.relation.data[unit][db_cluster.RESUMED] = view.code
@@ -63,27 +63,28 @@ def is_its_turn(unit: ops.Unit, facts: Facts, report: HookStatus, *, resumes: bo
                     logger.info("controllerd has already restarted and is running the new code")
                     workload.settle()
                     return False
-                if status is not None and (run := runs.drain(planned_stop.REFRESH_SECONDS)) is not None:
+                if status is not None and (drain_reason := runs.drain(planned_stop.REFRESH_SECONDS)) is not None:
                     if not view.expired:
-                        workload.stop_count()  # The run must not use up the time for which the quorum is protected.
-                    report.add(ops.WaitingStatus(f"restart pending: {run}"))
+                        # Waiting for the run must not use up the deadline that protects the quorum.
+                        workload.stop_count()
+                    report.add(ops.WaitingStatus(f"restart pending: {drain_reason}"))
                     return False
                 logger.info("restarting after a refresh: %s", reason)
                 return True
             case restarts.Pause(after):
                 workload.stop_count()
-                resume = f"juju run {unit.name} resume-refresh"
-                report.add(ops.BlockedStatus(f"restart pending: paused after {after}; to continue: {resume}"))
+                resume_command = f"juju run {unit.name} resume-refresh"
+                report.add(ops.BlockedStatus(f"restart pending: paused after {after}; to continue: {resume_command}"))
                 return False
             case restarts.Wait(reason, soon, unlimited):
                 if unlimited:
                     workload.stop_count()
                 else:
                     workload.start_count()
-                pending = ops.WaitingStatus(f"restart pending: {reason}")
-                if not soon or clock - begin >= restarts.TIMEOUT_SECONDS:
-                    report.add(pending)
+                pending_status = ops.WaitingStatus(f"restart pending: {reason}")
+                if not soon or now - started_at >= restarts.TIMEOUT_SECONDS:
+                    report.add(pending_status)
                     return False
-                if reason != shown:
-                    unit.status, shown = pending, reason  # Set the status now, because this hook may run for long.
+                if reason != last_reason:
+                    unit.status, last_reason = pending_status, reason  # Set it now, because this hook may take a while.
         time.sleep(POLL_SECONDS)

@@ -1,1 +1,1 @@
-"""Keeps the data when units are removed: until their replacements have joined, or in their storages."""
+"""Protects the data when units are removed, by waiting for their replacements or by reusing their storage volumes."""

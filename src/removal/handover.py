@@ -1,7 +1,7 @@
-"""Takes a removed unit's node out of the cluster, and keeps the hook running until the unit may go.
+"""Takes a leaving unit's node out of the cluster, and blocks the hook until the unit can safely be removed.
 
-The unit waits for its replacements (`replacements`), and while it may hold the last copy of the data (`last_copy`).
-A charm cannot refuse a removal. But Juju continues only when the hook has succeeded.
+The unit waits for its replacements (`replacements`), and for as long as it may hold the last copy of the data
+(`last_copy`). A charm cannot refuse a removal, but Juju proceeds only after the hook has succeeded.
 """
 
 from __future__ import annotations
@@ -26,70 +26,75 @@ from removal import last_copy, replacements
 
 logger = logging.getLogger(__name__)
 
-# Longer than a cloud needs for a new machine. After this time the hook fails, and Juju runs it again.
+# Longer than a cloud takes to provision a machine. After this, the hook fails and Juju retries it.
 DEADLINE_SECONDS = 1800.0
 POLL_SECONDS = 1.0
 
 
 class Unfinished(Exception):
-    """The unit must not go yet, so the hook has to fail. The message says why, and how to go on."""
+    """The unit must not be removed yet, so the hook has to fail. The message gives the reason and the remedy."""
 
 
 def leave(charm: ops.CharmBase, relation: ops.Relation | None, revive: Callable[[], None]) -> None:
-    """Return when the node has left the cluster, or when the unit may go without that. Raises Unfinished.
+    """Block until the node has left the cluster, or the unit can safely be removed anyway. Raises Unfinished.
 
     `relation` is the peer relation, or None to ask the model for it. `revive` starts controllerd if it is stopped.
     """
-    app = _app_bag(charm, relation)
+    app = _read_app_bag(charm, relation)
     deadline = time.monotonic() + DEADLINE_SECONDS
     replacement_wait = replacements.Wait(time.monotonic(), time.time())
     has_tried_switchover = False
     refusal = None
-    shown = None
+    last_status = None
     while True:
         revive()
-        view = _view(charm.unit.name, app, refusal)
+        view = _read_view(charm.unit.name, app, refusal)
         disk = hook_facts.identity()
-        is_free = not disk.cluster_uuid or disk.has_left
-        voting = None if is_free else replacement_wait.status(view, time.monotonic())
-        if voting is not None and not has_tried_switchover and (successor := replacements.successor(view)):
+        is_outside_cluster = not disk.cluster_uuid or disk.has_left
+        voting_status = None if is_outside_cluster else replacement_wait.status(view, time.monotonic())
+        if voting_status is not None and not has_tried_switchover and (successor := replacements.successor(view)):
             has_tried_switchover = True
             _switch_over(successor)
-        may_leave = voting is None and (is_free or last_copy.may_go(view) or last_copy.has_successor(view))
-        run = runs.drain() if may_leave else None
-        if may_leave and run is None:
+        may_leave = voting_status is None and (
+            is_outside_cluster or last_copy.may_go(view) or last_copy.has_successor(view)
+        )
+        drain_reason = runs.drain() if may_leave else None
+        if may_leave and drain_reason is None:
             has_left, refusal = control_socket.leave(paths.STATE_DIR)
             logger.info("this unit %s", refusal)
-            if has_left or is_free or last_copy.may_go(view := _view(charm.unit.name, app, refusal)):
+            if has_left or is_outside_cluster or last_copy.may_go(view := _read_view(charm.unit.name, app, refusal)):
                 return
         status = unit_status.one_line(
-            ops.MaintenanceStatus(f"will leave the cluster after {run}") if run else voting or last_copy.holding(view)
+            ops.MaintenanceStatus(f"will leave the cluster after {drain_reason}")
+            if drain_reason
+            else voting_status or last_copy.holding(view)
         )
-        if status != shown:
+        if status != last_status:
             logger.info("unit status: %s", status.message)
-            charm.unit.status = shown = status  # Juju shows this at once.
-        if run is None and voting is None and time.monotonic() >= deadline:  # controllerd ends the wait for a run.
+            charm.unit.status = last_status = status  # Juju shows this immediately.
+        # The deadline doesn't apply while waiting for a run or for replacements, which have their own time limits.
+        if drain_reason is None and voting_status is None and time.monotonic() >= deadline:
             raise Unfinished(f"{charm.unit.name} {status.message}")
         time.sleep(POLL_SECONDS)
 
 
 def _switch_over(successor: str) -> None:
-    """Hand the database over. A waiting unit gets no new grants or addresses, so it should not lead."""
+    """Transfer the database leadership. A waiting unit receives no new grants or addresses, so it should not lead."""
     try:
         logger.info("%s", control_client.switch_over(paths.STATE_DIR, successor))
     except Failure as error:
         logger.info("switchover failed, so this unit is still the database leader: %s", error)
 
 
-def _view(unit: str, app: db_cluster.AppBag, refusal: str | None) -> last_copy.View:
+def _read_view(unit: str, app: db_cluster.AppBag, refusal: str | None) -> last_copy.View:
     view = last_copy.View(unit, hook_facts.goal_state(), app, control_socket.status(paths.STATE_DIR), refusal)
     if hold.is_held(paths.STATE_DIR):
         return dataclasses.replace(view, held_on=os.environ.get("JUJU_MACHINE_ID", "N"))
     return view
 
 
-def _app_bag(charm: ops.CharmBase, relation: ops.Relation | None) -> db_cluster.AppBag:
-    """Return the app bag. If it cannot be read, return an empty one: then only controllerd can let the unit go."""
+def _read_app_bag(charm: ops.CharmBase, relation: ops.Relation | None) -> db_cluster.AppBag:
+    """Return the application databag. If it is unreadable, return an empty one, so that only controllerd decides."""
     try:
         relation = relation or charm.model.get_relation(db_cluster.ENDPOINT)
         return db_cluster.AppBag.parse(relation.data[charm.app] if relation else {})

@@ -1,11 +1,11 @@
-"""Decides whether a unit that is being removed may stop its controllerd, or may hold the last copy of the data. Pure.
+"""Decides whether a leaving unit may stop controllerd, or must wait because it may hold the last copy. Pure.
 
-A unit may go in three cases:
+A unit can safely be removed in three cases:
 
-- Its node has left the cluster. The remaining voters have committed that change, so they have all earlier writes too.
-- No unit stays, as after `juju remove-application`.
-- The voters of the leaving units are no quorum. Then each acknowledged write is also on a voter that stays. But a unit
-  waits if a voter that stays is down, and the cluster would lose its quorum.
+- Its node has left the cluster. The remaining voters have committed that change, so they also have all earlier writes.
+- No unit is staying, as after `juju remove-application`.
+- The voters on the leaving units don't form a quorum, so every acknowledged write is also on a voter that stays.
+  However, the unit waits if a staying voter is down and the cluster would lose its quorum.
 """
 
 from __future__ import annotations
@@ -29,11 +29,11 @@ from topology import Goal
 
 @dataclass(frozen=True)
 class View:
-    """What the leaving unit knows. `goal` is None if Juju does not answer, and `node` if controllerd does not.
+    """What the leaving unit knows. `goal` is None if goal-state fails, and `node` if controllerd doesn't respond.
 
-    `app` is from the beginning of the hook, because Juju shows a hook no later changes of a databag. `refusal` says
-    why the node's last attempt to leave has failed. `held_on` is the id of the unit's machine if an operator keeps
-    controllerd stopped.
+    `app` dates from the start of the hook, because a hook does not see later databag changes. `refusal` is the reason
+    why the node's last attempt to leave failed. `held_on` is the unit's machine id if an operator keeps controllerd
+    stopped.
     """
 
     unit: str
@@ -57,57 +57,57 @@ class View:
 
     @property
     def members(self) -> Sequence[Member]:
-        """The cluster's members; none if this node has no leader, because its list may then be outdated."""
+        """The cluster's members. Empty if this node has no leader, because its list may then be outdated."""
         cluster = self.node.cluster if self.node is not None else None
         return cluster.members if cluster is not None and cluster.leader is not None else ()
 
 
 def may_go(view: View) -> bool:
-    """Return whether the unit may go even if its node cannot leave the cluster."""
+    """Return whether the unit can safely be removed even if its node cannot leave the cluster."""
     if view.goal is None:
         return False
     if not view.staying or view.unit not in view.goal.named:
         return True
     if voters := [member for member in view.members if member.role == "voter"]:
-        # A silent voter does not count as a copy that leaves: the leader commits without it.
-        answering = [member.controller_id for member in voters if member.answers]
-        stay = [member for member in voters if member.controller_id in view.staying]
-        sound = [member for member in stay if member.answers and not member.problem]
-        if sound != stay and _is_no_quorum(sound, voters):
+        # An unresponsive voter doesn't count as a copy that is leaving, because the leader commits without it.
+        responding = [member.controller_id for member in voters if member.answers]
+        staying_voters = [member for member in voters if member.controller_id in view.staying]
+        healthy = [member for member in staying_voters if member.answers and not member.problem]
+        if healthy != staying_voters and _is_below_quorum(healthy, voters):
             return False
-        return bool(sound) and _is_no_quorum(set(answering) - view.staying, voters)
-    newest = DbState.parse(view.app.db_state)
-    return newest is not None and _is_no_quorum(set(newest.voters) - view.staying, newest.voters)
+        return bool(healthy) and _is_below_quorum(set(responding) - view.staying, voters)
+    db_state = DbState.parse(view.app.db_state)
+    return db_state is not None and _is_below_quorum(set(db_state.voters) - view.staying, db_state.voters)
 
 
 def has_successor(view: View) -> bool:
-    """Return whether a unit that stays is a member and answers. Before that, leaving would only cost a copy."""
+    """Return whether a staying unit is a responding member. Until then, leaving would only lose a copy of the data."""
     return any(member.answers and member.controller_id in view.staying for member in view.members)
 
 
 def holding(view: View) -> ops.StatusBase:
-    """Return the status of a unit that must not go yet: what it waits for, and how to go on."""
-    kind: type[ops.WaitingStatus | ops.BlockedStatus] = ops.BlockedStatus
+    """Return the status of a unit that must not be removed yet, with what it is waiting for and the remedy."""
+    status_class: type[ops.WaitingStatus | ops.BlockedStatus] = ops.BlockedStatus
     if view.goal is None:
-        kind = ops.WaitingStatus
+        status_class = ops.WaitingStatus
         reason = "Juju has not reported which units are staying"
     elif view.held_on is not None:
-        start = f"juju exec --machine {view.held_on} -- sudo rm {paths.STATE_DIR / hold.FILE_NAME}"
-        reason = f"controllerd was stopped on purpose; to start it: {start}"
+        start_command = f"juju exec --machine {view.held_on} -- sudo rm {paths.STATE_DIR / hold.FILE_NAME}"
+        reason = f"controllerd was stopped on purpose; to start it: {start_command}"
     elif view.node is None:
         reason = "controllerd does not answer: see `journalctl -u ha-controller`"
     elif not view.members:
         reason = "the cluster has no leader: start the other units' machines"
     elif has_successor(view):
-        kind = ops.WaitingStatus
+        status_class = ops.WaitingStatus
         reason = f"this unit {view.refusal or 'is leaving the cluster'}"
     else:
         units = ", ".join(natural_order.sort(view.goal.alive - {view.unit}))
-        kind = ops.WaitingStatus
+        status_class = ops.WaitingStatus
         reason = f"waiting for {units} to join; if that fails, add another unit"
-    give_up = f"to remove it anyway: juju remove-unit --force {view.unit}"
-    return kind(f"may hold the last copy of the data: {reason}; {give_up}")
+    force_hint = f"to remove it anyway: juju remove-unit --force {view.unit}"
+    return status_class(f"may hold the last copy of the data: {reason}; {force_hint}")
 
 
-def _is_no_quorum(some: Collection[object], voters: Collection[object]) -> bool:
-    return bool(voters) and len(some) < quorum(len(voters))
+def _is_below_quorum(subset: Collection[object], voters: Collection[object]) -> bool:
+    return bool(voters) and len(subset) < quorum(len(voters))

@@ -1,4 +1,4 @@
-"""Decides whether a voter that is being removed keeps its vote until new units can take it over. Reads no clock.
+"""Decides whether a leaving voter keeps its vote until new units can take over. The caller supplies the time.
 
 Juju starts removing a unit immediately, but takes minutes to provision a new one. Without this wait, `add-unit`
 followed by `remove-unit` would shrink the cluster in the meantime. All removed voters wait for all replacements, so
@@ -25,7 +25,7 @@ _MAX_LAG: Final = 1000
 
 
 class Wait:
-    """One removal hook's wait for the replacements. `now` is a monotonic time, and `wall_time` the same in UTC."""
+    """Tracks a removal hook's wait for replacements. `now` is monotonic, and `wall_time` is the same moment in UTC."""
 
     def __init__(self, now: float, wall_time: float) -> None:
         self._deadline = now + DEADLINE_SECONDS
@@ -37,7 +37,7 @@ class Wait:
     def status(self, view: View, now: float) -> ops.StatusBase | None:
         """Return the unit's status if it must keep voting, or None if it need not."""
         if view.goal is not None and view.members:
-            # Judge this only once, because a replacement also looks unhealthy while it receives a large snapshot.
+            # Check this only once, because a replacement also looks unhealthy while it receives a large snapshot.
             self._failed = failed_members(view) if self._failed is None else self._failed
             self._awaited = awaited_units(view, self._failed)
             self._leader_seen_at = now
@@ -60,7 +60,7 @@ def failed_members(view: View) -> frozenset[str]:
 
 
 def successor(view: View) -> str | None:
-    """If this node leads the database, return a healthy voter that stays. Otherwise return None."""
+    """Return the id of a healthy, staying voter if this node is the database leader, or else None."""
     if not any(member.here and member.leader for member in view.members):
         return None
     healthy = (member for member in view.members if member.role == "voter" and member.answers and not member.problem)
@@ -68,7 +68,7 @@ def successor(view: View) -> str | None:
 
 
 def awaited_units(view: View, failed: frozenset[str]) -> frozenset[str]:
-    """Return the new units for which this voter waits. There are none if three units that stay are ready to vote."""
+    """Return the new units that this voter is waiting for. There are none once three staying units can vote."""
     if not any(member.here and member.role == "voter" for member in view.members):
         return frozenset()
     members = {member.controller_id: member for member in view.members}
