@@ -1,1 +1,1 @@
-"""Which addresses this unit shares with its peers, and which ones agents dial."""
+"""Chooses the address that this unit shares with its peers, and the subnets that agents connect to."""

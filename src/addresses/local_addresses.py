@@ -1,4 +1,4 @@
-"""Marks the addresses from network-get that do not identify this machine. `controller.api.interfaces` judges them."""
+"""Flags the network-get addresses that don't identify this machine, using the rules in `controller.api.interfaces`."""
 
 from __future__ import annotations
 
@@ -22,19 +22,24 @@ class LocalAddresses:
 
     @classmethod
     def of(cls, found: Iterable[Interface]) -> LocalAddresses:
-        homes = {ip: i for i in found for ip in (*(str(address.ip) for address in i.addresses), *i.passing)}
+        """Classify the addresses of the given network interfaces."""
+        interface_by_ip = {ip: i for i in found for ip in (*(str(address.ip) for address in i.addresses), *i.passing)}
         return cls(
-            {ip: i.everywhere or "" for ip, i in homes.items()}, {ip: i.passing.get(ip, "") for ip, i in homes.items()}
+            {ip: i.everywhere or "" for ip, i in interface_by_ip.items()},
+            {ip: i.passing.get(ip, "") for ip, i in interface_by_ip.items()},
         )
 
     def mark(self, candidate: Candidate) -> Candidate:
-        """If the kernel does not know the address, go by the name of its interface."""
+        """Return the candidate with `everywhere` and `passing` filled in.
+
+        If the kernel does not know the address, decide by the interface name alone.
+        """
         everywhere = self.everywhere.get(candidate.address, Interface(candidate.interface, ()).everywhere)
         return replace(candidate, everywhere=everywhere or "", passing=self.passing.get(candidate.address, ""))
 
 
 def read() -> LocalAddresses:
-    """Ask the kernel. If that fails, the result is empty."""
+    """Read this machine's addresses from the kernel. On failure, return an empty result."""
     try:
         return LocalAddresses.of(interfaces.current(with_down=True))
     except OSError as error:

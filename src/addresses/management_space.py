@@ -1,10 +1,10 @@
-"""Finds this unit's subnets in the space `juju-mgmt-space`, from the addresses of the binding `management`.
+"""Finds this unit's subnets in the management space (the `juju-mgmt-space` option). Pure.
 
-Pure. The option names the space. The subnets are those of this unit's addresses on the binding, as network-get returns
-them. Nothing is guessed: if Juju does not answer, the unit adds no subnet, and its status says so.
+The option provides the name of the space. The subnets are those that network-get reports for the `management` binding.
+If network-get fails, the unit contributes no subnets and reports that in its status.
 
-A charm cannot ask Juju whether a space exists, or to which space an endpoint is bound. But if `management` was never
-bound, it has the same addresses as `db-cluster`. In that case, the application's status points this out.
+A charm cannot ask Juju whether a space exists, or which space an endpoint is bound to. However, if `management` was
+never bound, it has the same addresses as `db-cluster`, and the application status points that out.
 """
 
 from __future__ import annotations
@@ -18,18 +18,18 @@ from controller.api.scopes import Scope, scope_of
 OPTION = "juju-mgmt-space"
 BINDING = "management"
 
-# Other machines cannot dial addresses of these scopes, so agents never get such addresses.
-_NOT_FROM_AFAR = (Scope.LOCAL_MACHINE, Scope.LINK_LOCAL, Scope.UNKNOWN)
+# Addresses in these scopes are unreachable from other machines, so they are never given to agents.
+_UNREACHABLE_SCOPES = (Scope.LOCAL_MACHINE, Scope.LINK_LOCAL, Scope.UNKNOWN)
 
 
 @dataclass(frozen=True)
 class SpaceRequest:
-    """The management space that the operator wants, as this unit sees it.
+    """The configured management space, as seen by this unit.
 
-    - `name`: the space; "" if none is wanted; None if the option is invalid, which leaves the current space unchanged
-    - `subnets`: this unit's part of the space
-    - `blocked`, `waiting`: texts for the unit's status, "" for none
-    - `note`: a text for the application's status, "" for none
+    - `name`: the space, or "" for none. None means that the option is invalid, which leaves the current space unchanged
+    - `subnets`: this unit's subnets in the space
+    - `blocked`, `waiting`: messages for the unit status, or ""
+    - `note`: a note for the application status, or ""
     """
 
     name: str | None = ""
@@ -42,10 +42,10 @@ class SpaceRequest:
 def find(
     name: str, app: str, candidates: Sequence[Candidate], failure: str = "", others: Sequence[Candidate] = ()
 ) -> SpaceRequest:
-    """Return the space `name`, with the subnets of this unit's addresses on the binding `management`.
+    """Return the space `name` with the subnets of this unit's addresses on the `management` binding.
 
-    `candidates` are these addresses, in any order, repeated or not. If network-get failed, `failure` is its error
-    message. `others` are the addresses on the binding `db-cluster`.
+    `candidates` are those addresses, in any order and possibly with duplicates. `failure` is the error message if
+    network-get failed. `others` are the addresses on the `db-cluster` binding.
     """
     remedy = (
         f"run `juju bind {app} {BINDING}=<space>` or give this unit an address in the space; until then,"
@@ -55,11 +55,11 @@ def find(
         return SpaceRequest(
             name, waiting=f"{OPTION} is {name}: {failure or f'no address on the {BINDING} binding'}; {remedy}"
         )
-    usable = [c for c in candidates if scope_of(c.address) not in _NOT_FROM_AFAR and c.subnet and not c.everywhere]
+    usable = [c for c in candidates if scope_of(c.address) not in _UNREACHABLE_SCOPES and c.subnet and not c.everywhere]
     if not usable:
-        named = "; ".join(f"{c}: {c.kind}" for c in sorted(set(candidates)))
+        listing = "; ".join(f"{c}: {c.kind}" for c in sorted(set(candidates)))
         return SpaceRequest(
-            name, blocked=f"{OPTION} is {name}: {remedy}; no address is reachable by agents among {named}"
+            name, blocked=f"{OPTION} is {name}: {remedy}; no address is reachable by agents among {listing}"
         )
     subnets = tuple(sorted({c.subnet for c in usable}))
     if {c.address for c in candidates} != {c.address for c in others}:

@@ -1,1 +1,1 @@
-"""What the charm gives to jobs: their settings, and the services of systemd in which they run."""
+"""The charm's support for jobs: their settings, and the systemd services that run them."""

@@ -1,6 +1,6 @@
-"""The scheduled runs in progress, which the charm lets finish before it stops controllerd.
+"""Lets scheduled job runs finish before the charm stops controllerd.
 
-controllerd keeps the deadline. If it does not answer, or is too old to know the request, nothing waits.
+controllerd enforces the deadline. If it does not respond, or is too old to support the request, the charm doesn't wait.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ _MAX_NAMED = 20
 
 
 class _Job(msgspec.Struct, frozen=True):
-    """The fields of controllerd's list of jobs that the charm needs here."""
+    """The fields of controllerd's job list that this module uses."""
 
     name: str
     model: str
@@ -30,31 +30,34 @@ class _Job(msgspec.Struct, frozen=True):
 
 
 def drain(limit_seconds: float = STOP_SECONDS) -> str | None:
-    """Tell controllerd that it will be stopped. Return why the stop must wait, or None if it need not."""
-    return _ask("POST", {"seconds": limit_seconds}).reason
+    """Tell controllerd that it is about to be stopped. Return the reason to wait, or None if it can be stopped now."""
+    return _request_drain_state("POST", {"seconds": limit_seconds}).reason
 
 
 def wait_until_finished(show: Callable[[str], None]) -> None:
-    """Return when controllerd may be stopped. `show` gets each new reason for the wait."""
-    shown = None
+    """Block until controllerd can be stopped. `show` is called whenever the reason for waiting changes."""
+    last_reason = None
     while (reason := drain()) is not None:
-        if reason != shown:
+        if reason != last_reason:
             show(reason)
-            shown = reason
+            last_reason = reason
         time.sleep(POLL_SECONDS)
 
 
 def delay_a_stop() -> bool:
-    """Return whether controllerd has got SIGTERM, and waits for a run. systemd no longer counts it as running."""
-    state = _ask("GET")
+    """Return whether controllerd has received SIGTERM and is waiting for a run to finish.
+
+    In this state, systemd no longer reports the service as running.
+    """
+    state = _request_drain_state("GET")
     return state.is_stopping and state.reason is not None
 
 
 def in_cluster(units: Mapping[str, str]) -> str | None:
-    """Return the scheduled runs on all units, in words. `units` has the unit of each controller id."""
+    """Describe the scheduled runs in progress on all units, if any. `units` maps controller ids to unit names."""
     try:
-        answer = control_client.ask(paths.STATE_DIR, "POST", "/jobs", {})
-        jobs = control_client.decoded(answer, dict[str, list[_Job]])["jobs"]
+        response = control_client.ask(paths.STATE_DIR, "POST", "/jobs", {})
+        jobs = control_client.decoded(response, dict[str, list[_Job]])["jobs"]
     except Failure as error:
         return f"unknown: {error}"
     names = [
@@ -66,7 +69,7 @@ def in_cluster(units: Mapping[str, str]) -> str | None:
     return ", ".join(names[:_MAX_NAMED]) + more if names else None
 
 
-def _ask(method: str, document: object = None) -> DrainState:
+def _request_drain_state(method: str, document: object = None) -> DrainState:
     try:
         return control_client.decoded(control_client.ask(paths.STATE_DIR, method, "/drain", document), DrainState)
     except Failure:

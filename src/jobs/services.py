@@ -1,4 +1,4 @@
-"""The units of systemd that run jobs: a socket, a service for each connection of controllerd, and their slice."""
+"""Manages the systemd units that run jobs: a socket, a service for each connection from controllerd, and a slice."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ def write(unit: str) -> bool:
 
 
 def remove() -> None:
-    """Remove the unit files, and the jobs' code. The socket and the jobs have ended with controllerd."""
+    """Remove the unit files and the jobs' code. The socket and the jobs have already stopped with controllerd."""
     for name in (SOCKET, SERVICE, SLICE):
         paths.UNIT_FILE.with_name(name).unlink(missing_ok=True)
     paths.JOBS_TMP_LINK.unlink(missing_ok=True)

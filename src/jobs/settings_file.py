@@ -1,4 +1,4 @@
-"""Keeps job-settings.json in line with the options `job-settings` and `job-secrets`, and with the model's proxy."""
+"""Keeps job-settings.json in sync with the `job-settings` and `job-secrets` options and the model's proxy settings."""
 
 from __future__ import annotations
 
@@ -17,7 +17,10 @@ SECRETS = "job-secrets"
 
 
 def sync(model: ops.Model) -> list[str]:
-    """Write the file, and return the problems of the options. A bad option keeps its values. Raises OSError."""
+    """Write the file and return any problems with the options. Raises OSError.
+
+    If an option is invalid, its previous values are kept.
+    """
     try:
         previous = charm_settings.read(paths.STATE_DIR)
     except msgspec.DecodeError:
@@ -30,7 +33,7 @@ def sync(model: ops.Model) -> list[str]:
     except settings.Invalid as error:
         problems.append(str(error))
     try:
-        secrets = _secrets(model)
+        secrets = _read_secrets(model)
     except settings.Invalid as error:
         problems.append(str(error))
     content = msgspec.json.encode(CharmSettings(values, secrets, settings.proxy(os.environ)), order="sorted")
@@ -39,18 +42,18 @@ def sync(model: ops.Model) -> list[str]:
 
 
 def is_for_jobs(model: ops.Model, secret: ops.Secret) -> bool:
-    """Return whether the option `job-secrets` names this secret."""
+    """Return whether the `job-secrets` option refers to this secret."""
     return str(model.config.get(SECRETS, "")).removeprefix("secret:").rpartition("/")[2] == secret.unique_identifier
 
 
-def _secrets(model: ops.Model) -> dict[str, str]:
+def _read_secrets(model: ops.Model) -> dict[str, str]:
     if not (uri := str(model.config.get(SECRETS, ""))):
         return {}
     try:
         content = model.get_secret(id=uri).get_content(refresh=True)
     except ops.ModelError:  # Juju's versions disagree on the error for a secret that is missing, or not granted.
         raise settings.Invalid(
-            # The remedy comes first, because `juju status` cuts a long message.
+            # The remedy comes first, because `juju status` truncates long messages.
             f"{SECRETS}: run juju grant-secret {uri} {model.app.name}; the unit will notice at its next hook (the"
             " secret is missing or not granted); jobs keep their old secrets until then, or until you run juju config"
             f" {model.app.name} --reset {SECRETS}"

@@ -1,1 +1,1 @@
-"""The charm's part in monitoring: where Prometheus finds the metrics, and what it should do with them."""
+"""The charm's monitoring support: the metrics endpoint, and the relations to Prometheus and COS."""

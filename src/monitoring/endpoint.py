@@ -7,11 +7,11 @@ import ops
 from dbaccessor.conf import MetricsEndpoint
 
 SCRAPE = "metrics-endpoint"
-_HERE = "127.0.0.1"
+_LOOPBACK = "127.0.0.1"
 
 
 def wanted(model: ops.Model, port: int | None, in_force: MetricsEndpoint | None) -> MetricsEndpoint | None:
-    """Return where to serve the metrics, None for nowhere. `port` is 0 if the operator wants no metrics.
+    """Return the endpoint on which to serve metrics, or None if they are disabled (`port` is 0).
 
     If the option is invalid (`port` is None) or network-get fails, keep the current endpoint, `in_force`.
     """
@@ -20,17 +20,17 @@ def wanted(model: ops.Model, port: int | None, in_force: MetricsEndpoint | None)
     if not port:
         return None
     if not model.relations[SCRAPE]:
-        return MetricsEndpoint(port, (_HERE,))
+        return MetricsEndpoint(port, (_LOOPBACK,))
     try:
         address = model.get_binding(SCRAPE).network.bind_address
     except (ops.ModelError, ValueError):  # ValueError: ops cannot parse an address or subnet in the reply.
         return in_force
-    return MetricsEndpoint(port, (_HERE, str(address)) if address is not None else (_HERE,))
+    return MetricsEndpoint(port, (_LOOPBACK, str(address)) if address is not None else (_LOOPBACK,))
 
 
 def address(endpoint: MetricsEndpoint | None) -> str:
-    """Return the address at which Prometheus finds the metrics; "" if they are not on the network."""
-    return next((found for found in endpoint.addresses if found != _HERE), "") if endpoint is not None else ""
+    """Return the address that Prometheus scrapes, or "" if the metrics are not served on the network."""
+    return next((ip for ip in endpoint.addresses if ip != _LOOPBACK), "") if endpoint is not None else ""
 
 
 def open_ports(endpoint: MetricsEndpoint | None) -> tuple[int, ...]:

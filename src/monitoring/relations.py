@@ -1,8 +1,8 @@
-"""Tells Prometheus and the agents of COS where the metrics are, and gives them alert rules and a dashboard.
+"""Publishes scrape targets, alert rules and a dashboard to Prometheus and to COS agents.
 
-For the relation `metrics-endpoint` (interface prometheus_scrape), Prometheus reads the metrics of every unit. For
-`cos-agent`, an agent on the unit's machine reads the metrics of this unit, and forwards them. Both interfaces are those
-of Canonical's charm libraries.
+With the `metrics-endpoint` relation (interface prometheus_scrape), Prometheus scrapes every unit. With `cos-agent`, an
+agent on the unit's machine scrapes this unit and forwards the metrics. Both interfaces are compatible with Canonical's
+charm libraries.
 """
 
 from __future__ import annotations
@@ -32,9 +32,9 @@ _METRIC = re.compile(r"\b(ha_controller_\w+)(\{)?")
 
 def publish(charm: ops.CharmBase, served: MetricsEndpoint | None) -> None:
     """Write this unit's part of both relations. The leader also writes the application's part."""
-    scrapes = charm.model.relations[endpoint.SCRAPE]
-    agents = charm.model.relations[AGENT]
-    if not scrapes and not agents:
+    scrape_relations = charm.model.relations[endpoint.SCRAPE]
+    agent_relations = charm.model.relations[AGENT]
+    if not scrape_relations and not agent_relations:
         return
     topology = {
         "model": charm.model.name,
@@ -44,7 +44,7 @@ def publish(charm: ops.CharmBase, served: MetricsEndpoint | None) -> None:
         "charm_name": charm.meta.name,
     }
     rules = alert_rules(topology) if served is not None else {}
-    for relation in scrapes:
+    for relation in scrape_relations:
         address = endpoint.address(served)
         host = f"[{address}]" if ":" in address else address
         _write(relation, charm.unit, prometheus_scrape_unit_address=host, prometheus_scrape_unit_name=charm.unit.name)
@@ -52,15 +52,17 @@ def publish(charm: ops.CharmBase, served: MetricsEndpoint | None) -> None:
             _write(
                 relation,
                 charm.app,
-                scrape_jobs=json.dumps(_jobs("controllerd", "*", served)),
+                scrape_jobs=json.dumps(_build_scrape_jobs("controllerd", "*", served)),
                 scrape_metadata=json.dumps(topology),
                 alert_rules=json.dumps(rules),
             )
-    for relation in agents:
+    for relation in agent_relations:
         config = {
-            "metrics_scrape_jobs": _jobs(f"{charm.app.name}_controllerd", "localhost", served, charm.unit.name),
+            "metrics_scrape_jobs": _build_scrape_jobs(
+                f"{charm.app.name}_controllerd", "localhost", served, charm.unit.name
+            ),
             "metrics_alert_rules": rules,
-            "dashboards": [_compressed(DASHBOARD)],
+            "dashboards": [_compress(DASHBOARD)],
             # No log slots are needed, because the agent reads the systemd journal anyway.
             "log_slots": [],
             "log_alert_rules": {},
@@ -79,20 +81,25 @@ def alert_rules(topology: Mapping[str, str]) -> dict[str, Any]:
         name = f"{topology['model']}_{topology['model_uuid'][:8]}_{topology['application']}_{group['name']}_rules"
         group["name"] = re.sub(r"\W", "_", name)
         for rule in group["rules"]:
-            rule["expr"] = _METRIC.sub(lambda found: f"{found[1]}{{{matchers}{',' if found[2] else '}'}", rule["expr"])
+            rule["expr"] = _METRIC.sub(lambda match: f"{match[1]}{{{matchers}{',' if match[2] else '}'}", rule["expr"])
             rule["labels"] |= {**labels, "juju_charm": topology["charm_name"]}
     return rules
 
 
-def _jobs(name: str, host: str, served: MetricsEndpoint | None, instance: str = "") -> list[dict[str, Any]]:
-    """Without `instance`, that label is the target, which for an agent is localhost on every unit."""
+def _build_scrape_jobs(
+    name: str, host: str, served: MetricsEndpoint | None, instance: str = ""
+) -> list[dict[str, Any]]:
+    """Return the scrape jobs.
+
+    The `instance` label defaults to the target, which for a COS agent would be localhost on every unit.
+    """
     if served is None:
         return []
     targets = [{"targets": [f"{host}:{served.port}"], **({"labels": {"instance": instance}} if instance else {})}]
     return [{"job_name": name, "metrics_path": "/metrics", "static_configs": targets}]
 
 
-def _compressed(file: Path) -> str:
+def _compress(file: Path) -> str:
     import base64
     import lzma
 
