@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""The charm. Most events lead to `Reconciler.reconcile`, which does all the work of a hook.
+"""The charm's entry point. It routes most events to `Reconciler.reconcile`, which does all the work of a hook.
 
 The event handlers contain no logic.
 """
@@ -47,13 +47,13 @@ _STORAGE_HOOKS = ("hooks/data-storage-attached", "hooks/data-storage-detaching")
 
 
 class ControllerEvents(ops.CharmEvents):
-    """Juju's events, and the one that controllerd requests when it has news for the charm."""
+    """Juju's events, plus the custom event that controllerd triggers when its state changes."""
 
     db_state_changed = ops.EventSource(ops.EventBase)
 
 
 class ControllerCharm(ops.CharmBase):
-    """The controller charm. Each unit runs one controllerd, and together they are one Dqlite cluster."""
+    """The controller charm. Each unit runs one controllerd, and together they form one Dqlite cluster."""
 
     on = ControllerEvents()
 
@@ -67,8 +67,8 @@ class ControllerCharm(ops.CharmBase):
             return
         self._reconciler = Reconciler(self)
         cluster = self.on[db_cluster.ENDPOINT]
-        bucket = self.on[s3_relation.ENDPOINT]
-        authority = self.on[tls_relation.ENDPOINT]
+        s3 = self.on[s3_relation.ENDPOINT]
+        certificates = self.on[tls_relation.ENDPOINT]
         prometheus = self.on[endpoint.SCRAPE]
         agent = self.on[relations.AGENT]
         application = self.on[client_relation.ENDPOINT]
@@ -84,12 +84,12 @@ class ControllerCharm(ops.CharmBase):
             cluster.relation_joined,
             cluster.relation_changed,
             cluster.relation_departed,
-            bucket.relation_created,
-            bucket.relation_changed,
-            bucket.relation_broken,
-            authority.relation_created,
-            authority.relation_changed,
-            authority.relation_broken,
+            s3.relation_created,
+            s3.relation_changed,
+            s3.relation_broken,
+            certificates.relation_created,
+            certificates.relation_changed,
+            certificates.relation_broken,
             prometheus.relation_created,
             prometheus.relation_joined,
             prometheus.relation_broken,
@@ -157,7 +157,7 @@ class ControllerCharm(ops.CharmBase):
         self._reconciler.let_relation_go(event)
 
     def _on_data_attached(self, event: ops.StorageAttachedEvent) -> None:
-        if paths.UNIT_FILE.exists():  # On a new unit, this event precedes the install hook: leave the work to it.
+        if paths.UNIT_FILE.exists():  # On a new unit, leave the work to the install hook, which comes next.
             self._reconciler.reconcile(event)
 
     def _on_data_detaching(self, event: ops.StorageDetachingEvent) -> None:
@@ -193,14 +193,14 @@ class ControllerCharm(ops.CharmBase):
 
 
 def main() -> None:
-    """Run the hook or action that Juju asks for.
+    """Run the hook or action that Juju has dispatched.
 
-    ops writes a file in the charm's folder before it calls a handler. If that disk is full, show this in the unit's
-    status, and leave the work to the next hook. An action, or a hook that is the unit's last one, fails instead.
+    ops writes a file in the charm directory before it calls a handler. If that disk is full, report it in the unit
+    status and leave the work to the next hook. Actions and the unit's last hooks (stop and remove) fail instead.
     """
     event = os.environ.get("JUJU_DISPATCH_PATH", "")
     if event in _STORAGE_HOOKS and not os.environ.get("JUJU_STORAGE_ID"):
-        return  # Juju has not mounted the storage, so it has no open file. ops would fail on the missing id for good.
+        return  # The storage is not mounted, so no file is open on it. Without the id, ops would fail on every retry.
     try:
         ops.main(ControllerCharm)
     except handover.Unfinished as error:

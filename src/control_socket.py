@@ -1,7 +1,7 @@
-"""Reads what controllerd reports on control.socket, as typed values for the charm.
+"""Reads controllerd's reports from control.socket, and returns them as typed values.
 
-Reading never fails a hook. If controllerd does not answer, the result is None, and the unit's status says so.
-`controller.unit.unix_http.reload` tells controllerd that controller.conf has changed.
+A read never fails a hook. If controllerd does not respond, the result is None and the unit status reports it. To notify
+controllerd that controller.conf has changed, use `controller.unit.unix_http.reload`.
 """
 
 from __future__ import annotations
@@ -21,13 +21,13 @@ from dbaccessor.status import Line
 logger = logging.getLogger(__name__)
 
 LEAVE_TIMEOUT_SECONDS = 40.0
-# A hook waits for the node no longer than this, because `juju status` does not change meanwhile. If the node serves
-# later, controllerd requests another hook.
+# The longest that a hook waits for the node, because `juju status` is not updated in the meantime. If the node starts
+# serving later, controllerd requests another hook.
 SERVING_TIMEOUT_SECONDS = 5.0
-# The last hook of a unit waits longer for the node, because only a node that runs can leave the cluster.
+# A unit's last hook waits longer, because only a running node can leave the cluster.
 REVIVAL_TIMEOUT_SECONDS = 20.0
 _POLL_SECONDS = 0.2
-# A short timeout: a healthy controllerd answers in milliseconds, and the unit's status must soon report a frozen one.
+# A healthy controllerd responds in milliseconds, and the unit status should report a frozen one promptly.
 _ANSWER_SECONDS = 1.5
 _MESSAGE_SECONDS = 0.2
 # A leader election takes less than this. If a node has had no leader for longer, the hook stops waiting for it.
@@ -35,7 +35,7 @@ ELECTION_SECONDS = 1.0
 
 
 class Status(dbaccessor.status.Status, frozen=True, rename="kebab", kw_only=True):
-    """The status document. `raw` is its text, which can have more keys than this charm knows."""
+    """controllerd's status. `raw` is the original JSON, which may have keys that this charm does not know."""
 
     raw: str = ""
 
@@ -46,12 +46,12 @@ class Status(dbaccessor.status.Status, frozen=True, rename="kebab", kw_only=True
 
     @property
     def is_ready(self) -> bool:
-        """Whether the node serves, and the workers have opened their databases."""
+        """Whether the node is serving and the workers have opened their databases."""
         return self.serves and self.workers.ready
 
     @property
     def is_waiting(self) -> bool:
-        """Whether this node waits for a leader, for another controller or for the charm."""
+        """Whether this node is waiting for a leader, for another controller or for the charm."""
         return self.state in ("serving", "waiting") and not self.serves
 
 
@@ -67,7 +67,7 @@ def status(state_dir: Path) -> Status | None:
 
 
 def db_state(state_dir: Path) -> str | None:
-    """Return the node's db-state, verbatim; None if the node is not a member or does not answer."""
+    """Return the node's db-state verbatim, or None if the node is not a member or does not respond."""
     body = _get(state_dir, "/db-state")
     return None if body is None else body.decode(errors="replace").strip() or None
 
@@ -75,40 +75,40 @@ def db_state(state_dir: Path) -> str | None:
 def wait_until_serving(state_dir: Path, timeout_seconds: float) -> Status | None:
     """Return the status as soon as controllerd is ready. At the deadline, return the last status.
 
-    Give up early if the node has been waiting for longer than an election takes. The hook should then end, so that the
-    status can report unreachable members, or a later hook can write the controller.conf that the node needs. Also give
-    up at once if controllerd is frozen: it listens, but does not answer.
+    Give up early if the node has been waiting for longer than an election takes. The hook should then finish, so that
+    the status can report unreachable members, or a later hook can write the controller.conf that the node needs. Also
+    give up immediately if controllerd is frozen, meaning that it accepts connections but does not respond.
     """
     deadline = time.monotonic() + timeout_seconds
-    waits_since: float | None = None
+    waiting_since: float | None = None
     while True:
-        asked_at = time.monotonic()
-        seen = status(state_dir)
+        requested_at = time.monotonic()
+        latest = status(state_dir)
         now = time.monotonic()
-        is_frozen = seen is None and now - asked_at >= _ANSWER_SECONDS
-        if (seen is not None and seen.is_ready) or is_frozen or now >= deadline:
-            return seen
-        if seen is None or not seen.is_waiting:
-            waits_since = None
-        elif waits_since is None:
-            waits_since = now
-        elif now - waits_since >= ELECTION_SECONDS:
-            return seen
+        is_frozen = latest is None and now - requested_at >= _ANSWER_SECONDS
+        if (latest is not None and latest.is_ready) or is_frozen or now >= deadline:
+            return latest
+        if latest is None or not latest.is_waiting:
+            waiting_since = None
+        elif waiting_since is None:
+            waiting_since = now
+        elif now - waiting_since >= ELECTION_SECONDS:
+            return latest
         time.sleep(_POLL_SECONDS)
 
 
 def has_shown(state_dir: Path, seen: Status | None, *, of_cluster: bool, clients: str | None = None) -> None:
-    """Tell controllerd what `juju status` shows after this hook. When that is outdated, controllerd requests a hook.
+    """Tell controllerd what `juju status` shows after this hook, so that it can request a hook when that is outdated.
 
-    `seen` is None if controllerd did not answer. The message is sent anyway, because a frozen controllerd reads it when
-    it resumes. `clients` is the result of `client_relation.sync`. A failure is ignored.
+    `seen` is None if controllerd did not respond. The message is sent anyway, because a frozen controllerd reads it
+    when it resumes. `clients` is the result of `client_relation.sync`. Failures are ignored.
     """
     headline = seen.headline if seen is not None else None
-    shown: dict[str, Line | str] = {} if clients is None else {"clients": clients}
+    status_lines: dict[str, Line | str] = {} if clients is None else {"clients": clients}
     if headline is not None:
-        shown |= {"controller": headline.controller} | ({"cluster": headline.cluster} if of_cluster else {})
+        status_lines |= {"controller": headline.controller} | ({"cluster": headline.cluster} if of_cluster else {})
     with contextlib.suppress(unix_http.NoSocket, unix_http.SocketTimeout):
-        message = msgspec.json.encode(shown)
+        message = msgspec.json.encode(status_lines)
         unix_http.request(state_dir / unix_http.CONTROL, "POST", "/shown", message, timeout_seconds=_MESSAGE_SECONDS)
 
 
@@ -119,7 +119,7 @@ def unit_leaves(state_dir: Path) -> None:
 
 
 def leave(state_dir: Path) -> tuple[bool, str]:
-    """Ask the node to leave its cluster. Return whether it certainly has, and the outcome in one sentence."""
+    """Ask the node to leave its cluster. Return whether it has definitely left, and a description of the outcome."""
     try:
         return True, f"left the cluster: {control_client.command(state_dir, '/leave', {}, LEAVE_TIMEOUT_SECONDS)}"
     except Failure as error:

@@ -1,8 +1,8 @@
 """Renders and writes controller.conf.
 
-`dbaccessor.conf` reads this file and defines its format. Before `write` replaces the file, it parses the new text. The
-old file stays if the result is not exactly the intended values. It also stays if the new values must not replace the
-old ones, for example because their generation is lower (`conf.successor_problem`).
+`dbaccessor.conf` reads this file and defines its format. Before `write` replaces the file, it parses the new text, and
+keeps the old file unless the result is exactly the intended values. It also keeps the old file if the new values are
+not a valid successor, for example because their generation is lower (`conf.successor_problem`).
 """
 
 from __future__ import annotations
@@ -23,19 +23,19 @@ _MODE = 0o600
 
 
 class NotRendered(Exception):
-    """controller.conf was not written, and stays as it was. The message is one sentence with the reason."""
+    """controller.conf was left unchanged. The message gives the reason in one sentence."""
 
 
 @functools.cache
 def environment() -> jinja2.Environment:
-    """Return the environment for the charm's templates. A missing value is an error."""
+    """Return the Jinja environment for the charm's templates. Undefined variables are errors."""
     templates = jinja2.Environment(  # No autoescape: the files are YAML, INI and shell, not HTML.
         loader=jinja2.FileSystemLoader(_TEMPLATES),
         undefined=jinja2.StrictUndefined,
         keep_trailing_newline=True,
         autoescape=False,
     )
-    templates.filters["quoted"] = _quoted
+    templates.filters["quoted"] = _quote
     return templates
 
 
@@ -44,16 +44,16 @@ def render(view: conf.ControllerConf) -> str:
     extra = yaml.safe_dump(view.extra, sort_keys=True) if view.extra else ""
     text = environment().get_template("controller.conf.j2").render(conf=view, extra=extra)
     try:
-        seen = conf.parse(text)
+        parsed = conf.parse(text)
     except conf.BadConf as error:
         raise NotRendered(f"the rendered {conf.FILE_NAME} is not valid: {error}") from error
-    if seen != view:
+    if parsed != view:
         raise NotRendered(f"the rendered {conf.FILE_NAME} does not contain the intended values")
     return text
 
 
 def read(state_dir: Path) -> conf.ControllerConf | None:
-    """Return the values in the file; None if there is no file, or its content cannot be read."""
+    """Return the parsed controller.conf, or None if it is missing or unreadable."""
     try:
         return conf.parse(reader.read(state_dir / conf.FILE_NAME))
     except (FileNotFoundError, reader.Unreadable, conf.BadConf):
@@ -61,7 +61,7 @@ def read(state_dir: Path) -> conf.ControllerConf | None:
 
 
 def write(view: conf.ControllerConf, state_dir: Path) -> bool:
-    """Write `view` into the file, and return whether the file changed. If it raises NotRendered, the old file stays."""
+    """Write `view` to controller.conf and return whether the file changed. Raises NotRendered, keeping the old file."""
     path = state_dir / conf.FILE_NAME
     old = read(state_dir)
     # Most hooks change no value, and compiling the template would be a noticeable part of their time.
@@ -73,6 +73,6 @@ def write(view: conf.ControllerConf, state_dir: Path) -> bool:
     return files.replace(path, text.encode(), mode=_MODE)
 
 
-def _quoted(text: str) -> str:
+def _quote(text: str) -> str:
     """Return `text` as a YAML string, even if it looks like a number, a boolean or a null."""
     return yaml.safe_dump(text, default_style='"', width=1 << 20).rstrip("\n")

@@ -1,26 +1,26 @@
-"""Parses and writes the databags of the peer relation `db-cluster`.
+"""Parses and writes the databags of the `db-cluster` peer relation.
 
-A unit bag contains what only that unit knows. The app bag contains what the leader has decided (`src/topology.py`).
-`parse` takes what the hook has read, and `dump` returns what it must write.
+A unit databag contains what only that unit knows. The application databag contains the leader unit's decisions
+(`src/topology.py`). `parse` converts a raw databag into a value, and `dump` converts it back.
 
 These keys are not in `controller.conf`, or need an explanation:
 
 | key | bag | purpose |
 |---|---|---|
 | `rendered`, `rendered-digest` | unit | generation and digest of the controller.conf on the unit's disk |
-| `cluster-uuid` | unit | the cluster whose data is on the unit's disk, so that no leader founds another cluster |
+| `cluster-uuid` | unit | the cluster whose data is on the unit's disk, so that no leader bootstraps another |
 | `local-addresses` | unit | all usable addresses, if there are several; other units compare them with their own |
 | `certificate-request`, `certificate` | unit | the request, and a digest of the certificate in use |
 | `certificates` | app | what the leader publishes about certificates |
-| `silent` | unit | the members that do not answer this unit; a change makes Juju run a hook on their units |
-| `storage`, `storages` | unit, app | Juju's id of the unit's storage; the same for each controller |
-| `former-members` | unit | the controllers that the data in an old storage names, until the unit's node has a leader |
+| `silent` | unit | the members that don't respond to this unit; a change triggers a hook on their units |
+| `storage`, `storages` | unit, app | the Juju id of the unit's storage volume; that id for every controller |
+| `former-members` | unit | the members recorded in a reused storage volume, until the unit's node has a leader |
 | `units` | app | the unit of each controller id, which is not always the unit's number; "" while it has none |
 | `first-id` | app | the lowest id for new controllers, if the cluster comes from an earlier application's storage |
 | `management-subnets` | unit | the unit's subnets in the management space |
 | `ports` | app | the ports of all controllers, if they are not the default ports |
 | `management-space` | app | the management space with the subnets of all units |
-| `previous-cluster` | app | the cluster whose data left with its last unit, before the present one was founded |
+| `previous-cluster` | app | the cluster that this one replaced after its data was removed with its last unit |
 """
 
 from __future__ import annotations
@@ -49,11 +49,11 @@ ID_STEP = 1000
 
 
 class BadBag(ValueError):
-    """This version cannot read the databag. The message is one sentence that says what to do."""
+    """This version cannot read the databag. The message is one sentence for the operator."""
 
 
 class PreviousCluster(msgspec.Struct, frozen=True):
-    """A cluster whose data no unit has any more, and the day on which a new one was founded in its place."""
+    """A cluster whose data is no longer on any unit, and the date on which a new cluster replaced it."""
 
     uuid: str
     ended: datetime.date
@@ -76,12 +76,13 @@ class UnitBag:
     # The unit's subnets in the management space. None if it has not reported them, for example because its charm does
     # not support management spaces.
     management: tuple[str, ...] | None = None
-    # `code` is a digest of the code on the unit's machine. `serves_with` is a digest of the code with which its
-    # controllerd served last.
+    # `code` is a digest of the code installed on the unit's machine. `serves_with` is a digest of the code that its
+    # controllerd last served with.
     code: str = ""
     serves_with: str = ""
-    resumed: str = ""  # The code with which an operator has let this unit restart after a pause.
-    # True if another unit uses this unit's machine. Then this unit runs no controller and never had data.
+    resumed: str = ""  # The code digest for which an operator has resumed a paused refresh on this unit.
+    # True if another unit already uses this unit's machine, in which case this unit runs no controller and has never
+    # had data.
     refused: bool = False
     storage: str = ""
     former_members: tuple[str, ...] = ()
@@ -89,26 +90,26 @@ class UnitBag:
 
     @classmethod
     def parse(cls, raw: Mapping[str, str]) -> UnitBag:
-        """Return the bag. A missing or invalid value counts as not published."""
+        """Parse a unit databag. A missing or invalid value counts as not published."""
         ip = scopes.parse(raw.get("db-bind-address", ""))
         return cls(
             controller_id=raw.get("agent-id", ""),
             address="" if ip is None else str(ip),
-            candidates=_texts(raw.get("local-addresses", "")) or (),
-            rendered=_number(raw.get("rendered")),
+            candidates=_parse_strings(raw.get("local-addresses", "")) or (),
+            rendered=_parse_number(raw.get("rendered")),
             digest=raw.get("rendered-digest", ""),
             cluster_uuid=raw.get("cluster-uuid", ""),
             db_state=raw.get("db-state", ""),
             request=raw.get("certificate-request", ""),
             certificate=raw.get("certificate", ""),
-            management=_texts(raw.get("management-subnets", "")),
+            management=_parse_strings(raw.get("management-subnets", "")),
             code=raw.get("code", ""),
             serves_with=raw.get(SERVES_WITH, ""),
             resumed=raw.get(RESUMED, ""),
             refused=raw.get("refused") == "true",
             storage=raw.get("storage", ""),
-            former_members=_texts(raw.get(FORMER_MEMBERS, "")) or (),
-            schema=_number(raw.get("schema")) or SCHEMA,
+            former_members=_parse_strings(raw.get(FORMER_MEMBERS, "")) or (),
+            schema=_parse_number(raw.get("schema")) or SCHEMA,
         )
 
     def dump(self) -> dict[str, str]:
@@ -135,7 +136,7 @@ class UnitBag:
 
 @dataclass(frozen=True)
 class AppBag:
-    """What the leader has published: all of controller.conf except what belongs to one controller alone."""
+    """What the leader unit has published: all of controller.conf except the values specific to one controller."""
 
     generation: int = 0
     cluster_uuid: str = ""
@@ -155,13 +156,13 @@ class AppBag:
 
     @classmethod
     def parse(cls, raw: Mapping[str, str]) -> AppBag:
-        """Return the bag, with generation 0 if nothing was published yet. Raises BadBag if it cannot be read.
+        """Parse the application databag. The generation is 0 if nothing has been published yet. Raises BadBag.
 
         A unit's address may be missing, because a hook of an older charm could be killed between writing two keys. Such
         a unit counts as unresolved until it has departed, so that controller.conf still lists its controller. Otherwise
         a node could find no other controller in the file, and wrongly continue as the only member.
         """
-        if _number(raw.get("schema")) > SCHEMA:
+        if _parse_number(raw.get("schema")) > SCHEMA:
             raise BadBag(
                 f"the leader uses schema {raw['schema']}, but this unit only supports {SCHEMA}: refresh this unit"
             )
@@ -172,7 +173,7 @@ class AppBag:
             units = msgspec.json.decode(raw.get("units") or "{}", type=dict[str, str])
             addresses = {i: address for i, address in addresses.items() if i not in departed}
             return cls(
-                generation=_number(raw.get("generation")),
+                generation=_parse_number(raw.get("generation")),
                 cluster_uuid=raw.get("cluster-uuid", ""),
                 bootstrap_controller=raw.get("bootstrap-controller", ""),
                 bootstrapped=raw.get("bootstrapped") == "true",
@@ -188,7 +189,7 @@ class AppBag:
                 ports=msgspec.json.decode(raw.get("ports") or "{}", type=Ports),
                 previous=msgspec.json.decode(raw.get("previous-cluster") or "null", type=PreviousCluster | None),
                 storages=msgspec.json.decode(raw.get("storages") or "{}", type=dict[str, str]),
-                first_id=_number(raw.get("first-id")),
+                first_id=_parse_number(raw.get("first-id")),
             )
         except msgspec.DecodeError as error:
             raise BadBag(f"the {ENDPOINT} application databag cannot be read: {error}") from error
@@ -198,8 +199,8 @@ class AppBag:
             "schema": str(SCHEMA),
             "generation": str(self.generation),
             "previous-cluster": "" if self.previous is None else msgspec.json.encode(self.previous).decode(),
-            # As a precaution, this key comes before cluster-uuid. A partial write then cannot leave a new cluster-uuid
-            # with the old "true", which would say that the new cluster exists, so that no controller would create it.
+            # As a precaution, this key comes before cluster-uuid. Otherwise, a partial write could combine a new
+            # cluster-uuid with the old "true". The new cluster would appear to exist, so no controller would create it.
             "bootstrapped": "true" if self.bootstrapped else "false",
             "cluster-uuid": self.cluster_uuid,
             "bootstrap-controller": self.bootstrap_controller,
@@ -232,12 +233,12 @@ class AppBag:
         provisional_address: str | None = None,
         failure_domain: str = "",
     ) -> conf.ControllerConf:
-        """Return the values for the controller.conf of the controller `controller_id`.
+        """Return the controller.conf values for the given controller.
 
         `dying` are the units that are being removed, but are still in Juju's goal-state. `removed` are no longer in it,
         and `pending` have not started yet.
         """
-        newest = DbState.parse(self.db_state)
+        db_state = DbState.parse(self.db_state)
         return conf.ControllerConf(
             controller_id=controller_id,
             generation=self.generation,
@@ -250,10 +251,10 @@ class AppBag:
             leaving=tuple(sorted(i for i, unit in self.units.items() if unit in dying)),
             removed=tuple(sorted(i for i, unit in self.units.items() if unit in removed)),
             pending_units=tuple(sorted(pending)),
-            db_voters=newest.voters if newest else (),
-            db_last_index=newest.last_index if newest else 0,
-            db_last_term=newest.last_term if newest else 0,
-            db_epoch=newest.epoch.number if newest else 0,
+            db_voters=db_state.voters if db_state else (),
+            db_last_index=db_state.last_index if db_state else 0,
+            db_last_term=db_state.last_term if db_state else 0,
+            db_epoch=db_state.epoch.number if db_state else 0,
             dqlite_port=self.ports.dqlite,
             api_port=self.ports.api,
             network_latency_ms=network_latency_ms,
@@ -268,8 +269,8 @@ class AppBag:
         )
 
     def missing_address(self, address: str) -> str:
-        """Return why the leader has not published this unit's address, and what to do."""
-        owner = next((i for i, known in self.addresses.items() if known == address), "")
+        """Return a status message that explains why the leader has not published this unit's address."""
+        owner = next((i for i, published in self.addresses.items() if published == address), "")
         if not owner:
             return "waiting for the leader to publish this unit's address"
         name = self.units.get(owner) or f"controller {owner}"
@@ -286,15 +287,16 @@ def digest(configuration: conf.ControllerConf) -> str:
 
 
 def rendered_keys(on_disk: conf.ControllerConf) -> dict[str, str]:
-    """Return the part of a unit's databag that says which controller.conf the unit has."""
+    """Return the unit databag entries that identify the controller.conf on the unit's disk."""
     bag = UnitBag(rendered=on_disk.generation, digest=digest(on_disk)).dump()
     return {key: bag[key] for key in ("rendered", "rendered-digest")}
 
 
 def assigned_id(unit: str, app: AppBag) -> str:
-    """Return the id for a new controller: its unit's number, because Juju never uses a unit number twice.
+    """Return the id for a new controller. This is normally its unit number, because Juju never reuses those.
 
-    An earlier application had the same numbers, so add `app.first_id`. If the id is taken all the same, add 1000.
+    An earlier application had the same unit numbers, so `app.first_id` is added as an offset. If the id is still taken,
+    `ID_STEP` is added until it is free.
     """
     taken = {*app.departed, *(i for i, owner in app.units.items() if owner != unit)}
     number = app.first_id + int(unit.rpartition("/")[2])
@@ -304,7 +306,10 @@ def assigned_id(unit: str, app: AppBag) -> str:
 
 
 def controller_id(unit: str, bag: UnitBag, app: AppBag) -> str:
-    """Return the id that the unit has published, unless it chose that without knowing `app.first_id`."""
+    """Return the id that the unit has published, or else the assigned id.
+
+    A published id is ignored if the unit may have chosen it before it knew `app.first_id`.
+    """
     is_premature = app.first_id and not (bag.rendered or bag.former_members)
     return assigned_id(unit, app) if is_premature or not bag.controller_id else bag.controller_id
 
@@ -314,12 +319,12 @@ def write(bag: MutableMapping[str, str], wanted: Mapping[str, str]) -> None:
     bag.update(wanted)
 
 
-def _texts(text: str) -> tuple[str, ...] | None:
+def _parse_strings(text: str) -> tuple[str, ...] | None:
     try:
         return msgspec.json.decode(text or "null", type=tuple[str, ...] | None)
     except msgspec.DecodeError:
         return None
 
 
-def _number(text: str | None) -> int:
+def _parse_number(text: str | None) -> int:
     return int(text) if text is not None and text.isdecimal() else 0

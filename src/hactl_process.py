@@ -1,4 +1,4 @@
-"""Runs hactl for actions and for the backup timer. It is a process of its own, so that no hook loads Dqlite."""
+"""Runs hactl for actions and for the backup timer. It runs as a subprocess, so that hooks never load Dqlite."""
 
 from __future__ import annotations
 
@@ -21,17 +21,17 @@ def with_parameters(text: str) -> str:
 
 
 def run(words: Sequence[str], files: Sequence[str], log: Callable[[str], None]) -> dict[str, Any]:
-    """Run hactl, and return its JSON document. Raises Failure. A name in `files` is never taken for an option."""
+    """Run hactl and return its JSON output. Raises Failure. The entries of `files` are never parsed as options."""
     command = [str(paths.HACTL), *words, "--format", "json", "--", *files]
-    done = subprocess.run(command, capture_output=True, text=True, check=False)
-    remarks = [line.removeprefix("hactl: ") for line in done.stderr.splitlines() if line.strip()]
+    process = subprocess.run(command, capture_output=True, text=True, check=False)
+    messages = [line.removeprefix("hactl: ") for line in process.stderr.splitlines() if line.strip()]
     try:
-        document = msgspec.json.decode(done.stdout, type=dict[str, Any]) if done.stdout else {}
+        document = msgspec.json.decode(process.stdout, type=dict[str, Any]) if process.stdout else {}
     except msgspec.DecodeError as error:
         raise Failure(f"cannot parse hactl's output: {error}") from error
-    if done.returncode:
-        reason = document.get("refusal") or " ".join(remarks) or f"hactl exited with status {done.returncode}"
+    if process.returncode:
+        reason = document.get("refusal") or " ".join(messages) or f"hactl exited with status {process.returncode}"
         raise Failure(with_parameters(reason))
-    for remark in remarks:
-        log(remark)
+    for message in messages:
+        log(message)
     return document

@@ -1,7 +1,8 @@
-"""Reads all facts for a hook before the hook writes anything.
+"""Gathers the state of Juju and the machine at the start of a hook, before the hook writes anything.
 
-Juju shows a hook its own writes at once, but usually drops them if the hook fails later. So `Facts` contains only what
-was true when the hook started. The hook may read other units' bags again, because it cannot write to them.
+A hook sees its own writes immediately, but Juju usually discards them if the hook fails later. `Facts` therefore
+contains only what was true when the hook started. Other units' databags can safely be reread later, because the hook
+cannot write to them.
 """
 
 from __future__ import annotations
@@ -33,25 +34,25 @@ from topology import Goal
 
 logger = logging.getLogger(__name__)
 
-_IDENTITY = "identity.json"
+_IDENTITY_FILE = "identity.json"
 
 
 @dataclass(frozen=True)
 class Network:
-    """The choice among the binding's addresses. If Juju did not answer, `choice` is None and `failure` says why."""
+    """The address chosen for the binding. If network-get failed, `choice` is None and `failure` is the error."""
 
     choice: bind_address.Choice | None
     failure: str = ""
 
     @property
     def candidates(self) -> tuple[str, ...]:
-        """All addresses that could be used, if there are several. Other units compare them with their own addresses."""
+        """All usable addresses, if there are several. Other units compare them with their own addresses."""
         present = self.choice.present if self.choice is not None else frozenset[str]()
         return tuple(sorted(present)) if len(present) > 1 else ()
 
 
 class Identity(msgspec.Struct, frozen=True, rename="kebab"):
-    """Some values of identity.json. They are empty if the file is missing or unreadable."""
+    """The fields of identity.json that the charm uses. They are empty if the file is missing or unreadable."""
 
     cluster_uuid: str = ""
     state: str = ""
@@ -67,8 +68,8 @@ class Identity(msgspec.Struct, frozen=True, rename="kebab"):
 class Facts:
     """What was true when this hook started.
 
-    `peers` is filled only on the leader. Other units read their peers' bags later in the hook, when they need to know
-    whose turn it is to restart. `problem` says why the app bag cannot be used, "" if it can.
+    `peers` is filled in only on the leader unit. Other units read their peers' databags later in the hook, if they need
+    to know whose turn it is to restart. `problem` is the reason why the application databag is unusable, or "".
     """
 
     unit: str
@@ -109,33 +110,35 @@ class Facts:
 
     @property
     def ports(self) -> Ports:
-        """The ports of all controllers: once published, they stay the same."""
+        """The ports that all controllers use. They never change once published."""
         return self.app.ports if self.app.generation else self.options.ports or Ports()
 
 
 def read(charm: ops.CharmBase, event: ops.EventBase) -> Facts:
-    """Return the facts of this hook."""
+    """Gather the facts for this hook."""
     state_dir = paths.STATE_DIR
     unit = charm.unit
     goal = goal_state()
     # A unit cannot use the peer databags before it has entered the relation, which happens after its install hook.
     relation = None if isinstance(event, ops.InstallEvent) else charm.model.get_relation(db_cluster.ENDPOINT)
-    own = UnitBag.parse(relation.data[unit]) if relation else UnitBag()
+    own_bag = UnitBag.parse(relation.data[unit]) if relation else UnitBag()
 
-    def staying() -> list[UnitBag]:
-        found = peers(relation, unit, goal) if relation and goal else {}
-        return [bag for name, bag in found.items() if goal and name in goal.alive]
+    def read_staying_bags() -> list[UnitBag]:
+        peer_bags = peers(relation, unit, goal) if relation and goal else {}
+        return [bag for name, bag in peer_bags.items() if goal and name in goal.alive]
 
     on_disk = controller_conf.read(state_dir)
-    wanted = checked_options(charm, on_disk)
+    charm_options = checked_options(charm, on_disk)
     facts = Facts(
         unit=unit.name,
-        options=wanted,
-        metrics=endpoint.wanted(charm.model, wanted.metrics_port, on_disk.metrics if on_disk is not None else None),
+        options=charm_options,
+        metrics=endpoint.wanted(
+            charm.model, charm_options.metrics_port, on_disk.metrics if on_disk is not None else None
+        ),
         goal=goal,
         leaving=leaving(charm, event, goal),
-        network=network(charm.model, own.address, staying),
-        management=management(charm, wanted.space),
+        network=network(charm.model, own_bag.address, read_staying_bags),
+        management=management(charm, charm_options.space),
         on_disk=on_disk,
         disk=identity(),
         zone=os.environ.get("JUJU_AVAILABILITY_ZONE", ""),
@@ -153,7 +156,7 @@ def read(charm: ops.CharmBase, event: ops.EventBase) -> Facts:
         facts,
         relation=relation,
         app=app,
-        own=own,
+        own=own_bag,
         peers=peers(relation, unit, goal) if unit.is_leader() else {},
         problem=problem,
     )
@@ -170,7 +173,7 @@ def leaving(charm: ops.CharmBase, event: ops.EventBase, goal: Goal | None) -> bo
 
 
 def goal_state() -> Goal | None:
-    """Return the units that Juju's goal-state names for this application; None if Juju does not answer."""
+    """Return this application's units according to Juju's goal-state, or None if goal-state fails."""
     try:
         goal_state = hookcmds.goal_state()
     except hookcmds.Error as error:
@@ -178,25 +181,30 @@ def goal_state() -> Goal | None:
         return None
     dying = frozenset(name for name, goal in goal_state.units.items() if goal.status == "dying")
     related = {name: goal.status for goals in goal_state.relations.values() for name, goal in goals.items()}
-    return Goal(alive=frozenset(goal_state.units) - dying, dying=dying, leaving_applications=_leaving(related))
+    return Goal(
+        alive=frozenset(goal_state.units) - dying, dying=dying, leaving_applications=_find_leaving_applications(related)
+    )
 
 
-def _leaving(related: dict[str, str]) -> frozenset[str]:
-    """Return the applications whose relation or last unit is going. `related` has applications and units."""
-    living = {name.partition("/")[0] for name, status in related.items() if "/" in name and status != "dying"}
+def _find_leaving_applications(related: dict[str, str]) -> frozenset[str]:
+    """Return the applications whose relation or last unit is being removed.
+
+    `related` maps both application names and unit names to their goal status.
+    """
+    with_live_units = {name.partition("/")[0] for name, status in related.items() if "/" in name and status != "dying"}
     applications = {name: status for name, status in related.items() if "/" not in name}
     return frozenset(
-        name for name, status in applications.items() if status in ("dying", "broken") or name not in living
+        name for name, status in applications.items() if status in ("dying", "broken") or name not in with_live_units
     )
 
 
 def network(model: ops.Model, shared: str = "", others: Callable[[], Iterable[UnitBag]] = tuple) -> Network:
-    """Return the choice among the binding's addresses. Raises no error, because the unit can wait for its network.
+    """Choose an address from the binding. Failures are returned, not raised, so that the unit can wait.
 
-    `shared` is the address that this unit has already published. `others` reads the bags of the other units. It is
-    called only if there are several addresses, because reading each bag starts a process.
+    `shared` is the address that this unit has already published. `others` reads the other units' databags. It is called
+    only if there are several addresses, because reading each databag starts a process.
     """
-    candidates, failure = _candidates(model, db_cluster.ENDPOINT)
+    candidates, failure = _read_candidates(model, db_cluster.ENDPOINT)
     if failure:
         return Network(None, failure)
     choice = bind_address.choose(candidates, shared)
@@ -216,18 +224,17 @@ def checked_options(charm: ops.CharmBase, on_disk: conf.ControllerConf | None = 
 
 
 def management(charm: ops.CharmBase, name: str | None) -> management_space.SpaceRequest:
-    """Return this unit's subnets in the management space `name`. Asks Juju only if a space is wanted."""
+    """Return this unit's subnets in the management space `name`. Juju is queried only if a space is configured."""
     if not name:
         return management_space.SpaceRequest(name)
-    others, _ = _candidates(charm.model, db_cluster.ENDPOINT)
-    return management_space.find(name, charm.app.name, *_candidates(charm.model, management_space.BINDING), others)
+    others, _ = _read_candidates(charm.model, db_cluster.ENDPOINT)
+    return management_space.find(name, charm.app.name, *_read_candidates(charm.model, management_space.BINDING), others)
 
 
-def _candidates(model: ops.Model, binding: str) -> tuple[list[bind_address.Candidate], str]:
-    """Return the binding's addresses, and an error message.
+def _read_candidates(model: ops.Model, binding: str) -> tuple[list[bind_address.Candidate], str]:
+    """Return the binding's addresses and "", or an empty list and the error message if network-get fails.
 
-    Addresses that other machines have too, or that may move, are marked as such. If Juju answered, the message is "".
-    Otherwise it is Juju's error, and the list is empty.
+    Addresses that other machines also have, or that may move, are marked as such.
     """
     try:
         interfaces = model.get_binding(binding).network.interfaces
@@ -235,11 +242,11 @@ def _candidates(model: ops.Model, binding: str) -> tuple[list[bind_address.Candi
         ops.ModelError,
         ValueError,
     ) as error:  # ValueError: ops cannot parse an address or subnet in the reply.
-        words = " ".join(str(error).split()) or type(error).__name__
-        return [], f"network-get failed: {words}"
-    own = local_addresses.read()
+        message = " ".join(str(error).split()) or type(error).__name__
+        return [], f"network-get failed: {message}"
+    local = local_addresses.read()
     candidates = [
-        own.mark(bind_address.Candidate(str(i.address), i.name or "", str(i.subnet) if i.subnet else ""))
+        local.mark(bind_address.Candidate(str(i.address), i.name or "", str(i.subnet) if i.subnet else ""))
         for i in interfaces
         if i.address is not None
     ]
@@ -247,20 +254,21 @@ def _candidates(model: ops.Model, binding: str) -> tuple[list[bind_address.Candi
 
 
 def peers(relation: ops.Relation, own: ops.Unit, goal: Goal | None = None) -> dict[str, UnitBag]:
-    """Return the other units' bags. Safe to call late in a hook, because the hook's own writes cannot change them.
+    """Return the other units' databags. Safe to call late in a hook, because the hook's own writes cannot change them.
 
-    A unit that goal-state does not name is removed for good. Juju 4 still shows its bag, so leave it out here.
+    Units that goal-state does not list are omitted. They have been permanently removed, but Juju 4 still shows their
+    databags.
     """
-    there = {peer for peer in relation.units if peer != own and (goal is None or peer.name in goal.named)}
-    return {peer.name: UnitBag.parse(relation.data[peer]) for peer in there}
+    peer_units = {peer for peer in relation.units if peer != own and (goal is None or peer.name in goal.named)}
+    return {peer.name: UnitBag.parse(relation.data[peer]) for peer in peer_units}
 
 
 def identity(folder: Path | None = None) -> Identity:
     """Return the identity of the node whose data is in the state directory, or in `folder`."""
     try:
-        return msgspec.json.decode(((folder or paths.STATE_DIR) / _IDENTITY).read_bytes(), type=Identity)
+        return msgspec.json.decode(((folder or paths.STATE_DIR) / _IDENTITY_FILE).read_bytes(), type=Identity)
     except FileNotFoundError:
         pass
     except msgspec.DecodeError as error:
-        logger.warning("%s cannot be read: %s", _IDENTITY, error)
+        logger.warning("%s cannot be read: %s", _IDENTITY_FILE, error)
     return Identity()

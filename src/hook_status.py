@@ -1,4 +1,4 @@
-"""Collects what one hook finds for `juju status`: the unit's statuses, and notes for the application's status."""
+"""Collects the unit statuses and the application status notes that one hook produces for `juju status`."""
 
 from __future__ import annotations
 
@@ -14,15 +14,15 @@ logger = logging.getLogger(__name__)
 
 
 class HookStatus:
-    """What one hook has found so far.
+    """The statuses and notes that this hook has collected so far.
 
-    `map_problem` says why the leader postpones the bootstrap and departures, "" if it does not.
-    `space_note` is a note about the management space, for the application's status. `previous_note`
-    says there that this cluster has replaced one whose data is gone.
+    There are three notes for the application status. `map_problem` is the reason why the leader is postponing the
+    bootstrap and departures, or "". `space_note` is about the management space. `previous_note` reports that this
+    cluster has replaced one whose data is gone.
     """
 
     def __init__(self) -> None:
-        self.of_unit: list[ops.StatusBase] = []  # In the order in which they were found.
+        self.of_unit: list[ops.StatusBase] = []  # In the order they were added.
         self.map_problem = ""
         self.space_note = ""
         self.previous_note: str | None = None
@@ -38,17 +38,17 @@ class HookStatus:
     def replace(self, status: ops.StatusBase) -> None:
         self.of_unit = [unit_status.one_line(status)]
 
-    def going_on_after_a_failed_write(self) -> _FailedWrite:
-        """Return a context that reports a full or broken disk in the status, and then lets the hook go on.
+    def going_on_after_a_failed_write(self) -> _DiskErrorGuard:
+        """Return a context manager that reports a full or failed disk in the status and lets the hook continue.
 
-        The next hook writes again.
+        The next hook retries the write.
         """
-        return _FailedWrite(self)
+        return _DiskErrorGuard(self)
 
 
 @dataclass(frozen=True)
-class _FailedWrite:
-    """A class instead of a generator, so that type checkers see that the context may suppress an error."""
+class _DiskErrorGuard:
+    """Suppresses disk errors. It is a class, not a generator, so that type checkers can see that it may do so."""
 
     hook: HookStatus
 

@@ -1,7 +1,7 @@
-"""The charm's options, typed and checked in one place. Pure.
+"""Parses and validates the charm's options. Pure.
 
 An invalid value is ignored, and the previous value stays in use. The exception is `pause-after-unit-refresh`: an
-invalid value counts as `all`, the safest choice. The unit's status names all invalid values at once.
+invalid value counts as `all`, the safest choice. The unit status lists all invalid values together.
 """
 
 from __future__ import annotations
@@ -47,7 +47,7 @@ _HOSTNAME = re.compile(r"(?=.{1,253}$)[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?(\.[a-z0
 
 
 class Ports(msgspec.Struct, frozen=True):
-    """The ports that every controller uses. All must agree on them, so they never change once the cluster exists."""
+    """The ports that every controller uses. All controllers must agree, so the ports are fixed at bootstrap."""
 
     dqlite: int = 17666
     api: int = 17070
@@ -55,7 +55,7 @@ class Ports(msgspec.Struct, frozen=True):
 
 @dataclass(frozen=True)
 class Backups:
-    """When to make backups, as a value of systemd's OnCalendar ("" for never), and how many of them to keep."""
+    """The backup schedule as a systemd OnCalendar value ("" for never), and the number of backups to keep."""
 
     calendar: str = ""
     keep: int = 7
@@ -63,10 +63,10 @@ class Backups:
 
 @dataclass(frozen=True)
 class Options:
-    """The checked options. A value of None means "invalid: keep the previous value".
+    """The validated options. None means that an option is invalid and its previous value stays in use.
 
-    controllerd reads `latency_ms`, `lease_seconds` and `log_level` only when it starts, so a change of them makes a
-    restart due.
+    controllerd reads `latency_ms`, `lease_seconds` and `log_level` only at startup, so changing them requires a
+    restart.
     """
 
     latency_ms: int = LATENCY_DEFAULT
@@ -83,39 +83,39 @@ class Options:
 
     @property
     def for_start(self) -> str:
-        """A text that changes whenever controllerd must restart to use a changed option."""
+        """A string that changes whenever an option that requires a restart changes."""
         return f"{self.latency_ms} {self.log_level} {self.lease_seconds}"
 
     def against(self, used: Ports) -> tuple[str, ...]:
-        """Return all problems. `used` are the ports with which the cluster was founded."""
+        """Return all problems, including any port that differs from `used`, the ports chosen at bootstrap."""
         if self.ports is None:
             return self.problems
         pairs = ((DQLITE_PORT, self.ports.dqlite, used.dqlite), (API_PORT, self.ports.api, used.api))
-        changed = (
-            f"option {name} is {wanted}, but the cluster was bootstrapped with {port}: change it back"
-            for name, wanted, port in pairs
-            if wanted != port
+        port_problems = (
+            f"option {name} is {configured}, but the cluster was bootstrapped with {port}: change it back"
+            for name, configured, port in pairs
+            if configured != port
         )
-        return (*self.problems, *changed)
+        return (*self.problems, *port_problems)
 
 
 def read(given: Mapping[str, object], *, latency_ms: int, lease_seconds: int, log_level: str) -> Options:
-    """Return the checked options. The keyword arguments are the values now in use, which replace invalid ones."""
+    """Validate the raw options. The keyword arguments are the values now in use, which replace invalid ones."""
     problems: list[str] = []
 
-    def number(name: str, default: int, allowed: range, in_force: int) -> int:
+    def read_number(name: str, default: int, allowed: range, fallback: int) -> int:
         value = given.get(name, default)
         if isinstance(value, int) and value in allowed:
             return value
         problems.append(f"option {name} is {value}: set it to a value from {allowed[0]} to {allowed[-1]}")
-        return in_force
+        return fallback
 
-    def word(name: str, default: str = "") -> str:
+    def read_string(name: str, default: str = "") -> str:
         return str(given.get(name, default)).strip().lower()
 
-    latency_ms = number(LATENCY, LATENCY_DEFAULT, LATENCY_RANGE, latency_ms)
-    lease_seconds = number(LEASE, LEASE_DEFAULT, LEASE_RANGE, lease_seconds)
-    level = word(LOG_LEVEL, LOG_LEVEL_DEFAULT)
+    latency_ms = read_number(LATENCY, LATENCY_DEFAULT, LATENCY_RANGE, latency_ms)
+    lease_seconds = read_number(LEASE, LEASE_DEFAULT, LEASE_RANGE, lease_seconds)
+    level = read_string(LOG_LEVEL, LOG_LEVEL_DEFAULT)
     if level not in LOG_LEVELS:
         problems.append(f"option {LOG_LEVEL} is {level}: set it to {', '.join(LOG_LEVELS[:-1])} or {LOG_LEVELS[-1]}")
         level = log_level
@@ -123,35 +123,35 @@ def read(given: Mapping[str, object], *, latency_ms: int, lease_seconds: int, lo
     if space and (problem := conf.own_space_problem(space)):
         problems.append(f"option {SPACE}: {problem}")
         space = None
-    dqlite = number(DQLITE_PORT, Ports().dqlite, PORT_RANGE, -1)
-    api = number(API_PORT, Ports().api, PORT_RANGE, -1)
+    dqlite = read_number(DQLITE_PORT, Ports().dqlite, PORT_RANGE, -1)
+    api = read_number(API_PORT, Ports().api, PORT_RANGE, -1)
     if dqlite == api != -1:
         problems.append(f"options {DQLITE_PORT} and {API_PORT} are both {api}: choose different ports")
     ports = None if dqlite == api or -1 in (dqlite, api) else Ports(dqlite, api)
-    metrics_port: int | None = number(METRICS_PORT, METRICS_PORT_DEFAULT, METRICS_PORT_RANGE, -1)
+    metrics_port: int | None = read_number(METRICS_PORT, METRICS_PORT_DEFAULT, METRICS_PORT_RANGE, -1)
     if metrics_port != -1 and metrics_port in (dqlite, api):
         problems.append(
             f"option {METRICS_PORT} is {metrics_port}, which another port option already uses: choose a different port"
         )
     if metrics_port in (-1, dqlite, api):
         metrics_port = None
-    keep = number(KEEP, Backups().keep, KEEP_RANGE, 0)
-    schedule = word(SCHEDULE)
-    calendar = f"*-*-* {at[1]:0>2}:{at[2]}:00 UTC" if (at := _TIME_OF_DAY.fullmatch(schedule)) else schedule
-    if is_bad := calendar == schedule and schedule not in ("", "hourly"):
+    keep = read_number(KEEP, Backups().keep, KEEP_RANGE, 0)
+    schedule = read_string(SCHEDULE)
+    calendar = f"*-*-* {match[1]:0>2}:{match[2]}:00 UTC" if (match := _TIME_OF_DAY.fullmatch(schedule)) else schedule
+    if is_bad_schedule := calendar == schedule and schedule not in ("", "hourly"):
         problems.append(f"option {SCHEDULE} is {schedule}: set it to hourly or to a UTC time such as 03:30")
-    backups = None if is_bad or not keep else Backups(calendar, keep)
-    pause = word(PAUSE, PAUSES[0])
+    backups = None if is_bad_schedule or not keep else Backups(calendar, keep)
+    pause = read_string(PAUSE, PAUSES[0])
     if pause not in PAUSES:
         problems.append(f"option {PAUSE} is {pause}: set it to {', '.join(PAUSES[:-1])} or {PAUSES[-1]}")
         pause = PAUSES[-1]
-    names = tuple(name.removesuffix(".") for name in word(HOSTNAMES).replace(",", " ").split())
-    if odd := [name for name in names if not _HOSTNAME.fullmatch(name)]:
+    names = tuple(name.removesuffix(".") for name in read_string(HOSTNAMES).replace(",", " ").split())
+    if bad_names := [name for name in names if not _HOSTNAME.fullmatch(name)]:
         problems.append(
-            f"option {HOSTNAMES} contains the invalid name {odd[0] or '.'}: use hostnames such as api.example.com"
+            f"option {HOSTNAMES} contains the invalid name {bad_names[0] or '.'}: use hostnames such as api.example.com"
         )
-    hosts = None if odd else names
-    application_mib = number(APPLICATION_MIB, APPLICATION_MIB_DEFAULT, APPLICATION_MIB_RANGE, 0) or None
+    hosts = None if bad_names else names
+    application_mib = read_number(APPLICATION_MIB, APPLICATION_MIB_DEFAULT, APPLICATION_MIB_RANGE, 0) or None
     return Options(
         latency_ms,
         level,

@@ -1,6 +1,6 @@
-"""The paths of the charm's files on its machine. Tests replace them here.
+"""The paths of the charm's files on its machine. Tests patch them here.
 
-They are the real paths, without a root prefix: every unit has its own machine or mount namespace.
+They have no configurable root prefix, because every unit has its own machine or mount namespace.
 """
 
 from pathlib import Path
@@ -12,11 +12,11 @@ START_PERMIT = Path("/run/ha-controller/start-permit")
 # controllerd connects here for each run of a job, and keeps the jobs' code in JOBS_DIR, which every user can read.
 JOBS_SOCKET = Path("/run/ha-controller/jobs.socket")
 JOBS_DIR = Path("/var/lib/ha-controller-jobs")
-JOBS_TMP_LINK = Path("/var/lib/ha-controller-job-tmp")  # A link to /tmp. The service of jobs says why.
+JOBS_TMP_LINK = Path("/var/lib/ha-controller-job-tmp")  # A symlink to /tmp. See ha-controller-job@.service.j2.
 HACTL = Path("/usr/local/bin/hactl")
 # After apt has replaced a library, needrestart restarts the services that use it, except those that this file names.
 NEEDRESTART = Path("/etc/needrestart/conf.d/ha-controller.conf")
 # Where a unit keeps its backups. An operator may mount another disk here.
 BACKUPS = Path("/var/lib/ha-controller-backups")
-# The keys to the S3 bucket, for root only.
+# The S3 settings and credentials, readable only by root.
 S3_ACCESS = Path("/etc/ha-controller/s3.json")

@@ -25,96 +25,101 @@ from tls import certificate_files
 
 @dataclass(frozen=True)
 class Shared:
-    """What the relation holds for this unit, after the unit has shared its address."""
+    """The result of `share_address`: the published topology, and the state of this unit's certificate."""
 
-    # The controllers that the leader has published. None while controller.conf cannot be rendered from them.
+    # The application databag, or None while controller.conf cannot be rendered from it.
     app: db_cluster.AppBag | None = None
     has_certificate: bool = False
     certificate_changed: bool = False
 
 
 def share_address(charm: ops.CharmBase, facts: Facts, address: str, status: HookStatus) -> Shared:
-    """Write this unit's databag, and install its certificates. The leader also writes the app databag."""
+    """Write this unit's databag and install its certificates. The leader unit also writes the application databag."""
     if facts.relation is None:
         status.add(ops.WaitingStatus("waiting for the db-cluster peer relation"))
         return Shared()
-    if awaited := _awaited_units(facts, address):
-        # Of several waiting statuses, Juju gets the first. This one is the cause of those that follow.
-        status.add(unit_status.awaiting_units(awaited))
-    own = _own_bag(facts, address)
+    if awaited_units := _find_awaited_units(facts, address):
+        # Juju shows the first of several waiting statuses, and this one is the cause of those that follow.
+        status.add(unit_status.awaiting_units(awaited_units))
+    own_bag = _build_own_bag(facts, address)
     with status.going_on_after_a_failed_write():
-        own = dataclasses.replace(own, request=certificate_files.request(paths.STATE_DIR))
+        own_bag = dataclasses.replace(own_bag, request=certificate_files.request(paths.STATE_DIR))
     has_certificate = False
     certificate_changed = False
     with status.going_on_after_a_failed_write():
-        installed = _certify(charm.model, facts, own.request, status)
-        own = dataclasses.replace(own, certificate=installed.uses)
+        installed = _install_certificates(charm.model, facts, own_bag.request, status)
+        own_bag = dataclasses.replace(own_bag, certificate=installed.uses)
         has_certificate = bool(installed.uses)
         certificate_changed = installed.changed
-    app = _decisions(charm, facts, own, status)
-    db_cluster.write(facts.relation.data[charm.unit], own.dump())
+    app = _resolve_app_bag(charm, facts, own_bag, status)
+    db_cluster.write(facts.relation.data[charm.unit], own_bag.dump())
     return Shared(app=app, has_certificate=has_certificate, certificate_changed=certificate_changed)
 
 
-def _own_bag(facts: Facts, address: str) -> db_cluster.UnitBag:
+def _build_own_bag(facts: Facts, address: str) -> db_cluster.UnitBag:
     """Return this unit's databag as it should be now, apart from its certificate and its controller.conf."""
-    # During a refresh, the other units wait without a limit for a unit that has published the new code's digest.
-    # So publish no digest while an operator keeps controllerd stopped. Then they wait at most ten minutes.
+    # During a refresh, the other units wait indefinitely for a unit that has published the new code digest. Publish no
+    # digest while an operator keeps controllerd stopped, so that they wait at most ten minutes.
     code = "" if hold.is_held(paths.STATE_DIR) else workload.installed_code()
     # Clear `serves_with` while a restart is due: controllerd may fail to start, even with code that it has run before.
-    is_kept = facts.own.serves_with == code and workload.due_seconds() is None
+    is_current = facts.own.serves_with == code and workload.due_seconds() is None
     return dataclasses.replace(
         facts.own,
         schema=db_cluster.SCHEMA,
         code=code,
-        serves_with=code if is_kept else "",
+        serves_with=code if is_current else "",
         resumed=code if facts.own.resumed == code else "",
         controller_id=facts.controller_id,
         address=address,
         candidates=facts.network.candidates,
         cluster_uuid=facts.disk.cluster_uuid or facts.own.cluster_uuid,
         db_state=facts.node_state or facts.own.db_state,
-        management=_subnets(facts),
+        management=_management_subnets(facts),
     )
 
 
-def _awaited_units(facts: Facts, address: str) -> frozenset[str]:
+def _find_awaited_units(facts: Facts, address: str) -> frozenset[str]:
     """Return the units that must enter the relation before the leader publishes this unit's address."""
     if facts.controller_id in facts.app.addresses or early_join.provisional_address(facts, facts.app, address):
         return frozenset()
     return facts.pending_units if facts.own.former_members or not facts.app.bootstrapped else frozenset()
 
 
-def _subnets(facts: Facts) -> tuple[str, ...] | None:
-    """Return this unit's subnets in the management space, for its bag; None if no space is wanted."""
+def _management_subnets(facts: Facts) -> tuple[str, ...] | None:
+    """Return the management space subnets to publish for this unit, or None if no space is configured."""
     request = facts.management
     if request.name is None:
         return facts.own.management
     return request.subnets if request.name else None
 
 
-def _certify(model: ops.Model, facts: Facts, request: str, status: HookStatus) -> certificate_files.Installed:
+def _install_certificates(
+    model: ops.Model, facts: Facts, request: str, status: HookStatus
+) -> certificate_files.Installed:
     """Install the certificates that were published for this unit. Call this before controller.conf is written."""
-    clock = datetime.datetime.now(datetime.UTC)
+    now = datetime.datetime.now(datetime.UTC)
     pki = facts.app.pki
     if not certificate_files.has_certificate(paths.STATE_DIR):
-        pki = early_join.with_own_certificate(model, facts, request, clock)
-    installed = certificate_files.install(paths.STATE_DIR, pki, facts.controller_id, clock)
+        pki = early_join.with_own_certificate(model, facts, request, now)
+    installed = certificate_files.install(paths.STATE_DIR, pki, facts.controller_id, now)
     if installed.waiting:
         status.add(ops.WaitingStatus(installed.waiting))
     return installed
 
 
-def _decisions(
-    charm: ops.CharmBase, facts: Facts, own: db_cluster.UnitBag, status: HookStatus
+def _resolve_app_bag(
+    charm: ops.CharmBase, facts: Facts, own_bag: db_cluster.UnitBag, status: HookStatus
 ) -> db_cluster.AppBag | None:
-    """Return the app bag for controller.conf: the leader's new bag, or else the published one. None if unusable."""
+    """Return the application databag to render controller.conf from, or None if it is not usable yet.
+
+    The leader unit updates and publishes the databag first. Other units use the published one.
+    """
     if facts.problem:
         status.add(ops.BlockedStatus(facts.problem))
         return None
     if not facts.app.generation and facts.options.ports is None:
-        return None  # The ports of a cluster can never change, so wait for valid ones. The status names the option.
-    app = leader.publish(charm, facts, own, status) if charm.unit.is_leader() else facts.app
+        return None  # The ports can't be changed later, so wait for valid ones. The status names the option.
+    app = leader.publish(charm, facts, own_bag, status) if charm.unit.is_leader() else facts.app
     if app is None:
         status.add(ops.WaitingStatus("waiting for the next hook to confirm which controller bootstraps the cluster"))
         return None
@@ -123,12 +128,12 @@ def _decisions(
         status.add(ops.WaitingStatus(f"waiting: {reason}"))
         return None
     if facts.controller_id in app.departed:
-        gone = f"controller {facts.controller_id} has departed permanently: remove this unit and add a new one"
-        status.add(ops.BlockedStatus(gone))
-    elif own.address and not (
-        facts.controller_id in app.addresses or early_join.provisional_address(facts, app, own.address)
+        message = f"controller {facts.controller_id} has departed permanently: remove this unit and add a new one"
+        status.add(ops.BlockedStatus(message))
+    elif own_bag.address and not (
+        facts.controller_id in app.addresses or early_join.provisional_address(facts, app, own_bag.address)
     ):
-        status.add(ops.WaitingStatus(app.missing_address(own.address)))
+        status.add(ops.WaitingStatus(app.missing_address(own_bag.address)))
     return app
 
 
@@ -140,11 +145,11 @@ def publish_state(charm: ops.CharmBase, facts: Facts) -> None:
 
 
 def publish_node(charm: ops.CharmBase, facts: Facts, node: control_socket.Status | None) -> None:
-    """Publish the digest of the code that the node runs, and the list of members that do not answer the node.
+    """Publish the digest of the code that the node is running, and the list of members that don't respond to it.
 
-    After a refresh, the new digest tells the next unit that it may restart. A change of the list makes Juju run a hook
-    on the silent members' units, which updates their statuses. Only one unit publishes this list: the unit whose node
-    comes first among the members that answer.
+    After a refresh, the new digest tells the next unit that it may restart. A change to the list triggers a hook on the
+    unresponsive members' units, which updates their statuses. Only the unit of the first responding member publishes
+    the list.
     """
     if facts.relation is None:
         return

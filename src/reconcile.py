@@ -1,6 +1,6 @@
-"""The work of a hook, in its order: read all facts, publish, write files, run controllerd.
+"""Does the work of a hook, in order: read the facts, publish to the databags, write the files, run controllerd.
 
-The charm uses no StoredState. If a hook runs twice, the second run changes nothing.
+The charm uses no StoredState, and hooks are idempotent.
 """
 
 from __future__ import annotations
@@ -53,7 +53,7 @@ class Reconciler:
         self.s3_library = s3_relation.requirer(charm)
 
     def reconcile(self, event: ops.EventBase, *, resumes: bool = False) -> None:
-        """Bring databags, controller.conf and the service in line with all facts.
+        """Bring the databags, controller.conf and the service in line with the current state of Juju and the machine.
 
         If `resumes` is true, this unit's controllerd may restart even though the refresh is paused.
         """
@@ -63,8 +63,8 @@ class Reconciler:
             self._keep_voting_until_removed(facts)
             return
         facts = self._adopt_storage(event, facts)
-        if absence := storage.absence(self._charm.model):
-            self.status.add(absence)
+        if storage_status := storage.absence(self._charm.model):
+            self.status.add(storage_status)
             return
         facts = self._take_over_old_data(facts)
         restart_due = self._install_controllerd(facts)
@@ -78,16 +78,16 @@ class Reconciler:
         is_starting = self._run_controllerd(event, facts, restart_due=restart_due, resumes=resumes)
         self._observe_node(facts, waits=(is_starting or has_new_conf) and shared.has_certificate)
         clients = self._serve_relations(facts)
-        self._show_status(event, facts, clients)
+        self._report_status(event, facts, clients)
 
     def stop(self, relation: ops.Relation | None = None) -> None:
-        """Leave the cluster for good, and stop controllerd. Waits while this unit may hold the last copy.
+        """Leave the cluster permanently and stop controllerd. Blocks while this unit may hold the last copy.
 
         Pass the peer relation during its relation-broken hook, in which the model no longer lists it.
         """
         if paths.UNIT_FILE.exists():
-            self._unit.status = ops.MaintenanceStatus(_LEAVING)  # Juju shows this at once. Leaving can take a minute.
-            handover.leave(self._charm, relation, self._revive_and_wait)
+            self._unit.status = ops.MaintenanceStatus(_LEAVING)  # Set it now, because leaving can take a minute.
+            handover.leave(self._charm, relation, self._start_leaving_member_and_wait)
             workload.stop()
         self.status.replace(ops.MaintenanceStatus("controllerd stopped"))
 
@@ -99,7 +99,7 @@ class Reconciler:
         self.status.replace(ops.MaintenanceStatus(outcome))
 
     def let_storage_go(self, event: ops.StorageDetachingEvent) -> None:
-        """Close all files in the storage, because Juju detaches it after this hook.
+        """Handle storage-detaching by closing all files on the volume, which Juju detaches after this hook.
 
         If the unit is being removed, also leave the cluster now. This is the first hook of the removal, and the later
         hooks no longer have the data.
@@ -114,10 +114,10 @@ class Reconciler:
             self.status.add(storage.DETACHED)
 
     def let_relation_go(self, event: ops.RelationBrokenEvent) -> None:
-        """If the unit is being removed, leave the cluster now, because Juju may not wait for the later hooks.
+        """Handle relation-broken on the peer relation. If the unit is being removed, leave the cluster now.
 
         Juju runs this hook for a peer relation if the unit's agent has restarted since it entered the relation. Juju 4
-        then deletes the unit and its machine seconds after this hook, even during the hook stop.
+        then deletes the unit and its machine seconds after this hook, even if the stop hook is still running.
         """
         goal = hook_facts.goal_state()
         if goal is not None and self._unit.name in goal.alive:
@@ -127,7 +127,7 @@ class Reconciler:
             self.remove()
 
     def application_status(self) -> ops.StatusBase | None:
-        """Return the application's status; None if this event sets none."""
+        """Return the application status, or None if this event does not set one."""
         if not self._has_seen_node:
             return None
         if hold.is_held(paths.STATE_DIR):
@@ -137,18 +137,18 @@ class Reconciler:
     def _keep_voting_until_removed(self, facts: Facts) -> None:
         logger.info("this unit is leaving: not publishing or rendering anything")
         self.status.add(ops.MaintenanceStatus(_LEAVING))
-        self._revive(facts.disk)
+        self._start_leaving_member(facts.disk)
         control_socket.unit_leaves(paths.STATE_DIR)
 
     def _adopt_storage(self, event: ops.EventBase, facts: Facts) -> Facts:
-        """Keep the state in Juju's storage, if the unit has one. Return the facts that hold afterwards."""
+        """Put the state directory on the unit's storage volume, if it has one. Return the updated facts."""
         with self.status.going_on_after_a_failed_write():
             if storage.adopt(self._charm.model) or storage.sync(self._charm.model, facts.own):
                 return hook_facts.read(self._charm, event)
         return facts
 
     def _take_over_old_data(self, facts: Facts) -> Facts:
-        """Take over the data that another unit has left in the storage. Return the facts that hold afterwards."""
+        """Take over any data that another unit has left on the storage volume. Return the updated facts."""
         with self.status.going_on_after_a_failed_write():
             if storage.is_used():
                 return old_data.take_over(self._charm.model, facts)
@@ -174,9 +174,10 @@ class Reconciler:
             self.status.add(ops.BlockedStatus("; ".join(problems)))
 
     def _open_ports(self, facts: Facts) -> None:
-        """Open Dqlite's port only for the consumers of an offer, because `juju expose` shows all ports to the world.
+        """Open the unit's ports. Dqlite's port is opened only if an application in another model has a database.
 
-        Within a model, units reach each other on any port. A cloud's firewall admits another model only to opened ones.
+        `juju expose` makes every opened port public. Units in the same model can reach each other on any port, but a
+        cloud's firewall lets other models reach only opened ports.
         """
         ports = [facts.ports.api, *endpoint.open_ports(facts.metrics)]
         if databases.serves_another_model(self._charm):
@@ -184,7 +185,7 @@ class Reconciler:
         self._unit.set_ports(*ports)
 
     def _choose_bind_address(self, facts: Facts) -> str:
-        """Return the unique local-cloud address. Report problems of the binding and the space in the status."""
+        """Return the address to publish, and report binding and management space problems in the status."""
         match facts.network.choice:
             case bind_address.Ambiguous() | bind_address.NoneLocal() as choice:
                 self.status.add(ops.BlockedStatus(choice.reason(self._charm.app.name)))
@@ -194,10 +195,10 @@ class Reconciler:
                 self.status.add(ops.WaitingStatus(facts.network.failure))
             case bind_address.Unique():
                 pass
-        self._show_management_space(facts)
+        self._add_management_space_status(facts)
         return bind_address.share(facts.network.choice, facts.own.address)
 
-    def _show_management_space(self, facts: Facts) -> None:
+    def _add_management_space_status(self, facts: Facts) -> None:
         self.status.space_note = facts.management.note
         if facts.management.blocked:
             self.status.add(ops.BlockedStatus(facts.management.blocked))
@@ -206,25 +207,25 @@ class Reconciler:
 
     def _run_controllerd(self, event: ops.EventBase, facts: Facts, *, restart_due: bool, resumes: bool) -> bool:
         """Start or restart controllerd if that is due. Return whether its node is starting as a result."""
-        # While controller.conf has no address for this controller, its node can only wait, so most hooks do not start
-        # controllerd. The events below start it anyway, so that the status shows why the node waits.
-        expected = isinstance(event, ops.StartEvent | ops.UpdateStatusEvent | ops.ActionEvent)
-        if isinstance(event, ops.InstallEvent) or not (expected or _is_named() or restart_due):
+        # Until controller.conf has an address for this controller, its node can only wait, so most hooks don't start
+        # controllerd. These events start it anyway, so that the status shows what the node is waiting for.
+        always_start = isinstance(event, ops.StartEvent | ops.UpdateStatusEvent | ops.ActionEvent)
+        if isinstance(event, ops.InstallEvent) or not (always_start or _has_address_in_conf() or restart_due):
             return False
         # A new unit sees its relations one at a time, and must not join before it has the grants for all of them.
         if isinstance(event, ops.RelationCreatedEvent) and not facts.disk.cluster_uuid:
             return False
-        permitted = self._permit_start()
+        newly_permitted = self._permit_start()
         may_restart = (
             restart_due
             and workload.is_running()
             and rolling_restart.is_its_turn(self._unit, facts, self.status, resumes=resumes)
         )
-        return self._start(restart=may_restart) or permitted
+        return self._start(restart=may_restart) or newly_permitted
 
     def _observe_node(self, facts: Facts, *, waits: bool) -> None:
         """Read the node's status, and publish it. If `waits` is true, first give a starting node time to serve."""
-        if waits and _is_named():
+        if waits and _has_address_in_conf():
             self._node = control_socket.wait_until_serving(paths.STATE_DIR, control_socket.SERVING_TIMEOUT_SECONDS)
             publish.publish_state(self._charm, facts)
         else:
@@ -234,8 +235,8 @@ class Reconciler:
     def _serve_relations(self, facts: Facts) -> str | None:
         """Give related applications their addresses and databases, and the API its certificate.
 
-        Return the `clients` of `control_socket.has_shown`. If a database is still missing, return "", which makes
-        controllerd request another hook.
+        Return the `clients` argument for `control_socket.has_shown`. If a database is still pending, that is "", which
+        makes controllerd request another hook.
         """
         clients = client_relation.sync(self._charm, self._node, self.status)
         serves = self._node is not None and self._node.serves
@@ -244,9 +245,9 @@ class Reconciler:
             self._api_note = api_certificate.sync(self._charm, facts.app.pki, self._node, facts.options.hostnames)
         return clients if is_complete else ""
 
-    def _show_status(self, event: ops.EventBase, facts: Facts, clients: str | None) -> None:
+    def _report_status(self, event: ops.EventBase, facts: Facts, clients: str | None) -> None:
         if not isinstance(event, ops.InstallEvent):
-            self._show_node(facts)
+            self._add_node_status(facts)
             control_socket.has_shown(paths.STATE_DIR, self._node, of_cluster=self._unit.is_leader(), clients=clients)
         if self._node is not None and self._node.version:
             self._unit.set_workload_version(self._node.version)
@@ -254,9 +255,9 @@ class Reconciler:
             # Show only this status. All others can wait until the operator starts controllerd again.
             self.status.replace(unit_status.held(self._unit.name))
 
-    def _show_node(self, facts: Facts) -> None:
-        if storage.is_used() and (about_old_data := old_data.status(facts, self._node)):
-            self.status.add(about_old_data)
+    def _add_node_status(self, facts: Facts) -> None:
+        if storage.is_used() and (old_data_status := old_data.status(facts, self._node)):
+            self.status.add(old_data_status)
         notes = (
             storage.unused(self._charm.model),
             old_data.note(self._node),
@@ -284,11 +285,11 @@ class Reconciler:
             self.status.add(ops.BlockedStatus(problem))
             return False
 
-    def _revive_and_wait(self) -> None:
-        if self._revive(hook_facts.identity()):
+    def _start_leaving_member_and_wait(self) -> None:
+        if self._start_leaving_member(hook_facts.identity()):
             control_socket.wait_until_serving(paths.STATE_DIR, control_socket.REVIVAL_TIMEOUT_SECONDS)
 
-    def _revive(self, disk: hook_facts.Identity) -> bool:
+    def _start_leaving_member(self, disk: hook_facts.Identity) -> bool:
         """Start a stopped member whose unit is leaving, and return whether that was needed.
 
         The machine may have rebooted since the last hook. Without this member's vote, the cluster may have no quorum,
@@ -296,11 +297,11 @@ class Reconciler:
         """
         if not disk.cluster_uuid or not paths.UNIT_FILE.exists():
             return False
-        permitted = self._permit_start()
-        return self._start(restart=False) or permitted
+        newly_permitted = self._permit_start()
+        return self._start(restart=False) or newly_permitted
 
 
-def _is_named() -> bool:
-    """Return whether controller.conf gives this controller an address."""
+def _has_address_in_conf() -> bool:
+    """Return whether controller.conf has an address for this controller."""
     on_disk = controller_conf.read(paths.STATE_DIR)
     return on_disk is not None and on_disk.local_address is not None

@@ -23,15 +23,15 @@ def render_controller_conf(
 ) -> bool:
     """Bring controller.conf up to date, and return whether the node may now start or join.
 
-    That is true for a new controller.conf, and for the first certificate. It is false for a renewed certificate,
-    because the cluster may then have no quorum until a later hook writes a new controller.conf.
+    The result is true if controller.conf has changed or the unit has received its first certificate. It is false for a
+    renewed certificate, because the cluster may then have no quorum until a later hook writes a new controller.conf.
     """
     if facts.relation is None:
         return False
     changed = False
     if shared.app is not None:
         with status.going_on_after_a_failed_write():
-            changed = _write(charm, facts, shared.app, address, status)
+            changed = _write_and_reload(charm, facts, shared.app, address, status)
     if shared.certificate_changed and not changed:
         unix_http.reload(paths.STATE_DIR)
     if on_disk := controller_conf.read(paths.STATE_DIR):
@@ -40,9 +40,11 @@ def render_controller_conf(
     return changed or is_first_certificate
 
 
-def _write(charm: ops.CharmBase, facts: Facts, app: db_cluster.AppBag, address: str, status: HookStatus) -> bool:
+def _write_and_reload(
+    charm: ops.CharmBase, facts: Facts, app: db_cluster.AppBag, address: str, status: HookStatus
+) -> bool:
     """Write controller.conf and notify controllerd. Return whether the file changed."""
-    view = app.conf(
+    new_conf = app.conf(
         facts.controller_id,
         network_latency_ms=facts.options.latency_ms,
         lease_seconds=facts.options.lease_seconds,
@@ -56,13 +58,13 @@ def _write(charm: ops.CharmBase, facts: Facts, app: db_cluster.AppBag, address: 
         failure_domain=facts.zone,
     )
     try:
-        changed = controller_conf.write(view, paths.STATE_DIR)
+        changed = controller_conf.write(new_conf, paths.STATE_DIR)
     except controller_conf.NotRendered as error:
         logger.warning("controller.conf not updated: %s", error)
         status.add(ops.WaitingStatus(f"controller.conf not written: {error}"))
         return False
     if changed:
-        heard = unix_http.reload(paths.STATE_DIR)
-        reader = "is reloading it" if heard else "is not running yet"
-        logger.info("wrote controller.conf generation %s; controllerd %s", view.generation, reader)
+        is_notified = unix_http.reload(paths.STATE_DIR)
+        daemon_state = "is reloading it" if is_notified else "is not running yet"
+        logger.info("wrote controller.conf generation %s; controllerd %s", new_conf.generation, daemon_state)
     return changed

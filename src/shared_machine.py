@@ -1,6 +1,7 @@
-"""Handles all events of a unit whose machine another unit already uses. This unit changes nothing on that machine.
+"""Handles all events for a unit whose machine is already used by another unit, without changing the machine.
 
-It does not even use controllerd's sockets, which are the other unit's. It only publishes that it runs no controller.
+It does not even use controllerd's sockets, which belong to the other unit. It only publishes that it runs no
+controller.
 """
 
 from __future__ import annotations
@@ -27,8 +28,8 @@ class SharedMachine(ops.Object):
         self._reason = (
             f"{other_unit} already uses this machine: remove {charm.unit.name} and add a unit on another machine"
         )
-        for anything in charm.on.events().values():
-            self.framework.observe(anything, self._on_event)
+        for bound_event in charm.on.events().values():
+            self.framework.observe(bound_event, self._on_event)
 
     def _on_event(self, event: ops.EventBase) -> None:
         if isinstance(event, ops.ActionEvent):
@@ -39,14 +40,14 @@ class SharedMachine(ops.Object):
             self._publish(event)
 
     def _publish(self, event: ops.EventBase) -> None:
-        """Publish that no controller runs for this unit. If the unit is the leader, publish its decisions, too."""
+        """Publish that this unit runs no controller. If it is the leader unit, also publish the topology."""
         charm = self._charm
         relation = charm.model.get_relation(db_cluster.ENDPOINT)
         goal = hook_facts.goal_state()
         if relation is None or hook_facts.leaving(charm, event, goal):
             return
-        own = db_cluster.UnitBag(refused=True)
-        db_cluster.write(relation.data[charm.unit], own.dump())
+        own_bag = db_cluster.UnitBag(refused=True)
+        db_cluster.write(relation.data[charm.unit], own_bag.dump())
         if not charm.unit.is_leader():
             return
         try:
@@ -55,7 +56,7 @@ class SharedMachine(ops.Object):
             logger.error("%s", error)
             return
         peers = hook_facts.peers(relation, charm.unit, goal)
-        wanted = hook_facts.checked_options(charm)
-        space = hook_facts.management(charm, wanted.space)
-        now = Facts(charm.unit.name, hook_facts.Network(None), space, wanted, relation, app, peers=peers, goal=goal)
-        leader.publish(charm, now, own, HookStatus())
+        options = hook_facts.checked_options(charm)
+        space = hook_facts.management(charm, options.space)
+        facts = Facts(charm.unit.name, hook_facts.Network(None), space, options, relation, app, peers=peers, goal=goal)
+        leader.publish(charm, facts, own_bag, HookStatus())

@@ -1,9 +1,9 @@
-"""The storage `data`: where Juju has mounted it, and whether the unit's state directory is in it.
+"""Manages the optional `data` storage volume, and the link from the state directory to it.
 
-A unit that has the storage when it is installed keeps its state directory there, and /var/lib/ha-controller is a link.
-A unit without the storage keeps its data on its machine, even if it gets the storage later. Only Juju knows where the
-storage is mounted: the place differs between Juju's versions, and Juju 4 chooses a new one at each attachment.
-`removal.old_data` decides about data that a new unit finds there.
+If a unit has the volume when it is installed, it keeps its state directory there, and /var/lib/ha-controller is a
+symlink. A unit without the volume keeps its data on the machine's disk, even if a volume is attached later. Only Juju
+knows the mount point, which differs between Juju versions and, on Juju 4, changes with each attachment.
+`removal.old_data` handles any data that a new unit finds on the volume.
 """
 
 from __future__ import annotations
@@ -21,91 +21,91 @@ from db_cluster import UnitBag
 
 logger = logging.getLogger(__name__)
 
-REGISTRATIONS = "registrations"  # A folder in the state directory, with one file for each user.
+REGISTRATIONS = "registrations"  # A subdirectory of the state directory, with one file for each user.
 NAME = "data"
 DETACHED = ops.WaitingStatus(f"this unit's storage (name: {NAME}) is not attached")
-_FOLDER = "ha-controller"
+_DIRECTORY = "ha-controller"
 
 
 def adopt(model: ops.Model) -> bool:
-    """If the unit has a storage but no state directory, create the directory in the storage and return True."""
+    """If the unit has a volume but no state directory, create the directory on the volume and return True."""
     if paths.STATE_DIR.exists() or is_used() or not (attached := model.storages[NAME]):
         return False
-    folder = attached[0].location / _FOLDER
-    folder.mkdir(mode=0o700, exist_ok=True)
-    clean(folder)
+    directory = attached[0].location / _DIRECTORY
+    directory.mkdir(mode=0o700, exist_ok=True)
+    clean(directory)
     paths.STATE_DIR.parent.mkdir(parents=True, exist_ok=True)
-    paths.STATE_DIR.symlink_to(folder)
-    logger.info("this unit's data is in its storage: %s", folder)
+    paths.STATE_DIR.symlink_to(directory)
+    logger.info("this unit's data is in its storage: %s", directory)
     return True
 
 
 def sync(model: ops.Model, own: UnitBag) -> bool:
-    """If this unit's storage is attached again at another place, point the link there and return True.
+    """If this unit's volume was reattached at another mount point, update the symlink and return True.
 
-    The storage must hold the data of the controller and cluster that the unit has published in `own`.
+    The volume must hold the data of the controller and cluster that the unit has published in `own`.
     """
-    if not is_used() or (folder := _mounted_folder(model)) is None:
+    if not is_used() or (directory := _find_mounted_directory(model)) is None:
         return False
-    found = controller_conf.read(folder) if folder != paths.STATE_DIR.readlink() else None
-    if found is None or found.controller_id != own.controller_id or own.cluster_uuid not in ("", found.cluster_uuid):
+    conf = controller_conf.read(directory) if directory != paths.STATE_DIR.readlink() else None
+    if conf is None or conf.controller_id != own.controller_id or own.cluster_uuid not in ("", conf.cluster_uuid):
         return False
     link = paths.STATE_DIR.with_suffix(".new")
     link.unlink(missing_ok=True)
-    link.symlink_to(folder)
+    link.symlink_to(directory)
     link.replace(paths.STATE_DIR)
-    logger.info("this unit's storage has moved: %s", folder)
+    logger.info("this unit's storage has moved: %s", directory)
     return True
 
 
 def is_used() -> bool:
-    """Return whether this unit's data is in its storage."""
+    """Return whether this unit's data is on its storage volume."""
     return paths.STATE_DIR.is_symlink()
 
 
 def clean(folder: Path) -> None:
-    """Remove what belongs to one unit alone: its secrets, and an operator's order to keep controllerd stopped."""
-    for secrets in ("tls", REGISTRATIONS):
-        shutil.rmtree(folder / secrets, ignore_errors=True)
+    """Remove the files that must not pass to another unit: the secrets, and the hold that keeps controllerd stopped."""
+    for name in ("tls", REGISTRATIONS):
+        shutil.rmtree(folder / name, ignore_errors=True)
     forget_settings(folder)
     hold.release(folder)
 
 
 def forget_settings(folder: Path) -> None:
-    """Delete the files with the secrets of jobs and of LXD, and any temporary copy that a killed hook has left."""
+    """Delete the files that contain job and LXD secrets, including temporary copies left by a killed hook."""
     for name in (charm_settings.FILE_NAME, lxd_settings.FILE_NAME):
         for file in folder.glob(f"*{name}*"):
             file.unlink()
 
 
 def absence(model: ops.Model) -> ops.StatusBase | None:
-    """Return the unit's status if the storage with its data is detached, or is being detached now; else None."""
+    """Return a unit status if the volume with this unit's data is detached or being detached, or else None."""
     if not is_used():
         return None
-    if (folder := _mounted_folder(model)) is None:
+    if (directory := _find_mounted_directory(model)) is None:
         return DETACHED
-    if folder != paths.STATE_DIR.readlink():
-        other = model.storages[NAME][0].full_id
+    if directory != paths.STATE_DIR.readlink():
+        storage_id = model.storages[NAME][0].full_id
         return ops.BlockedStatus(
-            f"{other} does not contain this unit's data: run juju detach-storage {other},"
+            f"{storage_id} does not contain this unit's data: run juju detach-storage {storage_id},"
             " then attach the correct storage"
         )
     return None if paths.STATE_DIR.exists() else DETACHED
 
 
 def unused(model: ops.Model) -> str | None:
-    """Return a note for the unit's status if the unit has a storage, but its data is on the machine; None otherwise."""
+    """Return a note for the unit status if the unit has a volume but keeps its data on the machine's disk."""
     if is_used() or not model.storages[NAME]:
         return None
     remedy = f"to move it: juju add-unit {model.app.name}, then juju remove-unit {model.unit.name}"
     return f"data is on the machine's disk, not in the {NAME} storage; {remedy}"
 
 
-def _mounted_folder(model: ops.Model) -> Path | None:
-    """Return the place for the state directory in the unit's storage; None if no storage is mounted."""
+def _find_mounted_directory(model: ops.Model) -> Path | None:
+    """Return the path of the state directory on the unit's volume, or None if no volume is mounted."""
     try:
-        location = next((one.location for one in model.storages[NAME]), None)
-    except ops.ModelError as error:  # Juju lists a storage before it has mounted it.
+        location = next((volume.location for volume in model.storages[NAME]), None)
+    except ops.ModelError as error:  # Juju lists a volume before it has mounted it.
         logger.info("storage %s has no location yet: %s", NAME, error)
         return None
-    return location / _FOLDER if location is not None and location.is_dir() else None
+    return location / _DIRECTORY if location is not None and location.is_dir() else None

@@ -1,26 +1,27 @@
-"""Decides what the leader unit publishes in the app bag, with a reason for each change.
+"""Decides what the leader unit publishes in the application databag, with a reason for each change. Pure.
 
-Pure. Every hook of the leader computes the whole bag again from all facts, so it does not matter which unit led before.
-The rules are:
+Every hook on the leader unit recomputes the whole databag from the current facts, so it does not matter which unit was
+the leader before. The rules are:
 
 - Bootstrap and departures wait until the leader sees every unit that should exist, because a pending unit may bring a
-  storage with data. Once the cluster exists, the address of a visible unit is published without waiting.
-- An id leaves the map only when goal-state no longer names its unit. The relation does not show this moment: a leaving
-  unit disappears from it at once in Juju 3, and never in Juju 4.
-- After all units were removed, the members that an old storage names do not depart until some unit's node has a
-  leader. So raft decides whether the attached storages have the newest data, and not the order of attaching.
-- A new generation is one higher than the highest generation in any unit's controller.conf. So the generation never goes
-  back. Without this rule it could: if a leader's hook fails, Juju drops the published generation, but the leader's
-  controller.conf may already have it.
-- A cluster is founded once, by the bootstrap controller. The leader chooses another bootstrap controller only if the
-  first one has departed or has no address. It never does so after a unit has reported data of the cluster. Each choice
+  storage volume with data. Once the cluster exists, a visible unit's address is published without waiting.
+- A controller id is removed from the address map only when goal-state no longer lists its unit. The relation cannot be
+  used for this, because a leaving unit disappears from it immediately in Juju 3, and never in Juju 4.
+- After all units have been removed, the members recorded on a reused volume don't depart until some unit's node has a
+  leader. This way, Raft decides whether the attached volumes have the newest data, regardless of the order in which
+  they were attached.
+- A new generation is one higher than the highest generation in any unit's controller.conf, so the generation never
+  decreases. Without this rule it could, because when a leader's hook fails, Juju discards the published generation, but
+  the leader's controller.conf may already contain it.
+- A cluster is bootstrapped once, by the bootstrap controller. The leader chooses another bootstrap controller only if
+  the first has departed or has no address, and never after a unit has reported having the cluster's data. Each choice
   comes with a new cluster-uuid.
-- If all units with the cluster's data were removed, one of the remaining units founds a new cluster. The app bag
-  then names the previous cluster, so that the application's status can report the loss.
+- If all units with the cluster's data have been removed, one of the remaining units bootstraps a new cluster. The
+  databag then records the previous cluster, so that the application status can report the loss.
 
-In one case, a cluster is founded twice: the bootstrap controller is removed by force within seconds after the founding,
-before the leader sees its first db-state. If another unit has joined the first cluster by then, the second cluster does
-not contain the data of the first.
+There is one case in which a cluster is bootstrapped twice: the bootstrap controller is removed by force within seconds
+of the bootstrap, before the leader sees its first db-state. If another unit has joined the first cluster by then, the
+second cluster does not contain the first one's data.
 """
 
 from __future__ import annotations
@@ -38,10 +39,10 @@ from dbaccessor.support import natural_order
 
 @dataclass(frozen=True)
 class Goal:
-    """The units as Juju's goal-state names them.
+    """The application's units according to Juju's goal-state.
 
-    A unit that is being removed is first dying, and later goal-state does not name it. `leaving_applications` are the
-    related applications of this model whose relation or last unit Juju is removing.
+    A unit that is being removed is first listed as dying, and later not listed at all. `leaving_applications` are the
+    related applications in this model whose relation or last unit Juju is removing.
     """
 
     alive: frozenset[str]
@@ -50,6 +51,7 @@ class Goal:
 
     @property
     def named(self) -> frozenset[str]:
+        """All units that goal-state lists, whether alive or dying."""
         return self.alive | self.dying
 
 
@@ -63,11 +65,11 @@ class Rendered:
 
 @dataclass(frozen=True)
 class View:
-    """Everything that the leader knows: the app bag as of the hook's start, and all unit bags that it can see.
+    """What the leader unit knows: the application databag at the start of the hook, and all visible unit databags.
 
-    A unit that goal-state no longer names is not in `units`, even if it is still in the relation. `space` is the
-    management space that the operator wants, "" for none. If the option is not valid, `space` is None, and the
-    published space stays.
+    A unit that goal-state no longer lists is not in `units`, even if it is still in the relation. `space` is the
+    configured management space, or "" for none. It is None if the option is invalid, which leaves the published space
+    unchanged.
     """
 
     app: AppBag
@@ -79,14 +81,14 @@ class View:
 
     @property
     def staying(self) -> Mapping[str, UnitBag]:
-        """The bags of the units that the leader sees and goal-state names as alive."""
+        """The databags of the visible units that goal-state lists as alive."""
         alive = self.goal.alive if self.goal is not None else frozenset[str]()
         return {unit: bag for unit, bag in self.units.items() if unit in alive}
 
 
 @dataclass(frozen=True)
 class Proposal:
-    """What to publish, and why. `map_problem` says why bootstrap and departures must wait, "" if they need not."""
+    """What to publish, and why. `map_problem` is the reason why bootstrap and departures must wait, or ""."""
 
     app: AppBag
     reasons: tuple[str, ...]
@@ -95,9 +97,9 @@ class Proposal:
     def acts_on(self, committed: AppBag) -> bool:
         """Return whether the leader may write this proposal to its own controller.conf in this hook.
 
-        The leader first publishes a new bootstrap controller or cluster-uuid, and writes it to the file only in a later
-        hook. Otherwise one hook could publish a new cluster, create it and then fail. Juju would then drop what the
-        hook had published, and the other units would not know of the cluster.
+        A new bootstrap controller or cluster-uuid is published first, and written to the file only in a later hook.
+        Otherwise, a single hook could publish a new cluster, create it and then fail. Juju would discard what the hook
+        had published, and the other units would not know about the cluster.
         """
         return (self.app.cluster_uuid, self.app.bootstrap_controller) == (
             committed.cluster_uuid,
@@ -108,18 +110,18 @@ class Proposal:
 def propose(view: View, new_uuid: Callable[[], str]) -> Proposal:
     """Return what the leader publishes now. If nothing has to change, the proposal contains `view.app` unchanged."""
     reasons: list[str] = []
-    committed, view = view, _without_refused(view)
+    original_view, view = view, _without_refused(view)
     app = view.app
     map_problem = incomplete(view)
-    whole = map_problem is None
-    if whole:
+    is_complete = map_problem is None
+    if is_complete:
         app = _with_members(view, app, reasons)
     elif app.bootstrapped:
         app = _with_visible_members(view, app, reasons)
-    app = _with_space(view, app, whole, reasons)
-    app = _with_cluster(view, app, whole, new_uuid, reasons)
+    app = _with_space(view, app, is_complete, reasons)
+    app = _with_cluster(view, app, is_complete, new_uuid, reasons)
     app = dataclasses.replace(app, db_state=newest_state(view, app.cluster_uuid))
-    return Proposal(_numbered(committed, app, reasons), tuple(reasons), map_problem or "")
+    return Proposal(_assign_generation(original_view, app, reasons), tuple(reasons), map_problem or "")
 
 
 def _without_refused(view: View) -> View:
@@ -143,13 +145,13 @@ def _without_refused(view: View) -> View:
 
 
 def incomplete(view: View) -> str | None:
-    """Return why the leader's view is incomplete; None if the leader sees all units that should exist."""
+    """Return the reason why the leader's view is incomplete, or None if it sees all units that should exist."""
     if view.goal is None:
         return "goal-state is unavailable"
-    if unseen := natural_order.sort(view.goal.alive - view.units.keys()):
-        return f"{', '.join(unseen)} not in the relation yet"
-    if newer := natural_order.sort(unit for unit, bag in view.units.items() if bag.schema > SCHEMA):
-        return f"{', '.join(newer)} uses a newer schema: refresh this unit"
+    if unseen_units := natural_order.sort(view.goal.alive - view.units.keys()):
+        return f"{', '.join(unseen_units)} not in the relation yet"
+    if newer_units := natural_order.sort(unit for unit, bag in view.units.items() if bag.schema > SCHEMA):
+        return f"{', '.join(newer_units)} uses a newer schema: refresh this unit"
     return None
 
 
@@ -172,6 +174,7 @@ def newest_state(view: View, cluster_uuid: str) -> str:
 
 
 def _with_members(view: View, old: AppBag, reasons: list[str]) -> AppBag:
+    """Return the databag with all members, addresses and departures updated. The view must be complete."""
     assert view.goal is not None
     former = {i for bag in view.staying.values() for i in bag.former_members}
     if not old.units and (numbers := [int(i) for i in former if i.isdecimal()]):
@@ -179,14 +182,14 @@ def _with_members(view: View, old: AppBag, reasons: list[str]) -> AppBag:
     ids = {unit: controller_id(unit, bag, old) for unit, bag in view.staying.items()}
     leaving = {i: unit for i, unit in old.units.items() if unit in view.goal.dying}
     units = {**leaving, **{i: unit for unit, i in ids.items() if i not in old.departed}}
-    gone = set(old.units) - set(units)
+    removed = set(old.units) - set(units)
     if _awaits_storage(view, old):
-        units, gone = {**dict.fromkeys(sorted((gone | former) - set(old.departed)), ""), **units}, set()
-    departed = tuple(sorted({*old.departed, *gone}))
-    if gone:
-        reasons.append(f"departed: {', '.join(natural_order.sort(gone))} (goal-state no longer lists the unit)")
+        units, removed = {**dict.fromkeys(sorted((removed | former) - set(old.departed)), ""), **units}, set()
+    departed = tuple(sorted({*old.departed, *removed}))
+    if removed:
+        reasons.append(f"departed: {', '.join(natural_order.sort(removed))} (goal-state no longer lists the unit)")
 
-    addresses = _addresses(view, old, units, reasons)
+    addresses = _assign_addresses(view, old, units, reasons)
     unresolved = tuple(sorted(set(units) - set(addresses)))
     storages = {i: bag.storage for unit, i in ids.items() if (bag := view.units[unit]).storage}
     new = dataclasses.replace(old, addresses=dict(sorted(addresses.items())), unresolved=unresolved, storages=storages)
@@ -196,15 +199,15 @@ def _with_members(view: View, old: AppBag, reasons: list[str]) -> AppBag:
 def _with_visible_members(view: View, old: AppBag, reasons: list[str]) -> AppBag:
     """Add the visible units and their addresses while other units are pending. No controller departs.
 
-    A pending unit may have joined already (`removal.early_join`), and members trust a new generation to name every
+    A pending unit may have joined already (`removal.early_join`), and members rely on a new generation to list every
     controller that joined before it. So the ids of pending units are listed as unresolved.
     """
     if view.goal is None or not old.units or any(bag.schema > SCHEMA for bag in view.units.values()):
         return old
-    # A unit with an old storage waits for the complete view, which also lists the members that its data names.
+    # A unit with a reused volume waits for the complete view, which also adds the members recorded in its data.
     visible = {controller_id(unit, bag, old): unit for unit, bag in view.staying.items() if not bag.former_members}
     units = {**old.units, **{i: unit for i, unit in visible.items() if i not in old.departed}}
-    addresses = _addresses(view, old, units, reasons)
+    addresses = _assign_addresses(view, old, units, reasons)
     if addresses == old.addresses:
         return old
     pending = {assigned_id(unit, old) for unit in view.goal.alive - set(units.values())}
@@ -213,14 +216,14 @@ def _with_visible_members(view: View, old: AppBag, reasons: list[str]) -> AppBag
 
 
 def _awaits_storage(view: View, app: AppBag) -> bool:
-    """Return whether units have old data of the cluster, but none of their nodes has had a leader yet."""
+    """Return whether some units have the cluster's old data, but none of their nodes has had a leader yet."""
     bags = view.staying.values()
     has_data = any(bag.former_members or (app.bootstrapped and bag.cluster_uuid == app.cluster_uuid) for bag in bags)
-    served = (DbState.parse(bag.db_state) for bag in bags if not bag.former_members)
-    return has_data and not any(state and state.cluster_uuid == app.cluster_uuid for state in served)
+    db_states = (DbState.parse(bag.db_state) for bag in bags if not bag.former_members)
+    return has_data and not any(state and state.cluster_uuid == app.cluster_uuid for state in db_states)
 
 
-def _addresses(view: View, old: AppBag, units: Mapping[str, str], reasons: list[str]) -> dict[str, str]:
+def _assign_addresses(view: View, old: AppBag, units: Mapping[str, str], reasons: list[str]) -> dict[str, str]:
     """Return the address of each controller: the one that its unit publishes now, or else the last known one.
 
     A controller keeps its address until it publishes a new one, or until another controller gets this address. If two
@@ -247,69 +250,71 @@ def _addresses(view: View, old: AppBag, units: Mapping[str, str], reasons: list[
         if i in old.addresses:
             owners.setdefault(old.addresses[i], i)
     addresses = {i: address for address, i in owners.items()}
-    changed = [i for i in natural_order.sort(addresses) if old.addresses.get(i) != addresses[i]]
-    reasons.extend(f"controller {i} has address {addresses[i]}" for i in changed)
+    changed_ids = [i for i in natural_order.sort(addresses) if old.addresses.get(i) != addresses[i]]
+    reasons.extend(f"controller {i} has address {addresses[i]}" for i in changed_ids)
     return addresses
 
 
-def _with_space(view: View, app: AppBag, whole: bool, reasons: list[str]) -> AppBag:
-    """Return the bag with the management space. The operator names the space, and the units' bindings give its subnets.
+def _with_space(view: View, app: AppBag, is_complete: bool, reasons: list[str]) -> AppBag:
+    """Return the databag with the management space updated. The option gives its name, and the units its subnets.
 
-    Until every unit has reported its subnets, the old space stays. So the space does not change while a unit runs a
-    version without management spaces. If the operator wants no space any more, the leader removes it without waiting
-    for reports.
+    The old space is kept until every unit has reported its subnets, so it does not change while a unit runs a version
+    without management spaces. If the operator unsets the option, the space is removed immediately.
     """
     space: conf.ManagementSpace | None = None
     if view.space is None:
         return app
     if view.space:
-        said = [bag.management for bag in view.staying.values()]
-        if not whole or None in said:
+        unit_subnets = [bag.management for bag in view.staying.values()]
+        if not is_complete or None in unit_subnets:
             return app
-        space = conf.ManagementSpace(view.space, tuple(sorted({s for subnets in said for s in subnets or ()})))
+        space = conf.ManagementSpace(view.space, tuple(sorted({s for subnets in unit_subnets for s in subnets or ()})))
     if space != app.management_space:
-        told = f"{space.name} ({', '.join(space.subnets) or 'without a subnet'})" if space is not None else "not set"
-        reasons.append(f"the management space is {told}")
+        summary = f"{space.name} ({', '.join(space.subnets) or 'without a subnet'})" if space is not None else "not set"
+        reasons.append(f"the management space is {summary}")
     return dataclasses.replace(app, management_space=space)
 
 
-def _with_cluster(view: View, app: AppBag, whole: bool, new_uuid: Callable[[], str], reasons: list[str]) -> AppBag:
-    members = [s for s in map(DbState.parse, (view.units[u].db_state for u in sorted(view.units))) if s is not None]
-    shown = [s.cluster_uuid for s in members]
-    shown += [view.units[u].cluster_uuid for u in sorted(view.units) if view.units[u].cluster_uuid]
-    if whole and not shown and _is_lost(view, app):
-        founder = _founder(view, app)
-        if founder is None:
+def _with_cluster(
+    view: View, app: AppBag, is_complete: bool, new_uuid: Callable[[], str], reasons: list[str]
+) -> AppBag:
+    """Return the databag with the cluster UUID, the bootstrap controller and the `bootstrapped` flag updated."""
+    db_states = [s for s in map(DbState.parse, (view.units[u].db_state for u in sorted(view.units))) if s is not None]
+    reported_uuids = [s.cluster_uuid for s in db_states]
+    reported_uuids += [view.units[u].cluster_uuid for u in sorted(view.units) if view.units[u].cluster_uuid]
+    if is_complete and not reported_uuids and _is_cluster_lost(view, app):
+        bootstrap_id = _choose_bootstrap_controller(view, app)
+        if bootstrap_id is None:
             return app
         reasons.append(
             f"no remaining unit has the data of cluster {app.cluster_uuid}:"
-            f" controller {founder} will bootstrap a new one"
+            f" controller {bootstrap_id} will bootstrap a new one"
         )
         app = dataclasses.replace(app, previous=PreviousCluster(app.cluster_uuid, view.today))
-        return dataclasses.replace(app, cluster_uuid=new_uuid(), bootstrap_controller=founder, bootstrapped=False)
+        return dataclasses.replace(app, cluster_uuid=new_uuid(), bootstrap_controller=bootstrap_id, bootstrapped=False)
     if app.bootstrapped and app.cluster_uuid:
         return app
-    if members:
-        uuid = app.cluster_uuid if app.cluster_uuid in shown else members[0].cluster_uuid
-        reasons.append(f"cluster {uuid} exists: controller {members[0].controller_id} is a member")
-        founder = app.bootstrap_controller or members[0].controller_id
-        return dataclasses.replace(app, cluster_uuid=uuid, bootstrap_controller=founder, bootstrapped=True)
-    if not app.cluster_uuid and shown:
-        reasons.append(f"the cluster UUID is {shown[0]}, because a unit has that cluster's data")
-        return dataclasses.replace(app, cluster_uuid=shown[0])
-    if not whole or app.cluster_uuid in shown or app.bootstrapped:
+    if db_states:
+        uuid = app.cluster_uuid if app.cluster_uuid in reported_uuids else db_states[0].cluster_uuid
+        reasons.append(f"cluster {uuid} exists: controller {db_states[0].controller_id} is a member")
+        bootstrap_id = app.bootstrap_controller or db_states[0].controller_id
+        return dataclasses.replace(app, cluster_uuid=uuid, bootstrap_controller=bootstrap_id, bootstrapped=True)
+    if not app.cluster_uuid and reported_uuids:
+        reasons.append(f"the cluster UUID is {reported_uuids[0]}, because a unit has that cluster's data")
+        return dataclasses.replace(app, cluster_uuid=reported_uuids[0])
+    if not is_complete or app.cluster_uuid in reported_uuids or app.bootstrapped:
         return app
     if app.bootstrap_controller and app.bootstrap_controller not in (*app.departed, *app.unresolved):
         return app
-    founder = _founder(view, app)
-    if founder is None:
+    bootstrap_id = _choose_bootstrap_controller(view, app)
+    if bootstrap_id is None:
         return app
-    reasons.append(f"controller {founder} will bootstrap the cluster")
-    return dataclasses.replace(app, cluster_uuid=new_uuid(), bootstrap_controller=founder)
+    reasons.append(f"controller {bootstrap_id} will bootstrap the cluster")
+    return dataclasses.replace(app, cluster_uuid=new_uuid(), bootstrap_controller=bootstrap_id)
 
 
-def _is_lost(view: View, app: AppBag) -> bool:
-    """Return whether the cluster existed, and none of the units that are left can have been a member.
+def _is_cluster_lost(view: View, app: AppBag) -> bool:
+    """Return whether the cluster existed, but none of the remaining units can have been a member.
 
     This is certain only if all of these hold:
 
@@ -319,36 +324,38 @@ def _is_lost(view: View, app: AppBag) -> bool:
       A unit that never wrote a controller.conf is exempt, because it cannot have joined the cluster.
     """
     staying = view.staying
-    newest = DbState.parse(app.db_state)
-    members = {app.bootstrap_controller, *(newest.voters if newest else ())}
-    told = view.app.generation if set(view.app.units.values()) <= staying.keys() else 0
+    db_state = DbState.parse(app.db_state)
+    members = {app.bootstrap_controller, *(db_state.voters if db_state else ())}
+    current_generation = view.app.generation if set(view.app.units.values()) <= staying.keys() else 0
     return (
         app.bootstrapped
         and set(app.units.values()) <= staying.keys()
         and members.isdisjoint(app.units)
-        and all(bag.rendered in (0, told) for bag in staying.values())
+        and all(bag.rendered in (0, current_generation) for bag in staying.values())
     )
 
 
-def _founder(view: View, app: AppBag) -> str | None:
-    fit = [i for i in app.addresses if app.units.get(i) in view.staying]
-    return min(fit, key=natural_order.key, default=None)
+def _choose_bootstrap_controller(view: View, app: AppBag) -> str | None:
+    candidates = [i for i in app.addresses if app.units.get(i) in view.staying]
+    return min(candidates, key=natural_order.key, default=None)
 
 
-def _numbered(view: View, app: AppBag, reasons: list[str]) -> AppBag:
-    known = [Rendered(bag.rendered, bag.digest) for bag in view.units.values()] + [view.rendered]
+def _assign_generation(view: View, app: AppBag, reasons: list[str]) -> AppBag:
+    """Return `app` with a new generation if its content has changed, or if a unit has rendered unpublished content."""
+    rendered_confs = [Rendered(bag.rendered, bag.digest) for bag in view.units.values()] + [view.rendered]
     old_digest = view.app.digest()
-    stale = [
-        r
-        for r in known
-        if r.generation > view.app.generation or (r.generation == view.app.generation > 0 and r.digest != old_digest)
+    unpublished = [
+        rendered
+        for rendered in rendered_confs
+        if rendered.generation > view.app.generation
+        or (rendered.generation == view.app.generation > 0 and rendered.digest != old_digest)
     ]
-    if app.digest() == old_digest and not stale:
+    if app.digest() == old_digest and not unpublished:
         return app
-    generation = 1 + max([view.app.generation, *(r.generation for r in known)])
-    if stale:
+    generation = 1 + max([view.app.generation, *(rendered.generation for rendered in rendered_confs)])
+    if unpublished:
         reasons.append(
-            f"a unit's controller.conf has generation {stale[0].generation} with content that was never published"
+            f"a unit's controller.conf has generation {unpublished[0].generation} with content that was never published"
         )
     reasons.append(f"advancing from generation {view.app.generation} to {generation}")
     return dataclasses.replace(app, generation=generation)

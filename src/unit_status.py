@@ -1,6 +1,6 @@
-"""Turns the status of controllerd into one short line for `juju status`.
+"""Converts controllerd's status into a short message for `juju status`. Pure.
 
-Pure. A unit is blocked only if a person must act, and then the line says what to do.
+A unit is blocked only if an operator must act, and the message then explains what to do.
 """
 
 from __future__ import annotations
@@ -20,21 +20,23 @@ from dbaccessor.status import GROWING, NOT_HA, PROVIDER_ADVICE, VOTERS, Cluster,
 from dbaccessor.support import advisories, natural_order
 from dbaccessor.support.sanitize import plain
 
-_LOSS_SHOWN = datetime.timedelta(days=7)
+_LOSS_NOTE_DURATION = datetime.timedelta(days=7)
 _STATUSES = {"active": ops.ActiveStatus, "waiting": ops.WaitingStatus, "blocked": ops.BlockedStatus}
 
 
 def of_node(status: Status | None, *notes: str | None) -> ops.StatusBase:
-    """Return the unit's status, as far as its node determines it. `notes` are added to the status of a healthy node."""
+    """Return the unit status that corresponds to the node's status. `notes` are appended if the node is healthy."""
     if status is None:
         return ops.WaitingStatus("controllerd does not answer yet")
-    shown = _shown(status, status.headline.controller if status.headline is not None else None)
-    if not isinstance(shown, ops.ActiveStatus):
-        return shown
-    unproven = "" if status.dqlite_proven else f"libdqlite {status.dqlite_version} is untested"
+    node_status = _to_juju_status(status, status.headline.controller if status.headline is not None else None)
+    if not isinstance(node_status, ops.ActiveStatus):
+        return node_status
+    untested_note = "" if status.dqlite_proven else f"libdqlite {status.dqlite_version} is untested"
     advisory = advisories.for_libdqlite(status.dqlite_version)
-    unsafe = f"{advisory.problem}: see `hactl status`" if advisory else ""
-    return ops.ActiveStatus("; ".join(text for text in (shown.message, unsafe, unproven, *notes) if text))
+    advisory_note = f"{advisory.problem}: see `hactl status`" if advisory else ""
+    return ops.ActiveStatus(
+        "; ".join(text for text in (node_status.message, advisory_note, untested_note, *notes) if text)
+    )
 
 
 def one_line(status: ops.StatusBase) -> ops.StatusBase:
@@ -43,16 +45,16 @@ def one_line(status: ops.StatusBase) -> ops.StatusBase:
 
 
 def of_disk(error: OSError, folder: Path) -> ops.StatusBase | None:
-    """Return the status of a unit that cannot write to its disk; None if the error has another cause.
+    """Return the status of a unit that cannot write to its disk, or None if the error has another cause.
 
     If the error names no file, the status names `folder`.
     """
-    place = Path(error.filename).parent if error.filename else folder
+    directory = Path(error.filename).parent if error.filename else folder
     if error.errno in (errno.ENOSPC, errno.EDQUOT):
-        return ops.BlockedStatus(full_disk(place))
+        return ops.BlockedStatus(full_disk(directory))
     if error.errno in (errno.EIO, errno.EROFS):
         return ops.BlockedStatus(
-            f"the disk containing {place} has failed ({error.strerror}): see `dmesg` on the machine"
+            f"the disk containing {directory} has failed ({error.strerror}): see `dmesg` on the machine"
         )
     return None
 
@@ -63,38 +65,39 @@ def full_disk(folder: object) -> str:
 
 def awaiting_units(units: Collection[str]) -> ops.StatusBase:
     """Return the status of a new unit that the leader cannot admit, because these units have not started."""
-    named = ", ".join(natural_order.sort(units))
-    return ops.WaitingStatus(f"waiting for {named} to start")
+    names = ", ".join(natural_order.sort(units))
+    return ops.WaitingStatus(f"waiting for {names} to start")
 
 
 def held(unit: str) -> ops.StatusBase:
-    """Return the status of a unit whose controllerd an operator keeps stopped."""
+    """Return the status of a unit on which an operator keeps controllerd stopped."""
     return ops.MaintenanceStatus(f"controllerd was stopped on purpose; to start it: juju run {unit} start-service")
 
 
 def of_cluster(status: Status | None, notes: str = "", units: Collection[str] = ()) -> ops.StatusBase:
-    """Return the application's status: the cluster in a few words, as the leader unit's node sees it.
+    """Return the application status: a summary of the cluster, as seen by the leader unit's node.
 
-    `notes` is appended, and says for example why the leader cannot publish new addresses. An operator need act only if
-    a note persists. `units` are those that should exist. controllerd may not know the newest of them yet.
+    `notes` is appended, and explains for example why the leader cannot publish new addresses. An operator needs to act
+    only if a note persists. `units` are the units that should exist, including new ones that controllerd may not know
+    about yet.
     """
     if status is None:
-        shown: ops.StatusBase = ops.WaitingStatus("the leader's controllerd does not answer yet")
+        app_status: ops.StatusBase = ops.WaitingStatus("the leader's controllerd does not answer yet")
     else:
-        shown = _shown(status, status.headline.cluster if status.headline is not None else None)
+        app_status = _to_juju_status(status, status.headline.cluster if status.headline is not None else None)
         cluster = status.cluster
         if cluster is not None and cluster.advice.startswith(NOT_HA) and len(units) >= VOTERS:
-            shown = type(shown)(shown.message.replace(cluster.advice, GROWING))
-    return type(shown)(f"{shown.message}; {notes}") if notes else shown
+            app_status = type(app_status)(app_status.message.replace(cluster.advice, GROWING))
+    return type(app_status)(f"{app_status.message}; {notes}") if notes else app_status
 
 
 def after_loss(previous: PreviousCluster | None, status: Status | None, today: datetime.date) -> str | None:
-    """Return a note for the application's status if this cluster began empty, in place of another one; else None.
+    """Return a note for the application status if this cluster started empty in place of a lost one, or else None.
 
-    The note ends after a week, or with the cluster's first epoch: restoring or recovering data begins a new one.
+    The note disappears after a week, or when a restore or a recovery starts a new epoch.
     """
     epoch = status.cluster.epoch.number if status is not None and status.cluster is not None else 1
-    if previous is None or epoch > 1 or today - previous.ended > _LOSS_SHOWN:
+    if previous is None or epoch > 1 or today - previous.ended > _LOSS_NOTE_DURATION:
         return None
     return (
         f"new, empty cluster since {previous.ended}: the data of cluster {previous.uuid[:8]} was removed with its last"
@@ -102,19 +105,19 @@ def after_loss(previous: PreviousCluster | None, status: Status | None, today: d
     )
 
 
-def _shown(status: Status, line: Line | None) -> ops.StatusBase:
-    """Return a status with controllerd's `line`. An older controllerd sends no line: then build one from its state."""
+def _to_juju_status(status: Status, line: Line | None) -> ops.StatusBase:
+    """Convert controllerd's status line into a Juju status. Older versions send no line, so use the state instead."""
     if line is None:
         line = Line("active" if status.serves else "waiting", f"controllerd is {status.state}")
     text = line.text
     if (cluster := status.cluster) is not None and cluster.advice == PROVIDER_ADVICE:
-        # LXD's problems are long, and `juju status` cuts off their remedies.
+        # LXD errors are long, and `juju status` would truncate the remedy.
         text = text.replace(cluster.problem, f"see `hactl status`: {cluster.problem}", 1)
     return _STATUSES[line.level](text)
 
 
 def action_results(status: Status, *, json: bool = True) -> dict[str, str]:
-    """Return the results of the action get-cluster: flat keys, and with `json` the whole status as one text."""
+    """Return the results of the get-cluster action. With `json`, they include the complete status document."""
     cluster = status.cluster or Cluster()
     roles = Counter(member.role for member in cluster.members)
     return {

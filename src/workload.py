@@ -1,8 +1,8 @@
-"""Runs controllerd as a service of this machine, and puts hactl on its PATH.
+"""Installs and runs controllerd as a systemd service, and puts hactl on the PATH.
 
-Both run from the charm's own folder, and nothing is downloaded. The service starts at boot, unless an operator has
-stopped it on purpose (`controller.unit.hold`). After a boot, controllerd may have to wait for a hook before it
-starts its node (`dbaccessor.member.policy.after_reboot`).
+Both run from the charm directory, and nothing is downloaded. The service starts at boot, unless an operator has stopped
+it on purpose (`controller.unit.hold`). After a boot, controllerd may have to wait for a hook before it starts its node
+(`dbaccessor.member.policy.after_reboot`).
 """
 
 from __future__ import annotations
@@ -34,11 +34,11 @@ SERVICE = "ha-controller.service"
 RESTART_DUE = hold.RESTART_DUE  # The file contains the digest of the code that controllerd ran before the change.
 # The mtime of RESTART_DUE records when the restart became due. `stop_count` sets it to this value to pause the count.
 _NOT_COUNTING = 0
-_KEPT = "data kept in {}, for as long as this machine exists"
+_DATA_KEPT_MESSAGE = "data kept in {}, for as long as this machine exists"
 _LOG_LEVEL = re.compile(r" --log-level (\w+)")
 _CODE = re.compile(r'"HA_CONTROLLER_CODE=([^"]*)"')
-# Finds the Juju unit that owns the service and the data, and that unit's charm folder. Both are in systemd's unit file,
-# as parts of the command that `notify_command` returns.
+# Extracts the Juju unit that owns the service and the data, and that unit's charm directory, from the `notify_command`
+# in the systemd unit file.
 _OWNER = re.compile(r'"HA_CONTROLLER_NOTIFY=juju-exec -u (\S+) \S+ ([^"]+)/dispatch"')
 
 # Hide the five DEBUG lines that charmlibs.systemd logs for each command. A failed command raises an exception anyway.
@@ -46,16 +46,16 @@ logging.getLogger("charmlibs.systemd").setLevel(logging.INFO)
 
 
 def install(charm_dir: Path, unit: str, options: Options) -> bool:
-    """Write systemd's unit file and hactl, and create the state directory. Return whether controllerd must restart.
+    """Write the systemd unit file and hactl, and create the state directory. Return whether controllerd must restart.
 
     Before this function changes the unit file, it creates the file `restart-due`. `settle` deletes that file after
     controllerd has restarted. If a hook fails in between, only `restart-due` tells the next hook that a restart is due.
     """
     paths.STATE_DIR.mkdir(mode=0o700, parents=True, exist_ok=True)
     paths.STATE_DIR.chmod(0o700)
-    environment = _environment(charm_dir)
+    environment = _build_environment(charm_dir)
     code = code_digest(charm_dir, options.for_start)
-    hactl = _rendered(
+    hactl = _render(
         "hactl.j2",
         unit=unit,
         python=sys.executable,
@@ -67,7 +67,7 @@ def install(charm_dir: Path, unit: str, options: Options) -> bool:
             "HA_CONTROLLER_UNIT": unit,
         },
     )
-    service = _rendered(
+    service = _render(
         "ha-controller.service.j2",
         unit=unit,
         python=sys.executable,
@@ -89,19 +89,19 @@ def install(charm_dir: Path, unit: str, options: Options) -> bool:
         },
     )
     _write(paths.HACTL, hactl, 0o755)
-    needrestart = _rendered("needrestart.conf.j2", unit=unit, charm_pattern=re.escape(str(charm_dir)))
+    needrestart = _render("needrestart.conf.j2", unit=unit, charm_pattern=re.escape(str(charm_dir)))
     _write(paths.NEEDRESTART, needrestart, 0o644)
     marker = paths.STATE_DIR / RESTART_DUE
     # A changed unit file makes a restart due. The first unit file does not, because controllerd cannot be running yet.
     if paths.UNIT_FILE.exists() and not files.holds(paths.UNIT_FILE, service.encode(), mode=0o644):
         marker.touch() if marker.exists() else _write(marker, f"{installed_code()}\n", 0o600)
         if not _is_sandboxed():
-            # systemd applies the limits on devices to a running process too, and this one may have manifolds.
+            # systemd also applies device restrictions to an already running process, which may have loaded manifolds.
             confinement.write_drop_in(paths.STATE_DIR)
     has_new_job_units = services.write(unit)
     changed = _write(paths.UNIT_FILE, service, 0o644)
     if not _boot_link().is_symlink():
-        # Enable the service by hand: on a full disk, the error of `systemctl enable` does not name the cause.
+        # Create the symlink directly, because on a full disk, `systemctl enable` fails without giving the cause.
         _boot_link().parent.mkdir(exist_ok=True)
         _boot_link().symlink_to(paths.UNIT_FILE)
     due = marker.exists()
@@ -113,7 +113,7 @@ def install(charm_dir: Path, unit: str, options: Options) -> bool:
 
 
 def _is_sandboxed() -> bool:
-    """Return whether the unit file has a sandbox. That of 0.3.0 has none."""
+    """Return whether the installed unit file sets up a sandbox, which the one from 0.3.0 does not."""
     return confinement.__name__ in paths.UNIT_FILE.read_text()
 
 
@@ -128,7 +128,7 @@ def _boot_link() -> Path:
 
 
 def due_seconds() -> float | None:
-    """Return for how long a restart has been due, by the wall clock; None if none is due."""
+    """Return how long a restart has been due, by the wall clock, or None if no restart is due."""
     try:
         since = (paths.STATE_DIR / RESTART_DUE).stat().st_mtime
     except FileNotFoundError:
@@ -154,26 +154,26 @@ def is_taken_back(running: str) -> bool:
 
 
 def settle() -> None:
-    """Note that no restart is due any more."""
+    """Record that no restart is due any more."""
     (paths.STATE_DIR / RESTART_DUE).unlink(missing_ok=True)
 
 
 def installed_code() -> str:
-    """Return the digest of the code that the service is to run; "" if there is no service."""
+    """Return the code digest in the installed unit file, or "" if there is no service."""
     try:
-        found = _CODE.search(paths.UNIT_FILE.read_text())
+        match = _CODE.search(paths.UNIT_FILE.read_text())
     except FileNotFoundError:
         return ""
-    return found[1] if found else ""
+    return match[1] if match else ""
 
 
 def log_level() -> str:
-    """Return the log level in force."""
+    """Return the log level in the installed unit file, or the default if there is none."""
     try:
-        found = _LOG_LEVEL.search(paths.UNIT_FILE.read_text())
+        match = _LOG_LEVEL.search(paths.UNIT_FILE.read_text())
     except FileNotFoundError:
-        found = None
-    return found[1] if found else LOG_LEVEL_DEFAULT
+        match = None
+    return match[1] if match else LOG_LEVEL_DEFAULT
 
 
 def is_running() -> bool:
@@ -181,9 +181,9 @@ def is_running() -> bool:
 
 
 def ensure_running(*, restart: bool) -> bool:
-    """Start controllerd if it does not run, and restart it if `restart` is true. Return whether it has just started.
+    """Start controllerd if it is not running, or restart it if `restart` is true. Return whether either happened.
 
-    If an operator has stopped controllerd on purpose, only make sure that it does not run.
+    If an operator has stopped controllerd on purpose, make sure that it is stopped instead.
     """
     if hold.is_held(paths.STATE_DIR):
         stop()
@@ -192,7 +192,7 @@ def ensure_running(*, restart: bool) -> bool:
     if running and not restart:
         return False
     if not running and runs.delay_a_stop():
-        return False  # A start would cancel the operator's command, and block this hook until the run has ended.
+        return False  # Starting would cancel the operator's stop, and block this hook until the run ends.
     logger.info("%s controllerd", "restarting" if running else "starting")
     systemd.service_restart(SERVICE) if running else systemd.service_start(SERVICE)
     settle()
@@ -202,8 +202,8 @@ def ensure_running(*, restart: bool) -> bool:
 def permit_start() -> bool:
     """Permit controllerd to start its node. Return True if the permit is new and controllerd is already running.
 
-    The permit lasts until the next reboot. Write controller.conf first: the new file may say that the cluster has gone
-    on without this unit, and then the node must not start.
+    The permit lasts until the next reboot. Write controller.conf first: the new file may say that the cluster has
+    continued without this unit, and then the node must not start.
     """
     if paths.START_PERMIT.exists():
         return False
@@ -213,17 +213,17 @@ def permit_start() -> bool:
 
 
 def stop() -> None:
-    """Stop controllerd if it runs. Before it exits, it hands its roles as leader and voter over to other members."""
+    """Stop controllerd if it is running. Before it exits, it hands its leader and voter roles over to other members."""
     if paths.UNIT_FILE.exists() and (systemd.service_running(SERVICE) or runs.delay_a_stop()):
         systemd.service_stop(SERVICE)
 
 
 def other_unit(unit: str, goal_state: Callable[[], Goal | None]) -> str | None:
-    """Return the other unit that the service and the data on this machine belong to; None if there is none.
+    """Return the other unit that owns the service and the data on this machine, or None if there is none.
 
-    A unit that is gone does not count: its charm's folder is deleted, or Juju does not know it any more.
+    A removed unit does not count. It is recognized by its charm directory being gone, or by goal-state not listing it.
     """
-    owner, charm_dir = _owner()
+    owner, charm_dir = _read_owner()
     if owner in ("", unit) or not charm_dir.exists():
         return None
     if owner.rpartition("/")[0] == unit.rpartition("/")[0]:  # goal-state names only units of this application.
@@ -234,23 +234,23 @@ def other_unit(unit: str, goal_state: Callable[[], Goal | None]) -> str | None:
 
 
 def clear_predecessor(unit: str) -> None:
-    """Remove what a removed unit has left on this machine. Call this only if `other_unit` returns ""."""
-    owner, _ = _owner()
+    """Clean up after a removed unit that used this machine. Call this only if `other_unit` returns None."""
+    owner, _ = _read_owner()
     if owner not in ("", unit):
         logger.info("%s has been removed from this machine; %s", owner, remove())
 
 
-def _owner() -> tuple[str, Path]:
-    """Return the unit that the service belongs to, and its charm's folder; ("", …) if there is no service."""
+def _read_owner() -> tuple[str, Path]:
+    """Return the unit that owns the service and its charm directory. The unit is "" if there is no service."""
     try:
-        found = _OWNER.search(paths.UNIT_FILE.read_text())
+        match = _OWNER.search(paths.UNIT_FILE.read_text())
     except FileNotFoundError:
-        found = None
-    return (found[1], Path(found[2])) if found else ("", Path())
+        match = None
+    return (match[1], Path(match[2])) if match else ("", Path())
 
 
 def remove() -> str:
-    """Remove the service and hactl, but never the data. Return where the data is now."""
+    """Remove the service and hactl, but never the data. Return a message that says where the data is now."""
     stop()
     # Remove systemd's unit file last, because it says which Juju unit owns the data.
     outcome = _keep_data()
@@ -267,22 +267,24 @@ def remove() -> str:
 
 
 def _keep_data() -> str:
-    """Delete the private key, which gave access to the cluster, but keep the data. Return where the data is now."""
+    """Delete the unit's secrets, such as its private key, but keep the data. Return a message with its location."""
     if storage.is_used():
         storage.clean(paths.STATE_DIR)
         paths.STATE_DIR.unlink()
         return f"data left in the storage volume named {storage.NAME}"
     if not paths.STATE_DIR.exists():
         # An earlier hook of this removal may have renamed the directory.
-        kept = max(paths.STATE_DIR.parent.glob(f"{paths.STATE_DIR.name}.removed-*"), default=None)
-        return "no data is left on this machine" if kept is None else _KEPT.format(kept)
+        newest_removed = max(paths.STATE_DIR.parent.glob(f"{paths.STATE_DIR.name}.removed-*"), default=None)
+        return (
+            "no data is left on this machine" if newest_removed is None else _DATA_KEPT_MESSAGE.format(newest_removed)
+        )
     storage.clean(paths.STATE_DIR)
     stamp = time.strftime("%Y%m%dT%H%M%SZ", time.gmtime())
     for suffix in ("", *(f".{n}" for n in range(1, 1000))):
         target = paths.STATE_DIR.with_name(f"{paths.STATE_DIR.name}.removed-{stamp}{suffix}")
         if not target.exists():
             paths.STATE_DIR.rename(target)
-            return _KEPT.format(target)
+            return _DATA_KEPT_MESSAGE.format(target)
     raise FileExistsError(f"{paths.STATE_DIR}.removed-{stamp}")
 
 
@@ -293,46 +295,46 @@ def notify_command(charm_dir: Path, unit: str) -> str:
 
 def ask_for_hook(charm_dir: Path, unit: str) -> None:
     """Make Juju run the charm again soon after this hook. If that fails, the next update-status hook does the work."""
-    inherited = ("JUJU_CONTEXT_ID", "OPERATOR_DISPATCH")  # juju-exec refuses to run if it finds these.
-    environment = {k: v for k, v in os.environ.items() if k not in inherited}
+    hook_variables = ("JUJU_CONTEXT_ID", "OPERATOR_DISPATCH")  # juju-exec refuses to run if it finds these.
+    environment = {k: v for k, v in os.environ.items() if k not in hook_variables}
     command = shlex.split(notify_command(charm_dir, unit))
-    silent = [(os.POSIX_SPAWN_OPEN, descriptor, os.devnull, os.O_RDWR, 0) for descriptor in range(3)]
+    to_devnull = [(os.POSIX_SPAWN_OPEN, descriptor, os.devnull, os.O_RDWR, 0) for descriptor in range(3)]
     try:
-        # juju-exec waits until this hook has ended. So the hook must not wait for juju-exec, which then becomes a child
-        # of init.
+        # juju-exec blocks until this hook ends, so don't wait for it. It is reparented to init when the hook exits.
         try:
-            os.posix_spawnp(command[0], command, environment, file_actions=silent, setsid=True)
+            os.posix_spawnp(command[0], command, environment, file_actions=to_devnull, setsid=True)
         except NotImplementedError:  # conda's Python, on which localjuju may run the charm, lacks `setsid`.
-            os.posix_spawnp(command[0], command, environment, file_actions=silent, setpgroup=0)
+            os.posix_spawnp(command[0], command, environment, file_actions=to_devnull, setpgroup=0)
     except OSError as error:
         logger.debug("cannot start juju-exec: %s", error)
 
 
 def code_digest(charm_dir: Path, settings: str = "") -> str:
-    """Return a digest of what controllerd starts with: libraries, modules, service template and `settings`.
+    """Return a digest of everything controllerd starts with: libraries, modules, the service template and `settings`.
 
-    Units compare their digests, so nothing of the machine counts, not even its Python.
+    Units compare their digests, so nothing machine-specific is included, not even the Python interpreter.
     """
     digest = hashlib.sha256(settings.encode())
     for file in sorted(_code_files(charm_dir)):
         digest.update(str(file.relative_to(charm_dir)).encode())
         digest.update(file.read_bytes())
-    # A Python package has its version in this name. A shared library keeps its name from version to version.
-    # A refresh may leave an earlier version's empty folder behind, which a unit that is added later does not have.
+    # The directory name is enough for a Python package, because unlike a shared library's name, it includes the
+    # version. Look for METADATA, because a refresh may leave behind an earlier version's empty directory, which a unit
+    # that is added later would not have.
     for metadata in sorted(charm_dir.glob("venv/lib/*/site-packages/*.dist-info/METADATA")):
         digest.update(metadata.parent.name.encode())
     return digest.hexdigest()[:16]
 
 
-def _environment(charm_dir: Path) -> dict[str, str]:
-    found = {"PYTHONPATH": str(charm_dir / "lib")}
-    if folders := _library_folders(charm_dir):
-        found["LD_LIBRARY_PATH"] = os.pathsep.join(map(str, folders))
-    return found
+def _build_environment(charm_dir: Path) -> dict[str, str]:
+    variables = {"PYTHONPATH": str(charm_dir / "lib")}
+    if directories := _library_directories(charm_dir):
+        variables["LD_LIBRARY_PATH"] = os.pathsep.join(map(str, directories))
+    return variables
 
 
-def _library_folders(charm_dir: Path) -> list[Path]:
-    """Return the folders of the shared libraries in a charm that was assembled without the engine."""
+def _library_directories(charm_dir: Path) -> list[Path]:
+    """Return the shared library directories of a charm that was assembled without the engine."""
     return sorted({library.parent for library in charm_dir.glob("usr/lib/*/libdqlite.so*")})
 
 
@@ -340,11 +342,11 @@ def _code_files(charm_dir: Path) -> Iterator[Path]:
     for pattern in ("**/*.py", "**/*.sql", "dbaccessor/dqlite/libdqlite.so.0"):
         yield from (charm_dir / "lib").glob(pattern)
     yield from (charm_dir / "src" / "templates").glob("ha-controller.service.j2")
-    for folder in _library_folders(charm_dir):
-        yield from filter(Path.is_file, folder.glob("*.so*"))
+    for directory in _library_directories(charm_dir):
+        yield from filter(Path.is_file, directory.glob("*.so*"))
 
 
-def _rendered(template: str, **values: object) -> str:
+def _render(template: str, **values: object) -> str:
     return controller_conf.environment().get_template(template).render(**values)
 
 
