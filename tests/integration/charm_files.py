@@ -1,4 +1,4 @@
-"""Makes other charms from the packed one, with its packages and libraries, so that charmcraft runs only once."""
+"""Builds other charms from the packed one, reusing its packages and libraries, so that charmcraft runs only once."""
 
 from __future__ import annotations
 
@@ -17,17 +17,17 @@ from samples import releases
 from system import typed_commands
 
 ROOT = Path(__file__).resolve().parents[2]
-_DESCRIPTIONS = ("metadata.yaml", "config.yaml", "actions.yaml")
+_METADATA_FILES = ("metadata.yaml", "config.yaml", "actions.yaml")
 
 
 def newer(packed: Path, folder: Path) -> Path:
     """Return a charm in which controllerd's code differs."""
-    return _copy(packed, folder / "newer.charm", (), {"lib/controller/newer.py": b"NEWER = True\n"})
+    return _repack(packed, folder / "newer.charm", (), {"lib/controller/newer.py": b"NEWER = True\n"})
 
 
 def released(packed: Path, folder: Path, commit: str) -> Path:
     """Return the charm of an earlier commit. The checkout must have that commit."""
-    parts = ("src", "lib", *_DESCRIPTIONS)
+    parts = ("src", "lib", *_METADATA_FILES)
     archive = subprocess.run(["git", "-C", ROOT, "archive", commit, *parts], check=True, stdout=subprocess.PIPE).stdout
     with tarfile.open(fileobj=io.BytesIO(archive)) as tar:
         files = {entry.name: tar.extractfile(entry).read() for entry in tar if entry.isfile()}
@@ -35,43 +35,46 @@ def released(packed: Path, folder: Path, commit: str) -> Path:
         if commit in releases.WITH_A_RECIPE:
             files[releases.ENGINE] = releases.engine_of(commit).read_bytes()
         elif releases.ENGINE in charm.namelist():
-            files |= _libraries_of_a_release(charm.read(releases.ENGINE))
-    return _copy(packed, folder / f"{commit}.charm", parts, files)
+            files |= _early_release_libraries(charm.read(releases.ENGINE))
+    return _repack(packed, folder / f"{commit}.charm", parts, files)
 
 
-def _libraries_of_a_release(engine: bytes) -> dict[str, bytes]:
-    """An early release had an unpatched libdqlite with the unit's SQLite. If this machine has none, take the engine."""
-    folder = f"usr/lib/{platform.machine()}-linux-gnu"
+def _early_release_libraries(engine: bytes) -> dict[str, bytes]:
+    """Return the shared libraries for an early release, which had an unpatched libdqlite and the unit's SQLite.
+
+    If this machine has no libdqlite, use the engine instead.
+    """
+    directory = f"usr/lib/{platform.machine()}-linux-gnu"
     if not releases.machine_has_libdqlite():
-        return {f"{folder}/libdqlite.so.0": engine}
-    return {f"{folder}/{name}": Path("/", folder, name).read_bytes() for name in ("libdqlite.so.0", "libuv.so.1")}
+        return {f"{directory}/libdqlite.so.0": engine}
+    return {f"{directory}/{name}": Path("/", directory, name).read_bytes() for name in ("libdqlite.so.0", "libuv.so.1")}
 
 
 def model_count(packed: Path, folder: Path) -> Path:
-    """Return the charm of docs/how-to/use-the-api.md."""
-    return _support_charm(packed, folder, "modelcount")
+    """Return the example charm from docs/how-to/use-the-api.md."""
+    return _build_support_charm(packed, folder, "modelcount")
 
 
 def notebook(packed: Path, folder: Path) -> Path:
-    """Return a consumer of a database, with the charm library and the client of `packed`."""
-    return _support_charm(packed, folder, "notebook")
+    """Return a charm that consumes a database, using the charm library and the client from `packed`."""
+    return _build_support_charm(packed, folder, "notebook")
 
 
 def s3_provider(packed: Path, folder: Path) -> Path:
-    return _support_charm(packed, folder, "s3provider")
+    return _build_support_charm(packed, folder, "s3provider")
 
 
 def signer(packed: Path, folder: Path) -> Path:
     authority = ROOT / "tests" / "support" / "charms" / "signer" / "src" / "companyca.py"
-    return _support_charm(packed, folder, "signer", {"src/companyca.py": authority.read_bytes()})
+    return _build_support_charm(packed, folder, "signer", {"src/companyca.py": authority.read_bytes()})
 
 
 def collector(packed: Path, folder: Path, *, is_subordinate: bool = False) -> Path:
-    """Return a consumer of metrics. A real agent of COS is a subordinate, which localjuju cannot deploy."""
+    """Return a charm that consumes metrics. A real COS agent is a subordinate, which localjuju cannot deploy."""
     if not is_subordinate:
-        return _support_charm(packed, folder, "collector")
+        return _build_support_charm(packed, folder, "collector")
     requires = {"cos-agent": {"interface": "cos_agent", "scope": "container"}}
-    return _support_charm(packed, folder, "collector", subordinate=True, requires=requires)
+    return _build_support_charm(packed, folder, "collector", subordinate=True, requires=requires)
 
 
 def django_site(packed: Path, folder: Path) -> Path:
@@ -85,31 +88,33 @@ def django_site(packed: Path, folder: Path) -> Path:
         for file in package.files:
             if file.parts[0] == name and not _is_unused(file):
                 files[f"src/{file}"] = file.read_binary()
-    return _support_charm(packed, folder, "djangosite", files)
+    return _build_support_charm(packed, folder, "djangosite", files)
 
 
 def _is_unused(file: importlib.metadata.PackagePath) -> bool:
-    """Most of Django's files are translations, which would only slow down the deployment."""
+    """Return whether the site can do without this file. Most are translations, which only slow down the deployment."""
     is_translation = "LC_MESSAGES" in file.parts and "en" not in file.parts
     return is_translation or not {"__pycache__", "gis", "static"}.isdisjoint(file.parts)
 
 
-def _support_charm(
-    packed: Path, folder: Path, name: str, more: Mapping[str, bytes] | None = None, **changes: object
+def _build_support_charm(
+    packed: Path, folder: Path, name: str, extra_files: Mapping[str, bytes] | None = None, **changes: object
 ) -> Path:
     source = ROOT / "tests" / "support" / "charms" / name
-    described = yaml.safe_load((source / "charmcraft.yaml").read_text())
-    metadata = {k: v for k, v in described.items() if k in ("name", "summary", "description", "requires", "provides")}
-    files = {f"{key}.yaml": yaml.safe_dump(described[key]).encode() for key in {"actions", "config"} & set(described)}
+    charmcraft = yaml.safe_load((source / "charmcraft.yaml").read_text())
+    metadata = {k: v for k, v in charmcraft.items() if k in ("name", "summary", "description", "requires", "provides")}
+    files = {f"{key}.yaml": yaml.safe_dump(charmcraft[key]).encode() for key in {"actions", "config"} & set(charmcraft)}
     files["metadata.yaml"] = yaml.safe_dump(metadata | changes).encode()
     files["src/charm.py"] = (source / "src" / "charm.py").read_bytes()
-    return _copy(packed, folder / f"{described['name']}.charm", ("src", *_DESCRIPTIONS), {**files, **(more or {})})
+    return _repack(
+        packed, folder / f"{charmcraft['name']}.charm", ("src", *_METADATA_FILES), {**files, **(extra_files or {})}
+    )
 
 
-def _copy(packed: Path, target: Path, without: tuple[str, ...], files: Mapping[str, bytes]) -> Path:
+def _repack(packed: Path, target: Path, excluded: tuple[str, ...], files: Mapping[str, bytes]) -> Path:
     with zipfile.ZipFile(packed) as old, zipfile.ZipFile(target, "w") as new:
         for entry in old.infolist():
-            if entry.filename.partition("/")[0] not in without:
+            if entry.filename.partition("/")[0] not in excluded:
                 new.writestr(entry, old.read(entry))
         for name, content in files.items():
             entry = zipfile.ZipInfo(name)

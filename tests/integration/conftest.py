@@ -1,4 +1,4 @@
-"""What the tests of the charm share: the charm, how long they wait, and what a failed one prints."""
+"""Fixtures for the charm's integration tests: the packed charm, deployments, timeouts and failure reports."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from machines import ON_LOCALJUJU, ensure_second_network
 from pytest_operator.plugin import OpsTest
 
 ROOT = Path(__file__).resolve().parents[2]
-# What the programs under test find by themselves, and what the other tests share.
+# Make the code under test and the shared test support importable.
 sys.path[:0] = [str(ROOT / folder) for folder in ("lib", "src", "tests/support")]
 
 UNITS = 3
@@ -39,23 +39,23 @@ def pytest_collection_modifyitems(items: list[pytest.Function]) -> None:
 
 @pytest.fixture(scope="session", autouse=True)
 def _second_network() -> None:
-    """The tests of bindings need it. Juju discovers subnets when it adds a model, so it must exist before the first."""
+    """Create the network for the binding tests. It must exist before any model, because Juju discovers subnets then."""
     if not ON_LOCALJUJU:
         ensure_second_network()
 
 
 @pytest.fixture(scope="session")
 def waits() -> dict[str, float]:
-    """How long to wait for units, and how long they must be idle. A cloud has to make the machines first."""
+    """How long to wait for units, and how long they must be idle. A real cloud has to provision machines first."""
     return {"timeout": 120, "idle_period": 1} if ON_LOCALJUJU else {"timeout": 1200, "idle_period": 15}
 
 
 @pytest_asyncio.fixture(scope="module")
 async def built_charm(ops_test: OpsTest) -> Path:
     """The charm for pytest-operator: CHARM_PATH, or what charmcraft packs now."""
-    if given := os.environ.get("CHARM_PATH"):
-        return Path(given)
-    # build_charm removes the folder `build` of the sources. Ours has more than charmcraft's leavings.
+    if charm_path := os.environ.get("CHARM_PATH"):
+        return Path(charm_path)
+    # Pack a copy, because build_charm deletes the `build` directory, and ours holds more than charmcraft's output.
     sources = ops_test.tmp_path / "sources"
     shutil.copytree(ROOT, sources, ignore=shutil.ignore_patterns(".*", "build", "tests", "__pycache__"))
     return await ops_test.build_charm(sources)
@@ -63,7 +63,7 @@ async def built_charm(ops_test: OpsTest) -> Path:
 
 @pytest_asyncio.fixture(scope="module")
 async def app(ops_test: OpsTest, built_charm: Path, waits: dict[str, float]) -> Application:
-    """Three active units of the charm. Those that the model has already are used."""
+    """An application with three active units. Existing units in the model are reused."""
     model = ops_test.model
     if APP not in model.applications:
         await model.deploy(built_charm, application_name=APP, num_units=UNITS)
@@ -76,8 +76,8 @@ async def app(ops_test: OpsTest, built_charm: Path, waits: dict[str, float]) -> 
 @pytest.fixture(scope="session")
 def charm_file() -> Path:
     """The packed charm: CHARM_PATH, or what scripts/pack makes now."""
-    if given := os.environ.get("CHARM_PATH"):
-        return Path(given).absolute()
+    if charm_path := os.environ.get("CHARM_PATH"):
+        return Path(charm_path).absolute()
     command = [ROOT / "scripts" / "pack", *(["--assemble"] if ON_LOCALJUJU else [])]
     packed = subprocess.run(command, check=True, stdout=subprocess.PIPE, text=True).stdout
     return Path(packed.strip().splitlines()[-1])
@@ -98,7 +98,7 @@ def deployed(charm_file: Path) -> Iterator[Deployment]:
 
 @pytest.fixture
 def deployment(request: pytest.FixtureRequest) -> Iterator[Deployment]:
-    # The quick tests deploy the source tree on localjuju, because its hooks then start as forks.
+    # On localjuju, the quick tests deploy the source tree, because hooks can then be forked, which is faster.
     is_quick = ON_LOCALJUJU and not os.environ.get("CHARM_PATH") and not request.node.get_closest_marker("long")
     with deployed(ROOT if is_quick else request.getfixturevalue("charm_file")) as deployment:
         yield deployment
@@ -126,19 +126,19 @@ def other_model() -> Iterator[jubilant.Juju]:
 
 @pytest.hookimpl(wrapper=True)
 def pytest_runtest_makereport(item: pytest.Function) -> Iterator[None]:
-    """Add the status of its model to the report of a failed test."""
+    """Add the model's `juju status` to the report of a failed test."""
     report = yield
-    if report.failed and (model := _model(item)):
+    if report.failed and (model := _find_model(item)):
         command = ["juju", "status", "--model", model]
-        shown = subprocess.run(command, capture_output=True, text=True, timeout=60, check=False)
-        report.sections.append((" ".join(command), shown.stdout + shown.stderr))
+        process = subprocess.run(command, capture_output=True, text=True, timeout=60, check=False)
+        report.sections.append((" ".join(command), process.stdout + process.stderr))
     return report
 
 
-def _model(item: pytest.Function) -> str | None:
-    shared = getattr(item, "funcargs", {})
-    if "ops_test" in shared:
-        return shared["ops_test"].model_full_name
-    if found := shared.get("deployment") or shared.get("three_units") or shared.get("one_unit"):
-        return found.juju.model
-    return shared["juju"].model if "juju" in shared else None
+def _find_model(item: pytest.Function) -> str | None:
+    fixtures = getattr(item, "funcargs", {})
+    if "ops_test" in fixtures:
+        return fixtures["ops_test"].model_full_name
+    if deployment_fixture := fixtures.get("deployment") or fixtures.get("three_units") or fixtures.get("one_unit"):
+        return deployment_fixture.juju.model
+    return fixtures["juju"].model if "juju" in fixtures else None

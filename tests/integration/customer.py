@@ -1,4 +1,4 @@
-"""Places orders in a web shop on its own machine, and remembers those that the shop has acknowledged."""
+"""Places orders in a web shop from the shop's own machine, and records those that the shop acknowledges."""
 
 from __future__ import annotations
 
@@ -38,8 +38,8 @@ class Customer:
         self.acknowledged: list[str] = []
 
     def __enter__(self):
-        line = self._deployment.machines.command(self._unit, ["python3", "-c", CUSTOMER])
-        self._process = subprocess.Popen(line, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True)
+        command = self._deployment.machines.command(self._unit, ["python3", "-c", CUSTOMER])
+        self._process = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True)
         self._reader = threading.Thread(target=self._read, daemon=True)
         self._reader.start()
         return self
@@ -55,13 +55,15 @@ class Customer:
             self.acknowledged.append(line.strip())
 
     def listed(self) -> set[str]:
-        answer = until("the list of orders", lambda: self._deployment.try_on(self._unit, "python3", "-c", LIST).stdout)
-        return set(json.loads(answer))
+        response = until(
+            "the list of orders", lambda: self._deployment.try_on(self._unit, "python3", "-c", LIST).stdout
+        )
+        return set(json.loads(response))
 
     def check(self, step: str) -> None:
         """Wait for new orders, and check that the shop lists every order that it has acknowledged."""
-        wanted = len(self.acknowledged) + 3
-        until(f"orders after {step}", lambda: len(self.acknowledged) >= wanted)
+        target_count = len(self.acknowledged) + 3
+        until(f"orders after {step}", lambda: len(self.acknowledged) >= target_count)
         expected = set(self.acknowledged)
         assert not expected - self.listed(), f"orders are lost after {step}"
         print(f"{self._unit} after {step}: all {len(expected)} acknowledged orders are there", flush=True)

@@ -1,4 +1,4 @@
-"""The charm in a model of its own, under writing clients: what the tests with jubilant do to it and ask it."""
+"""Deploys, drives and inspects the charm in its own model with jubilant, while clients keep writing."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from machines import ON_LOCALJUJU, Containers, Hosts
 from writers import Writers
 
 APP = "controller"
-# A cloud has to make the machines first, and Juju needs a minute to finish a forced removal.
+# A real cloud has to provision machines first, and Juju needs a minute to finish a forced removal.
 WAIT_SECONDS, POLL_SECONDS, REST_SECONDS = (120.0, 0.3, 0.6) if ON_LOCALJUJU else (1200.0, 3.0, 5.0)
 
 Units = dict[str, UnitStatus]
@@ -28,7 +28,7 @@ class Deployment:
         self.charm = charm
         self.machines = Hosts(juju) if ON_LOCALJUJU else Containers(juju)
         self.writers = Writers(self.machines.command)
-        self._writes = False
+        self._is_writing = False
 
     def deploy(self, units: int, charm: Path | None = None, **options: Any) -> None:
         self.juju.deploy(charm or self.charm, APP, num_units=units, **options)
@@ -39,17 +39,17 @@ class Deployment:
         """Create the table. From now on, each active unit gets a writer as soon as `units` has seen it."""
         create = "CREATE TABLE IF NOT EXISTS acknowledged (key TEXT PRIMARY KEY)"
         self.hactl(max(self.units()), "sql", "--write", "--yes", create)
-        self._writes = True
+        self._is_writing = True
         self.check_rows()
 
     def stop_writing(self) -> None:
-        self._writes = False
+        self._is_writing = False
         self.writers.stop()
 
     def resume_writing(self) -> None:
-        self._writes = True
+        self._is_writing = True
 
-    # Looking
+    # Inspection
 
     def units(self) -> Units:
         """Return the status of each unit. Fail the test if a hook has failed."""
@@ -59,7 +59,7 @@ class Deployment:
         # Juju also shows an error until it retries a hook that a power cut has interrupted. Its log tells them apart.
         if any(unit.is_error for unit in units.values()):
             assert not (ON_LOCALJUJU or self.failed_hooks()), "a hook has failed"
-        if self._writes:
+        if self._is_writing:
             self.writers.run_on(name for name, unit in units.items() if unit.is_active and not unit.juju_status.life)
         return units
 
@@ -75,27 +75,31 @@ class Deployment:
         return self.juju.run(unit, name, params, wait=WAIT_SECONDS).results
 
     def started_at(self) -> set[tuple[str, str]]:
-        """Return each unit with the start time of its controllerd's process. Leave out those on which none runs."""
-        # Not the pid: a machine that reboots often gives the same one again.
-        ticks = 'cut -d" " -f22 /proc/$(systemctl show ha-controller -p MainPID --value)/stat'
-        found = {unit: self.try_on(unit, "sh", "-c", ticks).stdout for unit in self.units()}
-        return {(unit, text) for unit, text in found.items() if text}
+        """Return (unit, process start time) for each unit on which controllerd is running."""
+        # The pid won't do, because a process often gets the same pid after a reboot.
+        script = 'cut -d" " -f22 /proc/$(systemctl show ha-controller -p MainPID --value)/stat'
+        start_times = {unit: self.try_on(unit, "sh", "-c", script).stdout for unit in self.units()}
+        return {(unit, start_time) for unit, start_time in start_times.items() if start_time}
 
     def try_on(self, unit: str, *words: str) -> subprocess.CompletedProcess[str]:
-        line = self.machines.command(unit, words)
-        return subprocess.run(line, capture_output=True, text=True, timeout=120, stdin=subprocess.DEVNULL, check=False)
+        """Run a command on the unit's machine, without checking its exit status."""
+        command = self.machines.command(unit, words)
+        return subprocess.run(
+            command, capture_output=True, text=True, timeout=120, stdin=subprocess.DEVNULL, check=False
+        )
 
     def on(self, unit: str, *words: str) -> str:
-        done = self.try_on(unit, *words)
-        assert done.returncode == 0, f"{' '.join(words)} on {unit}: {done.stdout}{done.stderr}"
-        return done.stdout
+        """Run a command on the unit's machine, assert that it succeeds, and return its output."""
+        process = self.try_on(unit, *words)
+        assert process.returncode == 0, f"{' '.join(words)} on {unit}: {process.stdout}{process.stderr}"
+        return process.stdout
 
     def copy(self, file: Path, unit: str, folder: str = "/tmp") -> str:
-        """Leave a file on the unit as `juju scp` would, for the user ubuntu alone. Return its path there."""
-        there = f"{folder}/{file.name}"
-        line = self.machines.command(unit, ["sh", "-c", 'umask 077; cat > "$0" && chown ubuntu "$0"', there])
-        subprocess.run(line, input=file.read_bytes(), timeout=120, check=True)
-        return there
+        """Copy a file to the unit as `juju scp` would, readable only by the ubuntu user. Return its path there."""
+        remote_path = f"{folder}/{file.name}"
+        command = self.machines.command(unit, ["sh", "-c", 'umask 077; cat > "$0" && chown ubuntu "$0"', remote_path])
+        subprocess.run(command, input=file.read_bytes(), timeout=120, check=True)
+        return remote_path
 
     def hactl(self, unit: str, *words: str) -> str:
         return self.on(unit, "hactl", *words)
@@ -106,16 +110,16 @@ class Deployment:
         until(what, lambda: holds(self.units()))
 
     def settle(self, count: int) -> None:
-        """Wait until the application has so many units, and all have been active and idle members for a while."""
+        """Wait until the application has `count` units, and all have been active, idle members for a while."""
         since = time.monotonic()
 
-        def has_rested(units: Units) -> bool:
+        def has_settled(units: Units) -> bool:
             nonlocal since
-            if len(units) != count or not all(_rests(unit, count) for unit in units.values()):
+            if len(units) != count or not all(_is_settled(unit, count) for unit in units.values()):
                 since = time.monotonic()
             return time.monotonic() - since >= REST_SECONDS
 
-        self.wait(f"{count} units at rest", has_rested)
+        self.wait(f"{count} units at rest", has_settled)
 
     def wait_for_restarts(self, before: set[tuple[str, str]]) -> None:
         """Wait until every controllerd has restarted since `started_at` returned `before`."""
@@ -132,19 +136,21 @@ class Deployment:
 
     def rows(self, unit: str) -> set[str]:
         query = ("hactl", "sql", "--format", "json", "--limit", "100000", "SELECT key FROM acknowledged")
-        found = json.loads(until("a read", lambda: self.try_on(unit, *query).stdout))
-        assert not found["truncated"]
-        return {key for (key,) in found["rows"]}
+        result = json.loads(until("a read", lambda: self.try_on(unit, *query).stdout))
+        assert not result["truncated"]
+        return {key for (key,) in result["rows"]}
 
     def failed_hooks(self) -> list[str]:
         log = self.juju.cli("debug-log", "--replay", "--no-tail", "--level", "WARNING").splitlines()
-        # Juju 4.0.12 may restart its uniter when a storage is detached. It then cancels the hook, and retries it.
-        ours = (line for line in log if line.startswith("unit-") and not line.endswith("failed: context canceled"))
-        return [line for line in ours if "Traceback" in line or "(via hook" in line]
+        # Juju 4.0.12 may restart its uniter when a volume is detached, which cancels the hook and retries it.
+        unit_lines = (
+            line for line in log if line.startswith("unit-") and not line.endswith("failed: context canceled")
+        )
+        return [line for line in unit_lines if "Traceback" in line or "(via hook" in line]
 
 
 def until(what: str, fact: Callable[[], Any]) -> Any:
-    """Return the first true result of `fact`. Fail the test at the deadline."""
+    """Poll `fact` and return its first truthy result. Fail the test at the deadline."""
     deadline = time.monotonic() + WAIT_SECONDS
     while not (result := fact()):
         if time.monotonic() > deadline:
@@ -153,6 +159,6 @@ def until(what: str, fact: Callable[[], Any]) -> Any:
     return result
 
 
-def _rests(unit: UnitStatus, members: int) -> bool:
+def _is_settled(unit: UnitStatus, members: int) -> bool:
     is_idle = unit.is_active and unit.juju_status.current == "idle"
     return is_idle and f"{members}/{members} nodes" in unit.workload_status.message

@@ -1,6 +1,6 @@
-"""The steps of Juju's design for high availability, which test_charm.py and test_design.py share.
+"""The steps of Juju's high availability design, shared by test_charm.py and test_design.py.
 
-Those tests deploy, scale and configure with their own tools. Each step here waits for the result, and checks it.
+Those tests deploy, scale and configure with their own tools. Each step here waits for the result and checks it.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ SERVICE = "ha-controller.service"
 
 
 class Design(contextlib.ExitStack):
-    """A context manager, which ends the agent and the writers."""
+    """The steps for one deployment. As a context manager, it stops the agent and the writers on exit."""
 
     def __init__(self, deployment: Deployment, folder: Path) -> None:
         super().__init__()
@@ -49,12 +49,12 @@ class Design(contextlib.ExitStack):
         self._check_rows()
 
     def check_one_cluster(self, units: int) -> None:
-        """Every unit's configuration file has one address of each unit, and all are members of the same cluster."""
+        """Check that each unit's controller.conf has one address per unit, and that all are in the same cluster."""
         self.deployment.settle(units)
         addresses = self._addresses()
         for unit in addresses:
             shared = self._bind_addresses(unit)
-            assert [len(shared & own) for own in addresses.values()] == [1] * len(shared)
+            assert [len(shared & unit_addresses) for unit_addresses in addresses.values()] == [1] * len(shared)
         assert len({cluster["uuid"] for cluster in self.clusters()}) == 1
         self._check_rows()
 
@@ -70,20 +70,25 @@ class Design(contextlib.ExitStack):
         until(f"one leader, and {roles}", agree)
 
     def add_ambiguous_unit(self) -> str:
-        """Add a unit with two addresses, which must not guess. Return the subnet that it shares with the others."""
+        """Add a unit with two addresses and check that it blocks. Return the subnet that it shares with the others."""
         before = self._addresses()
         self.agent.wait_for(set().union(*before.values()))  # A later step checks that it has learnt of the new unit.
         shared = self._bind_addresses(min(before))
         self.deployment.machines.add_unit_with_two_networks(APP)
         self._has_ambiguous_unit = True
-        (new,) = self.deployment.units().keys() - before.keys()
-        self.deployment.wait("the remedy", lambda units: "juju bind" in units[new].workload_status.message)
+        (new_unit,) = self.deployment.units().keys() - before.keys()
+        self.deployment.wait("the remedy", lambda units: "juju bind" in units[new_unit].workload_status.message)
 
-        status = self.deployment.units()[new].workload_status
-        own = [each for each in self._interfaces(new) if each.version == 4]
-        assert (status.current, [str(each.ip) in status.message for each in own]) == ("blocked", [True, True])
+        status = self.deployment.units()[new_unit].workload_status
+        interfaces = [interface for interface in self._interfaces(new_unit) if interface.version == 4]
+        assert (status.current, [str(interface.ip) in status.message for interface in interfaces]) == (
+            "blocked",
+            [True, True],
+        )
         assert self._bind_addresses(min(before)) == shared
-        return next(str(each.network) for each in own if ipaddress.ip_address(min(shared)) in each.network)
+        return next(
+            str(interface.network) for interface in interfaces if ipaddress.ip_address(min(shared)) in interface.network
+        )
 
     def require_ambiguous_unit(self) -> None:
         if not self._has_ambiguous_unit:
@@ -94,21 +99,24 @@ class Design(contextlib.ExitStack):
         self.agent.wait_for(set().union(*self._addresses().values()))
 
     def check_management_space(self) -> None:
-        """The management space is that of `db-cluster`, and one unit has another address."""
-        addresses = self._addresses()
-        everything = set().union(*addresses.values())
-        inside = self._bind_addresses(min(addresses))
-        assert inside < everything
+        """Check that agents get only the addresses in the management space, while clients get all addresses.
 
-        self.agent.wait_for(inside)
+        The management space must be the space of `db-cluster`, and one unit must have an address outside it.
+        """
+        addresses = self._addresses()
+        all_addresses = set().union(*addresses.values())
+        space_addresses = self._bind_addresses(min(addresses))
+        assert space_addresses < all_addresses
+
+        self.agent.wait_for(space_addresses)
 
         self.client.log_in()
-        assert set(self.client.stored()) == everything
+        assert set(self.client.stored()) == all_addresses
 
     def check_last_good_address(self) -> None:
         addresses = self._addresses()
         first = self.client.log_in()
-        unit = next(name for name, own in addresses.items() if first in own)
+        unit = next(name for name, unit_addresses in addresses.items() if first in unit_addresses)
 
         self.deployment.action(unit, "stop-service")
         second = self.client.log_in()
@@ -129,13 +137,13 @@ class Design(contextlib.ExitStack):
         return addresses
 
     def check_client_learns_new_addresses(self) -> None:
-        """Units have been added since the client's last login, and the next login must store their addresses."""
+        """Check that the client's next login stores the addresses of the units added since its last one."""
         before = set(self.client.stored())
 
         assert self.sync_client() > before, "the client must have registered before the units were added"
 
     def power_off_all_but_one(self) -> list[str]:
-        """Power off all units but one, which is not Juju's leader. Return their names."""
+        """Power off all units except one that is not the leader unit. Return the names of those powered off."""
         units = set(self.deployment.units())
         survivor = max(units - {self.deployment.leader_unit()})
         lost = sorted(units - {survivor})
@@ -148,7 +156,7 @@ class Design(contextlib.ExitStack):
         return lost
 
     def check_forced_reconfiguration(self, before: dict[str, Any]) -> None:
-        """The survivor continues the cluster `before` in the next epoch, with every acknowledged row."""
+        """Check that the survivor continues the cluster `before` in the next epoch, with every acknowledged row."""
         self.deployment.settle(1)
         (cluster,) = self.clusters()
         assert [member["role"] for member in cluster["members"]] == ["voter"]
@@ -157,49 +165,51 @@ class Design(contextlib.ExitStack):
         self.deployment.check_rows()
 
     def check_provisioner_failover(self) -> None:
-        """Freeze the provisioner's controller, which must not take its work up again when it wakes."""
+        """Freeze the provisioner's controller, and check that only one provisioner runs after it resumes."""
         units = set(self.deployment.units())
         self._check_rows()
-        (holder,) = until("a provisioner", lambda: self._provisioners(units))
+        (holder,) = until("a provisioner", lambda: self._find_provisioners(units))
 
         self._signal(holder, "STOP")
         try:
-            (successor,) = until("another provisioner", lambda: self._provisioners(units - {holder}))
+            (successor,) = until("another provisioner", lambda: self._find_provisioners(units - {holder}))
             self.deployment.check_rows(successor)
         finally:
             self._signal(holder, "CONT")
 
         self.deployment.settle(len(units))
-        assert len(until("a provisioner", lambda: self._provisioners(units))) == 1
+        assert len(until("a provisioner", lambda: self._find_provisioners(units))) == 1
 
     def clusters(self) -> list[dict[str, Any]]:
         """Return the cluster as each unit sees it."""
-        return [self._ask(unit, "status")["cluster"] for unit in self.deployment.units()]
+        return [self._query_hactl(unit, "status")["cluster"] for unit in self.deployment.units()]
 
     def _check_rows(self) -> None:
         self.deployment.check_rows() if self.deployment.writers.acknowledged else self.deployment.start_writing()
 
-    def _provisioners(self, units: set[str]) -> list[str]:
-        def runs_one(unit: str) -> bool:
-            report = self._ask(unit, "engine")["manifolds"]["model-worker-manager"].get("report") or {}
+    def _find_provisioners(self, units: set[str]) -> list[str]:
+        def runs_provisioner(unit: str) -> bool:
+            report = self._query_hactl(unit, "engine")["manifolds"]["model-worker-manager"].get("report") or {}
             models = report.get("models", {}).values()
             return any(model["manifolds"]["compute-provisioner"]["state"] == "started" for model in models)
 
-        return list(filter(runs_one, units))
+        return list(filter(runs_provisioner, units))
 
     def _signal(self, unit: str, name: str) -> None:
         self.deployment.on(unit, "systemctl", "kill", "--kill-whom=main", f"--signal={name}", SERVICE)
 
-    def _ask(self, unit: str, verb: str) -> dict[str, Any]:
-        """hactl's exit status is ignored, because it reports the cluster's health."""
-        return json.loads(until(verb, lambda: self.deployment.try_on(unit, "hactl", verb, "--format", "json").stdout))
+    def _query_hactl(self, unit: str, subcommand: str) -> dict[str, Any]:
+        """Return the JSON output of a hactl subcommand. Ignore the exit status, which reports the cluster's health."""
+        return json.loads(
+            until(subcommand, lambda: self.deployment.try_on(unit, "hactl", subcommand, "--format", "json").stdout)
+        )
 
     def _bind_addresses(self, unit: str) -> set[str]:
         conf = yaml.safe_load(self.deployment.on(unit, "cat", "/var/lib/ha-controller/controller.conf"))
         return set(conf["db-bind-addresses"].values())
 
     def _addresses(self) -> dict[str, set[str]]:
-        return {unit: {str(each.ip) for each in self._interfaces(unit)} for unit in self.deployment.units()}
+        return {unit: {str(interface.ip) for interface in self._interfaces(unit)} for unit in self.deployment.units()}
 
     def _interfaces(self, unit: str) -> list[ipaddress.IPv4Interface | ipaddress.IPv6Interface]:
         lines = self.deployment.on(unit, "ip", "-oneline", "address", "show", "scope", "global").splitlines()

@@ -1,4 +1,4 @@
-"""Makes the package of a job that logs what it does and sees, with the packed charm's compiled MarkupSafe."""
+"""Builds a job package that logs its runs and environment, and depends on the packed charm's compiled MarkupSafe."""
 
 from __future__ import annotations
 
@@ -58,8 +58,8 @@ def census(packed: Path, folder: Path, version: str, *, is_broken: bool = False)
     }
     target, dependency = folder / f"census-{version}.tar", folder / "markupsafe.whl"
     with zipfile.ZipFile(packed) as charm, zipfile.ZipFile(dependency, "w", zipfile.ZIP_DEFLATED) as wheel:
-        for found in filter(None, map(_MARKUPSAFE.fullmatch, charm.namelist())):
-            wheel.writestr(found[1], charm.read(found[0]))
+        for match in filter(None, map(_MARKUPSAFE.fullmatch, charm.namelist())):
+            wheel.writestr(match[1], charm.read(match[0]))
     with tarfile.open(target, "w") as tar:
         for file in (dependency, wheel_files.wheel(folder, "census", version, files, "Requires-Dist: MarkupSafe\n")):
             tar.add(file, file.name)

@@ -1,4 +1,4 @@
-"""Does to the units' machines what Juju has no command for: on an LXD cloud with `lxc`, else with localjuju."""
+"""Machine operations that Juju has no command for, implemented with `lxc` on an LXD cloud, or else with localjuju."""
 
 from __future__ import annotations
 
@@ -18,11 +18,11 @@ SECOND_NETWORK = "ha-test0"
 
 
 def lxc(*words: str) -> str:
-    done = subprocess.run(
+    process = subprocess.run(
         ["lxc", *words], capture_output=True, text=True, timeout=120, stdin=subprocess.DEVNULL, check=False
     )
-    assert done.returncode == 0, f"lxc {' '.join(words)}: {done.stderr}"
-    return done.stdout
+    assert process.returncode == 0, f"lxc {' '.join(words)}: {process.stderr}"
+    return process.stdout
 
 
 def spare_networks() -> dict[str, str]:
@@ -46,7 +46,7 @@ def ensure_second_network() -> None:
 
 
 class Containers:
-    """The machines of a model on a real Juju. `learn` must have seen a unit before the other methods get its name."""
+    """The machines of a model on a real Juju. `learn` must have seen a unit before other methods can use it."""
 
     def __init__(self, juju: jubilant.Juju) -> None:
         self._juju = juju
@@ -64,7 +64,7 @@ class Containers:
         return ["lxc", "exec", self._containers[unit], "--", *words]
 
     def outside(self, words: Sequence[str]) -> list[str]:
-        """Return the command line that runs a program on this machine, where it reaches every unit."""
+        """Return the command line that runs a program on this machine, from which every unit is reachable."""
         return list(words)
 
     def power_off(self, *units: str) -> None:
@@ -74,7 +74,10 @@ class Containers:
         lxc("start", *(self._containers[unit] for unit in units))
 
     def stop_juju(self, *units: str) -> None:
-        """Let no hook run until `start_juju`, not even after a reboot. The controller may serve other models."""
+        """Prevent hooks from running until `start_juju`, even after a reboot.
+
+        This stops the machine agents, because the Juju controller may be serving other models.
+        """
         for unit in units:
             self._systemctl(unit, "disable")
 
@@ -99,11 +102,11 @@ class Containers:
     def _add_second_card(self) -> str:
         """Give the model's machines a second network card, and return its subnet. Only new machines configure it."""
         profiles = json.loads(lxc("profile", "list", "--format", "json"))
-        (profile,) = (one["name"] for one in profiles if self._juju.show_model().short_name in one["name"])
-        known = self._juju.cli("subnets")
+        (profile,) = (entry["name"] for entry in profiles if self._juju.show_model().short_name in entry["name"])
+        juju_subnets = self._juju.cli("subnets")
         spare = spare_networks()
         for name, subnet in spare.items():
-            if subnet in known:
+            if subnet in juju_subnets:
                 lxc("profile", "device", "add", profile, "eth1", "nic", "name=eth1", f"network={name}")
                 return subnet
         pytest.fail(
@@ -113,9 +116,9 @@ class Containers:
 
 
 class Hosts:
-    """The same for a model on localjuju."""
+    """The machines of a model on localjuju, with the same interface as `Containers`."""
 
-    _SECOND = "10.78.0.0/24"
+    _SECOND_SUBNET = "10.78.0.0/24"
 
     def __init__(self, juju: jubilant.Juju) -> None:
         from localjuju.client import Client
@@ -132,23 +135,23 @@ class Hosts:
         return self._client.inside(words)
 
     def power_off(self, *units: str) -> None:
-        """Freeze the services and cut the network. A host of localjuju boots again as soon as it is killed."""
+        """Freeze the services and cut the network, because a localjuju host reboots as soon as it is killed."""
         for unit in units:
             self._client.call("cut", units=[unit])
             self._client.call("pause", unit=unit, only_services=True)
 
     def power_on(self, *units: str) -> None:
-        """Return when each host has a new first process, as `lxc start` does. Its services start later."""
-        before = {unit: self._first_process(unit) for unit in units}
+        """Boot the hosts and, like `lxc start`, return once each has a new init process. Services start later."""
+        before = {unit: self._init_pid(unit) for unit in units}
         for unit in units:
             self._client.call("reboot", unit=unit)
         self._client.call("heal", units=list(units))
         deadline = time.monotonic() + 120
-        while down := [unit for unit in units if self._first_process(unit) in (None, before[unit])]:
+        while down := [unit for unit in units if self._init_pid(unit) in (None, before[unit])]:
             assert time.monotonic() < deadline, f"the hosts of {down} have not booted"
             time.sleep(0.1)
 
-    def _first_process(self, unit: str) -> int | None:
+    def _init_pid(self, unit: str) -> int | None:
         from localjuju.client import ClientError
 
         try:
@@ -163,8 +166,8 @@ class Hosts:
         self._client.call("start-juju")
 
     def deploy_with_two_networks(self, charm: os.PathLike[str], app: str, units: int) -> str:
-        self._client.call("deploy", path=str(charm), name=app, units=units, extra_address=[self._SECOND])
-        return self._SECOND
+        self._client.call("deploy", path=str(charm), name=app, units=units, extra_address=[self._SECOND_SUBNET])
+        return self._SECOND_SUBNET
 
     def add_unit_with_two_networks(self, app: str) -> None:
-        self._client.call("add-unit", app=app, extra_address=[self._SECOND])
+        self._client.call("add-unit", app=app, extra_address=[self._SECOND_SUBNET])

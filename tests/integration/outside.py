@@ -1,4 +1,4 @@
-"""An agent and a client on the tests' own machine, which know the controllers only through the API."""
+"""An agent and a client that run on the test machine, and reach the controllers only through the API."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ class Agent(Agentd):
 
 
 class Client:
-    """hactl after a registration as admin."""
+    """A hactl client that is registered as admin."""
 
     def __init__(self, deployment: Deployment, folder: Path) -> None:
         self._command = deployment.machines.outside([sys.executable, "-m", "controller.cli"])
@@ -44,11 +44,11 @@ class Client:
         self._hactl("register", "--name", "prod", answers=f"{registration}\ncorrect horse battery\n")
 
     def log_in(self) -> str:
-        """Return the address at which the login has succeeded."""
+        """Log in, and return the address that accepted the connection."""
         return _host(json.loads(self._hactl("show-controller", "--format", "json"))["connected-to"])
 
     def stored(self) -> list[str]:
-        """Return the addresses in the client's file, in their order."""
+        """Return the addresses in the client's file, in order."""
         return [_host(endpoint) for endpoint in Store(self._data).find("prod").entry.api_endpoints]
 
     def _hactl(self, *words: str, answers: str = "") -> str:

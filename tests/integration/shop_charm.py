@@ -20,13 +20,13 @@ _FROM_THE_CONTROLLER = ("dispatch", "manifest.yaml", "venv/pyvenv.cfg", "venv/bi
 
 
 def build(packed: Path, folder: Path) -> Path:
-    """Return a charm for the same base and Python as `packed`, which is the controller's."""
+    """Build the shop charm for the same base and Python version as `packed`, the controller charm."""
     tree = folder / "shop"
     shutil.copytree(EXAMPLE, tree, ignore=shutil.ignore_patterns("lib", "secret", "*.charm", "*.whl"))
     shutil.copytree(ROOT / "lib" / "charms", tree / "lib" / "charms")
-    described = yaml.safe_load((tree / "charmcraft.yaml").read_text())
+    charmcraft = yaml.safe_load((tree / "charmcraft.yaml").read_text())
     (tree / "charmcraft.yaml").unlink()
-    metadata = {key: described[key] for key in ("name", "summary", "description", "requires")}
+    metadata = {key: charmcraft[key] for key in ("name", "summary", "description", "requires")}
     (tree / "metadata.yaml").write_text(yaml.safe_dump(metadata))
     target = folder / "shop.charm"
     with zipfile.ZipFile(packed) as controller, zipfile.ZipFile(target, "w") as shop:
@@ -41,9 +41,9 @@ def build(packed: Path, folder: Path) -> Path:
 
 
 def _install(tree: Path, version: str) -> None:
-    def pip(*words: str | Path) -> None:
+    def pip(*arguments: str | Path) -> None:
         environment = {**os.environ, "HA_CONTROLLER_LIBDQLITE": "none"}
-        subprocess.run([sys.executable, "-m", "pip", "-q", *words], cwd=tree, env=environment, check=True)
+        subprocess.run([sys.executable, "-m", "pip", "-q", *arguments], cwd=tree, env=environment, check=True)
 
     pip("wheel", "--no-deps", ROOT / "lib")
     target = ("--target", f"venv/lib/python{version}/site-packages", "--python-version", version)

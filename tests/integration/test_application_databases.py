@@ -1,4 +1,4 @@
-"""An application's database through a refresh from 0.5.0, both restores, a hand-over and a drop."""
+"""An application's database survives a refresh from 0.5.0, both kinds of restore, a hand-over and a drop."""
 
 import json
 from pathlib import Path
@@ -40,7 +40,7 @@ def test_an_application_with_the_released_library_keeps_database_and_credential(
     deployment.check_rows()
 
 
-def test_an_application_waits_while_a_whole_restore_has_taken_its_database(deployment: Deployment, tmp_path: Path):
+def test_an_application_waits_while_a_full_restore_has_removed_its_database(deployment: Deployment, tmp_path: Path):
     juju, unit = deployment.juju, f"{APP}/0"
     juju.deploy(deployment.charm, APP)
     juju.deploy(charm_files.notebook(deployment.charm, tmp_path), "notes")
@@ -81,7 +81,8 @@ def rename(deployment: Deployment, notebook: Path, database: str) -> None:
     until("the database is unused", lambda: not listed(deployment)[database]["in-use"])
     juju.deploy(notebook, "diary")
     juju.integrate("diary", f"{APP}:controller")
-    wait_for(deployment, "diary", "app-diary")  # The released library names no charm, so this counts as a stranger.
+    # The released library sends no charm name, so this counts as a new application.
+    wait_for(deployment, "diary", "app-diary")
 
     deployment.action(LEADER, "hand-over-database", database=database, application="diary")
 
@@ -95,11 +96,11 @@ def relate(deployment: Deployment, application: str, database: str) -> None:
 
 
 def wait_for(deployment: Deployment, application: str, database: str) -> None:
-    def has_it(_: object) -> bool:
+    def has_database(_: object) -> bool:
         units = deployment.juju.status().apps[application].units.values()
         return [unit.workload_status.message for unit in units] == [database]
 
-    deployment.wait(f"{application} has {database}", has_it)
+    deployment.wait(f"{application} has {database}", has_database)
     deployment.settle(len(deployment.units()))  # Each controller writes the grant in a hook of its own.
 
 

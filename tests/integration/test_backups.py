@@ -1,4 +1,4 @@
-"""A backup goes through the model's proxy to an S3 server under TLS, and founds a new deployment."""
+"""A backup is uploaded through the model's proxy to an S3 server over TLS, and restored into a new deployment."""
 
 import base64
 import json
@@ -43,8 +43,8 @@ def test_a_backup_in_s3_is_listed_and_restored_by_a_new_application(deployment: 
         juju.wait(lambda status: jubilant.all_active(status) and jubilant.all_agents_idle(status))
 
         deployment.stop_writing()
-        made = deployment.action(old, "create-backup")["s3"]
-        name = made.rpartition("/")[2]
+        s3_url = deployment.action(old, "create-backup")["s3"]
+        name = s3_url.rpartition("/")[2]
         until("its listing", lambda: name in deployment.action(new, "list-backups").get("backups", ""))
         juju.run(new, "restore-backup", {"file": name, "new-cluster": True, "apply": new}, wait=WAIT_SECONDS)
 

@@ -1,4 +1,4 @@
-"""pytest-operator tells Juju's design for high availability, in its order. The tests share their units.
+"""Follows Juju's high availability design step by step, using pytest-operator. The tests share their units.
 
 The steps block, so they run in a thread: python-libjuju needs the event loop for its connection.
 """
@@ -54,12 +54,12 @@ async def test_three_units_vote_and_one_leads(app: Application, design: Design):
 async def test_a_killed_leader_serves_again(ops_test: OpsTest, app: Application, waits: dict[str, float]):
     before = await agreed(app.units, waits["timeout"], lambda view: view["voters"] == "3")
     killed = next(filter(leads, before))
-    words = ("sudo", "systemctl", "kill", "--kill-whom=main", "--signal=KILL", SERVICE)
+    command = ("sudo", "systemctl", "kill", "--kill-whom=main", "--signal=KILL", SERVICE)
 
-    await ops_test.juju("ssh", killed["unit"], *words, check=True)
+    await ops_test.juju("ssh", killed["unit"], *command, check=True)
 
-    seen = await agreed(app.units, waits["timeout"], recovered(killed))
-    assert len({view["leader"] for view in seen}) == 1
+    views = await agreed(app.units, waits["timeout"], recovered(killed))
+    assert len({view["leader"] for view in views}) == 1
 
 
 @pytest.mark.long

@@ -1,4 +1,4 @@
-"""jubilant tells the story of test_charm.py on Juju 4, which pytest-operator cannot drive."""
+"""Runs the scenario of test_charm.py with jubilant on Juju 4, which pytest-operator does not support."""
 
 from pathlib import Path
 

@@ -1,4 +1,4 @@
-"""A Django site keeps its rows through a new relation and a restore of its database, beside another application.
+"""A Django site keeps its rows through a new relation and a database restore, while another application writes.
 
 On a real Juju, the site is in another model, and relates through an offer. localjuju has no offers.
 """
@@ -23,7 +23,7 @@ print(browser.open("http://127.0.0.1:8000/enter-admin", timeout=60).read().decod
 
 
 class Site:
-    """An application of the charm `djangosite`. `provider` is how its model names the database."""
+    """An application of the `djangosite` charm. `provider` is the database provider's name in the site's model."""
 
     def __init__(self, model: Deployment, name: str, provider: str) -> None:
         self.model = model
@@ -114,12 +114,12 @@ def deploy(deployment: Deployment, site_model: Deployment, folder: Path) -> tupl
 
 
 def databases(deployment: Deployment) -> dict[str, dict]:
-    listed = json.loads(deployment.action(f"{APP}/leader", "list-databases")["json"])
-    return {database["name"]: database for database in listed}
+    rows = json.loads(deployment.action(f"{APP}/leader", "list-databases")["json"])
+    return {database["name"]: database for database in rows}
 
 
 def check_admin(site: Site) -> None:
-    """The links to single days come from Django's date functions."""
+    """Check the admin page's links to individual days, which use Django's date functions."""
     assert "placed__day=" in site.run("python3", "-c", ADMIN_PAGE)
 
 

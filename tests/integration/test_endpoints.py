@@ -1,4 +1,4 @@
-"""The endpoints `certificates`, `metrics-endpoint` and `cos-agent`, each with a small charm of the same interface."""
+"""The `certificates`, `metrics-endpoint` and `cos-agent` endpoints, each related to a small test charm."""
 
 import base64
 import json
@@ -17,7 +17,7 @@ from outside import Client
 pytestmark = pytest.mark.long
 
 UNIT = f"{APP}/0"
-# This saves a machine. localjuju gives each unit its own.
+# Share a machine where possible. localjuju always gives each unit its own.
 PLACEMENT = None if ON_LOCALJUJU else "0"
 CERTIFICATE = "import ssl, sys; print(ssl.get_server_certificate((sys.argv[1], 17070), timeout=10))"
 SCRAPE = """
@@ -39,15 +39,15 @@ def test_certificates_lets_an_authority_sign_for_the_api_while_it_is_related(one
         pem = until("a certificate", lambda: from_outside(one_unit, CERTIFICATE, address))
         return x509.load_pem_x509_certificate(pem.encode()).issuer.rfc4514_string()
 
-    own = issuer()
+    cluster_issuer = issuer()
     juju.deploy(charm_files.signer(one_unit.charm, tmp_path), "company", to=PLACEMENT)
 
     juju.integrate(f"{APP}:certificates", "company")
-    until("the company's signature", lambda: issuer() == "CN=company" != own)
+    until("the company's signature", lambda: issuer() == "CN=company" != cluster_issuer)
     assert client.log_in()
 
     juju.remove_relation(f"{APP}:certificates", "company")
-    until("the cluster's own signature", lambda: issuer() == own)
+    until("the cluster's own signature", lambda: issuer() == cluster_issuer)
     assert client.log_in()
 
 
@@ -95,5 +95,5 @@ def received(deployment: Deployment, unit: str, key: str) -> str:
 
 
 def from_outside(deployment: Deployment, program: str, *words: str) -> str:
-    line = deployment.machines.outside([sys.executable, "-c", program, *words])
-    return subprocess.run(line, capture_output=True, text=True, timeout=60, check=False).stdout
+    command = deployment.machines.outside([sys.executable, "-c", program, *words])
+    return subprocess.run(command, capture_output=True, text=True, timeout=60, check=False).stdout

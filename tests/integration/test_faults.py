@@ -1,4 +1,4 @@
-"""Machines die and return, with and without Juju. The tests are one story, and share three units."""
+"""Machines fail and come back, with and without Juju. The tests form one scenario and share three units."""
 
 import pytest
 from deployment import APP, Deployment, until
@@ -55,7 +55,7 @@ def test_the_cluster_survives_each_loss_and_a_power_cut_while_no_hook_runs(three
 def test_the_last_unit_continues_when_two_lost_ones_are_removed_by_force(three_units: Deployment):
     last = max(set(three_units.units()) - {three_units.leader_unit()})
     lost = sorted(set(three_units.units()) - {last})
-    # The loss of a majority may take the newest writes with it. So let the last unit catch up first.
+    # Losing the majority can lose the latest writes, so let the last unit catch up first.
     three_units.stop_writing()
     three_units.rows(last)
 

@@ -28,19 +28,19 @@ def journal(app: Deployment, unit: str, *which: str) -> str:
 
 
 def runs(app: Deployment) -> list[dict]:
-    """Return all that each run has logged, with the times of its first and last line, in the order of their starts."""
-    found: dict[str, dict] = {}
+    """Return what each run has logged, with the times of its first and last lines, sorted by start time."""
+    runs_by_id: dict[str, dict] = {}
     for unit in app.units():
         for line in map(json.loads, re.findall(r'\{"id".*\}', journal(app, unit, "-t", "ha-controller-job"))):
-            found.setdefault(line["id"], {"start": line["time"]}).update(line)
-    return sorted(found.values(), key=lambda run: run["start"])
+            runs_by_id.setdefault(line["id"], {"start": line["time"]}).update(line)
+    return sorted(runs_by_id.values(), key=lambda run: run["start"])
 
 
 def next_run(app: Deployment, since: float, **wanted: str) -> dict:
-    def fitting() -> list[dict]:
+    def matching_runs() -> list[dict]:
         return [run for run in runs(app) if run["start"] > since and "uid" in run and wanted.items() <= run.items()]
 
-    return until(f"a run with {wanted}", fitting)[-1]
+    return until(f"a run with {wanted}", matching_runs)[-1]
 
 
 def listed(app: Deployment) -> dict[str, str]:
@@ -48,7 +48,7 @@ def listed(app: Deployment) -> dict[str, str]:
 
 
 def signal_controllerd(app: Deployment, run: dict, name: str) -> float:
-    """Signal only the controllerd of this run, and return the time before."""
+    """Send a signal to the controllerd process on this run's unit. Return the time just before sending it."""
     now = time.time()
     app.on(unit_of(run), "systemctl", "kill", "--kill-whom=main", f"--signal={name}", "ha-controller")
     return now
@@ -100,7 +100,8 @@ def finish_during_rolling_restart(app: Deployment, run: dict) -> None:
 
 def test_a_job_has_one_process_at_a_time_and_no_slot_twice(deployment: Deployment, tmp_path: Path):
     app, juju = deployment, deployment.juju
-    app.deploy(3, config={"job-settings": "census: {seconds: 600}"})  # A process that is not killed would go on.
+    # A run lasts long enough that a process that should have been killed would overlap with the next run.
+    app.deploy(3, config={"job-settings": "census: {seconds: 600}"})
     secret = juju.add_secret("jobs", {"census-token": TOKENS[0]})
     juju.grant_secret(secret, APP)
     juju.config(APP, {"job-secrets": secret})
@@ -130,7 +131,7 @@ def test_a_job_has_one_process_at_a_time_and_no_slot_twice(deployment: Deploymen
     install(app, job_package.census(app.charm, tmp_path, "3", is_broken=True))
     until("the error in the list", lambda: "the cloud refuses" in listed(app)["last-error"])
     until("the job in the status", lambda: "census" in "".join(map(app.message, (APP, *app.units()))))
-    shown = [juju.cli("status"), app.hactl(FIRST, "history"), str(listed(app)), app.hactl(FIRST, "engine")]
+    outputs = [juju.cli("status"), app.hactl(FIRST, "history"), str(listed(app)), app.hactl(FIRST, "engine")]
 
     app.action(FIRST, "restore-backup", file=backup["file"], apply=FIRST)
     restored = next_run(app, runs(app)[-1]["start"], version="2")
@@ -140,12 +141,12 @@ def test_a_job_has_one_process_at_a_time_and_no_slot_twice(deployment: Deploymen
     next_run(app, 0, controller="3")
     assert "paused" in app.action(FIRST, "pause-job", name="census")["jobs"]
 
-    found = runs(app)
-    assert [pair for pair in itertools.pairwise(found) if pair[0]["time"] >= pair[1]["start"]] == []
-    slots = [run["slot"] for run in found]
+    all_runs = runs(app)
+    assert [pair for pair in itertools.pairwise(all_runs) if pair[0]["time"] >= pair[1]["start"]] == []
+    slots = [run["slot"] for run in all_runs]
     assert slots == sorted(set(slots))
-    assert {run["version"] for run in found if run["start"] >= restored["start"]} == {"2"}
-    assert all(run["uid"] and not run["readable"] for run in found if "uid" in run)
+    assert {run["version"] for run in all_runs if run["start"] >= restored["start"]} == {"2"}
+    assert all(run["uid"] and not run["readable"] for run in all_runs if "uid" in run)
 
     slot = json.loads(app.action(f"{APP}/1", "list-job-runs", name="census", outcome="succeeded")["json"])[0]["slot"]
     repeated = app.action(FIRST, "run-job", name="census", slot=slot, force=True, wait=True)
@@ -153,11 +154,11 @@ def test_a_job_has_one_process_at_a_time_and_no_slot_twice(deployment: Deploymen
     assert repeated["runs"].startswith(f"{slot}: succeeded; attempt: 2; unit: {APP}/")
     assert recorded["runs"].startswith(repeated["runs"])
     assert "with ***" in recorded["output"]
-    shown.append(recorded["json"])
+    outputs.append(recorded["json"])
     for unit in app.units():
-        shown += [journal(app, unit, "-t", "ha-controller-job"), journal(app, unit, "-u", "ha-controller")]
-    shown += [app.hactl(FIRST, "history"), juju.cli("debug-log", "--replay", "--no-tail")]
-    assert not [line for text in shown for line in text.splitlines() if "t0ken" in line]
+        outputs += [journal(app, unit, "-t", "ha-controller-job"), journal(app, unit, "-u", "ha-controller")]
+    outputs += [app.hactl(FIRST, "history"), juju.cli("debug-log", "--replay", "--no-tail")]
+    assert not [line for text in outputs for line in text.splitlines() if "t0ken" in line]
 
 
 def test_a_run_finishes_before_its_unit_is_removed(deployment: Deployment, tmp_path: Path):

@@ -1,4 +1,4 @@
-"""jubilant, as its authors made it, drives the charm. The tests share two units; the last one removes one of them."""
+"""Drives the charm with unmodified jubilant. The tests share two units, until the removal test removes one."""
 
 import os
 from collections.abc import Iterator
@@ -28,7 +28,7 @@ ops.main(Hello)
 
 
 def wait_for(juju: jubilant.Juju, units: int) -> None:
-    """Wait until the application has so many units, and they are active."""
+    """Wait until the application has this many units, and all are active."""
 
     def ready(status: jubilant.Status) -> bool:
         return len(status.apps[APP].units) == units and jubilant.all_active(status, APP)
@@ -38,7 +38,7 @@ def wait_for(juju: jubilant.Juju, units: int) -> None:
 
 @pytest.fixture(scope="module")
 def juju(charm_file: Path, waits: dict[str, float]) -> Iterator[jubilant.Juju]:
-    """Yield a model with a unit of the charm, to which another one was added."""
+    """Yield a model in which the charm was deployed with one unit and then scaled to two."""
     with jubilant.temp_model() as juju:
         juju.wait_timeout = waits["timeout"]
         juju.deploy(charm_file, APP)
@@ -63,11 +63,11 @@ def test_an_option_is_set_and_reset(juju: jubilant.Juju):
 
 
 def test_commands_run_in_a_context_of_their_unit(juju: jubilant.Juju):
-    led = [juju.exec("is-leader", unit=unit).stdout.strip() for unit in juju.status().apps[APP].units]
+    is_leader_outputs = [juju.exec("is-leader", unit=unit).stdout.strip() for unit in juju.status().apps[APP].units]
     with pytest.raises(jubilant.TaskError) as failed:
         juju.exec("exit 3", unit=f"{APP}/leader")
 
-    assert sorted(led) == ["False", "True"]
+    assert sorted(is_leader_outputs) == ["False", "True"]
     assert failed.value.task.return_code == 3
 
 
@@ -81,7 +81,7 @@ def test_a_unit_is_removed_and_the_other_one_continues(juju: jubilant.Juju):
 @pytest.mark.long
 @pytest.mark.skipif(not machines.ON_LOCALJUJU, reason="only localjuju deploys a source tree")
 @pytest.mark.skipif("CHARM_PATH" in os.environ, reason="the units may be containers, which need a packed charm")
-def test_the_example_of_localjujus_page_passes(tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
+def test_the_example_in_the_localjuju_docs_passes(tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
     (tmp_path / "metadata.yaml").write_text("name: hello\n")
     (tmp_path / "config.yaml").write_text("options: {greeting: {type: string}}\n")
     (tmp_path / "actions.yaml").write_text("greet: {}\n")

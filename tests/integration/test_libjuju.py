@@ -1,4 +1,4 @@
-"""python-libjuju, as its authors made it, at three real controllers: through the files of our store, and a loss."""
+"""Unmodified python-libjuju connects to three real controllers using our client store's files, and fails over."""
 
 import asyncio
 import subprocess
@@ -23,22 +23,22 @@ PORT = 17070
 def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
     with Cluster(tmp_path_factory.mktemp("cluster"), 86, tls=True) as cluster:
         cluster.form(3)
-        cluster.wait(lambda: all(_listens(cluster, n) for n in range(3)), "the API is served")
+        cluster.wait(lambda: all(_is_listening(cluster, n) for n in range(3)), "the API is served")
         yield cluster
 
 
 @pytest.fixture(scope="module")
 def store(cluster: Cluster, tmp_path_factory: pytest.TempPathFactory) -> Store:
-    """A store that knows the cluster, after a registration as a person does it."""
+    """A client store in which the cluster is registered, the same way a user would register it."""
     store = Store(tmp_path_factory.mktemp("client"))
-    _, told = cluster.request(0, "POST", "/registration", document={"user": "admin"})
+    _, response = cluster.request(0, "POST", "/registration", document={"user": "admin"})
 
     async def register() -> None:
-        async with await Client.register(store, told["registration"], "s3cret", name="prod"):
+        async with await Client.register(store, response["registration"], "s3cret", name="prod"):
             pass
 
     asyncio.run(register())
-    assert registration.parse(told["registration"]).controller_uuid == "loopback"
+    assert registration.parse(response["registration"]).controller_uuid == "loopback"
     return store
 
 
@@ -47,7 +47,7 @@ def _juju_data(store: Store, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("JUJU_DATA", str(store.directory))
 
 
-def _listens(cluster: Cluster, n: int) -> bool:
+def _is_listening(cluster: Cluster, n: int) -> bool:
     report = cluster.request(n, "GET", "/report")[1]["manifolds"]["api-server"].get("report") or {}
     return bool(report.get("listening"))
 
@@ -67,11 +67,11 @@ async def test_libjuju_connects_with_the_store_files_and_lists_models(cluster: C
         info = juju.connection().info
         assert {f"{a['value']}:{a['port']}" for group in info["servers"] for a in group} == addresses(cluster)
         assert info["user-info"]["controller-access"] == "superuser"
-        # Its own pinger asks as soon as it is connected, and every ten seconds.
+        # libjuju's pinger sends this request on connecting, and then every ten seconds.
         await juju.connection().rpc({"type": "Pinger", "request": "Ping", "version": 1})
         assert await juju.get_cloud() == "ha-controller"
         assert [user.username for user in await juju.get_users()] == ["admin"]
-        # It began with the first endpoint of the store, which is the one that let us in last.
+        # libjuju tries the store's first endpoint first, which is the one that last accepted a login.
         assert juju.connection().endpoint == store.find("prod").entry.api_endpoints[0]
     finally:
         await juju.disconnect()
@@ -87,9 +87,9 @@ def test_the_manuals_command_lists_the_models(store: Store) -> None:
 
 async def test_libjuju_uses_the_stored_name_and_reports_a_wrong_password(cluster: Cluster, store: Store) -> None:
     juju = Controller()
-    known = store.find("prod").entry
+    entry = store.find("prod").entry
     with pytest.raises(JujuAPIError, match="invalid entity name or password"):
-        await juju.connect(endpoint=known.api_endpoints[0], username="admin", password="wrong", cacert=known.ca_cert)
+        await juju.connect(endpoint=entry.api_endpoints[0], username="admin", password="wrong", cacert=entry.ca_cert)
 
 
 async def test_libjuju_fails_over_when_its_controller_is_killed(cluster: Cluster) -> None:
@@ -106,7 +106,7 @@ async def test_libjuju_fails_over_when_its_controller_is_killed(cluster: Cluster
                     assert await juju.list_models() == ["controller"]
                 break
             except Exception:
-                # It reconnects by itself, and fails what was asked meanwhile.
+                # libjuju reconnects automatically, but fails the requests made in the meantime.
                 assert time.monotonic() < deadline, "it does not come back"
                 await asyncio.sleep(0.2)
         assert juju.connection().endpoint != before

@@ -1,4 +1,4 @@
-"""A unit starts a machine on the real LXD that the variables HA_CONTROLLER_LXD_… name."""
+"""A unit starts a machine on the real LXD server specified by the HA_CONTROLLER_LXD_* environment variables."""
 
 import json
 
@@ -39,6 +39,9 @@ def test_add_machine_starts_a_container_whose_agent_connects(deployment: Deploym
     until("the removal", lambda: not machines())
     assert not real_lxd.containers(cluster)
 
-    shown = [deployment.hactl(UNIT, verb, "--format", "json") for verb in ("history", "engine", "controller-config")]
+    outputs = [
+        deployment.hactl(UNIT, subcommand, "--format", "json")
+        for subcommand in ("history", "engine", "controller-config")
+    ]
     logs = [deployment.on(UNIT, "journalctl", "-u", "ha-controller"), juju.cli("debug-log", "--replay", "--no-tail")]
-    assert credential["client-key"].splitlines()[2] not in "".join(shown + logs)
+    assert credential["client-key"].splitlines()[2] not in "".join(outputs + logs)

@@ -1,4 +1,4 @@
-"""What happens to machines, on LXD containers with a real systemd (tox -e lxd). Only localjuju can cause all of it."""
+"""Machine faults on LXD containers with a real systemd (tox -e lxd). Only localjuju can inject all of them."""
 
 import os
 import subprocess
@@ -14,7 +14,7 @@ pytestmark = [pytest.mark.long, pytest.mark.abort_on_fail, pytest.mark.container
 
 
 def localjuju(ops_test: OpsTest, *words: str) -> None:
-    """Run a command that Juju does not have, on this model."""
+    """Run a localjuju command that has no Juju equivalent on this model."""
     home = f"{os.environ['LOCALJUJU_HOME']}/models/{ops_test.model_name}"
     subprocess.run([ROOT / "scripts" / "localjuju", "--home", home, *words], check=True, timeout=60)
 

@@ -1,4 +1,4 @@
-"""Machines with two networks: the units are blocked until `juju bind` chooses one, and move while they serve."""
+"""Units with two networks are blocked until `juju bind` selects one, and can later move to the other while serving."""
 
 import pytest
 from deployment import APP, Deployment, until
@@ -6,7 +6,7 @@ from deployment import APP, Deployment, until
 pytestmark = pytest.mark.long
 
 
-def test_bind_frees_the_blocked_units_and_moves_them_later(deployment: Deployment):
+def test_bind_unblocks_the_units_and_moves_them_later(deployment: Deployment):
     juju, unit = deployment.juju, f"{APP}/0"
     subnet = deployment.machines.deploy_with_two_networks(deployment.charm, APP, 2)
     prefix = subnet.rpartition(".")[0] + "."

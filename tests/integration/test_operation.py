@@ -20,13 +20,13 @@ def _no_row_is_lost(three_units: Deployment):
 
 
 def test_a_user_is_added_disabled_enabled_and_removed(three_units: Deployment):
-    listed = []
+    disabled_flags = []
     for action in ("add-user", "disable-user", "enable-user", "remove-user"):
         three_units.action(f"{APP}/1", action, user="ann")
         users = json.loads(three_units.action(f"{APP}/2", "list-users")["json"])
-        listed.append([user["state"] == "disabled" for user in users if user["name"] == "ann"])
+        disabled_flags.append([user["state"] == "disabled" for user in users if user["name"] == "ann"])
 
-    assert listed == [[False], [True], [False], []]
+    assert disabled_flags == [[False], [True], [False], []]
     assert three_units.on(f"{APP}/1", "cat", three_units.action(f"{APP}/1", "get-client-config")["file"])
 
 

@@ -1,6 +1,6 @@
 """`juju refresh --path` from 0.2.0, or from 0.4.0 and later, needs no further option, and keeps the data.
 
-test_workers.py begins with 0.3.0.
+test_workers.py covers the refresh from 0.3.0.
 """
 
 from pathlib import Path
@@ -30,7 +30,7 @@ def test_three_units_are_refreshed(deployment: Deployment, tmp_path: Path, commi
     assert [unit.open_ports for unit in deployment.units().values()] == [["17070/tcp"]] * 3
 
 
-def test_a_unit_beside_an_unused_storage_names_the_remedy(deployment: Deployment, tmp_path: Path):
+def test_a_unit_with_an_unused_volume_reports_the_remedy(deployment: Deployment, tmp_path: Path):
     juju, old = deployment.juju, f"{APP}/0"
     if juju.version().major < 4:
         pytest.skip("on Juju 3, the release uses its storage")
@@ -40,8 +40,8 @@ def test_a_unit_beside_an_unused_storage_names_the_remedy(deployment: Deployment
     juju.refresh(APP, path=deployment.charm)
     deployment.wait_for_restarts(before)
     for command in deployment.message(old).partition("to move it: ")[2].split(", then "):
-        _, verb, name = command.split()
-        juju.add_unit(name) if verb == "add-unit" else juju.remove_unit(name)
+        _, subcommand, name = command.split()
+        juju.add_unit(name) if subcommand == "add-unit" else juju.remove_unit(name)
 
     deployment.wait("the old unit is gone", lambda units: old not in units)
     deployment.settle(1)

@@ -1,4 +1,4 @@
-"""Units are removed in order, in a hurry and by force. No acknowledged row is lost while a unit stays."""
+"""Units are removed one by one, without waiting, and by force. No acknowledged row is lost while a unit remains."""
 
 import pytest
 from deployment import APP, Deployment, until
@@ -8,7 +8,7 @@ from message_facts import has_facts
 
 
 def add_slowly(app: Deployment, units: int = 1) -> None:
-    """Add units whose machines come later than the next command, as on any cloud."""
+    """Add units whose machines are still being provisioned when the next command runs, as on any real cloud."""
     if ON_LOCALJUJU:
         app.juju.model_config({"provisioning-delay": "2s", "last-hooks": "1s"})
     app.juju.add_unit(APP, num_units=units)
@@ -18,7 +18,7 @@ def add_slowly(app: Deployment, units: int = 1) -> None:
     ("old", "new", "agents"), [(1, 1, "restarted"), pytest.param(3, 2, "as deployed", marks=pytest.mark.long)]
 )
 def test_all_units_are_removed_before_the_new_ones_have_joined(deployment: Deployment, old: int, new: int, agents: str):
-    """After a restart of its agent, a unit leaves its peer relation before the hook stop. Juju 4 then does not wait."""
+    """If its agent has restarted, a unit leaves its peer relation before the stop hook, and Juju 4 does not wait."""
     deployment.deploy(old)
     leaving = set(deployment.units())
     if agents == "restarted":
@@ -56,7 +56,7 @@ def test_the_last_copy_holds_up_its_removal_until_the_operator_acts(deployment: 
     deployment.settle(1)
     deployment.check_rows()
 
-    # The other way to go on gives the data up.
+    # The alternative is to force the removal and lose the data.
     deployment.stop_writing()
     deployment.action(second, "stop-service")
     add_slowly(deployment)
@@ -86,7 +86,7 @@ def test_units_leave_in_order_down_to_none(deployment: Deployment):
     deployment.settle(1)
     deployment.check_rows()
 
-    # A unit that is still on its way does not hold up the removal of the application.
+    # A unit that is still being provisioned does not block the removal of the application.
     add_slowly(deployment)
     juju.remove_application(APP)
     until("the application is gone", lambda: not juju.status().apps)
@@ -96,7 +96,8 @@ def test_units_leave_in_order_down_to_none(deployment: Deployment):
 def test_two_running_machines_are_removed_by_force(deployment: Deployment):
     deployment.deploy(3)
     removed = [unit.machine for name, unit in deployment.units().items() if name != f"{APP}/2"]
-    # A forced removal is the operator's word that these machines are off: it may drop the writes that only they have.
+    # By forcing the removal, the operator asserts that these machines are off, so writes that only they have may be
+    # lost.
     deployment.stop_writing()
     deployment.rows(f"{APP}/2")
 

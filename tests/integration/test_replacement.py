@@ -67,7 +67,7 @@ def read_attempts(file: Path) -> list[history.Attempt]:
 
 
 def choose_survivor(deployment: Deployment) -> tuple[str, set[str]]:
-    """Return the unit that stays, and the two that leave. Juju's leader is one of those."""
+    """Return the unit that stays and the two that leave, one of which is the leader unit."""
     units = set(deployment.units())
     survivor = max(units - {deployment.leader_unit()})
     return survivor, units - {survivor}

@@ -1,4 +1,4 @@
-"""The example charm takes orders through the life of the cluster that has its database."""
+"""The example charm keeps taking orders while its database cluster fails over, rotates its CA and is replaced."""
 
 import json
 import os
@@ -17,8 +17,8 @@ CREDENTIAL = "/var/lib/shop/database"
 
 @pytest.fixture
 def shop_file(charm_file: Path, tmp_path: Path) -> Path:
-    given = os.environ.get("SHOP_CHARM_PATH")
-    return Path(given).absolute() if given else shop_charm.build(charm_file, tmp_path)
+    charm_path = os.environ.get("SHOP_CHARM_PATH")
+    return Path(charm_path).absolute() if charm_path else shop_charm.build(charm_file, tmp_path)
 
 
 def test_the_shop_loses_no_order_through_a_failover_a_rotation_new_units_and_a_new_relation(shop_file, deployment):

@@ -1,4 +1,4 @@
-"""docs/how-to/deploy.md: the data is in the storage `data`, wherever Juju mounts it, and outlives its unit."""
+"""The data is on the `data` volume, wherever Juju mounts it, and outlives its unit (docs/how-to/deploy.md)."""
 
 import json
 
@@ -11,12 +11,16 @@ STORAGE = {"data": "lxd,1G"}
 
 
 def wait_until_detached(app: Deployment, storage: str) -> None:
-    """Juju 4.0.12 says "detached" before it has forgotten the machine, and cannot attach the storage in between."""
+    """Wait until the volume can be attached again.
+
+    Juju 4.0.12 reports "detached" before it has removed the machine attachment, and cannot attach the volume until
+    then.
+    """
 
     def is_detached() -> bool:
-        known = json.loads(app.juju.cli("storage", "--format", "json"))
-        (system,) = (one for one in known["filesystems"].values() if one["storage"] == storage)
-        return system["status"]["current"] == "detached" and not any(system.get("attachments", {}).values())
+        listing = json.loads(app.juju.cli("storage", "--format", "json"))
+        (filesystem,) = (entry for entry in listing["filesystems"].values() if entry["storage"] == storage)
+        return filesystem["status"]["current"] == "detached" and not any(filesystem.get("attachments", {}).values())
 
     until(f"{storage} is detached", is_detached)
 

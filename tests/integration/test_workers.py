@@ -1,4 +1,4 @@
-"""The worker of the manual on units: installed, killed with its controller, upgraded, broken, and on a new unit."""
+"""The manual's example worker is installed, killed with its controller, upgraded, broken, and run on a new unit."""
 
 import itertools
 import json
@@ -82,15 +82,15 @@ def test_workers_are_installed_upgraded_rolled_back_and_kept_by_a_refresh(deploy
 
 
 def wait_for_sandboxes(app: Deployment, units: int, *, are_on: bool) -> None:
-    """Wait until all units say so. Then ask the kernel about each controllerd, if there is a real systemd."""
+    """Wait until all units report the expected sandbox state. With a real systemd, also check the mounts."""
     app.wait(
         f"{units} units that are {'confined' if are_on else 'unconfined'}",
-        lambda found: sum(("unconfined" in u.workload_status.message) != are_on for u in found.values()) == units,
+        lambda statuses: sum(("unconfined" in u.workload_status.message) != are_on for u in statuses.values()) == units,
     )
     app.settle(units)
-    about = "cat /proc/$(systemctl show ha-controller -p MainPID --value)/mounts"
+    read_mounts = "cat /proc/$(systemctl show ha-controller -p MainPID --value)/mounts"
     for unit in () if ON_LOCALJUJU else app.units():
-        root_options = [line.split()[3] for line in app.on(unit, "sh", "-c", about).splitlines() if " / " in line]
+        root_options = [line.split()[3] for line in app.on(unit, "sh", "-c", read_mounts).splitlines() if " / " in line]
         assert root_options[-1].startswith("ro") == are_on
 
 
@@ -128,7 +128,9 @@ def wait_for_job_line(app: Deployment, line: str) -> None:
 
 
 @pytest.mark.parametrize(("version", "commit"), [("0.4.0", "bd6b14e0"), ("0.5.0", "a271cc13")], ids=["0.4.0", "0.5.0"])
-def test_a_released_job_and_manifold_go_on_after_a_refresh(deployment: Deployment, tmp_path: Path, version, commit):
+def test_a_released_job_and_manifold_keep_running_after_a_refresh(
+    deployment: Deployment, tmp_path: Path, version, commit
+):
     app = deployment
     app.deploy(3, charm_files.released(app.charm, tmp_path, commit))
     job = {"tally.py": TALLY, "tally-1.dist-info/entry_points.txt": "[ha_controller.jobs]\ntally = tally:tally\n"}

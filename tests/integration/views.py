@@ -1,4 +1,4 @@
-"""How units of the charm see their cluster, asked by its action get-cluster."""
+"""Reads each unit's view of the cluster with the get-cluster action."""
 
 from __future__ import annotations
 
@@ -14,30 +14,30 @@ View = dict[str, Any]
 
 
 async def agreed(units: Sequence[Unit], seconds: float, holds: Callable[[View], bool]) -> list[View]:
-    """Return the units' views, as soon as all of them answer and `holds` is true for each."""
-    seen: list[View] = []
+    """Return the units' views as soon as all units respond and `holds` is true for each view."""
+    views: list[View] = []
     try:
         async with asyncio.timeout(seconds):
-            while len(seen) < len(units) or not all(map(holds, seen)):
+            while len(views) < len(units) or not all(map(holds, views)):
                 actions = await asyncio.gather(*(unit.run_action("get-cluster") for unit in units))
-                ended = await asyncio.gather(*(action.wait() for action in actions))
-                answered = [action for action in ended if action.status == "completed"]
-                seen = [{"unit": a.receiver, **a.results, "status": json.loads(a.results["json"])} for a in answered]
+                finished = await asyncio.gather(*(action.wait() for action in actions))
+                completed = [action for action in finished if action.status == "completed"]
+                views = [{"unit": a.receiver, **a.results, "status": json.loads(a.results["json"])} for a in completed]
     except TimeoutError:
-        pytest.fail(f"not within {seconds:.0f} s; the units see: {json.dumps(seen, indent=1)}")
-    return seen
+        pytest.fail(f"not within {seconds:.0f} s; the units see: {json.dumps(views, indent=1)}")
+    return views
 
 
 def leads(view: View) -> bool:
-    """Whether the unit that sees this is the leader."""
+    """Return whether this view comes from the database leader."""
     return bool(view["status"]["controller-id"] == view["leader"])
 
 
 def recovered(killed: View) -> Callable[[View], bool]:
-    """Return a condition: this unit serves anew, and all three members are healthy."""
+    """Return a predicate that is true once the killed unit has restarted and all three members are healthy."""
 
     def holds(view: View) -> bool:
-        again = view["unit"] != killed["unit"] or view["status"]["since"] != killed["status"]["since"]
-        return again and (view["state"], view["health"], view["members"]) == ("serving", "healthy", "3")
+        has_restarted = view["unit"] != killed["unit"] or view["status"]["since"] != killed["status"]["since"]
+        return has_restarted and (view["state"], view["health"], view["members"]) == ("serving", "healthy", "3")
 
     return holds

@@ -15,13 +15,13 @@ PAUSE_SECONDS = 0.4
 
 
 def is_written(key: str) -> bool:
-    wanted = {"sql": "INSERT INTO acknowledged VALUES (?)", "params": [key], "apply": True, "deadline-seconds": 3}
+    request = {"sql": "INSERT INTO acknowledged VALUES (?)", "params": [key], "apply": True, "deadline-seconds": 3}
     connection = http.client.HTTPConnection("controllerd")
     connection.sock = socket.socket(socket.AF_UNIX)
     connection.sock.settimeout(5)
     try:
         connection.sock.connect(SOCKET)
-        connection.request("POST", "/sql/write", json.dumps(wanted))
+        connection.request("POST", "/sql/write", json.dumps(request))
         response = connection.getresponse()
         return response.status == 200 and json.load(response)["applied"]
     except (OSError, http.client.HTTPException, ValueError):

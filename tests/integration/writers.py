@@ -11,7 +11,7 @@ _PROGRAM = Path(__file__).with_name("writer.py").read_text()
 
 
 class Writers:
-    """`command` returns the command line that runs a program on a unit's machine."""
+    """Runs one writer per unit. `command` returns the command line that runs a program on a unit's machine."""
 
     def __init__(self, command: Callable[[str, Sequence[str]], list[str]]) -> None:
         self._command = command
@@ -19,28 +19,28 @@ class Writers:
         self.acknowledged: list[str] = []
 
     def run_on(self, units: Iterable[str]) -> None:
-        """Start a writer on each of these units that has none. A writer ends with its machine."""
+        """Start a writer on each of these units that has none. A writer exits when its machine goes down."""
         for unit in units:
             if unit in self._running and self._running[unit][0].poll() is None:
                 continue
-            self._end(unit)
-            line = self._command(unit, ["python3", "-c", _PROGRAM])
+            self._stop_writer(unit)
+            command = self._command(unit, ["python3", "-c", _PROGRAM])
             pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "stderr": subprocess.DEVNULL}
-            process = subprocess.Popen(line, text=True, **pipes)
+            process = subprocess.Popen(command, text=True, **pipes)
             reader = threading.Thread(target=self._collect, args=(process,), daemon=True)
             reader.start()
             self._running[unit] = process, reader
 
     def stop(self) -> None:
         for unit in list(self._running):
-            self._end(unit)
+            self._stop_writer(unit)
 
     def _collect(self, process: subprocess.Popen[str]) -> None:
         for line in process.stdout:
             if line.endswith("\n"):  # A power cut can tear the last line.
                 self.acknowledged.append(line.strip())
 
-    def _end(self, unit: str) -> None:
+    def _stop_writer(self, unit: str) -> None:
         if unit not in self._running:
             return
         process, reader = self._running.pop(unit)
