@@ -1,4 +1,4 @@
-"""The longest fault runs begin first."""
+"""Starts the longest fault runs first, and checks that no member process is left behind."""
 
 from plugins.member_processes import no_member_outlives_its_module as no_member_outlives_its_module
 from plugins.member_processes import no_member_outlives_its_test as no_member_outlives_its_test

@@ -1,4 +1,4 @@
-"""Units of the real charm under real faults: scaled up and down with a fault at each step, and under seeded faults."""
+"""Real charm units under real faults: scaling up and down with a fault at each step, and seeded random faults."""
 
 from __future__ import annotations
 

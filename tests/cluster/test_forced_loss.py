@@ -1,4 +1,4 @@
-"""Two of three members are lost for good during writes: the survivor may lack only the tail of the log."""
+"""When two of three members are permanently lost during writes, the survivor lacks at most the tail of the log."""
 
 from __future__ import annotations
 

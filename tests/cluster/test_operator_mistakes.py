@@ -1,4 +1,4 @@
-"""An operator changes the members and makes mistakes, under faults. HA_CONTROLLER_SEEDS="7 8 9" runs other seeds."""
+"""An operator changes the membership and makes mistakes during faults. HA_CONTROLLER_SEEDS="7 8 9" sets the seeds."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ OPERATIONS = [name for name in os.environ.get("HA_CONTROLLER_OPERATIONS", "").sp
 @pytest.mark.long
 @pytest.mark.timeout(420 + 1.5 * SECONDS)
 @pytest.mark.parametrize(("size", "seed"), RUNS)
-def test_mistakes_and_changes_of_members_lose_no_acknowledged_row(tmp_path: Path, size: str, seed: int):
+def test_mistakes_and_membership_changes_lose_no_acknowledged_row(tmp_path: Path, size: str, seed: int):
     again = f"HA_CONTROLLER_SEEDS={seed} python -m pytest tests/cluster/test_operator_mistakes.py -k {size}"
     print(f"{again}; history in {tmp_path}")
     folder = tmp_path / "history"

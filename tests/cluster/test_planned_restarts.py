@@ -1,4 +1,4 @@
-"""Planned restarts fail no write."""
+"""Planned restarts cause no failed writes."""
 
 from __future__ import annotations
 

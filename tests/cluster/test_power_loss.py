@@ -1,4 +1,4 @@
-"""All disks lose their unsynced data at once, while clients write: no acknowledged write is lost."""
+"""No acknowledged write is lost when all disks lose their unsynced data simultaneously while clients are writing."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Under overlapping faults of members, disks and links, a sound majority writes, and nothing is lost."""
+"""Under overlapping member, disk and network faults, a healthy majority keeps accepting writes and loses nothing."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ SECONDS = float(os.environ.get("HA_CONTROLLER_FAULT_SECONDS", "60"))
 SEEDS = os.environ.get("HA_CONTROLLER_SEEDS", "1 2").split()
 
 
-def test_a_majority_is_sound_if_none_of_its_members_and_links_has_a_fault():
+def test_a_majority_is_healthy_if_its_members_and_links_have_no_fault():
     cut = Fault("link cut", (0, 1))
 
     assert progress.sound_majorities(3, []) == [{0, 1, 2}]
@@ -30,7 +30,7 @@ def test_a_majority_is_sound_if_none_of_its_members_and_links_has_a_fault():
 @pytest.mark.parametrize("members", [3, 5])
 @pytest.mark.parametrize("seed", SEEDS)
 @pytest.mark.needs("namespaces")
-def test_a_sound_majority_writes_within_15_s(tmp_path, members, seed):
+def test_a_healthy_majority_writes_within_15_s(tmp_path, members, seed):
     namespaces = ("unshare", "--net", "--mount", "--propagation", "private", "--kill-child", "--fork")
     done = subprocess.run(
         [*namespaces, sys.executable, "-m", "fault_run.progress", tmp_path, str(members), seed, str(SECONDS)],

@@ -1,4 +1,4 @@
-"""Members of an old epoch return and have that epoch's majority: they acknowledge no write."""
+"""Members that return from an old epoch acknowledge no writes, even if they form that epoch's majority."""
 
 from __future__ import annotations
 

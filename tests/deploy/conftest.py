@@ -1,4 +1,4 @@
-"""The wheel, and programs that these tests need. No test leaves a member behind."""
+"""Fixtures for the wheel and the external programs. Also checks that no member process is left behind."""
 
 import os
 import shutil
@@ -15,15 +15,15 @@ ROOT = Path(__file__).parents[2]
 
 @pytest.fixture(scope="session")
 def wheel():
-    given = os.environ.get("HA_CONTROLLER_WHEEL")
-    return Path(given or subprocess.check_output([ROOT / "scripts" / "wheel"], text=True).splitlines()[-1])
+    wheel_path = os.environ.get("HA_CONTROLLER_WHEEL")
+    return Path(wheel_path or subprocess.check_output([ROOT / "scripts" / "wheel"], text=True).splitlines()[-1])
 
 
 @pytest.fixture
 def folder():
-    """Unlike `tmp_path`, a user without root can enter it."""
-    with job_files.open_folder() as made:
-        yield made
+    """A temporary directory that, unlike `tmp_path`, is accessible to non-root users."""
+    with job_files.open_folder() as directory:
+        yield directory
 
 
 @pytest.fixture(scope="session")

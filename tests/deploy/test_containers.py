@@ -1,4 +1,4 @@
-"""Compose and Kubernetes read the example's files. What they have understood then runs, and loses no order."""
+"""Compose and Kubernetes parse the example's files, and the resulting configuration runs without losing an order."""
 
 import contextlib
 import itertools
@@ -122,7 +122,7 @@ def test_buildah_builds_the_dockerfile(folder, wheel, program):
         assert buildah("run", *machine, container, "/bin/sh", "-ec", script).split() == ["10001", "answer", "42"]
 
 
-def test_the_compose_file(folder, image, program):
+def test_the_compose_file_runs_and_loses_no_order(folder, image, program):
     line = [program("docker-compose"), "--file", EXAMPLE / "compose.yaml", "config", "--format", "json"]
     services = json.loads(subprocess.check_output(line, env={"SHOP_AUTHORITY": "set"}))["services"]
     (secret,) = services["shop-0"]["secrets"]

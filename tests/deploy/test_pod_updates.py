@@ -1,4 +1,4 @@
-"""An update of the example's StatefulSet, under Kubernetes's real controller. The test reports the pods' readiness."""
+"""Updates the example's StatefulSet with the real Kubernetes controller. The test itself reports pod readiness."""
 
 import json
 import os

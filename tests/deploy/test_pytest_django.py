@@ -1,4 +1,4 @@
-"""A Django project tests itself with pytest-django on the wheel. Its own database stays as it was."""
+"""A Django project runs its tests with pytest-django and the wheel, without changing its own database."""
 
 import subprocess
 import sys

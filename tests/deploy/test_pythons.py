@@ -1,4 +1,4 @@
-"""The wheel on each Python, for a user without root: members on different versions serve together, in silence."""
+"""Members on different Python versions, run from the wheel by a non-root user, form a cluster and print nothing."""
 
 import subprocess
 

@@ -1,4 +1,4 @@
-"""Runs of localjuju for the tests of the real charm."""
+"""Fixtures that start localjuju runs for the end-to-end tests."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from plugins import capabilities
 from plugins.work_order import pytest_collection_modifyitems as pytest_collection_modifyitems
 from plugins.work_order import pytest_xdist_make_scheduler as pytest_xdist_make_scheduler
 
-# The other tests may use a unit's other users, or look at a run from outside as only root can.
+# All other tests may need additional users on a unit, or root access to inspect a run from outside.
 _WITHOUT_ROOT = ("test_readme.py", "test_demo_ends.py", "test_without_root.py")
 
 
@@ -25,7 +25,7 @@ def pytest_runtest_setup(item: pytest.Item) -> None:
 
 @contextlib.contextmanager
 def started(home: Path) -> Iterator[Client]:
-    """Yield a run without units. It ends with this process; update-status runs only where a test asks for it."""
+    """Yield a run with no units. It stops when this process exits, and runs update-status only on request."""
     client = Client(home)
     charm_run.bootstrap(client, update_status_interval=600)
     try:
@@ -42,7 +42,7 @@ def client(tmp_path: Path) -> Iterator[Client]:
 
 @pytest.fixture(scope="session")
 def three_units(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Client]:
-    """Yield a run with three units that are voters. Each test that shares it leaves it so, but for the last one."""
+    """Yield a shared run with three voters. Every test except the last must leave it in that state."""
     with started(tmp_path_factory.mktemp("three") / "run") as client:
         client.call("deploy", path=str(charm_run.ROOT), name=charm_run.APP, units=3)
         client.wait(lambda status: charm_run.has_voters(status, 3), 120, "three voters")
@@ -52,7 +52,7 @@ def three_units(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Client]:
 
 @pytest.fixture(scope="session")
 def one_unit(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Client]:
-    """Yield a run with one active unit, which no test takes away."""
+    """Yield a shared run with one active unit, which tests must not remove."""
     with started(tmp_path_factory.mktemp("one") / "run") as client:
         client.call("deploy", path=str(charm_run.ROOT), name=charm_run.APP)
         client.wait(lambda status: charm_run.has_voters(status, 1), 90, "an active unit")

@@ -1,4 +1,4 @@
-"""An external authority signs the API's certificate for a while. Clients and an agent use the API throughout."""
+"""An external CA temporarily signs the API certificate, while clients and an agent keep using the API."""
 
 from __future__ import annotations
 

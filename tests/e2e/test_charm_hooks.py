@@ -1,4 +1,4 @@
-"""Real hooks found one cluster even if they are killed at any moment, and change nothing when they are replayed."""
+"""Real hooks bootstrap exactly one cluster even if they are killed at any point, and change nothing when replayed."""
 
 import json
 import random
@@ -53,7 +53,7 @@ def seen(client: Client) -> dict[str, object]:
 
 @pytest.mark.slow
 @pytest.mark.long
-def test_hooks_killed_at_any_moment_and_retried_found_one_cluster(client: Client):
+def test_killed_and_retried_hooks_bootstrap_one_cluster(client: Client):
     chance = random.Random(20261122)
     killed = 0
     client.call("model-config", changes={"retry-most": "0.2"})

@@ -1,4 +1,4 @@
-"""Units of the real charm start machines in the cloud beside them, and agentd runs there."""
+"""Real charm units start machines in localjuju's cloud, and agentd runs on them."""
 
 from __future__ import annotations
 

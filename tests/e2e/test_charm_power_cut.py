@@ -1,4 +1,4 @@
-"""All units lose their power while Juju's API is away, and no hook can run."""
+"""All units lose power while Juju's API is unavailable, so that no hook can run."""
 
 from __future__ import annotations
 

@@ -219,7 +219,7 @@ def test_broken_refresh_stops_one_unit_and_next_refresh_repairs_it(client: Clien
 
 @pytest.mark.long
 @pytest.mark.timeout(900)
-def test_the_manuals_commands_refresh_go_back_and_pause(client: Client, tmp_path: Path):
+def test_documented_commands_refresh_roll_back_and_pause(client: Client, tmp_path: Path):
     def serves_other_than(code: str) -> str:
         client.wait(lambda status: all_serve(client, status, code), 240, "all to serve with other code")
         client.wait_settled(180)

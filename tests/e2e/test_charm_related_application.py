@@ -1,4 +1,4 @@
-"""An application of another charm uses the API through the relation `controller`, whichever units come and go."""
+"""Another charm uses the API through the `controller` relation while units are added and removed."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""An operator's maintenance on real units, by the commands of the how-to pages: stop, restore, recover."""
+"""Stops, restores and recovers real units with the commands from the how-to guides."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""`juju status` of real units during a fault and soon after it, without the help of update-status."""
+"""`juju status` reports a fault on real units, and the recovery from it, without relying on update-status."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""An application is removed, and deployed again on its three storages in every order."""
+"""An application is removed, and redeployed on its three storage volumes in every order."""
 
 from __future__ import annotations
 
@@ -48,7 +48,7 @@ def has_members(status, count: int) -> bool:
 @pytest.mark.timeout(600)
 @pytest.mark.parametrize("order", list(itertools.permutations(range(3))), ids=lambda order: "".join(map(str, order)))
 @pytest.mark.parametrize(("ending", "newest"), [*((remove_one_by_one, n) for n in range(3)), (stop_one, 0)])
-def test_redeploy_on_storages_keeps_rows_or_names_the_missing_storage(client: Client, ending, newest, order):
+def test_redeploy_on_volumes_keeps_rows_or_names_the_missing_volume(client: Client, ending, newest, order):
     client.call("deploy", path=str(ROOT), name=APP, units=3, storage={"data": "lxd,1G"})
     client.wait(lambda status: charm_run.has_voters(status, 3), 120, "three voters")
     client.wait_settled(120)
@@ -80,7 +80,7 @@ def test_redeploy_on_storages_keeps_rows_or_names_the_missing_storage(client: Cl
 
 @pytest.mark.long
 @pytest.mark.timeout(600)
-def test_the_command_in_the_status_recovers_a_storage_of_another_cluster(client: Client):
+def test_the_command_in_the_status_recovers_another_clusters_volume(client: Client):
     unit = f"{APP}/2"
 
     def message(status) -> str:

@@ -84,7 +84,7 @@ def test_nothing_remains_after_sigkill_at_any_moment(demo: subprocess.Popen[str]
 
 @pytest.mark.long
 @pytest.mark.parametrize("broken", ["src/reconcile.py", "lib/controller/daemon.py"])
-def test_failed_hook_or_service_ends_the_demo_at_once(tmp_path: Path, broken: str):
+def test_failed_hook_or_service_stops_the_demo_immediately(tmp_path: Path, broken: str):
     copy = tmp_path / "copy"
     shutil.copytree(ROOT, copy, ignore=shutil.ignore_patterns(".*", "build", "docs", "tests"))
     (copy / broken).write_text("raise SystemExit('broken on purpose')")

@@ -1,4 +1,4 @@
-"""The examples of the charm's pages run as typed. test_charm_repairs.py has those for a restore and a recovery.
+"""The examples in the charm's how-to guides run as written. test_charm_repairs.py covers restore and recovery.
 
 A failed action does not fail `juju run`, so each test also checks the effect.
 """
@@ -95,7 +95,7 @@ def test_replace_two_lost_units(client: Client, tmp_path: Path):
     until(lambda: "dropped" not in terminal.type(status), 60, "the note is gone")
 
 
-def test_move_the_data_to_a_storage(client: Client, tmp_path: Path):
+def test_move_the_data_to_a_storage_volume(client: Client, tmp_path: Path):
     terminal = Terminal(client, tmp_path)
     client.call("deploy", path=str(ROOT), name=charm_run.APP)
     wait_for_voters(client, 1)

@@ -45,7 +45,7 @@ def _one(client: Client, rng: random.Random, step: int) -> list[str]:
 @pytest.mark.long
 @pytest.mark.timeout(280)
 @pytest.mark.parametrize("seed", [2, 5])
-def test_any_order_of_verbs_settles_with_a_correct_status(tmp_path, seed):
+def test_any_order_of_commands_settles_with_a_correct_status(tmp_path, seed):
     rng = random.Random(seed)
     with pulse_run.pulse_run(tmp_path) as run:
         client = run.client

@@ -1,4 +1,4 @@
-"""The command line as a person types it: Juju's verbs, outputs and exit codes."""
+"""localjuju's command line has the same subcommands, output and exit codes as Juju's."""
 
 import json
 import os
@@ -48,7 +48,7 @@ def copy_files(terminal):
 
 
 @pytest.mark.long
-def test_cli_verbs_give_jujus_output_and_exit_codes(juju, tmp_path):
+def test_subcommands_match_jujus_output_and_exit_codes(juju, tmp_path):
     assert juju("status", code=1).startswith("ERROR localjuju is not running in ")
 
     juju("bootstrap", "--preload", "ops")

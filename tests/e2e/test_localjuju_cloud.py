@@ -1,4 +1,4 @@
-"""The cloud starts real hosts by UUID, which every unit reaches, and which end with the run."""
+"""localjuju's cloud starts real hosts by UUID, which are reachable from every unit and stop with the run."""
 
 import contextlib
 import http.client

@@ -1,6 +1,6 @@
-"""Which hooks run, in which order, with which environment; and that a failed one is as if it never was.
+"""The order and environment of hooks, and the rollback of a failed hook's writes.
 
-Those marked `long` repeat on real hosts what tests/unit/localjuju holds without them.
+The tests marked `long` repeat on real hosts what tests/unit/localjuju checks without them.
 """
 
 import contextlib
@@ -111,7 +111,7 @@ def test_forced_removal_kills_the_host_without_hooks(run):
     assert run.client.units("controller") == {}
 
 
-def test_resolve_retries_now_and_with_no_retry_takes_the_hook_as_done(run):
+def test_resolve_retries_the_hook_and_no_retry_skips_it(run):
     run.client.call("model-config", changes={"retry-most": "1000"})
     run.client.call("deploy", path=str(pulse_run.CHARM), name="controller", config={"fail-hook": "start"})
     run.client.wait(lambda s: run.workload(0)[0] == "error", 30, "start to fail")
@@ -233,7 +233,7 @@ def test_hook_interrupted_by_a_power_cut_runs_first_after_boot(run):
 
 
 @pytest.mark.long
-def test_update_status_comes_by_interval_and_on_demand(tmp_path):
+def test_update_status_runs_periodically_and_on_demand(tmp_path):
     with pulse_run.pulse_run(tmp_path, update_status_interval=1.0) as run:
         run.deploy()
         pulse_run.until(lambda: run.hook_names(0).count("update-status") >= 2, 30, "two update-status hooks")

@@ -1,4 +1,4 @@
-"""With preloaded packages, hooks and services are forks, and see the same as new interpreters."""
+"""With preloaded packages, hooks and services are forked, and see the same environment as a new interpreter."""
 
 import json
 import re

@@ -1,4 +1,4 @@
-"""Each unit is a host of its own: its root, its service manager, its packaging; the machine is never touched."""
+"""Each unit is a separate host with its own root, service manager and packaging. The real machine is not modified."""
 
 import os
 import shutil
@@ -49,7 +49,7 @@ def test_a_packed_charm_runs_its_own_dispatch_and_refresh_replaces_it(run, tmp_p
     assert (charm / "version").read_text() == "2"
 
 
-def test_a_socket_starts_a_service_with_a_user_of_its_own_for_each_connection(run):
+def test_a_socket_starts_a_service_with_its_own_user_per_connection(run):
     run.deploy()
     leaves_a_process = "id -u >&0; echo logged; setsid sleep 600 <&0 & read line"
     units = {

@@ -98,7 +98,7 @@ def test_bootstrap_reuses_the_home_of_a_killed_watcher(tmp_path):
         assert run.client.status()["applications"] == {}
 
 
-def test_destroy_ends_a_hung_daemon(deployed):
+def test_destroy_kills_a_hung_daemon(deployed):
     spaces = pulse_run.namespaces_of(deployed.client)
     os.kill(_daemon_of(deployed.client), signal.SIGSTOP)
 
@@ -130,6 +130,6 @@ def test_home_with_foreign_files_is_refused(tmp_path):
     assert (tmp_path / "thesis.txt").read_text() == "years of work"
 
 
-def test_home_below_an_overlaid_folder_is_refused():
+def test_home_below_an_overlaid_directory_is_refused():
     with pytest.raises(ClientError, match="choose another"):
         Client("/etc/localjuju-test").bootstrap()

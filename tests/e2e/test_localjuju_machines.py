@@ -1,4 +1,4 @@
-"""Machines come late, and are removed by force."""
+"""Delayed provisioning and forced removal of machines."""
 
 import json
 

@@ -1,4 +1,4 @@
-"""A controller has several models. They share nothing, and end with it."""
+"""A controller's models are isolated from each other, and are destroyed with it."""
 
 import pytest
 

@@ -1,4 +1,4 @@
-"""Spaces and bindings decide what network-get says; cuts are silent, partial, one-way if asked, and heal."""
+"""Spaces and bindings determine network-get's output. Partitions are silent, can be partial or one-way, and heal."""
 
 import socket
 import subprocess

@@ -1,4 +1,4 @@
-"""localjuju does what a real Juju did in the same story, except where its page of differences says otherwise."""
+"""localjuju behaves like recordings of a real Juju in the same scenarios, apart from its documented differences."""
 
 import os
 import re

@@ -153,7 +153,7 @@ def test_actions_return_results_failures_and_reasons(run):
             act(action, **params)
 
 
-def test_unit_has_a_read_only_root_and_private_folders(run):
+def test_unit_has_a_read_only_root_and_private_directories(run):
     script = """
         for f in /usr/bin /boot /var/cache /var/lib/dpkg; do
             [ ! -d $f ] || ! touch $f/localjuju-probe 2>/dev/null || echo "$f is writable"
@@ -173,7 +173,7 @@ def test_unit_has_a_read_only_root_and_private_folders(run):
     assert os.stat(data).st_dev == os.stat(run.client.home.path).st_dev, "data are on the home's disk: fsync is real"
 
 
-def test_a_renamed_data_folder_is_an_ordinary_rename(run):
+def test_renaming_the_data_directory_is_an_ordinary_rename(run):
     run.exec(0, "sh", "-c", "mkdir /var/lib/ha-controller && mv /var/lib/ha-controller /var/lib/ha-controller.aside")
 
     assert (run.disk(0) / "var/lib/ha-controller.aside").is_dir()

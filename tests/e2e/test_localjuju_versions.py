@@ -1,4 +1,4 @@
-"""A run imitates the version of Juju that it was started with."""
+"""A run emulates the Juju version that it was started with."""
 
 import subprocess
 import sys

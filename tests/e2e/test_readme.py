@@ -1,4 +1,4 @@
-"""The README's Juju commands run as they stand, under localjuju."""
+"""The README's Juju commands run as written under localjuju."""
 
 import re
 

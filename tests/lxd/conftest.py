@@ -17,7 +17,7 @@ def settings() -> LxdSettings:
 
 @pytest.fixture
 def cluster_uuid(settings: LxdSettings) -> Iterator[str]:
-    """The tag of this test's containers, which are deleted at its end."""
+    """The UUID that tags this test's containers, which are deleted afterwards."""
     tag = str(uuid.uuid4())
     yield tag
     real_lxd.delete_containers(tag)

@@ -34,12 +34,12 @@ def test_a_repeated_start_boots_the_container_and_keeps_its_files(provider):
     assert real_lxd.lxc("exec", name, "--", "cat", "/var/lib/secret").stdout == "first"
 
 
-def test_a_missing_image_is_named(provider):
+def test_a_missing_image_is_reported(provider):
     with pytest.raises(NotDone, match="has no image absent"):
         asyncio.run(replace(provider, image="absent").start(fresh(), SPEC))
 
 
-def test_an_image_with_another_python_is_named_and_leaves_no_container(provider, monkeypatch):
+def test_an_image_with_another_python_is_reported_and_leaves_no_container(provider, monkeypatch):
     monkeypatch.setattr(lxd, "ABI", "cpython-399")
 
     with pytest.raises(Refused, match=r"is not suitable: its Python is cpython-3.*needs cpython-399") as refused:
@@ -49,6 +49,6 @@ def test_an_image_with_another_python_is_named_and_leaves_no_container(provider,
     assert not real_lxd.containers(provider.cluster)
 
 
-def test_an_image_that_cannot_import_the_agent_is_named(provider):
+def test_an_image_that_cannot_import_the_agent_is_reported(provider):
     with pytest.raises(Refused, match="is not suitable: ModuleNotFoundError"):
         asyncio.run(replace(provider, self_test=(lxd.PYTHON, "-c", "import absent")).start(fresh(), SPEC))

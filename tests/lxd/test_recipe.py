@@ -1,4 +1,4 @@
-"""The commands of "Prepare LXD" in docs/how-to/lxd.md, on a new LXD. The test then acts with their credential."""
+"""Runs the "Prepare LXD" commands from docs/how-to/lxd.md on a new LXD, and checks the resulting credential."""
 
 import json
 import sys

@@ -1,4 +1,4 @@
-"""The units of docs/examples/systemd on three machines with a real systemd, installed as their page says."""
+"""The unit files in docs/examples/systemd, installed as documented on three machines with a real systemd."""
 
 import importlib.metadata
 import sys

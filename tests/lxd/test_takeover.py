@@ -65,7 +65,7 @@ def wait_for_agents(cluster, containers) -> None:
 
 
 @pytest.mark.parametrize("fault", ["kill", "freeze"])
-def test_five_machines_get_five_containers_although_their_controller_fails(cluster, settings, cluster_uuid, fault):
+def test_five_machines_get_five_containers_even_if_their_controller_fails(cluster, settings, cluster_uuid, fault):
     provide(cluster, settings)
     hactl.ask(cluster.state_dir(0), "add-machine", "-n", "5")
     # The kill comes while LXD creates the containers, and the freeze while the agents are installed.

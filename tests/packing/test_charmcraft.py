@@ -1,4 +1,4 @@
-"""The real charmcraft packs the charm, which is the one that the other tests assemble, and the manual's example."""
+"""The real charmcraft packs the manual's examples, and a charm that matches the one the other tests assemble."""
 
 import os
 import re
@@ -48,7 +48,7 @@ def content(charm):
     }
 
 
-def test_it_has_the_files_and_packages_of_the_assembled_charm(packed):
+def test_packed_charm_has_the_files_and_packages_of_the_assembled_one(packed):
     (own, packages), (expected, pinned) = content(packed), content(made_by("pack", "--assemble"))
 
     assert own.keys() == expected.keys()
@@ -57,7 +57,7 @@ def test_it_has_the_files_and_packages_of_the_assembled_charm(packed):
     assert yaml.safe_load(own["metadata.yaml"])["name"] == "ha-controller"
 
 
-def test_it_runs_a_hook_and_a_member_on_its_own_libdqlite(packed, tmp_path):
+def test_packed_charm_runs_a_hook_and_a_member_on_its_own_libdqlite(packed, tmp_path):
     charm = tmp_path / "charm"
     with zipfile.ZipFile(packed) as archive:
         archive.extractall(charm)

@@ -143,7 +143,7 @@ def test_twine_accepts_the_wheel_and_it_names_its_licences(wheel, tmp_path):
     assert re.findall(r"\]\((?!https://)", said.get_payload()) == [], "a relative link leads nowhere on PyPI"
 
 
-def test_the_wheel_runs_both_readmes_and_its_sqlite_can_do_what_debian_s_can(wheel, tmp_path):
+def test_the_wheel_runs_both_readmes_and_has_debians_sqlite_features(wheel, tmp_path):
     python = installed(tmp_path, wheel)
 
     for n, readme in enumerate((metadata(wheel).get_payload(), (ROOT / "README.md").read_text())):
@@ -269,7 +269,7 @@ def test_pip_does_not_put_the_library_over_another_version_of_the_controller(che
     assert not (site / "dbaccessor").exists()
 
 
-def test_a_wheel_with_the_machine_s_libdqlite_has_the_pinned_sqlite_also_for_local_reads(checkout, tmp_path):
+def test_a_wheel_with_the_system_libdqlite_uses_the_pinned_sqlite_even_for_local_reads(checkout, tmp_path):
     if not releases.machine_has_libdqlite():
         pytest.skip("this needs `scripts/setup --system-libdqlite`")
     chosen = outside() | {"HA_CONTROLLER_LIBDQLITE": "libdqlite.so.0"}
@@ -285,7 +285,7 @@ input()
     assert visits(python, readme, tmp_path) == "new\n"
 
 
-def test_the_engine_builds_from_nothing_in_a_cache_whose_path_has_a_space(tmp_path):
+def test_the_engine_builds_from_scratch_in_a_cache_whose_path_has_a_space(tmp_path):
     environment = outside() | {"XDG_CACHE_HOME": str(tmp_path / "my cache")}
 
     subprocess.run([sys.executable, "-m", "engine", tmp_path], cwd=ROOT, env=environment, check=True)

@@ -15,10 +15,10 @@ from fakes.charm_machine import Machine
 
 
 @pytest.fixture(scope="session", autouse=True)
-def _quick_metadata() -> Iterator[None]:
-    """ops.testing renders and reads the charm's whole metadata for every hook, which took longer than the hook.
+def _cache_metadata() -> Iterator[None]:
+    """Cache the charm's metadata, because ops.testing spends longer on it for every hook than on the hook itself.
 
-    It is the same each time. The charm under test goes on with the YAML that it has.
+    The metadata never changes. The charm under test still uses the unpatched YAML module.
     """
     rendered: dict[str, str] = {}
 
@@ -28,32 +28,34 @@ def _quick_metadata() -> Iterator[None]:
             rendered[key] = yaml.dump(data, Dumper=yaml.CSafeDumper)
         return rendered[key]
 
-    quick = SimpleNamespace(safe_load=functools.partial(yaml.load, Loader=yaml.CSafeLoader), safe_dump=safe_dump)
+    fast_yaml = SimpleNamespace(safe_load=functools.partial(yaml.load, Loader=yaml.CSafeLoader), safe_dump=safe_dump)
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(ops.CharmMeta, "from_yaml", functools.cache(ops.CharmMeta.from_yaml))
-        patch.setattr(scenario._runtime, "yaml", quick)
-        patch.setattr(scenario.state, "yaml", quick)
+        patch.setattr(scenario._runtime, "yaml", fast_yaml)
+        patch.setattr(scenario.state, "yaml", fast_yaml)
         yield
 
 
 @pytest.fixture(scope="session", autouse=True)
-def _quick_conf() -> Iterator[None]:
-    """Every hook reads the same few texts again, which took a third of its time."""
+def _cache_conf_parsing() -> Iterator[None]:
+    """Cache `conf.parse`, because reparsing the same few files takes a third of each hook's time."""
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(conf, "parse", functools.lru_cache(1000)(conf.parse))
         yield
 
 
 @pytest.fixture(autouse=True)
-def _nothing_stays(monkeypatch: pytest.MonkeyPatch, tmp_path_factory: pytest.TempPathFactory) -> Iterator[None]:
-    """Remove the temporary folders of each test.
+def _remove_temporary_directories(
+    monkeypatch: pytest.MonkeyPatch, tmp_path_factory: pytest.TempPathFactory
+) -> Iterator[None]:
+    """Remove each test's temporary directories.
 
-    ops.testing makes one for each context, and removes them when the process ends. But a fork ends without that.
+    ops.testing creates one for each context and removes them at exit, but a forked process skips that cleanup.
     """
-    tmp_path_factory.getbasetemp()  # pytest's own folder stays where it is.
+    tmp_path_factory.getbasetemp()  # Create pytest's own directory before tempdir is redirected.
     # Not tmp_path: a unix socket's path must fit into 107 characters.
-    with tempfile.TemporaryDirectory(prefix="hc-") as folder:
-        monkeypatch.setattr(tempfile, "tempdir", folder)
+    with tempfile.TemporaryDirectory(prefix="hc-") as directory:
+        monkeypatch.setattr(tempfile, "tempdir", directory)
         yield
 
 

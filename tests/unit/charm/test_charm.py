@@ -36,7 +36,7 @@ def test_the_leader_shares_its_unique_address_and_publishes_the_map(machine: Mac
     assert app_bag(out).bootstrap_controller == "0"
 
 
-def test_founder_is_rendered_only_in_the_hook_after_its_naming(machine: Machine):
+def test_bootstrap_controller_is_rendered_only_in_the_hook_after_it_is_chosen(machine: Machine):
     first = machine.run(machine.context.on.config_changed(), state(relation(), "10.0.0.4/24"))
     assert not machine.conf.exists()
     assert machine.asked_for_hooks == 1
@@ -47,7 +47,7 @@ def test_founder_is_rendered_only_in_the_hook_after_its_naming(machine: Machine)
     assert on_disk(machine).cluster_uuid == app_bag(first).cluster_uuid
 
 
-def test_a_founder_named_by_a_hook_that_failed_is_never_acted_on(machine: Machine):
+def test_bootstrap_controller_chosen_by_a_failed_hook_is_never_used(machine: Machine):
     before = state(relation(), "10.0.0.4/24")
     uuids = {app_bag(machine.run(machine.context.on.config_changed(), before)).cluster_uuid for _ in range(3)}
 
@@ -136,7 +136,7 @@ def test_the_availability_zone_is_the_failure_domain(machine: Machine):
     assert on_disk(machine).failure_domain == "eu: west"
 
 
-def test_only_root_may_enter_the_state_folder(machine: Machine):
+def test_only_root_can_access_the_state_directory(machine: Machine):
     machine.state_dir.chmod(0o755)
 
     machine.run(machine.context.on.install(), state(None))

@@ -19,7 +19,7 @@ from message_facts import has_facts
 # The service.
 
 
-def test_install_makes_the_service_and_hactl_and_starts_nothing(machine: Machine):
+def test_install_writes_the_service_and_hactl_and_starts_nothing(machine: Machine):
     machine.run(machine.context.on.install(), state(None))
 
     at_boot = "system/multi-user.target.wants/ha-controller.service"
@@ -133,7 +133,7 @@ def test_leader_sets_the_app_status_from_the_cluster(machine: Machine):
     assert out.app_status == ops.ActiveStatus("3 voters; may lose 1")
 
 
-def test_controllerd_may_ask_for_a_hook_of_its_own(machine: Machine):
+def test_controllerd_can_trigger_a_custom_event(machine: Machine):
     with machine.context(
         machine.context.on.update_status(), state(relation(FOUNDED, OWN), "10.0.0.4/24", leader=False)
     ) as manager:

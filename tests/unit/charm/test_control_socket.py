@@ -1,4 +1,4 @@
-"""How the charm reads controllerd's answers, over the real sockets."""
+"""How the charm reads controllerd's responses, over real sockets."""
 
 import json
 import socket
@@ -133,7 +133,7 @@ def test_leave_returns_its_outcome_in_one_sentence(machine: Machine, answer: tup
     assert has_left == (facts[0] == "left")
 
 
-def test_torn_answer_to_leave_or_rebuild_is_in_doubt(machine: Machine):
+def test_truncated_response_to_leave_or_rebuild_is_in_doubt(machine: Machine):
     with raw_socket(machine.state_dir / "control.socket", lambda _: TORN):
         assert control_socket.leave(machine.state_dir)[1].startswith("may not have left the cluster: ")
         with pytest.raises(InDoubt):

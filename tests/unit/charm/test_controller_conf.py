@@ -30,7 +30,7 @@ _text = st.text(max_size=20)
 _id = st.from_regex(r"[0-9a-z]{1,6}", fullmatch=True) | st.sampled_from(["null", "true", "no", "1e3", "~", "0x1"])
 
 
-def test_every_text_is_quoted_so_that_an_id_stays_text():
+def test_every_string_is_quoted_so_that_an_id_stays_a_string():
     text = controller_conf.render(VIEW)
 
     document = yaml.safe_load(text)

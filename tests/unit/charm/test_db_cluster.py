@@ -131,7 +131,7 @@ def test_an_app_bag_of_a_newer_schema_is_refused_with_the_remedy():
 
 
 @pytest.mark.parametrize("key", ["db-bind-addresses", "management-space"])
-def test_an_app_bag_that_is_no_json_is_refused(key: str):
+def test_an_app_bag_with_invalid_json_is_refused(key: str):
     with pytest.raises(BadBag, match="cannot be read"):
         AppBag.parse({key: "{"})
 
@@ -174,5 +174,5 @@ def test_digest_covers_only_fields_that_change_the_generation():
     assert digest(bag.conf("7", network_latency_ms=99, extra={"later": 1})) == bag.digest()
 
 
-def test_the_assigned_id_is_text():
+def test_the_assigned_id_is_a_string():
     assert assigned_id("controller/10", AppBag()) == "10"

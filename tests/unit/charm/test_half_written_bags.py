@@ -75,7 +75,7 @@ def test_no_controller_vanishes_from_a_half_written_map(old: AppBag, bags: list[
         assert not set(half.departed) & {*half.addresses, *half.unresolved}
 
 
-def test_each_bag_is_written_in_one_piece(machine: Machine, monkeypatch: pytest.MonkeyPatch):
+def test_each_bag_is_written_atomically(machine: Machine, monkeypatch: pytest.MonkeyPatch):
     written: list[bool] = []
     commit = ops.RelationDataContent._commit
 
@@ -91,7 +91,7 @@ def test_each_bag_is_written_in_one_piece(machine: Machine, monkeypatch: pytest.
 
 
 @pytest.mark.parametrize("kept", ["the application's", "the unit's"])
-def test_founding_completes_when_only_one_bag_was_written(machine: Machine, kept: str):
+def test_bootstrap_completes_when_only_one_bag_was_written(machine: Machine, kept: str):
     before = relation(None, None)
     whole = machine.run(machine.context.on.config_changed(), state(before, "10.0.0.4/24"))
     (after,) = whole.relations

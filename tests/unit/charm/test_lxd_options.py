@@ -1,4 +1,4 @@
-"""The options `lxd-…`, and where the credential goes."""
+"""The `lxd-*` options, and where the LXD credential is stored."""
 
 import dataclasses
 import stat
@@ -22,7 +22,7 @@ def configured(secret: testing.Secret, **options: str) -> testing.State:
     return dataclasses.replace(before, secrets={secret})
 
 
-def test_a_changed_credential_is_written_at_once_and_nowhere_else(machine: Machine):
+def test_a_changed_credential_is_written_immediately_and_nowhere_else(machine: Machine):
     secret = testing.Secret({"client-key": "old"}, latest_content=CONTENT)
 
     after = machine.run(machine.context.on.secret_changed(secret), configured(secret))

@@ -37,7 +37,7 @@ def test_invalid_space_keeps_the_current_one_and_names_the_rule(space: str, rule
     assert rule in found.problems[0]
 
 
-def test_all_bad_values_are_named_at_once_and_change_nothing(machine: Machine):
+def test_all_invalid_values_are_reported_together_and_change_nothing(machine: Machine):
     good = {"network-latency-ms": 50, "log-level": "warning"}
     bad = {
         "network-latency-ms": 2000,
@@ -81,7 +81,7 @@ def test_a_change_that_needs_a_restart_waits_for_its_turn(machine: Machine, chan
     assert not any(call.startswith("restart") for call in machine.systemd.calls)
 
 
-def test_ports_cannot_change_after_the_cluster_is_founded(machine: Machine):
+def test_ports_cannot_change_after_bootstrap(machine: Machine):
     chosen = {"dqlite-port": 7001, "api-port": 7002}
     founding = state(relation(), "10.0.0.4/24", config=chosen)
     out = machine.run(machine.context.on.start(), founding)
@@ -95,7 +95,7 @@ def test_ports_cannot_change_after_the_cluster_is_founded(machine: Machine):
 
 
 @pytest.mark.parametrize("typo", [{"dqlite-port": 70001, "api-port": 7002}, {"dqlite-port": 7002, "api-port": 7002}])
-def test_no_cluster_is_founded_until_a_wrong_port_is_corrected(machine, typo):
+def test_bootstrap_waits_until_an_invalid_port_is_corrected(machine, typo):
     on = machine.context.on
     blocked = machine.run(on.start(), state(relation(), "10.0.0.4/24", config=typo))
     assert isinstance(blocked.unit_status, ops.BlockedStatus)

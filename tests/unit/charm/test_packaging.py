@@ -1,6 +1,6 @@
-"""What charmcraft, Juju and charmlint would say about the charm's files, without any of them packing it.
+"""Checks the charm's files against the rules of charmcraft, Juju and charmlint, without packing the charm.
 
-Importing charmcraft takes seconds, so only what uses it does: each process of a run imports this module.
+charmcraft is imported only where it is used, because that takes seconds and every test process imports this module.
 """
 
 import ast
@@ -120,7 +120,7 @@ def test_requirements_hold_all_that_the_charm_and_controllerd_import():
                 assert pinned & {_normal(owner) for owner in owners[module]}, f"{path.name} imports {module}"
 
 
-def test_every_requirement_of_a_requirement_is_pinned_too():
+def test_transitive_requirements_are_pinned():
     pinned = dict(line.split("==") for line in (ROOT / "requirements.txt").read_text().splitlines() if "==" in line)
     names = {_normal(name) for name in pinned}
 

@@ -1,4 +1,4 @@
-"""The databags that released versions wrote: a newer leader takes the cluster over as it is."""
+"""A newer leader takes over a cluster unchanged from the databags that released versions wrote."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ RELEASED = Path(__file__).parents[2] / "golden" / "released-data"
 
 
 @pytest.mark.parametrize("folder", sorted(RELEASED.iterdir()), ids=lambda path: path.name)
-def test_a_newer_leader_keeps_the_cluster_and_its_map(folder: Path):
+def test_a_newer_leader_keeps_the_cluster_and_its_address_map(folder: Path):
     seen = yaml.safe_load((folder / "databags.yaml").read_text())["controller/0"]["relation-info"][0]
     units = {name: UnitBag.parse(unit["data"]) for name, unit in seen["related-units"].items()}
     units["controller/0"] = UnitBag.parse(seen["local-unit"]["data"])

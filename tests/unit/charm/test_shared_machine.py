@@ -1,4 +1,4 @@
-"""A machine has room for one unit. A second one touches nothing there, and takes over only what a lost unit left."""
+"""A second unit on a machine changes nothing there, and takes over only after the first unit is gone."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Typical mistakes in options and in the databags of other charms: no hook fails, and no key is shown."""
+"""Typical mistakes in options and in other charms' databags neither fail a hook nor expose a key."""
 
 from __future__ import annotations
 

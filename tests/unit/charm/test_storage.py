@@ -1,4 +1,4 @@
-"""The storage `data`: which units use it, what they find in it, and what they leave in it."""
+"""The `data` storage volume: which units use it, and how they handle the data that they find or leave on it."""
 
 from __future__ import annotations
 
@@ -205,7 +205,7 @@ def test_leaving_unit_keeps_its_data_in_the_detached_storage(new: Machine):
     assert not (folder(new) / "tls").exists()
 
 
-def test_a_unit_whose_storage_is_taken_away_waits_for_it(new: Machine):
+def test_a_unit_whose_storage_is_detached_waits_for_it(new: Machine):
     given = with_storage(state(relation(FOUNDED, OWN), "10.0.0.4/24"))
     new.run(new.context.on.install(), with_storage(state(None)))
     new.run(new.context.on.start(), given)
@@ -306,7 +306,7 @@ def test_a_new_application_stops_waiting_for_former_members_once_its_node_serves
     assert (on_disk(new).db_unresolved, on_disk(new).departed) == ((), ("0",))
 
 
-def test_controllerd_goes_on_when_an_unused_storage_is_detached(machine: Machine):
+def test_controllerd_keeps_running_when_an_unused_volume_is_detached(machine: Machine):
     machine.run(machine.context.on.start(), state(None))
 
     machine.run(machine.context.on.storage_detaching(DATA), with_storage(state(None)))

@@ -1,4 +1,4 @@
-"""The Terraform module keeps up with the charm."""
+"""The Terraform module stays in sync with the charm."""
 
 from __future__ import annotations
 

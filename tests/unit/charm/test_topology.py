@@ -1,4 +1,4 @@
-"""The app bag that the leader publishes, rule by rule."""
+"""The application databag that the leader publishes, rule by rule."""
 
 import dataclasses
 import json
@@ -295,32 +295,32 @@ def test_older_rendered_generation_causes_no_new_generation():
 # Bootstrap once.
 
 
-def test_the_first_map_names_a_founder_and_a_new_cluster():
+def test_the_first_map_names_a_bootstrap_controller_and_a_new_cluster():
     app = propose(AppBag(), U0, U1).app
 
     assert (app.cluster_uuid, app.bootstrap_controller, app.bootstrapped) == ("u-new", "0", False)
 
 
-def test_there_is_no_founder_before_there_is_an_address():
+def test_no_bootstrap_controller_is_chosen_without_an_address():
     app = propose(AppBag(), UnitBag("0")).app
 
     assert (app.cluster_uuid, app.bootstrap_controller) == ("", "")
     assert app.unresolved == ("0",)
 
 
-def test_a_founder_is_acted_on_only_when_it_was_read_back():
+def test_bootstrap_controller_is_used_only_after_it_was_read_back():
     proposal = propose(AppBag(), U0)
 
     assert not proposal.acts_on(AppBag())
     assert proposal.acts_on(proposal.app)
 
 
-def test_the_founder_stays_while_its_unit_is_there():
+def test_bootstrap_controller_is_kept_while_its_unit_exists():
     assert propose(FOUNDING, U0, U1).app == FOUNDING
 
 
 @pytest.mark.parametrize("where", ["dying", "out of sight"])
-def test_the_founder_stays_while_its_unit_may_still_be_there(where: str):
+def test_bootstrap_controller_is_kept_while_its_unit_may_still_exist(where: str):
     if where == "dying":
         proposal = propose(FOUNDING, U1, dying=["c/0"])
     else:
@@ -329,33 +329,33 @@ def test_the_founder_stays_while_its_unit_may_still_be_there(where: str):
     assert (proposal.app.cluster_uuid, proposal.app.bootstrap_controller) == ("u-1", "0")
 
 
-def test_a_departed_founder_is_replaced_with_a_new_cluster_uuid():
+def test_departed_bootstrap_controller_is_replaced_with_a_new_cluster_uuid():
     proposal = propose(FOUNDING, U1)
 
     assert (proposal.app.cluster_uuid, proposal.app.bootstrap_controller) == ("u-new", "1")
     assert not proposal.acts_on(FOUNDING)
 
 
-def test_departed_founder_is_not_replaced_while_a_unit_is_unseen():
+def test_departed_bootstrap_controller_is_kept_while_a_unit_is_unseen():
     left = dataclasses.replace(FOUNDING, addresses={"1": "10.0.0.5"}, units={"1": "c/1"}, departed=("0",))
 
     assert propose(left, U1, alive=["c/1", "c/2"]).app.cluster_uuid == "u-1"
     assert propose(left, U1, alive=["c/1"]).app.cluster_uuid == "u-new"
 
 
-def test_a_departed_founder_is_not_replaced_while_a_disk_shows_its_cluster():
+def test_departed_bootstrap_controller_is_kept_while_a_disk_has_its_cluster():
     proposal = propose(FOUNDING, dataclasses.replace(U1, cluster_uuid="u-1"))
 
     assert (proposal.app.cluster_uuid, proposal.app.bootstrap_controller) == ("u-1", "0")
 
 
-def test_a_departed_founder_is_not_replaced_once_the_cluster_exists():
+def test_departed_bootstrap_controller_is_kept_once_the_cluster_exists():
     app = propose(FOUNDED, dataclasses.replace(U1, cluster_uuid="u-1")).app
 
     assert (app.cluster_uuid, app.bootstrap_controller, app.bootstrapped) == ("u-1", "0", True)
 
 
-def test_a_dying_unit_does_not_become_the_founder():
+def test_a_dying_unit_does_not_become_the_bootstrap_controller():
     three = dataclasses.replace(FOUNDING, addresses={"0": "10.0.0.4", "1": "10.0.0.5", "2": "10.0.0.6"})
     three = dataclasses.replace(three, units={"0": "c/0", "1": "c/1", "2": "c/2"})
 
@@ -364,7 +364,7 @@ def test_a_dying_unit_does_not_become_the_founder():
     assert (app.cluster_uuid, app.bootstrap_controller) == ("u-new", "2")
 
 
-def test_a_founder_without_any_successor_stays_named():
+def test_bootstrap_controller_is_kept_if_it_has_no_successor():
     app = propose(FOUNDING, UnitBag("2")).app
 
     assert (app.cluster_uuid, app.bootstrap_controller) == ("u-1", "0")
@@ -426,7 +426,7 @@ def test_former_members_of_a_storage_depart_from_a_serving_cluster():
     assert propose(FOUNDED, told(U0, state("0")), old).app.departed == ("1",)
 
 
-def test_lost_cluster_uuid_comes_from_disk_and_names_no_founder():
+def test_lost_cluster_uuid_comes_from_disk_without_a_bootstrap_controller():
     lost = dataclasses.replace(FOUNDED, cluster_uuid="", bootstrapped=False, bootstrap_controller="")
 
     app = propose(lost, U0, dataclasses.replace(U1, cluster_uuid="u-1")).app
@@ -460,7 +460,7 @@ def test_the_newest_db_state_does_not_get_older_when_its_unit_is_gone():
     assert app.db_state == newest
 
 
-def test_a_newer_db_state_alone_is_no_new_generation():
+def test_a_newer_db_state_alone_causes_no_new_generation():
     app = propose(FOUNDED, U0, told(U1, state("1"))).app
 
     assert (app.generation, app.db_state) == (4, state("1"))

@@ -84,7 +84,7 @@ def test_action_results_without_a_cluster_give_the_reason():
     assert (results["health"], results["members"], results["reason"]) == ("down", "0", "no address yet")
 
 
-def test_a_problem_of_lxd_points_to_hactl_status_before_juju_cuts_it():
+def test_an_lxd_error_points_to_hactl_status_before_juju_truncates_it():
     problem = "controller 0: LXD's project machines has no image noble"
     line = Line("active", f"degraded: {problem}")
     status = Mock(cluster=Cluster(problem=problem, advice=PROVIDER_ADVICE), headline=Headline(line, line))

@@ -1,4 +1,4 @@
-"""Several units in scenarios of founding, leader change and removal, hook by hook."""
+"""Multi-unit scenarios of bootstrap, leader change and removal, hook by hook."""
 
 from collections.abc import Iterator
 
@@ -30,7 +30,7 @@ def settle(model: Model) -> None:
         round_of_hooks(model)
 
 
-def test_three_units_become_one_cluster_founded_by_the_first(model: Model):
+def test_three_units_form_one_cluster_bootstrapped_by_the_first(model: Model):
     settle(model)
 
     assert [unit for unit, _ in model.foundings] == [0]
@@ -39,7 +39,7 @@ def test_three_units_become_one_cluster_founded_by_the_first(model: Model):
     assert all(host.conf and host.conf.bootstrapped for host in model.hosts.values())
 
 
-def test_failed_founding_hook_of_a_former_leader_founds_nothing(model: Model):
+def test_failed_bootstrap_hook_of_a_former_leader_creates_no_cluster(model: Model):
     round_of_hooks(model, 1, 2)  # They share their addresses; nobody leads yet.
     for peer in (1, 2):
         model.tell(0, peer)
@@ -51,7 +51,7 @@ def test_failed_founding_hook_of_a_former_leader_founds_nothing(model: Model):
     assert len(model.foundings) == 1
 
 
-def test_hook_failure_after_founding_founds_no_second_cluster(model: Model):
+def test_hook_failure_after_bootstrap_creates_no_second_cluster(model: Model):
     round_of_hooks(model, 1, 2)
     round_of_hooks(model, 0)
 
@@ -118,7 +118,7 @@ def test_new_leader_without_visible_peers_shrinks_nothing(model: Model):
     assert set(model.published[-1].addresses) == {"0", "1", "2", "3"}
 
 
-def test_founder_removed_before_founding_is_replaced_with_new_uuid(model: Model):
+def test_bootstrap_controller_removed_before_bootstrap_is_replaced_with_new_uuid(model: Model):
     round_of_hooks(model, 1, 2)
     round_of_hooks(model, 0)
     named = model.published[-1]

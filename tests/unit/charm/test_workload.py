@@ -245,7 +245,7 @@ def test_change_outside_the_service_code_requires_no_restart(machine: Machine):
         (True, True, ["restart ha-controller.service"]),
     ],
 )
-def test_the_service_is_started_or_restarted_only_when_it_must(
+def test_the_service_is_started_or_restarted_only_when_necessary(
     machine: Machine, running: bool, restart: bool, calls: list[str]
 ):
     machine.systemd.running = running

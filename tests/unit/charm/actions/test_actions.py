@@ -14,7 +14,7 @@ from fakes.charm_machine import APP, FOUNDED, OWN, SECRET, Machine, app_bag, rel
 from message_facts import has_facts, with_facts
 
 
-def test_get_cluster_answers_flat_and_as_json(machine: Machine):
+def test_get_cluster_returns_flat_results_and_json(machine: Machine):
     machine.controllerd.serve(members=3)
 
     with machine.controllerd:
@@ -55,7 +55,7 @@ def test_get_cluster_changes_no_status_no_file_and_no_bag(machine: Machine):
 
 
 @pytest.mark.parametrize("name", ["get-cluster", "switchover", "pre-refresh-check"])
-def test_get_cluster_fails_with_a_remedy_if_controllerd_is_silent(machine: Machine, name: str):
+def test_get_cluster_fails_with_a_remedy_if_controllerd_does_not_respond(machine: Machine, name: str):
     given = state(relation(FOUNDED, OWN), "10.0.0.4/24")
 
     def reason() -> str:
@@ -154,7 +154,7 @@ def test_rotate_certificates_runs_on_leader_one_at_a_time(machine: Machine):
     assert app_bag(out).pki.trusted[1:] == FOUNDED.pki.trusted, "the old certificates still work"
 
 
-def test_rebuild_cluster_says_what_was_done_and_passes_force_on(machine: Machine):
+def test_rebuild_cluster_reports_its_outcome_and_forwards_force(machine: Machine):
     machine.controllerd.rebuilt = {"done": True, "reason": "this node is the only member now, left behind: b, c"}
     action = machine.context.on.action("rebuild-cluster", params={"force": True})
 

@@ -90,7 +90,7 @@ def test_the_command_in_the_status_gives_a_renamed_application_its_data(model):
     assert model.told(SHOP) not in (None, "app-shop")
 
 
-def test_the_operator_can_give_an_empty_database_instead(model):
+def test_the_operator_can_hand_over_an_empty_database_instead(model):
     model.relate(STORE, without=[SHOP])
 
     model.run("hand-over-database", database="new", application="store")
@@ -99,7 +99,7 @@ def test_the_operator_can_give_an_empty_database_instead(model):
     assert model.records["app-shop"].owner == "shop"
 
 
-def test_a_restored_database_replaces_the_present_one_which_stays(model, tmp_path):
+def test_a_restored_database_replaces_the_current_one_without_deleting_it(model, tmp_path):
     (tmp_path / "backup.tar").touch()
     credential = model.told(SHOP, "secret-tls")
     restored = model.run("restore-database", file=str(tmp_path / "backup.tar"), database="app-shop")
@@ -154,7 +154,7 @@ def test_a_database_in_use_is_not_dropped(model):
     assert "in use by shop" in model.refusal("drop-database", database="app-shop", confirm="app-shop")
 
 
-def test_a_drop_needs_the_name_again_and_the_leader(model):
+def test_a_drop_requires_confirmation_and_the_leader_unit(model):
     model.relate(without=[SHOP])
 
     for params in ({}, {"confirm": "true"}):
@@ -178,7 +178,7 @@ def test_a_drop_waits_for_the_end_of_a_refresh_but_not_for_a_removed_unit(model,
     assert model.records["app-shop"].state == "dropped"
 
 
-def test_a_drop_ends_the_doubt_about_a_waiting_application(model):
+def test_a_drop_unblocks_an_application_that_may_own_the_database(model):
     model.relate(STORE, without=[SHOP])
 
     model.run("drop-database", database="app-shop", confirm="app-shop")
@@ -235,7 +235,7 @@ def test_the_next_command_without_a_receiver_fits_any_application(model, tmp_pat
     assert restored["next"].endswith(" application=APPLICATION")
 
 
-def test_the_status_offers_a_restored_copy_at_once(model, tmp_path):
+def test_the_status_offers_a_restored_copy_immediately(model, tmp_path):
     (tmp_path / "backup.tar").touch()
     model.records.clear()
     model.relate()
@@ -245,7 +245,7 @@ def test_the_status_offers_a_restored_copy_at_once(model, tmp_path):
     assert f"database={restored['database']}" in model.state.unit_status.message
 
 
-def test_a_restore_on_another_unit_gives_the_leader_unit_a_hook(model, tmp_path):
+def test_a_restore_on_another_unit_triggers_a_hook_on_the_leader_unit(model, tmp_path):
     (tmp_path / "backup.tar").touch()
     model.state = dataclasses.replace(model.state, leader=False)
 

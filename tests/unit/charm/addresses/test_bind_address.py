@@ -124,7 +124,7 @@ def test_single_address_in_another_subnet_suggests_a_bind():
     assert "juju bind" in choice.reason("control")
 
 
-def test_ipv4_goes_before_ipv6():
+def test_ipv4_is_preferred_to_ipv6():
     choice = bind_address.choose([Candidate("fd00::4", "eth0", "fd00::/64"), ETH0])
 
     assert choice == Unique("10.0.0.4", frozenset({"10.0.0.4", "fd00::4"}))

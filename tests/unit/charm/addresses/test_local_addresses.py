@@ -1,4 +1,4 @@
-"""Addresses that do not identify one machine are never chosen, and never keep a unit from choosing."""
+"""Addresses that don't identify a single machine are never chosen, and never make the choice ambiguous."""
 
 from __future__ import annotations
 
@@ -107,7 +107,7 @@ def test_other_interface_names_are_not_marked_everywhere(name: str):
     assert not LocalAddresses().mark(dataclasses.replace(CARD, interface=name)).everywhere
 
 
-def test_a_machine_without_netlink_goes_by_names_only(monkeypatch: pytest.MonkeyPatch):
+def test_a_machine_without_netlink_uses_only_interface_names(monkeypatch: pytest.MonkeyPatch):
     def refuse(**_):
         raise OSError(errno.EAFNOSUPPORT, "no netlink")
 
@@ -116,7 +116,7 @@ def test_a_machine_without_netlink_goes_by_names_only(monkeypatch: pytest.Monkey
     assert local_addresses.read() == LocalAddresses()
 
 
-def test_the_real_kernel_s_answer_can_be_read(caplog: pytest.LogCaptureFixture):
+def test_addresses_can_be_read_from_the_real_kernel(caplog: pytest.LogCaptureFixture):
     local_addresses.read()
 
     assert caplog.text == ""

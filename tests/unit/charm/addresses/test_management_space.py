@@ -48,7 +48,7 @@ def test_management_binding_on_the_db_cluster_subnets_gets_a_note():
     assert management_space.find("mgmt", APP, [INSIDE], "", [INSIDE, beside]).note == ""
 
 
-def test_a_bridge_of_containers_makes_no_subnet():
+def test_a_container_bridge_adds_no_subnet():
     bridge = Candidate("10.0.3.1", "lxdbr0", "10.0.3.0/24", everywhere="on a bridge")
 
     assert management_space.find("mgmt", APP, [INSIDE, bridge]) == SpaceRequest("mgmt", ("10.1.0.0/24",))
@@ -118,7 +118,7 @@ def test_missing_unit_leaves_the_published_space_unchanged(machine: Machine):
     assert app_bag(out).management_space == app.management_space
 
 
-def test_an_unset_option_takes_the_space_away_at_once(machine: Machine):
+def test_unsetting_the_option_removes_the_space_immediately(machine: Machine):
     machine.units(0, 1, 2)
     app = dataclasses.replace(FOUNDED, management_space=ManagementSpace("mgmt", ("10.1.0.0/24",)))
     own = dataclasses.replace(OWN, management=("10.1.0.0/24",))
@@ -153,7 +153,7 @@ def test_invalid_space_name_blocks_and_keeps_the_current_space(machine: Machine)
     assert on_disk(machine).management_space == app.management_space
 
 
-def test_a_unit_outside_of_the_space_says_so_in_its_status(machine: Machine):
+def test_a_unit_outside_the_space_reports_it_in_its_status(machine: Machine):
     machine.controllerd.serve()
 
     with machine.controllerd:

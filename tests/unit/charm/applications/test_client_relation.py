@@ -130,7 +130,7 @@ def test_a_user_that_is_missing_in_the_database_comes_back_with_the_same_passwor
     assert first == second
 
 
-def test_after_a_failed_hook_the_next_one_makes_another_user(machine: Machine):
+def test_after_a_failed_hook_the_next_one_creates_another_user(machine: Machine):
     machine.run(machine.context.on.relation_created(BLOG), related(BLOG))
     (lost,) = users(machine)
 
@@ -142,14 +142,14 @@ def test_after_a_failed_hook_the_next_one_makes_another_user(machine: Machine):
     assert login(out)["username"] == bag(out)["user"]
 
 
-def test_only_the_leader_makes_users(machine: Machine):
+def test_only_the_leader_creates_users(machine: Machine):
     out = machine.run(machine.context.on.relation_created(BLOG), related(BLOG, leader=False))
 
     assert bag(out) == {}
     assert machine.controllerd.changed_users == []
 
 
-def test_a_cluster_without_a_leader_delays_the_hook_by_nothing(machine: Machine):
+def test_a_cluster_without_a_leader_does_not_delay_the_hook(machine: Machine):
     machine.controllerd.serve(leader=None)
 
     machine.run(machine.context.on.relation_created(BLOG), related(BLOG))

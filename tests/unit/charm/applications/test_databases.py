@@ -53,7 +53,7 @@ def granted():
     return grants.read(paths.STATE_DIR / "tls")
 
 
-def test_the_answer_repeats_the_id_of_an_offers_consumer(machine):
+def test_the_response_echoes_the_id_of_a_cross_model_consumer(machine):
     asked = {"database": "shop", "application-id": "ours"}
     offer = testing.Relation("controller", remote_app_data=asked, remote_model_uuid="another")
 
@@ -98,7 +98,7 @@ def test_the_databag_has_every_key_of_a_released_one(served):
     assert released.keys() <= bag(served).keys()
 
 
-def test_the_key_is_only_in_the_secret_and_fits_the_grant(machine, served):
+def test_the_key_is_only_in_the_secret_and_matches_the_grant(machine, served):
     secret = served.get_secret(id=bag(served)["secret-tls"])
     content = secret.tracked_content
     files = {"ca.pem": granted()[0].authority, "cert.pem": content["tls-cert"], "key.pem": content["tls-key"]}
@@ -138,7 +138,7 @@ def test_the_same_name_in_another_model_gets_another_database(machine):
 
 
 @pytest.mark.parametrize("is_leader", [True, False])
-def test_every_unit_ends_the_grant_of_a_removed_relation_without_a_quorum(machine, served, is_leader):
+def test_every_unit_revokes_the_grant_of_a_removed_relation_without_a_quorum(machine, served, is_leader):
     machine.controllerd.serve(leader=None)
     broken = machine.context.on.relation_broken(served.get_relation(SHOP.id))
 
@@ -258,7 +258,7 @@ def test_dqlites_port_is_open_only_while_another_model_has_a_database(machine, s
         ("relation_set", "connection is shut down", False),
     ],
 )
-def test_the_trouble_of_one_relation_leaves_the_others_alone(machine, served, monkeypatch, tool, error, is_gone):
+def test_an_error_in_one_relation_does_not_affect_the_others(machine, served, monkeypatch, tool, error, is_gone):
     real = getattr(_MockModelBackend, tool)
 
     def fail_for_shop(backend, relation_id, *words, **named):
@@ -279,7 +279,7 @@ def test_the_trouble_of_one_relation_leaves_the_others_alone(machine, served, mo
     assert (error in out.unit_status.message) != is_gone
 
 
-def test_a_unit_that_loses_its_leadership_in_a_hook_ends_no_access(machine, served, monkeypatch):
+def test_losing_leadership_during_a_hook_revokes_no_access(machine, served, monkeypatch):
     real = _MockModelBackend.relation_get
 
     def relation_get(backend, relation_id, member_name, *words, **named):

@@ -44,7 +44,7 @@ def seen(context, event, secrets=(SECRET,)):
 
 
 @pytest.mark.parametrize("is_leader", [True, False])
-def test_the_leader_asks_also_on_a_relation_that_is_older_than_the_library(context, is_leader):
+def test_the_leader_requests_a_database_on_a_relation_that_predates_the_library(context, is_leader):
     for event in (context.on.relation_created(RELATION), context.on.upgrade_charm()):
         out = context.run(event, testing.State(relations={RELATION}, leader=is_leader))
 
@@ -68,7 +68,7 @@ def relate_through_an_offer(context, stored=()):
     return out.get_relation(offer.id).local_app_data, out
 
 
-def test_each_relation_of_one_deployment_shows_the_same_id_without_a_secret(context):
+def test_each_relation_of_one_deployment_sends_the_same_id_without_a_secret(context):
     first, out = relate_through_an_offer(context)
 
     assert (first["database"], first["application"], first["charm"]) == ("shop", "shop", "shop")
@@ -77,7 +77,7 @@ def test_each_relation_of_one_deployment_shows_the_same_id_without_a_secret(cont
     assert not out.secrets
 
 
-def test_a_later_leader_shows_the_id_that_the_controllers_have_repeated(context):
+def test_a_later_leader_sends_the_id_that_the_controllers_echoed(context):
     answered = testing.Relation("db", remote_app_data=TOLD | {"application-id": "ours"})
     given = testing.State(relations={answered}, secrets={SECRET})
     out = context.run(context.on.relation_changed(answered, remote_unit=0), given)
@@ -85,7 +85,7 @@ def test_a_later_leader_shows_the_id_that_the_controllers_have_repeated(context)
     assert relate_through_an_offer(context, out.stored_states)[0]["application-id"] == "ours"
 
 
-def test_a_new_leader_keeps_the_id_of_a_living_relation(context):
+def test_a_new_leader_keeps_the_id_of_an_existing_relation(context):
     offer = testing.Relation("db", remote_model_uuid="another", local_app_data={"application-id": "ours"})
 
     out = context.run(context.on.leader_elected(), testing.State(relations={offer}, leader=True))
@@ -162,7 +162,7 @@ def test_write_gives_the_files_to_the_user(tmp_path):
 
 
 @pytest.mark.parametrize("command", ["relation_get", "secret_get"])
-def test_only_a_refusal_of_juju_means_that_there_is_no_database(context, command):
+def test_only_a_refusal_from_juju_counts_as_no_database(context, command):
     changed = context.on.relation_changed(RELATION, remote_unit=0)
 
     with mock.patch.object(_MockModelBackend, command, side_effect=ops.ModelError("permission denied")) as juju:
@@ -180,6 +180,6 @@ def test_a_failed_request_fails_the_hook_unless_the_relation_is_gone(context):
             relate_through_an_offer(context)
 
 
-def test_the_id_is_shown_if_juju_cannot_name_the_other_model(context):
+def test_the_id_is_sent_if_juju_cannot_identify_the_remote_model(context):
     with mock.patch.object(_MockModelBackend, "relation_model_get", side_effect=ops.ModelError("unknown command")):
         assert relate_through_an_offer(context)[0]["application-id"]

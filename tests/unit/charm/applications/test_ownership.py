@@ -52,7 +52,7 @@ RELEASED_REMOTE = Record(name="app-remote-a.1", owner="remote-a@m")
         pytest.param(RELEASED_REMOTE, asks_as_released("remote-a", model="m"), id="0.5.0 and an offer on 3.6"),
     ],
 )
-def test_a_certain_owner_gets_its_database_again(record, requester):
+def test_a_definite_owner_gets_its_database_again(record, requester):
     assert outcomes([record], requester) == [record.name]
 
 
@@ -102,14 +102,14 @@ def test_an_uncertain_owner_gets_neither_the_data_nor_an_empty_database(record, 
         pytest.param(Record(name="app-worker", state="unrecorded"), asks(), id="a worker's"),
     ],
 )
-def test_a_stranger_gets_a_new_database(record, requester):
+def test_an_unknown_application_gets_a_new_database(record, requester):
     (name,) = outcomes([record], requester)
 
     assert isinstance(name, str)
     assert name != record.name
 
 
-def test_a_database_in_use_raises_no_doubt_about_a_second_deployment():
+def test_a_database_in_use_does_not_block_a_second_deployment():
     assert outcomes([LOCAL], asks("staging"), asks()) == ["app-staging", "app-shop"]
 
 
@@ -140,7 +140,7 @@ def test_a_relation_that_changes_its_request_keeps_its_database_under_the_new_na
     assert outcomes([record], asks(database="orders")) == ["app-shop"]
 
 
-def test_after_a_whole_restore_no_relation_keeps_a_name_with_other_data():
+def test_after_a_full_restore_no_relation_keeps_a_name_with_other_data():
     reports = asks(database="reports", was="reports", current="app-shop")
     saved_reports = reports.record("app-shop.1")
 
@@ -196,7 +196,7 @@ def test_a_copy_for_the_same_request_is_likelier_than_an_abandoned_database():
     assert outcomes(records, asks()) == [Uncertain(("app-shop.3", "app-shop", "app-shop.2"))]
 
 
-def test_a_missing_database_whose_owner_waits_raises_no_doubt_about_others():
+def test_a_missing_database_whose_owner_is_waiting_does_not_block_others():
     shop, blog = asks(database="main"), asks("blog", charm="blog", database="main")
 
     found = outcomes([], shop, blog, asks("staging"), missing=[shop.record("app-shop")])
@@ -213,7 +213,7 @@ def test_another_requests_database_is_not_advised_in_place_of_a_missing_one():
 
 
 @pytest.mark.parametrize("other", [asks("staging"), asks(database="reports"), asks("remote-a", model="m")])
-def test_a_database_that_has_gone_to_another_owner_or_request_is_no_successor(other):
+def test_a_database_reassigned_to_another_owner_or_request_is_not_a_successor(other):
     records = {"app-shop": LOCAL.abandoned("app-shop.1", "shop"), "app-shop.1": other.record("app-shop.1")}
     assert last_successor(records, "app-shop") is None
 

@@ -1,6 +1,6 @@
-"""Through any history, an application has its own latest data, or what the operator chose, or it waits.
+"""After any sequence of events, an application has its latest data, has what the operator chose, or is waiting.
 
-Each database's content is the tuple of its writes. What an application expects is tracked apart from the records.
+Each database's content is the tuple of its writes. What an application expects is tracked separately from the records.
 """
 
 import itertools

@@ -1,4 +1,4 @@
-"""The relations that 0.6.0 and 0.7.0 served continue under a newer charm, and under a newer charm library."""
+"""Relations established under 0.6.0 and 0.7.0 keep working with a newer charm and a newer charm library."""
 
 import contextlib
 import dataclasses
@@ -101,7 +101,7 @@ def site():
 
 
 @pytest.mark.parametrize("number", DATABASES)
-def test_the_library_reads_the_released_answer(site, answers, number):
+def test_the_library_reads_the_response_of_a_released_charm(site, answers, number):
     told = answers[number]["application-data"]
     related = testing.Relation(answers[number]["endpoint"], remote_app_data=told)
     given = testing.State(relations={related}, secrets={testing.Secret(CREDENTIAL, id=told["secret-tls"])})

@@ -1,4 +1,4 @@
-"""Backups of a unit: on request, on schedule, and in `juju status`. A small program stands in for hactl."""
+"""A unit's backups: on request, on schedule, and in `juju status`. hactl is replaced by a fake."""
 
 from __future__ import annotations
 
@@ -68,7 +68,7 @@ def test_only_the_oldest_scheduled_backups_of_the_same_cluster_expire():
     assert names.expired(files, UUID, 2, made(4)) == [made(1), made(2)]
 
 
-def test_the_new_backup_stays_although_the_clock_was_set_back():
+def test_the_new_backup_is_kept_even_if_the_clock_was_set_back():
     old, new, *later = (names.new(NIGHT.replace(day=day), UUID, "controller/0", scheduled=True) for day in range(1, 6))
 
     assert names.expired([old, new, *later], UUID, 1, new) == [old]
@@ -112,7 +112,7 @@ def test_long_backup_list_is_truncated_to_the_newest(unit: Machine):
     assert max(map(len, listed.values())) < 64 << 10
 
 
-def test_a_backup_that_fails_gives_hactl_s_reason(unit: Machine):
+def test_a_failed_backup_reports_the_hactl_error(unit: Machine):
     set_hactl("echo 'hactl: no backup was made: there is no leader' >&2; exit 4")
 
     with pytest.raises(testing.ActionFailed, match="there is no leader"):
@@ -185,7 +185,7 @@ def test_backup_timer_follows_the_schedule_option(unit: Machine):
     assert not unit.timer.running
 
 
-def test_a_timer_that_does_not_start_is_named_in_the_status(unit: Machine):
+def test_a_timer_that_fails_to_start_is_reported_in_the_status(unit: Machine):
     unit.timer.refuses = True
 
     assert "backups are not scheduled: see `systemctl status ha-controller-backup.timer`" in status_of(

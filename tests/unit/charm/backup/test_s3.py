@@ -1,4 +1,4 @@
-"""Copies of backups in S3: the relation's settings, and a whole story on an S3 server (moto's)."""
+"""Backups in S3: the relation's settings, and an end-to-end scenario against moto's S3 server."""
 
 from __future__ import annotations
 
@@ -321,7 +321,7 @@ def test_a_copy_in_an_archive_is_not_read_back_and_a_listing_has_all_pages():
         assert bucket.sizes() == {"a": 1, "b": 2}
 
 
-def test_damaged_s3_settings_are_named_by_a_listing_and_by_a_download(machine: Machine):
+def test_listing_and_download_report_corrupt_s3_settings(machine: Machine):
     paths.S3_ACCESS.parent.mkdir()
     paths.S3_ACCESS.write_text("{")
 

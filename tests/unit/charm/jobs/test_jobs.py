@@ -85,7 +85,7 @@ def test_the_values_are_written_before_controllerd_starts(machine: Machine, monk
     assert not machine.systemd.running
 
 
-def test_a_changed_secret_is_written_at_once_and_nowhere_else(machine: Machine):
+def test_a_changed_secret_is_written_immediately_and_nowhere_else(machine: Machine):
     secret = testing.Secret({"census-token": "old"}, latest_content={"census-token": TOKEN})
 
     after = machine.run(machine.context.on.secret_changed(secret), configured(secret=secret))
@@ -108,7 +108,7 @@ def test_bad_options_block_the_unit_and_keep_the_previous_values(machine: Machin
     assert charm_settings.read(machine.state_dir) == before
 
 
-def test_options_that_are_reset_take_their_values_away(machine: Machine):
+def test_resetting_the_options_removes_their_values(machine: Machine):
     changed = machine.context.on.config_changed()
     machine.run(changed, configured("census: {limit: 5}", testing.Secret({"census-token": TOKEN})))
 
@@ -168,7 +168,7 @@ def act(machine: Machine, action: str, jobs: list[dict], key: str = "jobs", **pa
         ("move-job", {"name": "census", "to": f"{APP}/1"}, "move-job --to=7 --format json -- census"),
     ],
 )
-def test_actions_ask_hactl_and_speak_of_units(machine: Machine, action: str, params: dict[str, str], words: str):
+def test_actions_call_hactl_and_show_unit_names(machine: Machine, action: str, params: dict[str, str], words: str):
     assert act(machine, action, [CENSUS], **params) == words.split()
 
     line = f"census (every 5 s): running; holder: {APP}/1; last success: noon"

@@ -1,4 +1,4 @@
-"""Hooks and actions during a scheduled run. tests/unit/charm/refresh has those of a refresh."""
+"""Hooks and actions during a scheduled run. Refreshes are covered in tests/unit/charm/refresh."""
 
 import pytest
 
@@ -67,5 +67,5 @@ def test_pre_refresh_check_names_the_scheduled_runs_in_progress(running: Machine
     assert promise in running.context.action_results["result"]
 
 
-def test_the_runs_in_progress_are_unknown_without_an_answer(machine: Machine):
+def test_the_runs_in_progress_are_unknown_without_a_response(machine: Machine):
     assert runs.in_cluster({}).startswith("unknown: ")

@@ -1,4 +1,4 @@
-"""The sandboxes of controllerd and of jobs, as systemd's own tools judge them."""
+"""The controllerd and job sandboxes, checked with systemd's own tools."""
 
 import dataclasses
 import json
@@ -65,7 +65,7 @@ def test_systemd_rates_controllerd_and_jobs_as_confined(machine: Machine):
 
 @needs_systemd
 @pytest.mark.usefixtures("manifold")
-def test_the_drop_in_takes_the_whole_sandbox_back(machine: Machine, tmp_path: Path):
+def test_the_drop_in_disables_the_whole_sandbox(machine: Machine, tmp_path: Path):
     workload.install(machine.charm_dir, UNIT, Options())
     bare = tmp_path / paths.UNIT_FILE.name
     bare.write_text("[Service]\nExecStart=/bin/true\nUMask=0077\n")
@@ -125,7 +125,7 @@ def test_a_removed_unit_leaves_no_unit_file_and_no_code_of_jobs(machine: Machine
     assert not paths.JOBS_DIR.exists()
 
 
-def test_the_step_before_the_start_stores_the_byte_code_of_controllerd(tmp_path: Path):
+def test_prestart_caches_the_bytecode_of_controllerd(tmp_path: Path):
     lib = Path(confinement.__file__).parents[2]
     for name in ("controller/prestart.py", "controller/unit/confinement.py", "dbaccessor/support/files.py"):
         (tmp_path / name).parent.mkdir(parents=True, exist_ok=True)

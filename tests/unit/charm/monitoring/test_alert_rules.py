@@ -1,4 +1,4 @@
-"""The alert rules, by Prometheus' own rule tester: each fires in its own situation, and in no other."""
+"""Checks with Prometheus's rule tester that each alert fires in its own scenario and in no other."""
 
 from __future__ import annotations
 

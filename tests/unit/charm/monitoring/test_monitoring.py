@@ -1,4 +1,4 @@
-"""The relations to Prometheus and to the agents of COS: where the metrics are served, and what the other side gets."""
+"""The Prometheus and COS agent relations: where metrics are served, and what the related application receives."""
 
 from __future__ import annotations
 
@@ -106,7 +106,7 @@ def test_the_metrics_stay_on_their_address_if_the_binding_cannot_be_read(machine
     assert 17667 in {port.port for port in out.opened_ports}
 
 
-def test_a_hook_goes_on_while_juju_refuses_the_databag_for_the_agent(machine: Machine, monkeypatch):
+def test_a_hook_continues_while_the_cos_agent_databag_is_not_writable(machine: Machine, monkeypatch):
     write = _MockModelBackend.relation_set
 
     def refuse_the_agent(backend, relation_id, *args, **kwargs):

@@ -234,7 +234,7 @@ def test_restart_does_not_wait_for_a_leaving_unit(machine: Machine, dying: tuple
     assert machine.systemd.calls.count("restart ha-controller.service") == 1
 
 
-def test_stopped_controllerd_starts_with_new_code_at_once(machine: Machine):
+def test_stopped_controllerd_starts_with_new_code_immediately(machine: Machine):
     with machine.controllerd:
         _, out = refreshed(machine, 1)
         machine.systemd.running = False

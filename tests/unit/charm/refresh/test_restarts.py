@@ -83,7 +83,7 @@ def test_restart_order_is_by_unit_number():
     )
 
 
-def test_a_unit_that_is_no_member_is_not_waited_for():
+def test_restart_does_not_wait_for_a_non_member():
     seen = status("vvvv", here=1)
     assert seen.cluster is not None
     left = Status(state="serving", cluster=_without(seen.cluster, "0"))
@@ -144,12 +144,12 @@ def test_unit_waits_for_earlier_units_even_after_the_deadline():
     ],
     ids=["no cluster", "no member", "alone"],
 )
-def test_unit_not_needed_for_quorum_restarts_at_once(seen: Status):
+def test_unit_not_needed_for_quorum_restarts_immediately(seen: Status):
     assert isinstance(decide(view(own=0 if seen == status("v", here=0) else 1, seen=seen)), Restart)
 
 
 @pytest.mark.parametrize("seen", [None, status(leader=None)], ids=["silent", "without a quorum"])
-def test_unit_unwell_longer_than_an_election_restarts_out_of_turn(seen: Status | None):
+def test_unit_unhealthy_for_longer_than_an_election_restarts_out_of_turn(seen: Status | None):
     first = decide(view(BEHIND, seen=seen, unwell_seconds=UNWELL_SECONDS - 1))
     later = decide(view(BEHIND, seen=seen, unwell_seconds=UNWELL_SECONDS))
 
@@ -190,7 +190,7 @@ def test_a_refresh_pauses_after_the_first_unit_or_after_each(pause: str, own: in
         (dataclasses.replace(SERVES, resumed=NEW), "all", Pause("c/1")),
     ],
 )
-def test_only_resume_refresh_ends_a_pause_and_no_deadline(second: UnitBag, pause: str, decision):
+def test_a_pause_has_no_deadline_and_ends_only_with_resume_refresh(second: UnitBag, pause: str, decision):
     third = view(SERVES, second, own=2, seen=status(here=2), due_seconds=LATE)
 
     assert decide(dataclasses.replace(third, pause=pause)) == decision

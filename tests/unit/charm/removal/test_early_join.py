@@ -1,4 +1,4 @@
-"""A new unit joins by itself while a leaving leader unit can publish neither its address nor its certificate."""
+"""A new unit joins on its own while a leaving leader unit cannot publish its address or its certificate."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A unit that is being removed goes only when a unit that stays has the data, or when no unit stays."""
+"""A leaving unit is removed only once a remaining unit has the data, or if no unit remains."""
 
 from __future__ import annotations
 

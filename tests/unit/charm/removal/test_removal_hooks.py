@@ -100,7 +100,7 @@ def test_stop_continues_when_controllerd_does_not_answer(machine: Machine):
     assert any("did not leave the cluster" in line.message for line in machine.context.juju_log)
 
 
-def test_remove_takes_the_service_away_and_keeps_the_data_aside(machine: Machine):
+def test_remove_uninstalls_the_service_and_puts_the_data_aside(machine: Machine):
     machine.run(machine.context.on.start(), state(relation(), "10.0.0.4/24"))
     (machine.state_dir / "precious").write_text("data")
 
@@ -137,7 +137,7 @@ def test_relation_broken_removes_nothing_while_the_goal_has_the_unit(machine: Ma
     assert machine.content() == before
 
 
-def test_stop_leaves_the_cluster_although_the_app_bag_cannot_be_read(machine: Machine):
+def test_stop_leaves_the_cluster_even_if_the_app_bag_is_unreadable(machine: Machine):
     machine.run(machine.context.on.start(), state(None))
     damaged = dataclasses.replace(relation(), local_app_data={"schema": "99"})
 

@@ -40,7 +40,7 @@ def lead(app: AppBag, *bags: UnitBag, dying: tuple[str, ...] = (), unseen: tuple
 # All units were removed, and others came after them.
 
 
-def test_units_with_only_a_stale_app_bag_found_a_new_cluster():
+def test_units_with_only_a_stale_app_bag_bootstrap_a_new_cluster():
     proposal = lead(OLD, NEW, UnitBag("6", "10.0.0.10"))
 
     assert (proposal.app.cluster_uuid, proposal.app.bootstrap_controller) == ("u-2", "5")
@@ -84,7 +84,7 @@ def test_the_old_cluster_is_kept_while_a_unit_may_hold_its_data(proposal: topolo
     assert (proposal.app.cluster_uuid, proposal.app.bootstrapped) == ("u-1", True)
 
 
-def test_waiting_unit_founds_a_cluster_once_all_members_have_departed():
+def test_waiting_unit_bootstraps_a_cluster_once_all_members_have_departed():
     waited = dataclasses.replace(NEW, rendered=5, digest="x")
     beside = dataclasses.replace(OLD, generation=5, units={"1": "control/1", "5": "control/5"}, departed=("0",))
 

@@ -1,4 +1,4 @@
-"""The API's certificate from an outside authority, in whole hooks: from the relation to its end."""
+"""The API certificate from an external CA, tested through complete hooks from relation-created to relation-broken."""
 
 import dataclasses
 import json
@@ -134,7 +134,7 @@ def test_new_address_or_near_expiry_requests_a_new_certificate(story: Story):
     assert story.served() not in (None, second)
 
 
-def test_an_expired_certificate_is_named(story: Story):
+def test_an_expired_certificate_is_reported(story: Story):
     story.hooks()
 
     assert has_facts(story.sign(begins=NOW - 91 * DAY), "own certificate", "company", "expired")
@@ -155,7 +155,7 @@ def test_revoked_or_withdrawn_certificate_is_no_longer_served(story: Story):
     assert story.served() is None
 
 
-def test_a_refusal_and_an_unusable_certificate_are_named(story: Story):
+def test_a_refusal_and_an_unusable_certificate_are_reported(story: Story):
     story.hooks()
     refusal = {"csr": story.request, "error": {"code": 101, "name": "IP_NOT_ALLOWED", "message": "no addresses"}}
     entry = COMPANY.sign(story.request)
@@ -199,7 +199,7 @@ def test_a_new_authority_of_the_cluster_links_the_certificate_again(story: Story
     assert after.certificate + pki.chain[0] in (story.machine.tls / cert_files.API).read_text()
 
 
-def test_answers_recorded_from_the_interface_library_are_parsed():
+def test_responses_recorded_from_the_interface_library_are_parsed():
     recorded = json.loads(RECORDED.read_text())
     signed, refused = recorded["requests"]
 

@@ -1,4 +1,4 @@
-"""TLS in whole hooks: the authority in its secret, and the files that a unit installs."""
+"""TLS tested through complete hooks: the CA's secret, and the files that a unit installs."""
 
 import dataclasses
 import datetime

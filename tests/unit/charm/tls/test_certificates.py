@@ -101,7 +101,7 @@ def test_clock_before_authority_creation_raises_bad_clock():
         signing.sign(AUTHORITY, REQUEST, "0", NOW - YEAR)
 
 
-def test_successor_authority_is_valid_at_once_despite_a_fast_clock():
+def test_successor_authority_is_valid_immediately_despite_a_fast_clock():
     ahead = NOW + datetime.timedelta(days=3)
 
     new = signing.succeed(AUTHORITY, ahead, 8)
@@ -111,7 +111,7 @@ def test_successor_authority_is_valid_at_once_despite_a_fast_clock():
     assert signing.sign(new, REQUEST, "0", NOW)  # With the clock mended, another unit.
 
 
-def test_authority_replacing_a_lost_secret_is_valid_at_once():
+def test_authority_replacing_a_lost_secret_is_valid_immediately():
     units = {"0": certificate_request()}
     pki, _, _ = issue(PublishedCertificates(), None, units)
 
@@ -122,7 +122,7 @@ def test_authority_replacing_a_lost_secret_is_valid_at_once():
     assert issue(after, new, {"2": certificate_request()})[0].issued["2"]
 
 
-def test_an_authority_is_replaced_long_before_its_own_end():
+def test_an_authority_is_replaced_long_before_it_expires():
     units = {"0": certificate_request()}
     pki, authority, _ = issue(PublishedCertificates(), None, units)
     late = NOW + 9 * YEAR
@@ -217,7 +217,7 @@ class TestRotation:
         assert after.trusted == (ahead.certificate, old.certificate)
         assert {i.authority for i in after.issued.values()} == {ahead.id}
 
-    def test_a_secret_that_is_gone_makes_a_new_authority_and_both_are_trusted(self):
+    def test_a_lost_secret_causes_a_new_authority_and_both_are_trusted(self):
         units = {"0": certificate_request()}
         pki, old, _ = issue(PublishedCertificates(), None, units)
 
