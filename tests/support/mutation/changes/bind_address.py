@@ -35,7 +35,7 @@ def changed(candidates):
         "the charm acts on a founder whose name was never committed",
         "topology:Proposal.acts_on",
         "lambda self, committed: True",
-        "tests/unit/charm/test_topology.py::test_a_founder_is_acted_on_only_when_it_was_read_back",
+        "tests/unit/charm/test_topology.py::test_bootstrap_controller_is_used_only_after_it_was_read_back",
     ),
     Change(
         "the charm never says that the cluster exists: it may be founded again",
@@ -64,7 +64,7 @@ def changed(candidates):
     ),
     Change(
         "after a refresh all units restart at the same time",
-        "refresh.restarts:_before",
+        "refresh.restarts:_check_earlier_units",
         "lambda view, cluster: None",
         "tests/unit/charm/refresh/test_restarts.py::test_restart_order_is_by_unit_number",
     ),

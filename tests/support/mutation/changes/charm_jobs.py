@@ -13,7 +13,7 @@ CHANGES = (
         "jobs keep the old revision of a Juju secret",
         "jobs.settings_file:is_for_jobs",
         "lambda model, secret: False",
-        "tests/unit/charm/jobs/test_jobs.py::test_a_changed_secret_is_written_at_once_and_nowhere_else",
+        "tests/unit/charm/jobs/test_jobs.py::test_a_changed_secret_is_written_immediately_and_nowhere_else",
     ),
     Change(
         "the first trial of a manifold runs in the sandbox",

@@ -13,7 +13,7 @@ CHANGES = (
         "after the clock was set back, a scheduled backup deletes itself",
         "backup.names:expired",
         "lambda files, cluster_uuid, keep, new: original(files, cluster_uuid, keep, max(files))",
-        "tests/unit/charm/backup/test_backups.py::test_the_new_backup_stays_although_the_clock_was_set_back",
+        "tests/unit/charm/backup/test_backups.py::test_the_new_backup_is_kept_even_if_the_clock_was_set_back",
     ),
     Change(
         "a read is believed though no other voter confirms it",
