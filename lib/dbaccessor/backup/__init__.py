@@ -1,1 +1,1 @@
-"""Writes all databases of the cluster into one checked file, and restores them from such a file."""
+"""Backs up all of a cluster's databases to a single verified file, and restores them from it."""

@@ -1,7 +1,7 @@
-"""The file format of a backup: a tar with one SQLite file for each database, then the manifest, then its checksum.
+"""The backup file format: a tar archive with one SQLite file per database, then the manifest, then its checksum.
 
-The manifest contains a checksum for each database. The databases are streamed, so their checksums are known only at the
-end, and the manifest comes last. If the end of an archive was cut off, the manifest is missing.
+The manifest contains a checksum for each database. It comes last because the databases are streamed, so their checksums
+are only known at the end. A truncated archive therefore has no manifest.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ from dbaccessor.sql import page_check, statements
 from dbaccessor.support import decoding
 
 SCHEMA = 1
-PAGE_BYTES = 4096  # libdqlite knows no other size.
+PAGE_BYTES = 4096  # The only page size that libdqlite supports.
 _HAS_ENGINE = (Path(__file__).parents[1] / "dqlite" / "libdqlite.so.0").exists()
 _MANIFEST = "manifest.json"
 _CHECKSUM = "manifest.json.sha256"
@@ -41,7 +41,7 @@ _CHUNK_BYTES = 1 << 20
 
 
 class BadArchive(ValueError):
-    """The file is no backup, or it is damaged. The message says in one sentence what is wrong."""
+    """The file is not a backup, or is damaged. The message is one sentence that describes the problem."""
 
 
 class Entry(msgspec.Struct, frozen=True, rename="kebab", kw_only=True):
@@ -64,9 +64,9 @@ class Manifest(msgspec.Struct, frozen=True, rename="kebab", kw_only=True):
     cluster_uuid: str
     epoch: Epoch
     index: int = 0
-    port: int = 0  # On which the members listen, 0 if unknown.
+    port: int = 0  # The port that the members listen on, or 0 if unknown.
     databases: tuple[Entry, ...] = ()
-    # The cluster's other databases. A whole backup has no such key, so that all releases compute the same digest of it.
+    # The databases that were excluded. A full backup omits this key, so that all releases compute the same digest.
     left_out: tuple[str, ...] | msgspec.UnsetType = msgspec.UNSET
 
 
@@ -98,43 +98,44 @@ def _header(name: str, size: int) -> bytes:
 def unpack(
     path: Path, folder: Path | None, only: str | None = None, *, skims: bool = False
 ) -> tuple[Manifest, dict[str, Path]]:
-    """Check the whole archive. Return its manifest, and its databases as files in `folder` (None: only check).
+    """Verify the archive and extract its databases into `folder`. Return the manifest and the databases' paths.
 
-    With `only`, write just that database. With `skims`, check only the manifest and what is written: the checksums take
-    most of the time. The archive may be compressed. Raises BadArchive or OSError.
+    If `folder` is None, nothing is extracted. With `only`, just that database is extracted. With `skims`, only the
+    manifest and the extracted databases are verified, because computing checksums takes most of the time. The archive
+    may be compressed. Raises BadArchive or OSError.
     """
-    sums: dict[str, str] = {}
+    checksums: dict[str, str] = {}
     files: dict[str, Path] = {}
-    texts: dict[str, bytes] = {}
+    metadata: dict[str, bytes] = {}
     try:
         with tarfile.open(path, "r:*") as tar:
             for member in tar:
                 content = tar.extractfile(member) if member.isreg() else None
                 name = member.name.removeprefix(_FOLDER).removesuffix(_SUFFIX)
-                if content is None or member.name in texts or name in files:
+                if content is None or member.name in metadata or name in files:
                     raise BadArchive(f"{path} contains {member.name!r}, which does not belong in a backup")
                 if member.name in (_MANIFEST, _CHECKSUM):
-                    texts[member.name] = content.read(_MAX_MANIFEST_BYTES)
+                    metadata[member.name] = content.read(_MAX_MANIFEST_BYTES)
                 elif member.name == f"{_FOLDER}{name}{_SUFFIX}" and statements.is_database_name(name):
                     files[name] = (folder or Path()) / f"{name}{_SUFFIX}"
-                    is_wanted = folder is not None and only in (None, name)
-                    if is_wanted and member.size > shutil.disk_usage(files[name].parent).free:
+                    should_extract = folder is not None and only in (None, name)
+                    if should_extract and member.size > shutil.disk_usage(files[name].parent).free:
                         raise OSError(
                             errno.ENOSPC,
                             f"{files[name].parent} does not have enough free space for {member.size} bytes",
                         )
-                    if is_wanted or not skims:
-                        sums[name] = _copy(content, files[name] if is_wanted else Path(os.devnull))
+                    if should_extract or not skims:
+                        checksums[name] = _copy(content, files[name] if should_extract else Path(os.devnull))
                 else:
                     raise BadArchive(f"{path} contains {member.name!r}, which does not belong in a backup")
     except (tarfile.TarError, EOFError, UnicodeError, zlib.error, gzip.BadGzipFile, lzma.LZMAError) as error:
-        unknown = f"is not a backup, or is truncated: {str(error).splitlines()[0]}"
-        raise BadArchive(f"{path} {file_kinds.why_no_backup(path) or unknown}") from error
-    manifest = _manifest(path, texts)
+        fallback_reason = f"is not a backup, or is truncated: {str(error).splitlines()[0]}"
+        raise BadArchive(f"{path} {file_kinds.why_no_backup(path) or fallback_reason}") from error
+    manifest = _parse_manifest(path, metadata)
     for entry in manifest.databases:
         if entry.name not in files:
             raise BadArchive(f"{path}: the database {entry.name} is missing")
-        if entry.name in sums and sums[entry.name] != entry.sha256:
+        if entry.name in checksums and checksums[entry.name] != entry.sha256:
             raise BadArchive(f"{path} is damaged: the database {entry.name} has changed since the backup")
     if len(files) != len(manifest.databases):
         raise BadArchive(f"{path} contains databases that are not listed in its manifest")
@@ -142,7 +143,7 @@ def unpack(
 
 
 def _copy(content: IO[bytes], target: Path) -> str:
-    """Return the SHA-256 of what was copied. It is read once, because seeking back in a compressed file is slow."""
+    """Copy `content` to `target` and return its SHA-256, in one pass: seeking back in a compressed file is slow."""
     digest = hashlib.sha256()
     with target.open("wb") as file, ThreadPoolExecutor(1) as thread:
         chunk = content.read(_CHUNK_BYTES)
@@ -155,16 +156,16 @@ def _copy(content: IO[bytes], target: Path) -> str:
 
 
 def scratch_folder(within: Path | None = None) -> tempfile.TemporaryDirectory[str]:
-    """Return a folder for copies of databases. By default it is in $TMPDIR or /var/tmp, because /tmp may be memory."""
+    """Create a temporary directory for database copies, by default in $TMPDIR or /var/tmp (/tmp may be in memory)."""
     default = _SCRATCH if "TMPDIR" not in os.environ and os.access(_SCRATCH, os.W_OK) else None
     return tempfile.TemporaryDirectory(prefix=".check-", dir=within or default)
 
 
-def _manifest(path: Path, texts: dict[str, bytes]) -> Manifest:
-    if _MANIFEST not in texts or _CHECKSUM not in texts:
+def _parse_manifest(path: Path, metadata: dict[str, bytes]) -> Manifest:
+    if _MANIFEST not in metadata or _CHECKSUM not in metadata:
         raise BadArchive(f"{path} is incomplete: the manifest at the end of the file is missing")
-    text = texts[_MANIFEST]
-    if texts[_CHECKSUM].decode("ascii", "replace").split()[:1] != [hashlib.sha256(text).hexdigest()]:
+    text = metadata[_MANIFEST]
+    if metadata[_CHECKSUM].decode("ascii", "replace").split()[:1] != [hashlib.sha256(text).hexdigest()]:
         raise BadArchive(f"{path} is damaged: its manifest has changed since the backup")
     try:
         document = decoding.from_json(text, dict[str, Any])
@@ -184,18 +185,18 @@ def check_database(name: str, path: Path) -> None:
         return
     try:
         with closing(connect(path)) as database:
-            found = page_check.damage(lambda sql: (database.execute(sql).fetchone() or (None,))[0])
+            damage = page_check.damage(lambda sql: (database.execute(sql).fetchone() or (None,))[0])
             (page_bytes,) = database.execute("PRAGMA page_size").fetchone()
     except (sqlite3.Error, UnicodeError) as error:
         raise BadArchive(f"the database {name} cannot be opened: {explained(error)}") from error
-    if found is not None:
-        raise BadArchive(f"the database {name} is damaged: {found}")
+    if damage is not None:
+        raise BadArchive(f"the database {name} is damaged: {damage}")
     if page_bytes != PAGE_BYTES:
         raise BadArchive(f"the database {name} has a page size of {page_bytes} bytes, but a node requires {PAGE_BYTES}")
 
 
 def explained(error: Exception) -> str:
-    """Return the error's text. SQLite calls a schema malformed also if only a newer version can parse it."""
+    """Return the error message, with a hint if the "malformed" schema may just need a newer SQLite."""
     if isinstance(error, sqlite3.Error) and str(error).startswith("malformed database schema"):
         return (
             f"{error}; if the schema uses newer SQL syntax, use a Python whose SQLite is newer than"
@@ -213,16 +214,17 @@ def open_database(path: Path) -> sqlite3.Connection:
 
 
 def connect(path: Path, options: str = "") -> sqlite3.Connection:
-    """Open a node's database with Python's SQLite. Beside the engine, skip tables and views that it cannot parse.
+    """Open a node's database with Python's SQLite, skipping unparsable tables and views if the engine is installed.
 
-    The engine has a SQLite of its own, which accepts newer syntax, such as `group_concat(a ORDER BY b)`.
+    The engine bundles its own SQLite, which accepts newer syntax, such as `group_concat(a ORDER BY b)`.
     """
-    # as_uri() quotes '#' and '?'. Otherwise SQLite would end the file's name there, and open another file.
+    # as_uri() quotes '#' and '?'. Otherwise SQLite would truncate the file name there and open the wrong file.
     database = sqlite3.connect(f"{path.resolve().as_uri()}?{options}", uri=True, isolation_level=None)
     if _HAS_ENGINE:
         try:
             database.execute("SELECT 1 FROM sqlite_schema WHERE 0")
-        except (sqlite3.DatabaseError, UnicodeError) as error:  # The caller's first statement repeats any other error.
+        # Any other error recurs in the caller's first statement.
+        except (sqlite3.DatabaseError, UnicodeError) as error:
             if str(error).startswith("malformed database schema"):
                 database.execute("PRAGMA writable_schema = ON")
     return database

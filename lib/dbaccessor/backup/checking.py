@@ -1,4 +1,4 @@
-"""Checks a backup. A restore begins with the same steps, so a backup that passes can be restored.
+"""Verifies a backup. A restore begins with the same steps, so a backup that passes can be restored.
 
 No step depends on the constraints, functions, collations or virtual tables of a database.
 """
@@ -22,11 +22,11 @@ from dbaccessor.state.identity import Known
 
 @dataclass(frozen=True)
 class Content:
-    """What a restore gets from a backup.
+    """An unpacked backup, ready to be restored.
 
-    `databases` are the files that have content. `rows` counts the rows of each table in the archive. `entered` names
-    the databases that were missing in the list of databases, and `members` the cluster's members at the time. `missing`
-    names the databases that were listed, but are not in the archive.
+    `databases` are the non-empty database files. `rows` has the row count of each table in the archive. `entered` names
+    the databases that had to be added to the database list, and `missing` those that were listed but are not in the
+    archive. `members` are the cluster's members at the time of the backup.
     """
 
     manifest: Manifest
@@ -38,30 +38,30 @@ class Content:
 
 
 def check(path: Path, scratch: Path | None = None) -> Manifest:
-    """Check the whole archive, on a copy in `scratch`. Raises BadArchive or OSError."""
+    """Verify the whole archive, using a temporary copy in `scratch`. Raises BadArchive or OSError."""
     with archive.scratch_folder(scratch) as folder:
         return unpack(path, Path(folder)).manifest
 
 
 def unpack(path: Path, folder: Path) -> Content:
-    """Check the archive, and write its databases into `folder`, ready for a restore. Raises BadArchive or OSError."""
+    """Verify the archive and extract its databases into `folder`, ready for a restore. Raises BadArchive or OSError."""
     manifest, files = archive.unpack(path, folder)
     for name, file in files.items():
         archive.check_database(name, file)
     try:
         rows = {name: _count_rows(file) for name, file in files.items()}
         missing = database_list.unlist_missing(files)
-        databases, entered = database_list.complete(files, folder / f"{CONTROLLER}.sqlite")
-        former = _take_members(files, rows)
+        databases, added = database_list.complete(files, folder / f"{CONTROLLER}.sqlite")
+        former_members = _pop_members(files, rows)
     except (sqlite3.Error, errors.Refused) as error:
         raise BadArchive(f"{path} cannot be restored: {error}") from error
     # A database that was listed, but had no content yet, is an empty file in the archive.
-    with_content = {name: file for name, file in databases.items() if file.stat().st_size}
-    return Content(manifest, with_content, rows, entered, former, missing)
+    non_empty = {name: file for name, file in databases.items() if file.stat().st_size}
+    return Content(manifest, non_empty, rows, added, former_members, missing)
 
 
 def _count_rows(path: Path) -> dict[str, int]:
-    """Return the number of rows in each table, except our two logs. A virtual table has its rows in others."""
+    """Count the rows in each table except our two internal logs. A virtual table's rows are in its shadow tables."""
     if not path.stat().st_size:
         return {}
     counts = {}
@@ -76,19 +76,19 @@ def _count_rows(path: Path) -> dict[str, int]:
     return counts
 
 
-def _take_members(files: Mapping[str, Path], rows: Mapping[str, Mapping[str, int]]) -> tuple[Known, ...]:
-    """Delete the old members from the database, and return them. The restored controller adds itself at its start."""
+def _pop_members(files: Mapping[str, Path], rows: Mapping[str, Mapping[str, int]]) -> tuple[Known, ...]:
+    """Delete the old members from the database and return them. The restored controller adds itself at startup."""
     if "controller_node" not in rows.get(CONTROLLER, ()):
         return ()
-    found = members(files[CONTROLLER])
+    former_members = members(files[CONTROLLER])
     with closing(archive.connect(files[CONTROLLER])) as database:
         database.execute("DELETE FROM controller_node")
         database.execute("DELETE FROM controller_dropped")
-    return found
+    return former_members
 
 
 def members(controller: Path) -> tuple[Known, ...]:
-    """Return the members in a backup's database "controller". Raises BadArchive."""
+    """Return the members listed in a backup's controller database. Raises BadArchive."""
     try:
         with closing(archive.open_database(controller)) as database:
             if not database.execute("SELECT 1 FROM sqlite_schema WHERE name = 'controller_node'").fetchall():

@@ -1,4 +1,4 @@
-"""Completes the table `namespace_list` in an unpacked archive: every database to restore needs a correct row there.
+"""Repairs the `namespace_list` table in an unpacked archive, so that every restored database has a correct row.
 
 Each database stores a random id, its incarnation (`dbaccessor.client.aio.namespaces`). If its row does not have the
 same id, the next `create_database` deletes the database's content. A correct row may be missing for two reasons: the
@@ -31,19 +31,19 @@ _Mark = tuple[str, int]
 def complete(files: Mapping[str, Path], new: Path) -> tuple[dict[str, Path], tuple[str, ...]]:
     """Add missing rows to the backup's list of databases. Return the databases to restore, and the names added.
 
-    The list is a table in the controller database. If this database is missing, create it in the file `new`.
+    The list is a table in the controller database. If that database is missing, it is created in the file `new`.
     Changes only the unpacked files. Raises Refused if the list cannot be completed.
     """
     databases = dict(files)
     try:
-        marks = {name: _mark(path) for name, path in files.items() if name != CONTROLLER and path.stat().st_size}
-        wanted = {name: mark for name, mark in marks.items() if mark is not None}
-        if not wanted:
+        marks = {name: _read_mark(path) for name, path in files.items() if name != CONTROLLER and path.stat().st_size}
+        valid_marks = {name: mark for name, mark in marks.items() if mark is not None}
+        if not valid_marks:
             return databases, ()
         if CONTROLLER not in files or not files[CONTROLLER].stat().st_size:
             databases = {CONTROLLER: new, **{name: path for name, path in files.items() if name != CONTROLLER}}
         with closing(archive.connect(databases[CONTROLLER])) as controller:
-            return databases, _enter(controller, wanted)
+            return databases, _add_rows(controller, valid_marks)
     except sqlite3.Error as error:
         raise errors.Refused(
             f"cannot update the database list, so the restored databases would later be emptied: {error}"
@@ -55,8 +55,8 @@ def missing(controller: Path, saved: Collection[str]) -> tuple[str, ...]:
     with closing(archive.open_database(controller)) as database:
         if not database.execute("PRAGMA table_info(namespace_list)").fetchall():
             return ()
-        listed = database.execute("SELECT namespace FROM namespace_list ORDER BY namespace").fetchall()
-    return tuple(str(name) for (name,) in listed if name not in saved)
+        rows = database.execute("SELECT namespace FROM namespace_list ORDER BY namespace").fetchall()
+    return tuple(str(name) for (name,) in rows if name not in saved)
 
 
 def unlist_missing(files: Mapping[str, Path]) -> tuple[str, ...]:
@@ -68,7 +68,7 @@ def unlist_missing(files: Mapping[str, Path]) -> tuple[str, ...]:
     return names
 
 
-def _mark(path: Path) -> _Mark | None:
+def _read_mark(path: Path) -> _Mark | None:
     """Return the database's incarnation and the program version that it needs, or None if it has no incarnation."""
     with closing(archive.open_database(path)) as database:
         tables = {name.lower(): sql for name, sql in database.execute(internal_tables.QUERY)}
@@ -82,7 +82,7 @@ def _mark(path: Path) -> _Mark | None:
     return None if row is None else (str(row[0]), int(needs))
 
 
-def _enter(controller: sqlite3.Connection, wanted: Mapping[str, _Mark]) -> tuple[str, ...]:
+def _add_rows(controller: sqlite3.Connection, marks: Mapping[str, _Mark]) -> tuple[str, ...]:
     # Leave WAL mode, so that SQLite writes the new rows into the database file itself and not into a -wal file.
     controller.execute("PRAGMA journal_mode = DELETE").fetchall()
     with controller:
@@ -90,26 +90,26 @@ def _enter(controller: sqlite3.Connection, wanted: Mapping[str, _Mark]) -> tuple
         columns = {str(row[1]) for row in controller.execute("PRAGMA table_info(namespace_list)")}
         if "needs" not in columns:
             asyncio.run(_apply_schema(controller))
-        listed = dict(controller.execute("SELECT namespace, incarnation FROM namespace_list").fetchall())
-        entered = tuple(name for name, (incarnation, _) in wanted.items() if listed.get(name) != incarnation)
-        for name in entered:
+        incarnations = dict(controller.execute("SELECT namespace, incarnation FROM namespace_list").fetchall())
+        added = tuple(name for name, (incarnation, _) in marks.items() if incarnations.get(name) != incarnation)
+        for name in added:
             controller.execute(
                 "INSERT INTO namespace_list (namespace, incarnation, needs) VALUES (?, ?, ?)"
                 " ON CONFLICT (namespace) DO UPDATE SET incarnation = excluded.incarnation,"
                 " needs = max(needs, excluded.needs)",
-                (name, *wanted[name]),
+                (name, *marks[name]),
             )
-    return entered
+    return added
 
 
 async def _apply_schema(controller: sqlite3.Connection) -> None:
     patches = schema.controller_patches()
-    tx = cast(Any, _Local(controller))
+    tx = cast(Any, _LocalTransaction(controller))
     await schema.apply(tx, patches, own_version=len(patches), lowest_version=len(patches))
 
 
-class _Local:
-    """Stands in for a `Transaction`, so that schema patches can run on a local SQLite file."""
+class _LocalTransaction:
+    """A minimal substitute for `Transaction`, so that schema patches can run on a local SQLite file."""
 
     def __init__(self, database: sqlite3.Connection) -> None:
         self._database = database

@@ -24,8 +24,8 @@ def refuse_database(file: Path) -> None:
 def keep_if_of_another_cluster(file: Path, new: Manifest) -> None:
     """Rename `file` if it is a backup of another cluster. Raises OSError.
 
-    A member that has lost its state directory founds an empty cluster. Its next scheduled backup must not destroy the
-    last good one. That backup is not refused either, because the new cluster may be intended.
+    A member that has lost its state directory bootstraps an empty cluster, and its next scheduled backup must not
+    overwrite the last good one. The new backup is still allowed, because the new cluster may be intentional.
     """
     if not file.is_file():
         return
@@ -36,5 +36,5 @@ def keep_if_of_another_cluster(file: Path, new: Manifest) -> None:
     if retention.is_same_cluster(earlier, new):
         return
     names = (file.with_name(f"{file.name}.{number}") for number in itertools.count(1))
-    kept = file.rename(next(name for name in names if not name.exists()))
-    log.warning("%s was a backup of another cluster, so it has been kept as %s", file, kept)
+    renamed_path = file.rename(next(name for name in names if not name.exists()))
+    log.warning("%s was a backup of another cluster, so it has been kept as %s", file, renamed_path)

@@ -1,7 +1,7 @@
-"""Loads one database of a backup into a new database of the running cluster, while the others are in use.
+"""Loads one database from a backup into a new database on the running cluster, while the others remain in use.
 
-Each step is a transaction that also counts itself in the database's `user_version`. So a step whose outcome is unknown,
-as after a change of leader, is simply sent again, and takes effect once.
+Each step is a transaction that also increments a counter in the database's `user_version`. A step whose outcome is
+unknown, for example after a leader change, can therefore be retried and still takes effect exactly once.
 """
 
 from __future__ import annotations
@@ -23,13 +23,13 @@ from dbaccessor.dqlite.protocol.connection import Connection
 from dbaccessor.sql.internal_tables import FENCE
 
 _STEP_SECONDS: Final = 60.0
-# This fails once the database is deleted, because that drops the second table.
-_COUNT: Final = f"SELECT user_version FROM pragma_user_version, {FENCE}"
-_REPEATED_AFTER: Final = (errors.NotReady, errors.NotLeader, errors.Indefinite)
+# This query fails once the database has been deleted, because deletion drops the fence table.
+_STEP_COUNT_QUERY: Final = f"SELECT user_version FROM pragma_user_version, {FENCE}"
+_RETRYABLE: Final = (errors.NotReady, errors.NotLeader, errors.Indefinite)
 
 
 class Source:
-    """A database of a backup, which a thread reads. `open_source` makes one."""
+    """A database in a backup, read on a dedicated thread. Use `open_source` to create one."""
 
     def __init__(self, dump: Dump, thread: ThreadPoolExecutor) -> None:
         self.manifest: Manifest = dump.manifest
@@ -50,7 +50,7 @@ class Source:
 
 @contextlib.asynccontextmanager
 async def open_source(file: Path, name: str) -> AsyncIterator[Source]:
-    """Check the database `name` in the backup `file`, and yield it. Raises Refused."""
+    """Verify the database `name` in the backup `file`, and yield it. Raises Refused."""
     thread = ThreadPoolExecutor(1)
     opening = thread.submit(Dump, file, name)
     try:
@@ -62,13 +62,13 @@ async def open_source(file: Path, name: str) -> AsyncIterator[Source]:
             raise errors.Refused(f"{file} cannot be unpacked: {error.strerror or error}") from error
         yield Source(dump, thread)
     finally:
-        # After a cancellation the thread may still work, and the event loop must not wait for it.
+        # After a cancellation the thread may still be busy, and the event loop must not wait for it.
         thread.submit(lambda: opening.result().close())
         thread.shutdown(wait=False)
 
 
 class _Target:
-    """The connection to the new database, on whichever member leads."""
+    """A connection to the new database that follows the leader."""
 
     def __init__(self, connector: Connector, name: str) -> None:
         self._connector = connector
@@ -81,15 +81,15 @@ class _Target:
             self._connection = None
 
     async def apply(self, step: Step, count: int | None) -> None:
-        """Commit the step that follows `count` others, unless it is committed. With None, the step may be repeated."""
+        """Commit `step`, which follows `count` earlier steps, exactly once. If `count` is None, it may be repeated."""
         deadline = asyncio.get_running_loop().time() + _STEP_SECONDS
-        await retry.Retries(deadline, after=_REPEATED_AFTER).run(self._attempt, step, count, deadline)
+        await retry.Retries(deadline, after=_RETRYABLE).run(self._attempt, step, count, deadline)
 
     async def _attempt(self, step: Step, count: int | None, deadline: float) -> None:
         try:
             connection = await self._connect(deadline)
             await connection.execute("BEGIN IMMEDIATE", deadline_seconds=retry.left(deadline))
-            committed = (await connection.query(_COUNT, deadline_seconds=retry.left(deadline))).scalar()
+            committed = (await connection.query(_STEP_COUNT_QUERY, deadline_seconds=retry.left(deadline))).scalar()
             if count is None:
                 await _send(connection, step, deadline)
             elif committed == count:
@@ -112,7 +112,8 @@ class _Target:
 
 async def _send(connection: Connection, step: Step, deadline: float) -> None:
     if step.rows:
-        # The client's checks are for a caller's SQL. On thousands of rows, they would hold up the event loop.
+        # Bypass the client's checks, which are meant for user SQL. On thousands of rows they would block the event
+        # loop.
         request = wire.Request(wire.RequestType.EXEC_SQL, (0, step.sql), step.values)
         await connection.ask(request, wire.Result, retry.left(deadline))
     else:

@@ -1,7 +1,7 @@
-"""Turns a raft log into SQLite files: takes the databases from its snapshot, and adds the transactions after it.
+"""Converts a raft log to SQLite files by extracting the snapshot's databases and replaying later transactions.
 
-The backup first commits a marker transaction, and `write_marked` stops there. So all databases are from the same
-moment. They contain everything that was committed before the marker transaction began.
+The backup first commits a marker transaction, and `write_marked` stops there. All databases are therefore consistent
+with each other, and contain everything that was committed before the marker transaction began.
 """
 
 from __future__ import annotations
@@ -28,10 +28,10 @@ _FRAMES: Final = 2
 _BARRIER: Final = 2  # A kind of entry that changes nothing.
 _IGNORED_TYPES: Final = (1, 3, 4)  # Commands of old versions, which libdqlite skips.
 _FORMAT: Final = 1  # The first byte of a command, and the first word of a snapshot.
-_IS_COMMIT_OFFSET: Final = 12  # Behind the database's name.
+_IS_COMMIT_OFFSET: Final = 12  # Relative to the end of the database name.
 # The page count and page size in a transaction's entry. They follow the database's name and two words that we skip.
 _PAGES: Final = struct.Struct("<IH2x")
-# The bytes in a database's first page that contain its number of pages, and its application id.
+# The offsets of the page count and the application id in a database's first page.
 _PAGE_COUNT: Final = slice(28, 32)
 _APPLICATION_ID: Final = slice(68, 72)
 _PART_BYTES: Final = 1 << 20
@@ -49,7 +49,7 @@ class Content:
 
 
 class MarkMissing(errors.NotReady):
-    """The copied log lacks the mark, for example because a snapshot has come after it. A new mark helps."""
+    """The copied log lacks the marker, for example because a later snapshot replaced it. Retry with a new marker."""
 
 
 def write_marked(directory: Path, into: Path, mark: int) -> Content:
@@ -61,21 +61,21 @@ def write_marked(directory: Path, into: Path, mark: int) -> Content:
     listing = Listing.of(directory)
     _, snapshot_index, _, snapshot = listing.snapshot
     databases = write_snapshot(directory / snapshot, into) if snapshot else {}
-    with contextlib.ExitStack() as held:
-        opened = {name: held.enter_context(path.open("r+b")) for name, path in databases.items()}
+    with contextlib.ExitStack() as stack:
+        open_files = {name: stack.enter_context(path.open("r+b")) for name, path in databases.items()}
         for index, entry in _transactions(directory, listing):
             if index <= snapshot_index:
                 continue
             name, pages = decode(entry)
-            if name not in opened:
+            if name not in open_files:
                 databases[name] = into / f"{len(databases)}.sqlite"
-                opened[name] = held.enter_context(databases[name].open("w+b"))
+                open_files[name] = stack.enter_context(databases[name].open("w+b"))
             for number, page in pages:
-                opened[name].seek((number - 1) * len(page))
-                opened[name].write(page)
+                open_files[name].seek((number - 1) * len(page))
+                open_files[name].write(page)
                 if number == 1 and name == CONTROLLER and int.from_bytes(page[_APPLICATION_ID]) == mark:
-                    for file in opened.values():
-                        _cut(file, len(page))
+                    for file in open_files.values():
+                        _truncate(file, len(page))
                     return Content(databases, index)
     raise MarkMissing("the copied log is incomplete because too much was written during the copy: try again")
 
@@ -83,18 +83,18 @@ def write_marked(directory: Path, into: Path, mark: int) -> Content:
 def write_newest(
     directory: Path, into: Path, only: str | None = None, without: Collection[str] = ()
 ) -> dict[str, Path]:
-    """Write `only` one database into a folder, or all `without` some, as they are at the end of the log.
+    """Write the databases as of the end of the log to the directory `into`, and return their files by name.
 
-    Return their files by name. The last entries may not be committed, so this is no backup. Raises OSError and
-    ValueError.
+    `only` selects a single database, and `without` excludes some. The last entries may be uncommitted, so the result is
+    not a valid backup. Raises OSError and ValueError.
     """
     listing = Listing.of(directory)
     _, snapshot_index, _, snapshot = listing.snapshot
     databases = write_snapshot(directory / snapshot, into, only, without) if snapshot else {}
-    # Entries that the snapshot has already do no harm, because all later ones are written over them.
+    # Replaying entries that are already in the snapshot is harmless, because all later ones are replayed too.
     segments = [segment for _, last, segment in listing.closed if last > snapshot_index]
     for segment in (*segments, *(segment for _, segment in listing.opened)):
-        for entry in _whole_transactions(directory / segment):
+        for entry in _intact_transactions(directory / segment):
             name, pages = decode(memoryview(entry))
             if only in (None, name) and name not in without:
                 path = databases.setdefault(name, into / f"new-{len(databases)}.sqlite")
@@ -105,7 +105,7 @@ def write_newest(
     return databases
 
 
-def _whole_transactions(segment: Path) -> Iterator[bytes]:
+def _intact_transactions(segment: Path) -> Iterator[bytes]:
     """Yield the transactions of a segment, up to a batch that is torn or damaged."""
     with segment.open("rb", buffering=0) as file:
         fd = file.fileno()
@@ -116,7 +116,7 @@ def _whole_transactions(segment: Path) -> Iterator[bytes]:
 
 
 def write_snapshot(path: Path, into: Path, only: str | None = None, without: Collection[str] = ()) -> dict[str, Path]:
-    """Write the snapshot's databases into a folder, and return their files by name. Raises OSError and ValueError."""
+    """Write the snapshot's databases to a directory and return their files by name. Raises OSError and ValueError."""
     state = _Reader(snapshot_file.decompressed(path))
     databases = {}
     version, count = state.words(2)
@@ -151,9 +151,9 @@ class _Reader:
             if (part := next(self._parts, None)) is None:
                 raise ValueError("a snapshot is truncated")
             self._rest += part
-        taken = self._rest[:size]
+        data = self._rest[:size]
         self._rest = self._rest[size:]
-        return taken
+        return data
 
     def words(self, count: int) -> tuple[int, ...]:
         return struct.unpack(f"<{count}Q", self.take(count * WORD.size))
@@ -167,7 +167,7 @@ class _Reader:
     def copy(self, size: int, path: Path) -> None:
         with path.open("wb") as file:
             while size:
-                # Take what has arrived, because `take` copies the bytes if it must join or split parts.
+                # Take only what is buffered, because `take` copies the bytes if it has to join or split parts.
                 size -= file.write(self.take(min(size, len(self._rest) or _PART_BYTES)))
 
 
@@ -187,7 +187,7 @@ def is_transaction(kind: int, entry: bytes | memoryview) -> bool:
 
 
 def is_understood(kind: int, entry: bytes | memoryview, page_bytes: int) -> bool:
-    """Return whether this entry has a known form. A later libdqlite may write others. Raises ValueError."""
+    """Return whether the entry's format is recognized. A later libdqlite may write others. Raises ValueError."""
     if kind != _COMMAND:
         return kind == _BARRIER or (kind == file_format.CHANGE and entry[:1] == file_format.MEMBERS_VERSION)
     if len(entry) < WORD.size or entry[0] != _FORMAT:
@@ -198,8 +198,8 @@ def is_understood(kind: int, entry: bytes | memoryview, page_bytes: int) -> bool
     _, offset = values.text_at(head, WORD.size)
     end = values.within(head, offset + 2 * WORD.size + _PAGES.size)
     count, size = _PAGES.unpack_from(head, end - _PAGES.size)
-    is_whole = head[offset + _IS_COMMIT_OFFSET] == 1 and len(entry) == end + count * (WORD.size + size)
-    return bool(is_whole and size == page_bytes)
+    is_complete = head[offset + _IS_COMMIT_OFFSET] == 1 and len(entry) == end + count * (WORD.size + size)
+    return bool(is_complete and size == page_bytes)
 
 
 def decode(entry: _Bytes) -> tuple[str, list[tuple[int, _Bytes]]]:
@@ -212,8 +212,8 @@ def decode(entry: _Bytes) -> tuple[str, list[tuple[int, _Bytes]]]:
     return name, [(number, entry[begin + i * size : begin + (i + 1) * size]) for i, number in enumerate(numbers)]
 
 
-def _cut(file: IO[bytes], page_size: int) -> None:
-    """Cut off the pages that transactions have freed. The first page says how many pages the database still has."""
+def _truncate(file: IO[bytes], page_size: int) -> None:
+    """Truncate the file to the page count in its header, dropping the pages that transactions have freed."""
     file.seek(0)
     if count := int.from_bytes(file.read(_PAGE_COUNT.stop)[_PAGE_COUNT]):
         file.truncate(count * page_size)

@@ -1,6 +1,6 @@
-"""Streams in place of a backup's file: `-`, /dev/stdout, /dev/fd/N, a FIFO or a device.
+"""Supports streams in place of a backup file: `-`, /dev/stdout, /dev/fd/N, a FIFO or a device.
 
-The content always passes through a temporary file. So only a checked backup is sent, and a restore begins only when
+The data always passes through a temporary file, so that only a verified backup is sent, and a restore only begins once
 the whole backup has arrived.
 """
 
@@ -44,14 +44,14 @@ def writing(path: Path) -> Iterator[Path]:
         yield path
         return
     name = output_name(path)
-    # The stream is opened first, so that the reader of a FIFO sees its end also after a failure.
-    with _opened(path, name, os.O_WRONLY) as stream, archive.scratch_folder() as folder:
+    # Open the stream first, so that a FIFO's reader sees EOF even after a failure.
+    with _open_stream(path, name, os.O_WRONLY) as stream, archive.scratch_folder() as folder:
         file = Path(folder) / "output"
         yield file
         size = file.stat().st_size
         try:
-            with file.open("rb") as source, progress.on_terminal("sending") as shown:
-                _copy(source.fileno(), stream, lambda done: shown.set("sending", done, size))
+            with file.open("rb") as source, progress.on_terminal("sending") as indicator:
+                _copy(source.fileno(), stream, lambda copied_bytes: indicator.set("sending", copied_bytes, size))
                 if stat.S_ISREG(os.fstat(stream).st_mode):
                     os.fsync(stream)
         except OSError as error:
@@ -66,26 +66,26 @@ def reading(path: Path) -> Iterator[Path]:
         yield path
         return
     name = input_name(path)
-    with _opened(path, name, os.O_RDONLY) as stream, archive.scratch_folder() as folder:
+    with _open_stream(path, name, os.O_RDONLY) as stream, archive.scratch_folder() as folder:
         file = Path(folder) / "input"
-        # The sender may first ask for a password on the terminal, and the progress would erase its prompt.
+        # The sender may first prompt for a password on the terminal, and the progress line would erase the prompt.
         select.select([stream], [], [])
         try:
-            with file.open("wb") as target, progress.on_terminal("receiving") as shown:
-                _copy(stream, target.fileno(), lambda done: shown.set("receiving", done))
+            with file.open("wb") as target, progress.on_terminal("receiving") as indicator:
+                _copy(stream, target.fileno(), lambda copied_bytes: indicator.set("receiving", copied_bytes))
                 archive.unpack(file, None)
         except OSError as error:
-            place = Path(folder).parent
-            raise OSError(f"{name} cannot be copied to {place} (TMPDIR): {error.strerror or error}") from error
+            temp_dir = Path(folder).parent
+            raise OSError(f"{name} cannot be copied to {temp_dir} (TMPDIR): {error.strerror or error}") from error
         except BadArchive as error:
             raise BadArchive(str(error).replace(str(file), name)) from error
         yield file
 
 
 @contextlib.contextmanager
-def _opened(path: Path, name: str, mode: int) -> Iterator[int]:
-    standard = 0 if mode == os.O_RDONLY else 1
-    inherited = standard if path == _DASH else _descriptor_of(path)
+def _open_stream(path: Path, name: str, mode: int) -> Iterator[int]:
+    standard_fd = 0 if mode == os.O_RDONLY else 1
+    inherited = standard_fd if path == _DASH else _descriptor_of(path)
     try:
         # Opening /dev/stdout by its name would fail for a socket, and for another user's pipe under sudo.
         stream = os.open(path, mode | os.O_NOCTTY) if inherited is None else os.dup(inherited)
@@ -102,7 +102,7 @@ def _opened(path: Path, name: str, mode: int) -> Iterator[int]:
 
 
 def _descriptor_of(path: Path) -> int | None:
-    """Return this process's descriptor to which `path` leads, such as 1 for /dev/stdout. It may be a regular file's."""
+    """Return the file descriptor that `path` resolves to, such as 1 for /dev/stdout. It may refer to a regular file."""
     descriptors = os.path.realpath("/proc/self/fd")
     for _ in range(_MAX_LINKS):
         if path.name.isdecimal() and os.path.realpath(path.parent) == descriptors:
@@ -114,14 +114,14 @@ def _descriptor_of(path: Path) -> int | None:
 
 
 def _copy(source: int, target: int, on_copied: Callable[[int], None]) -> None:
-    """Copy all bytes. Each side is awaited, because an inherited descriptor may be non-blocking."""
-    done = 0
+    """Copy all bytes, waiting until each side is ready, because an inherited descriptor may be non-blocking."""
+    copied_bytes = 0
     while True:
         select.select([source], [], [])
         if not (chunk := memoryview(os.read(source, _CHUNK_BYTES))):
             return
-        done += len(chunk)
+        copied_bytes += len(chunk)
         while chunk:
             select.select([], [target], [])
             chunk = chunk[os.write(target, chunk) :]
-        on_copied(done)
+        on_copied(copied_bytes)

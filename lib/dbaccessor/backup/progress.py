@@ -1,4 +1,4 @@
-"""The progress of a backup or a restore, as one line on a terminal. A log or a pipe gets none."""
+"""Shows the progress of a backup or restore as one line on a terminal. Nothing is written to logs or pipes."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ _ERASE_LINE: Final = "\r\x1b[K"
 
 
 class Progress:
-    """The step that a command is in. Any thread may set it."""
+    """A command's current step. Any thread may set it."""
 
     def __init__(self) -> None:
         self.text = ""
@@ -39,12 +39,12 @@ def on_terminal(first_step: str) -> Iterator[Progress]:
     if not sys.stderr.isatty() or os.environ.get("TERM") == "dumb":
         yield progress
         return
-    began = time.monotonic()
-    ended = threading.Event()
+    start_time = time.monotonic()
+    finished = threading.Event()
 
     def redraw() -> None:
-        while not ended.wait(_REDRAW_SECONDS):
-            _draw(f"{progress.text} ({time.monotonic() - began:.0f} s)")
+        while not finished.wait(_REDRAW_SECONDS):
+            _draw(f"{progress.text} ({time.monotonic() - start_time:.0f} s)")
 
     _draw(first_step)
     thread = threading.Thread(target=redraw, name="progress", daemon=True)
@@ -52,7 +52,7 @@ def on_terminal(first_step: str) -> Iterator[Progress]:
     try:
         yield progress
     finally:
-        ended.set()
+        finished.set()
         thread.join()
         _draw("")
 

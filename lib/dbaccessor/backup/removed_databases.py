@@ -1,4 +1,4 @@
-"""Finds out which databases a restore removes from the cluster, and says so in words."""
+"""Determines which databases a restore removes from the cluster, and builds the warning about them."""
 
 from __future__ import annotations
 
@@ -18,44 +18,44 @@ from dbaccessor.support.sanitize import plain
 
 @dataclass(frozen=True)
 class Removal:
-    """The cluster's databases that a backup lacks, None if the cluster's are not known. `warning` may be None too."""
+    """The databases that a restore removes (None if the cluster's databases are unknown), and the warning, if any."""
 
     names: tuple[str, ...] | None
     warning: str | None
 
     def with_effects(self, effects: Collection[str]) -> Removal:
-        """Return this removal with further sentences in its warning."""
-        return Removal(self.names, _joined(self.warning, *effects) or None)
+        """Return a copy with `effects` appended to the warning."""
+        return Removal(self.names, _join(self.warning, *effects) or None)
 
 
 def compare(manifest: Manifest, present: Collection[str] | None, *, may_be_stale: bool = False) -> Removal:
-    """Return what restoring this backup removes from a cluster with the databases `present`, None if unknown.
+    """Return what restoring this backup removes from a cluster that has the databases `present` (None if unknown).
 
     `may_be_stale` says that other members may have created databases which `present` lacks.
     """
     saved = [entry.name for entry in manifest.databases]
-    kept = f"all databases are removed except {_listing(saved)}"
+    summary = f"all databases are removed except {_listing(saved)}"
     if present is None:
-        return Removal(None, _joined(f"the cluster's databases cannot be listed here: {kept}", left_out(manifest)))
+        return Removal(None, _join(f"the cluster's databases cannot be listed here: {summary}", left_out(manifest)))
     names = tuple(sorted(set(present) - set(saved)))
     if names:
         warning: str | None = f"these databases are removed because the file does not contain them: {_listing(names)}"
     else:
         warning = left_out(manifest)
     if may_be_stale:
-        warning = _joined(warning, f"other members may have databases that are unknown to this one: {kept}")
+        warning = _join(warning, f"other members may have databases that are unknown to this one: {summary}")
     return Removal(names, warning)
 
 
 def left_out(manifest: Manifest) -> str | None:
-    """Return a sentence with the databases that a backup of chosen databases lacks, or None."""
+    """Return a sentence that lists the databases excluded from a partial backup, or None for a full backup."""
     if not manifest.left_out:
         return None
     return f"these databases are excluded from the backup and are not kept by a restore: {_listing(manifest.left_out)}"
 
 
 def listed_in(data_dir: Path) -> tuple[str, ...] | None:
-    """Return the databases that a node's files list, or None if they cannot tell. The files are only read."""
+    """Return the databases listed in a node's files, or None if the list cannot be read. The files are not modified."""
     with (
         contextlib.suppress(OSError, ValueError, sqlite3.Error, errors.DbAccessorError),
         archive.scratch_folder() as folder,
@@ -67,14 +67,14 @@ def listed_in(data_dir: Path) -> tuple[str, ...] | None:
     return None
 
 
-def _joined(*sentences: str | None) -> str:
+def _join(*sentences: str | None) -> str:
     return "; ".join(sentence for sentence in sentences if sentence)
 
 
 def unlisted_in(data_dir: Path, listed: Collection[str]) -> tuple[str, ...]:
-    """Return the other databases with tables in a node's files, such as those of `hactl sql --unlisted`.
+    """Return the databases in a node's files that have tables but are not listed, as with `hactl sql --unlisted`.
 
-    A deleted database stays in the files, but without tables. Files that cannot be read give no names.
+    A deleted database remains in the files, but has no tables. If the files cannot be read, the result is empty.
     """
     with (
         contextlib.suppress(OSError, ValueError, sqlite3.Error, errors.DbAccessorError),

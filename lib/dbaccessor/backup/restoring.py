@@ -1,4 +1,4 @@
-"""Restores a backup for `hactl restore`: its databases become the first snapshot of a cluster with one member."""
+"""Restores a backup for `hactl restore`: its databases become the first snapshot of a single-member cluster."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ from dbaccessor.state.identity import Identity, Known
 
 @dataclass(frozen=True)
 class Restored:
-    """The controller's new identity, and the number of rows that the archive has in each table of each database."""
+    """The result of a restore: the controller's new identity, and the archive's row counts by database and table."""
 
     identity: Identity
     rows: dict[str, dict[str, int]]
@@ -53,17 +53,17 @@ def restore(
 ) -> Restored:
     """Restore `file` into the state directory `into`, which the caller has locked.
 
-    If `into` has no controller.conf, the data goes to the controller `member`, by default to the one that made `file`.
-    With `keep_name`, a new cluster may have the name of the backup's, and differ from it only by its id. Pass the
-    `inquiry` of an earlier `prepare`, so that a silent member is waited for only once. `progress` gets warnings, and
-    `shown` the current step. For `present`, see `removal`. `adjust` may change the unpacked databases.
+    If `into` has no controller.conf, the data is assigned to the controller `member`, by default the one that made
+    `file`. With `keep_name`, a new cluster may have the same name as the backup's cluster, and differ only in its id.
+    Pass the `inquiry` from an earlier `prepare` to avoid waiting twice for an unresponsive member. `progress` receives
+    warnings, and `shown` the current step. For `present`, see `removal`. `adjust` may modify the unpacked databases.
 
-    Raises BadArchive, CannotRecover or OSError. After an error, nothing has changed. The only exception is a
-    CannotRecover whose text says that the restore stopped half way.
+    Raises BadArchive, CannotRecover or OSError. After an error nothing has changed, unless it is a CannotRecover whose
+    message says that the restore stopped partway.
     """
     shown = shown or Progress()
     # `build` checks the whole archive, before the old data is touched.
-    manifest, where = prepare(
+    manifest, target = prepare(
         file,
         into,
         put_aside=put_aside,
@@ -74,13 +74,13 @@ def restore(
         skims=True,
         inquiry=inquiry,
     )
-    removed = removal(manifest, where, present)
+    removed = removal(manifest, target, present)
     rows: dict[str, dict[str, int]] = {}
     warnings: list[str] = []
 
     def build(staging: Path, identity: Identity) -> tuple[Known, ...]:
         shown.set("checking the backup")
-        content = checking.unpack(file, where.store.make_unpacked())
+        content = checking.unpack(file, target.store.make_unpacked())
         adjust(content)
         rows.update(content.rows)
         for name in content.entered:
@@ -94,49 +94,52 @@ def restore(
                 progress(warning)
         shown.set("writing the data")
         new_log.write(staging, identity.dqlite_id, identity.name, compacted)
-        _try(staging, identity)
-        return () if new_cluster else _left_behind(content.members, manifest, where, force)
+        _test_start(staging, identity)
+        return () if new_cluster else _members_to_supersede(content.members, manifest, target, force)
 
     number = manifest.epoch.number + 1
     digest = hashlib.sha256(msgspec.json.encode(manifest)).hexdigest()
-    restored = force_new_cluster.begin_anew(
-        where, "restore", number, build, f"{file} cannot be restored", backup=digest
+    new_identity = force_new_cluster.begin_anew(
+        target, "restore", number, build, f"{file} cannot be restored", backup=digest
     )
-    return Restored(restored, rows, tuple(warnings), removed)
+    return Restored(new_identity, rows, tuple(warnings), removed)
 
 
 def removal(manifest: Manifest, where: Target, present: Collection[str] | None) -> Removal:
-    """Return which databases the restore removes. `present` are the cluster's, if the caller has asked its leader.
+    """Return the databases that the restore removes. `present` lists the cluster's, if the caller has asked the leader.
 
-    Otherwise they are read from the target's files. Without files, other members may still have the cluster's data.
+    Otherwise the list is read from the target's files. If it has none, other members may still have the cluster's data.
     """
     may_be_stale = False
     if present is None and where.store.has_files():
         present = removed_databases.listed_in(where.store.data_dir)
         may_be_stale = any(member.controller_id != where.controller_id for member in where.store.members().known)
     elif present is None and not where.cluster_id:
-        present = ()  # A new cluster begins.
+        present = ()  # This is a new cluster.
     if present is not None and where.store.has_files():
         present = {*present, *removed_databases.unlisted_in(where.store.data_dir, present)}
     if present is not None and not manifest.epoch.number:
-        # An import never has this database, and a cluster without the charm keeps nothing of a user's in it.
+        # An import never contains this database, and without the charm it holds no user data.
         present = set(present) - {CONTROLLER}
     return removed_databases.compare(manifest, present, may_be_stale=may_be_stale)
 
 
-def _left_behind(members: Iterable[Known], manifest: Manifest, where: Target, force: bool) -> tuple[Known, ...]:
-    """Return the backup's members that the restored node seeks out. They then give up their data.
+def _members_to_supersede(
+    members: Iterable[Known], manifest: Manifest, target: Target, force: bool
+) -> tuple[Known, ...]:
+    """Return the backup's members that the restored node will contact, making them put their data aside.
 
-    A spare machine must not do that to members that were merely out of reach when `prepare` asked them. So without
-    `force`, these are only the members that the directory has known. An earlier restore gave it their id, too.
+    A restore on a spare machine must not do that to members that were merely unreachable during `prepare`. Without
+    `force`, only members already recorded in the directory are therefore included. A matching cluster id is not enough,
+    because an earlier restore would also have given the directory that id.
     """
-    is_tentative = force_new_cluster.has_rule(where.store.state_dir, Rule.TENTATIVE_RESTORE)
-    all_of_them = not is_tentative or (force and where.cluster_id == manifest.epoch.cluster_id)
-    names = {member.name for member in where.store.members().known}
-    return tuple(m for m in members if m.controller_id != where.controller_id and (all_of_them or m.name in names))
+    is_tentative = force_new_cluster.has_rule(target.store.state_dir, Rule.TENTATIVE_RESTORE)
+    include_all = not is_tentative or (force and target.cluster_id == manifest.epoch.cluster_id)
+    names = {member.name for member in target.store.members().known}
+    return tuple(m for m in members if m.controller_id != target.controller_id and (include_all or m.name in names))
 
 
-def _try(directory: Path, identity: Identity) -> None:
+def _test_start(directory: Path, identity: Identity) -> None:
     """Start a node on this data and stop it. Raises DbAccessorError if the library does not accept the data."""
     address = local_node.bind_address(identity.dqlite_id)
     trial = node.Node(identity.dqlite_id, identity.name, directory, bind_address=address, connect=_refuse)
@@ -160,7 +163,7 @@ def prepare(
     skims: bool = False,
     inquiry: Inquiry | None = None,
 ) -> tuple[Manifest, Target]:
-    """Check whether `restore` can work, and return what it restores, and where.
+    """Check that `restore` can succeed, and return the backup's manifest and the target.
 
     Changes nothing, so it is safe while controllerd runs. Raises BadArchive, CannotRecover or OSError if `restore`
     would refuse. For `skims`, see `archive.unpack`.
@@ -168,20 +171,20 @@ def prepare(
     manifest, members = read(file, with_members=not (new_cluster or force), skims=skims)
     if not any(entry.size for entry in manifest.databases):
         raise CannotRecover(f"{file} contains no data, so restoring it would empty the cluster: choose another backup")
-    saved = _identity_of(manifest, member)
-    where = _new_cluster(into, saved, keep_name) if new_cluster else _same_cluster(into, saved, force)
+    source = _identity_of(manifest, member)
+    target = _target_new_cluster(into, source, keep_name) if new_cluster else _target_same_cluster(into, source, force)
     if member and force_new_cluster.configuration_of(into) is None:
-        where = dataclasses.replace(where, controller_id=member)  # An earlier restore may have had the wrong member.
-    if where.store.has_files() and not put_aside:
+        target = dataclasses.replace(target, controller_id=member)  # An earlier restore may have had the wrong member.
+    if target.store.has_files() and not put_aside:
         raise CannotRecover(f"{into} already contains data: to move that data to {into / 'aside'}, add --put-aside")
     inquiry = inquiry or Inquiry()
-    where = force_new_cluster.ask_other_controllers(where, inquiry, force=force)
-    if objection := source_check.objection(manifest, members, where, inquiry):
+    target = force_new_cluster.ask_other_controllers(target, inquiry, force=force)
+    if objection := source_check.objection(manifest, members, target, inquiry):
         raise CannotRecover(
             f"{objection}: to make a separate copy, add --new-cluster; to replace the members' data, stop them all"
             " first or add --force"
         )
-    return manifest, where
+    return manifest, target
 
 
 def read(file: Path, *, with_members: bool, skims: bool) -> tuple[Manifest, tuple[Known, ...]]:
@@ -198,40 +201,40 @@ def _identity_of(manifest: Manifest, member: str | None = None) -> Identity:
     return Identity(cluster_uuid=manifest.cluster_uuid, controller_id=controller_id, dqlite_id=0, epoch=manifest.epoch)
 
 
-def _same_cluster(into: Path, saved: Identity, force: bool) -> Target:
+def _target_same_cluster(into: Path, source: Identity, force: bool) -> Target:
     """Return a target that continues the directory's cluster, or the backup's if the directory has none."""
     try:
-        where = force_new_cluster.target(into, saved)
+        target = force_new_cluster.target(into, source)
     except CannotRecover as error:
         raise CannotRecover(f"{error}; or add --new-cluster to create a separate cluster from this backup") from error
-    here = where.store.identity()
-    if here is None or here.cluster_uuid != where.cluster_uuid:
-        return where
-    is_import = not saved.epoch.number
+    stored = target.store.identity()
+    if stored is None or stored.cluster_uuid != target.cluster_uuid:
+        return target
+    is_import = not source.epoch.number
     is_name_enough = force or is_import or force_new_cluster.has_rule(into, Rule.NAME_IDENTIFIES_CLUSTER)
-    if not (is_name_enough or comparison.may_be_one_cluster(here, saved)):
+    if not (is_name_enough or comparison.may_be_one_cluster(stored, source)):
         raise CannotRecover(
-            f"the backup has cluster id {saved.epoch.cluster_id}, but {into} has {here.epoch.cluster_id}: check that"
+            f"the backup has cluster id {source.epoch.cluster_id}, but {into} has {stored.epoch.cluster_id}: check that"
             " it is the right backup, then add --new-cluster or --force"
         )
-    return dataclasses.replace(where, cluster_id=here.epoch.cluster_id)
+    return dataclasses.replace(target, cluster_id=stored.epoch.cluster_id)
 
 
-def _new_cluster(into: Path, saved: Identity, keep_name: bool) -> Target:
-    """Return a target that continues the directory's cluster, which must not be the backup's, or that begins one."""
+def _target_new_cluster(into: Path, source: Identity, keep_name: bool) -> Target:
+    """Return a target that continues the directory's cluster (which must not be the backup's), or starts a new one."""
     configuration = force_new_cluster.configuration_of(into)
-    named = configuration.cluster_uuid if configuration is not None else ""
-    # Only by its name do the charm and a cloud's instances know their cluster.
+    configured_uuid = configuration.cluster_uuid if configuration is not None else ""
+    # The charm and cloud instances identify their cluster by its name alone.
     keep_name = keep_name and not force_new_cluster.has_rule(into, Rule.NAME_IDENTIFIES_CLUSTER)
-    if named == saved.cluster_uuid and not keep_name:
+    if configured_uuid == source.cluster_uuid and not keep_name:
         raise CannotRecover(f"the configuration in {into} is for the backup's own cluster: omit --new-cluster")
-    wanted = named or (saved.cluster_uuid if keep_name else str(uuid.uuid4()))
-    where = force_new_cluster.target(into, saved, cluster_uuid=wanted)
-    here = where.store.identity()
-    if here is None or here.cluster_uuid != wanted:
-        return dataclasses.replace(where, cluster_id="")
-    if comparison.may_be_one_cluster(here, saved):
+    target_uuid = configured_uuid or (source.cluster_uuid if keep_name else str(uuid.uuid4()))
+    target = force_new_cluster.target(into, source, cluster_uuid=target_uuid)
+    stored = target.store.identity()
+    if stored is None or stored.cluster_uuid != target_uuid:
+        return dataclasses.replace(target, cluster_id="")
+    if comparison.may_be_one_cluster(stored, source):
         raise CannotRecover(
             f"{into} may belong to the backup's own cluster: omit --new-cluster, or use a new directory"
         )
-    return dataclasses.replace(where, cluster_id=here.epoch.cluster_id)
+    return dataclasses.replace(target, cluster_id=stored.epoch.cluster_id)

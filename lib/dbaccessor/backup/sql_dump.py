@@ -1,7 +1,7 @@
-"""The SQL that builds a backup's database again in a new database of a running cluster, in small transactions.
+"""Generates the SQL that recreates a database from a backup on a running cluster, in small transactions.
 
-Rowids, the counters of AUTOINCREMENT and the indexes of virtual tables stay as they are. Triggers come last, so that
-none of them fires. The caller switches foreign keys off.
+Rowids, AUTOINCREMENT counters and the indexes of virtual tables are preserved. Triggers are created last, so that none
+of them fires. The caller must disable foreign keys.
 """
 
 from __future__ import annotations
@@ -21,12 +21,13 @@ from dbaccessor.sql.parameters import MAX_PARAMETERS
 from dbaccessor.sql.tokens import quoted
 from dbaccessor.sql.values import Value
 
-# A row may change a page of each index. These limits keep a transaction short, so that other databases hardly wait.
+# Each row may change one page per index. These limits keep transactions short, so that other databases barely wait.
 _MAX_ENTRIES: Final = 4000
 _MAX_BYTES: Final = 1 << 20
-# An index up to this size is built after the rows, which is faster. A larger one would be too large a transaction.
+# Indexes up to this size are built after loading the rows, which is faster. A larger one would make the transaction too
+# large.
 _MAX_LATE_INDEX_BYTES: Final = 16 << 20
-# The new database has an incarnation and commits of its own.
+# The new database has its own incarnation and its own commit marks.
 _NOT_COPIED: Final = (internal_tables.FENCE, internal_tables.MARKS)
 
 
@@ -50,14 +51,14 @@ class _Entry:
 
 
 class _RawText(bytes):
-    """A text that the protocol cannot carry, because it has a NUL or is not UTF-8."""
+    """A text value that the protocol cannot carry, because it contains a NUL or is not valid UTF-8."""
 
 
 class Dump:
-    """One database of a backup, checked. Use it on one thread, and close it. Raises BadArchive and OSError."""
+    """One verified database from a backup. Use it from a single thread, and close it. Raises BadArchive and OSError."""
 
     def __init__(self, file: Path, name: str) -> None:
-        # The open file outlasts its folder, so that a process that is killed later leaves nothing behind.
+        # Delete the directory while the file is open, so that nothing is left behind if the process is killed later.
         with archive.scratch_folder() as folder:
             manifest, files = archive.unpack(file, Path(folder), only=name, skims=True)
             if name not in files:
@@ -77,7 +78,7 @@ class Dump:
         self._source.close()
 
     def steps(self) -> Iterator[Step]:
-        """Yield everything but `user_version`. Raises Refused if Python's SQLite cannot read the database."""
+        """Yield the steps that copy everything but `user_version`. Raises Refused if Python's SQLite cannot read it."""
         try:
             yield from self._steps()
         except sqlite3.Error as error:
@@ -86,77 +87,77 @@ class Dump:
     def _steps(self) -> Iterator[Step]:
         tables = [entry for entry in self._entries if entry.kind == "table" and _is_copied(entry)]
         virtual = [table for table in tables if table.sql.startswith("CREATE VIRTUAL")]
-        # A virtual table creates the tables that hold its data, with its own name as their prefix.
+        # A virtual table creates its own shadow tables, whose names are prefixed with its name.
         prefixes = tuple(f"{table.name}_" for table in virtual)
-        stored = [table for table in tables if table not in virtual]
-        for table in stored:
+        ordinary = [table for table in tables if table not in virtual]
+        for table in ordinary:
             if not table.name.startswith(prefixes):
-                yield from self._table(table)
+                yield from self._table_steps(table)
         # A full-text index may take its columns from a view.
         yield from (Step(entry.sql) for entry in self._entries if entry.kind == "view")
         yield from (Step(table.sql) for table in virtual)
-        for table in stored:
+        for table in ordinary:
             if table.name.startswith(prefixes):
-                yield from self._table(table)
+                yield from self._table_steps(table)
         yield from (Step(entry.sql) for entry in self._entries if entry.kind == "trigger")
-        yield from self._sqlite_tables()
+        yield from self._sqlite_table_steps()
         (application_id,) = self._source.execute("PRAGMA application_id").fetchone()
         yield Step(f"PRAGMA application_id = {application_id:d}")
 
-    def _table(self, table: _Entry) -> Iterator[Step]:
+    def _table_steps(self, table: _Entry) -> Iterator[Step]:
         indexes = [entry for entry in self._entries if entry.kind == "index" and entry.table == table.name]
-        early = [index for index in indexes if self._size(index) > _MAX_LATE_INDEX_BYTES]
+        early = [index for index in indexes if self._index_bytes(index) > _MAX_LATE_INDEX_BYTES]
         yield Step(table.sql.replace("CREATE TABLE", "CREATE TABLE IF NOT EXISTS", 1))
         yield Step(f"DELETE FROM {quoted(table.name)}")
         yield from (Step(index.sql) for index in early)
-        yield from self._rows(table.name)
+        yield from self._row_steps(table.name)
         yield from (Step(index.sql) for index in indexes if index not in early)
 
-    def _sqlite_tables(self) -> Iterator[Step]:
+    def _sqlite_table_steps(self) -> Iterator[Step]:
         names = {entry.name for entry in self._entries}
         if "sqlite_sequence" in names and self._source.execute("SELECT 1 FROM sqlite_sequence").fetchone():
             yield Step("DELETE FROM sqlite_sequence")
-            yield from self._rows("sqlite_sequence")
+            yield from self._row_steps("sqlite_sequence")
         if "sqlite_stat1" in names:
             yield Step("ANALYZE sqlite_schema")  # This only creates the table.
-            yield from self._rows("sqlite_stat1")
+            yield from self._row_steps("sqlite_stat1")
 
-    def _size(self, index: _Entry) -> int:
+    def _index_bytes(self, index: _Entry) -> int:
         if self._file_bytes > _MAX_LATE_INDEX_BYTES:
             with contextlib.suppress(sqlite3.OperationalError):  # Not every SQLite has dbstat.
                 query = "SELECT total(pgsize) FROM dbstat WHERE aggregate = TRUE AND name = ?"
                 return int(self._source.execute(query, (index.name,)).fetchone()[0])
         return self._file_bytes
 
-    def _rows(self, table: str) -> Iterator[Step]:
+    def _row_steps(self, table: str) -> Iterator[Step]:
         columns = self._columns(table)
         (indexes,) = self._source.execute("SELECT count(*) FROM pragma_index_list(?)", (table,)).fetchone()
         max_rows = max(1, min(_MAX_ENTRIES // (1 + indexes), MAX_PARAMETERS // len(columns)))
-        listed = ", ".join(columns)
-        head = f"INSERT INTO {quoted(table)} ({listed}) VALUES "
+        column_list = ", ".join(columns)
+        head = f"INSERT INTO {quoted(table)} ({column_list}) VALUES "
         rows: list[Sequence[Value]] = []
         size = 0
-        for row in self._source.execute(f"SELECT {listed} FROM {quoted(table)} NOT INDEXED"):
+        for row in self._source.execute(f"SELECT {column_list} FROM {quoted(table)} NOT INDEXED"):
             row_size = sum(len(value) for value in row if isinstance(value, str | bytes))
             if rows and (len(rows) == max_rows or size + row_size > _MAX_BYTES):
-                yield _insert(head, rows)
+                yield _build_insert(head, rows)
                 rows = []
                 size = 0
             rows.append(row)
             size += row_size
         if rows:
-            yield _insert(head, rows)
+            yield _build_insert(head, rows)
 
     def _columns(self, table: str) -> list[str]:
         """Return the columns to copy, as SQL: the rowid if the table has one, and all that are not generated."""
-        found = self._source.execute("SELECT name, hidden FROM pragma_table_xinfo(?)", (table,)).fetchall()
-        if not found:
+        table_info = self._source.execute("SELECT name, hidden FROM pragma_table_xinfo(?)", (table,)).fetchall()
+        if not table_info:
             raise errors.Refused(
                 f"the definition of {table} is too new for Python's SQLite {sqlite3.sqlite_version}: restore the whole"
                 " backup instead"
             )
-        columns = [quoted(name) for name, hidden in found if not hidden]
-        names = {name.lower() for name, _ in found}
+        columns = [quoted(name) for name, hidden in table_info if not hidden]
+        names = {name.lower() for name, _ in table_info}
         for rowid in ("rowid", "_rowid_", "oid"):
             if rowid not in names:
                 with contextlib.suppress(sqlite3.OperationalError):  # The table is WITHOUT ROWID.
@@ -176,7 +177,7 @@ def _decode(data: bytes) -> str | _RawText:
         return _RawText(data)
 
 
-def _insert(head: str, rows: Sequence[Sequence[Value]]) -> Step:
-    marks = (",".join("CAST(? AS TEXT)" if type(value) is _RawText else "?" for value in row) for row in rows)
+def _build_insert(head: str, rows: Sequence[Sequence[Value]]) -> Step:
+    placeholders = (",".join("CAST(? AS TEXT)" if type(value) is _RawText else "?" for value in row) for row in rows)
     values = tuple(bytes(value) if type(value) is _RawText else value for row in rows for value in row)
-    return Step(head + ",".join(f"({row})" for row in marks), values, len(rows))
+    return Step(head + ",".join(f"({row})" for row in placeholders), values, len(rows))

@@ -1,4 +1,4 @@
-"""Converts SQLite files: a plain one into a backup, and a backup's database into a node's or into a plain one."""
+"""Converts a plain SQLite file to a backup, and a backup's database to a node's database or a plain file."""
 
 from __future__ import annotations
 
@@ -52,25 +52,26 @@ def to_backup(source: Path, name: str, manifest: Manifest, folder: Path) -> Path
 
 
 def _copy(source: Path, copy: Path) -> None:
-    """Copy what `source` has committed, and leave it unchanged."""
+    """Copy the committed contents of `source` without modifying it."""
     try:
         # Not immutable, because the source's write-ahead log may have committed rows.
         with (
             closing(sqlite3.connect(f"{source.as_uri()}?mode=ro", uri=True)) as original,
             closing(sqlite3.connect(copy)) as database,
         ):
-            original.execute("BEGIN").execute("SELECT count(*) FROM sqlite_schema")  # backup() would wait for ever.
+            # Unlike this, backup() would wait forever for a lock.
+            original.execute("BEGIN").execute("SELECT count(*) FROM sqlite_schema")
             original.backup(database)
     except sqlite3.OperationalError as error:
         if error.sqlite_errorcode != sqlite3.SQLITE_READONLY_ROLLBACK:
             raise
-        # A writer has crashed. SQLite rolls the copy back when it opens it, with the copy of the hot journal.
+        # A writer has crashed. Copy the hot journal too, so that SQLite rolls the copy back when it is opened.
         for suffix in ("-journal", ""):
             shutil.copyfile(f"{source}{suffix}", f"{copy}{suffix}")
 
 
 def _vacuum_if_possible(name: str, path: Path) -> None:
-    """Do `_vacuum`. Only its own program can sort an index with a custom collation, so such a file stays as it is."""
+    """Vacuum the file, unless it has an index with a custom collation, which only the original program can sort."""
     try:
         _vacuum(name, path)
     except sqlite3.OperationalError as error:
@@ -91,19 +92,19 @@ def _refuse_empty(database: sqlite3.Connection) -> None:
 
 
 def _refuse_nul(database: sqlite3.Connection) -> None:
-    """Raise Refused if a stored text has a NUL. A virtual table stores its texts in ordinary tables."""
+    """Raise Refused if a stored text value contains a NUL. Virtual tables store their text in ordinary tables."""
     for (table,) in database.execute("SELECT name FROM sqlite_schema WHERE type = 'table' AND rootpage").fetchall():
         # Leave out virtual generated columns (2), whose functions may be missing here.
         columns = [c for (c,) in database.execute("SELECT name FROM pragma_table_xinfo(?) WHERE hidden != 2", (table,))]
-        if found := database.execute(nul_text.finder(table, columns)).fetchone():
+        if match := database.execute(nul_text.finder(table, columns)).fetchone():
             raise errors.Refused(
-                f"column {columns[found[0]]} of {table} contains text with a NUL character, which a node would"
+                f"column {columns[match[0]]} of {table} contains text with a NUL character, which a node would"
                 " truncate: CAST such values AS BLOB, or remove the NUL"
             )
 
 
 def _adapt(database: sqlite3.Connection) -> None:
-    """Make the schema one that our client could have created, and add the tables that every database has."""
+    """Rewrite the schema as our client would have created it, and add the internal tables that every database has."""
     for name, sql in database.execute(internal_tables.QUERY).fetchall():
         if name.lower() in internal_tables.RESERVED and not internal_tables.is_own(sql):
             raise internal_tables.taken(name)
@@ -112,13 +113,13 @@ def _adapt(database: sqlite3.Connection) -> None:
     database.execute(f"DELETE FROM {FENCE}")
     database.execute(f"INSERT INTO {FENCE} VALUES (?)", (secrets.token_hex(8),))
     database.execute("PRAGMA writable_schema = ON")
-    for row, sql in database.execute("SELECT rowid, sql FROM sqlite_schema WHERE sql IS NOT NULL").fetchall():
-        if (safe := statements.read(sql).sql) != sql:
-            database.execute("UPDATE sqlite_schema SET sql = ? WHERE rowid = ?", (safe, row))
+    for rowid, sql in database.execute("SELECT rowid, sql FROM sqlite_schema WHERE sql IS NOT NULL").fetchall():
+        if (rewritten := statements.read(sql).sql) != sql:
+            database.execute("UPDATE sqlite_schema SET sql = ? WHERE rowid = ?", (rewritten, rowid))
 
 
 def compact(name: str, path: Path) -> Path:
-    """Return an unpacked database as nodes need it, and if possible without free pages. Rowids stay."""
+    """Adapt an unpacked database for a node and, if possible, remove its free pages. Rowids are preserved."""
     with suppress(sqlite3.Error, UnicodeError, archive.BadArchive):  # For example, a collation is missing.
         if not _is_large_and_dense(path):
             _vacuum(name, path)
@@ -127,7 +128,7 @@ def compact(name: str, path: Path) -> Path:
 
 
 def _is_large_and_dense(path: Path) -> bool:
-    """Return whether a VACUUM would take long, and gain less than a tenth. Above the size limit, any gain counts."""
+    """Return whether a VACUUM would be slow and save less than 10%. Above the size limit, any saving is worthwhile."""
     if _LARGE_BYTES <= (size := path.stat().st_size) < size_limits.MAX_DATABASE_BYTES:
         # Not every SQLite has dbstat.
         with suppress(sqlite3.OperationalError), closing(archive.open_database(path)) as database:
@@ -137,11 +138,12 @@ def _is_large_and_dense(path: Path) -> bool:
 
 
 def _vacuum(name: str, path: Path) -> None:
-    """Replace the file by a checked copy without free pages, and with a node's page size. An error changes nothing."""
+    """Replace the file with a verified copy that has no free pages and a node's page size. On error it is unchanged."""
     copy = path.with_suffix(".compact")
     try:
-        # A read-only connection forgets each CHECK. VACUUM then takes the copy's table for another, and inserts its
-        # rows one by one. That gives them new rowids, and fails if the table has a generated column.
+        # Do not open it read-only, because such a connection discards CHECK constraints. VACUUM then treats the copy's
+        # table as a different one and inserts the rows one by one, which assigns new rowids and fails if the table has
+        # a generated column.
         with closing(sqlite3.connect(path, isolation_level=None)) as database:
             _declare_missing_functions(database)
             database.execute(f"PRAGMA page_size = {archive.PAGE_BYTES}")
@@ -154,7 +156,7 @@ def _vacuum(name: str, path: Path) -> None:
 
 
 def _declare_missing_functions(database: sqlite3.Connection) -> None:
-    """Declare the functions that only the database's service has, such as Django's. VACUUM never calls them."""
+    """Register stubs for application-defined functions in the schema, such as Django's. VACUUM never calls them."""
 
     def fail(*_: object) -> None:
         raise NotImplementedError
@@ -166,25 +168,25 @@ def _declare_missing_functions(database: sqlite3.Connection) -> None:
 
 
 def collation_warnings(name: str, path: Path) -> list[str]:
-    """Return a warning for each custom collation in an unpacked database. A node has only SQLite's own."""
-    users: dict[str, set[str]] = {}
-    # A warning must not stop a restore, whatever the schema says.
+    """Return a warning for each custom collation in an unpacked database. Nodes only have the built-in ones."""
+    tables_by_collation: dict[str, set[str]] = {}
+    # A failure to compute a warning must not stop a restore, whatever the schema contains.
     with suppress(sqlite3.Error, errors.Refused), closing(archive.open_database(path)) as database:
         query = "SELECT tbl_name, sql FROM sqlite_schema WHERE instr(lower(sql), 'collate')"
         for table, sql in database.execute(query):
             for before, token in itertools.pairwise(split(sql)):
                 if before.is_word("COLLATE") and token.text.upper() not in _COLLATIONS:
-                    users.setdefault(token.text.lower(), set()).add(table)
+                    tables_by_collation.setdefault(token.text.lower(), set()).add(table)
     return [
         f"{name}: members do not have the collation {collation}, so statements that sort, compare or write with it"
         f" will fail on {', '.join(sorted(tables))}: replace it with NOCASE or BINARY in the program that created the"
         " file, then import again"
-        for collation, tables in users.items()
+        for collation, tables in tables_by_collation.items()
     ]
 
 
 def make_plain(path: Path) -> None:
-    """Remove what only this package needs from an unpacked database. The record of schema patches stays, if used."""
+    """Remove our internal tables and triggers from an unpacked database. Any schema patch history is kept."""
     with closing(archive.connect(path)) as database:
         database.execute("PRAGMA journal_mode = DELETE")
         tables = {name.lower(): internal_tables.is_own(sql) for name, sql in database.execute(internal_tables.QUERY)}
@@ -196,7 +198,7 @@ def make_plain(path: Path) -> None:
         for name, is_own in tables.items():
             if is_own and not (is_patched and name in ("schema_patch", "schema_needs")):
                 database.execute(f"DROP TABLE {name}")
-        with suppress(sqlite3.Error, errors.Refused):  # Closing rolls back, and the stored types mean the same.
+        with suppress(sqlite3.Error, errors.Refused):  # Closing rolls back, and the stored types are equivalent.
             _declare_original_types(database)
 
 
@@ -204,11 +206,11 @@ def _declare_original_types(database: sqlite3.Connection) -> None:
     """Change `DATETIME(0)` back to `DATETIME`. Commit only if SQLite then reads the same columns from the schema."""
 
     def columns(table: str) -> list[tuple[object, ...]]:
-        found = database.execute("SELECT type, * FROM pragma_table_xinfo(?)", (table,))
-        return [(column_types.as_declared(row[0]), *row[1:3], *row[4:]) for row in found]
+        rows = database.execute("SELECT type, * FROM pragma_table_xinfo(?)", (table,))
+        return [(column_types.as_declared(row[0]), *row[1:3], *row[4:]) for row in rows]
 
     query = "SELECT rowid, name, sql FROM sqlite_schema WHERE type = 'table' AND rootpage AND instr(sql, '(0)')"
-    # A table that Python's SQLite cannot parse has no columns, and stays as it is.
+    # A table that Python's SQLite cannot parse has no columns, and is left unchanged.
     tables = [table for table in database.execute(query).fetchall() if columns(table[1])]
     before = [columns(name) for _, name, _ in tables]
     database.execute("BEGIN").execute("PRAGMA writable_schema = ON")

@@ -1,7 +1,7 @@
 """Makes the header of a SQLite file safe for a node, even if the file cannot be vacuumed.
 
-libdqlite assumes that a database never has more pages than its last commit says. Otherwise it writes beyond a buffer
-when it takes a snapshot. The fields are those of https://www.sqlite.org/file_format.html#the_database_header.
+libdqlite assumes that a database never has more pages than its last commit records. Otherwise it overflows a buffer
+when it takes a snapshot. For the fields, see https://www.sqlite.org/file_format.html#the_database_header.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ _WAL_MODE: Final = b"\2\2"
 
 
 def adapt(path: Path) -> None:
-    """Adapt a file that has passed `archive.check_database`, and cut off what follows its last page."""
+    """Fix the header of a file that has passed `archive.check_database`, and truncate it after its last page."""
     with path.open("r+b") as file:
         header = bytearray(file.read(_HEADER_BYTES))
         pages = _count_pages(header, path.stat().st_size)
@@ -32,7 +32,8 @@ def adapt(path: Path) -> None:
         header[_VALID_FOR] = header[_CHANGE_COUNTER]
         # A node measures a transaction by its page cache. In a large cache, pages that were only read would count too.
         header[_DEFAULT_CACHE_SIZE] = bytes(4)
-        # Only VACUUM switches auto_vacuum off. But INCREMENTAL shrinks a file only by a pragma that no client sends.
+        # Only VACUUM can turn auto_vacuum off. In INCREMENTAL mode, the file only shrinks on a pragma that no client
+        # sends.
         header[_INCREMENTAL_VACUUM] = int(any(header[_LARGEST_ROOT_PAGE])).to_bytes(4)
         file.seek(0)
         file.write(header)
@@ -40,6 +41,6 @@ def adapt(path: Path) -> None:
 
 
 def _count_pages(header: bytearray, file_bytes: int) -> int:
-    """Count as SQLite does. It ignores the header's count if the last writer was too old to update it."""
+    """Count the pages as SQLite does, ignoring the header's count if the last writer was too old to update it."""
     is_valid = any(header[_PAGE_COUNT]) and header[_VALID_FOR] == header[_CHANGE_COUNTER]
     return int.from_bytes(header[_PAGE_COUNT]) if is_valid else -(-file_bytes // PAGE_BYTES)

@@ -1,4 +1,4 @@
-"""Streams all databases of the running cluster as one archive. All are from the same moment, after the request."""
+"""Streams a running cluster's databases as one archive, as of a single point in time after the request."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ from dbaccessor.support import files
 
 _MARK_SECONDS = 10.0
 _MAX_RETRIES = 2
-_CHUNK = 4 << 20  # Each part changes threads twice, and waits for a busy event loop each time.
+_CHUNK_BYTES = 4 << 20  # Large, because each chunk switches threads twice and may wait for a busy event loop each time.
 
 
 async def stream(
@@ -48,11 +48,11 @@ async def stream(
     """Yield the archive part by part. Always close the iterator, even after an error. Raises DbAccessorError.
 
     `local_data` is the data directory of this controller, which may be the leader. If a database in `listed` has no
-    content yet, its file in the archive is empty. This function completes `manifest`.
+    content yet, its file in the archive is empty. The remaining fields of `manifest` are filled in here.
     """
     progress = progress or Progress()
-    with _temporary_folder() as folder:
-        content = await _take_with_retries(connector, dialer, local_data, folder, progress)
+    with _temporary_directory() as folder:
+        content = await _capture_with_retries(connector, dialer, local_data, folder, progress)
         if missing := [name for name in wanted if name not in listed and name not in content.databases]:
             raise errors.NotReady(f"there is no database {missing[0]}")
         entries: list[Entry] = []
@@ -67,26 +67,26 @@ async def stream(
                     progress.set(f"writing {name}", file.tell(), size)
                     yield part
             yield archive.padding(size)
-            entries.append(Entry(name=name, size=size, sha256=digest.hexdigest(), patches=_patches(path)))
+            entries.append(Entry(name=name, size=size, sha256=digest.hexdigest(), patches=_last_patch_number(path)))
         progress.set("checking the backup")
         left_out = tuple(name for name in listed if name not in wanted) or msgspec.UNSET
-        done = msgspec.structs.replace(manifest, index=content.index, databases=tuple(entries), left_out=left_out)
-        yield archive.ending(done)
+        completed = msgspec.structs.replace(manifest, index=content.index, databases=tuple(entries), left_out=left_out)
+        yield archive.ending(completed)
 
 
 def _read_part(file: IO[bytes], add_to_digest: Callable[[bytes], None]) -> bytes:
-    add_to_digest(part := file.read(_CHUNK))
+    add_to_digest(part := file.read(_CHUNK_BYTES))
     return part
 
 
 async def to_file(file: Path, parts: AsyncIterator[bytes]) -> Manifest:
-    """Write the archive to `file`, and return its manifest. Replace an older file only if the new one is correct.
+    """Write the archive to `file` and return its manifest. An existing file is only replaced by a verified one.
 
     Raises OSError, BadArchive, or what reading `parts` raises.
     """
     earlier_file.refuse_database(file)
     with files.replacing(file) as out:
-        with ThreadPoolExecutor(1) as thread:  # It writes one part while the next is read and hashed.
+        with ThreadPoolExecutor(1) as thread:  # Write one part while the next is being read and hashed.
             writing = thread.submit(out.flush)
             async for part in parts:
                 await asyncio.wrap_future(writing)
@@ -104,19 +104,19 @@ def _append(file: IO[bytes], part: bytes) -> None:
     files.begin_writing(file.fileno())
 
 
-async def _take_with_retries(
+async def _capture_with_retries(
     connector: Connector, dialer: Dialer, local_data: Path, folder: Path, progress: Progress
 ) -> Content:
     for _ in range(_MAX_RETRIES):
         with contextlib.suppress(log_content.MarkMissing):
-            return await _take(connector, dialer, local_data, folder, progress)
+            return await _capture(connector, dialer, local_data, folder, progress)
         for file in folder.iterdir():
             await asyncio.to_thread(file.unlink)
-    return await _take(connector, dialer, local_data, folder, progress)
+    return await _capture(connector, dialer, local_data, folder, progress)
 
 
-async def _take(connector: Connector, dialer: Dialer, local_data: Path, folder: Path, progress: Progress) -> Content:
-    """Write all databases of the cluster into `folder`, as they are now. Raises DbAccessorError or OSError.
+async def _capture(connector: Connector, dialer: Dialer, local_data: Path, folder: Path, progress: Progress) -> Content:
+    """Write the current state of all the cluster's databases to `folder`. Raises DbAccessorError or OSError.
 
     First, a transaction marks the end of the backup in the leader's log. Then the leader's files are copied and read.
     We avoid libdqlite's Dump request, because it blocks the node for a second per GB, and fails above 2 GB.
@@ -129,41 +129,41 @@ async def _take(connector: Connector, dialer: Dialer, local_data: Path, folder: 
         async with connection:
             await connection.open_database(CONTROLLER, deadline_seconds=retry.left(deadline))
             await connection.set_application_id(mark, deadline_seconds=retry.left(deadline))
-            found = await connection.leader(deadline_seconds=retry.left(deadline))
-        if found is None:
+            leader_info = await connection.leader(deadline_seconds=retry.left(deadline))
+        if leader_info is None:
             raise errors.NotReady("the leader has just stepped down")
-        return found[1]
+        return leader_info[1]
 
     leader = await retry.run_idempotent(lambda: retry.Retries(deadline).run(set_mark), deadline)
-    copied = folder / "log"
-    copied.mkdir()
+    log_copy = folder / "log"
+    log_copy.mkdir()
     if leader == dialer.caller.name:
-        await asyncio.to_thread(data_copy.copy, local_data, copied)
+        await asyncio.to_thread(data_copy.copy, local_data, log_copy)
     else:
         try:
             reader, writer = await dialer.open_stream(leader, "copy")
             try:
-                show = functools.partial(progress.set, "copying from the leader")
-                await data_copy.fetch(reader, copied, show, is_temporary=True)
+                report_progress = functools.partial(progress.set, "copying from the leader")
+                await data_copy.fetch(reader, log_copy, report_progress, is_temporary=True)
             finally:
                 writer.transport.abort()
         except ConnectionError as error:
             raise errors.NotReady(f"cannot copy the leader's data: {error}") from error
     progress.set("reading the raft log")
-    return await asyncio.to_thread(_read, copied, folder, mark)
+    return await asyncio.to_thread(_replay_log, log_copy, folder, mark)
 
 
-def _read(copied: Path, folder: Path, mark: int) -> Content:
-    disk_log.cut(copied)
+def _replay_log(log_copy: Path, folder: Path, mark: int) -> Content:
+    disk_log.cut(log_copy)
     try:
-        return log_content.write_marked(copied, folder, mark)
+        return log_content.write_marked(log_copy, folder, mark)
     except ValueError as error:
         raise errors.NotReady(f"the copy of the leader's data is damaged: {error}") from error
     finally:
-        shutil.rmtree(copied)
+        shutil.rmtree(log_copy)
 
 
-def _patches(path: Path) -> int | None:
+def _last_patch_number(path: Path) -> int | None:
     """Return the number of the last schema patch, None if there is none."""
     with contextlib.closing(archive.open_database(path)) as database, contextlib.suppress(sqlite3.Error):
         (value,) = database.execute("SELECT max(number) FROM schema_patch").fetchone()
@@ -172,8 +172,8 @@ def _patches(path: Path) -> int | None:
 
 
 @contextlib.contextmanager
-def _temporary_folder() -> Iterator[Path]:
-    """Yield a folder that exists until the block ends. Turn any OSError, such as a full disk, into NotReady."""
+def _temporary_directory() -> Iterator[Path]:
+    """Yield a temporary directory, and convert any OSError, such as a full disk, to NotReady."""
     try:
         with tempfile.TemporaryDirectory(prefix="ha-controller-backup-") as name:
             yield Path(name)

@@ -1,6 +1,6 @@
-"""The member that gets a backup in a new directory, which does not say whose it is.
+"""Chooses the member id when restoring into an empty state directory.
 
-The restored data carries that member's id. A member with another id would never start on it.
+The restored data is stamped with that id, and a member with a different id would never start on it.
 """
 
 from __future__ import annotations
@@ -19,9 +19,10 @@ _LOOKUP_SECONDS: Final = 5.0
 
 
 def choose(maker: str, members: Mapping[str, str], local: Collection[str]) -> str:
-    """Return the id of the member that will run here. Raises Refused if only the operator can know it.
+    """Return the id of the member that will run here. Raises Refused if the operator has to specify it.
 
-    `maker` has made the backup. `members` has the backup's addresses by id, and `local` the ids on this machine.
+    `maker` is the member that made the backup. `members` maps the backup's member ids to addresses, and `local`
+    contains the ids whose address is on this machine.
     """
     if len(members) <= 1 or maker in local:
         return maker
@@ -37,8 +38,8 @@ def choose(maker: str, members: Mapping[str, str], local: Collection[str]) -> st
 
 async def on_this_machine(members: Mapping[str, str]) -> list[str]:
     """Return the ids of the members whose address belongs to this machine."""
-    found = await asyncio.gather(*map(_is_local, members.values()))
-    return [member for member, is_local in zip(members, found, strict=True) if is_local]
+    results = await asyncio.gather(*map(_is_local, members.values()))
+    return [member for member, is_local in zip(members, results, strict=True) if is_local]
 
 
 async def _is_local(address: str) -> bool:

@@ -1,6 +1,7 @@
-"""The folder in which a backup or an export is prepared, beside its target.
+"""Provides the temporary directory in which a backup or export is prepared, next to its destination.
 
-Its process holds a lock in it. So the next command can tell a killed command's folder from one that is in use.
+The process holds a lock in it, so that the next command can tell a directory that a killed command left behind from one
+that is in use.
 """
 
 from __future__ import annotations
@@ -21,7 +22,7 @@ _LOCK: Final = "dbaccessor-work.lock"
 
 @contextlib.contextmanager
 def inside(parent: Path) -> Iterator[Path]:
-    """Delete the abandoned work folders in `parent`, and yield a new one until the block ends. Raises Refused."""
+    """Delete abandoned work directories in `parent`, and yield a new one until the block ends. Raises Refused."""
     for old in parent.glob(f"{_PREFIX}*"):
         if _is_abandoned(old):
             shutil.rmtree(old, ignore_errors=True)
@@ -30,7 +31,7 @@ def inside(parent: Path) -> Iterator[Path]:
     except OSError as error:
         raise errors.Refused(f"this user cannot create files in {parent}: {error.strerror}") from error
     with folder as name, Path(name, "unlocked").open("wb") as lock:
-        with contextlib.suppress(OSError):  # On a file system without locks, the folder never counts as abandoned.
+        with contextlib.suppress(OSError):  # On a file system without locks, the directory is never seen as abandoned.
             fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
             Path(lock.name).rename(Path(name, _LOCK))
         yield Path(name)

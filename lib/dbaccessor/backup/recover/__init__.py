@@ -1,1 +1,1 @@
-"""Compares the data directories of stopped controllers, and continues with one of them. No node has to run."""
+"""Compares the data directories of stopped controllers and recovers from one of them, without a running node."""

@@ -1,8 +1,8 @@
 """Chooses the directory with the newest data for `hactl recover`, among the directories of stopped controllers.
 
-This module compares the epoch numbers first, then the raft terms, then the log indexes. Terms of different epochs
-cannot be compared, because each epoch begins again with term 1. Two epochs with the same number and different tags are
-two clusters that have diverged. No rule says which of them to keep, so an operator has to decide.
+Directories are compared by epoch number, then raft term, then log index. Terms from different epochs are not
+comparable, because each epoch restarts at term 1. Two epochs with the same number but different tags are clusters that
+have diverged. There is no rule for which one to keep, so an operator has to decide.
 """
 
 from __future__ import annotations
@@ -29,9 +29,9 @@ class Undecided(ValueError):
 
 @dataclass(frozen=True)
 class Candidate:
-    """What was found in one directory. `problem` is why the directory cannot be used, "" if it can.
+    """The result of inspecting one directory. `problem` is why the directory is unusable, or "" if it is usable.
 
-    `state_dir` is None if `path` is only a data directory, such as a copy or a folder under aside/.
+    `state_dir` is None if `path` is a bare data directory, such as a copy or a subdirectory of aside/.
     """
 
     path: Path
@@ -68,7 +68,7 @@ class Candidate:
 
 @dataclass(frozen=True)
 class Loss:
-    """What a recovery loses of the data in one directory."""
+    """The data in one directory that a recovery would lose."""
 
     path: Path
     sentence: str
@@ -82,8 +82,8 @@ class Plan:
     `chosen` becomes the only member, in epoch `epoch_number`. If no directory can be chosen, `refusal` says why.
 
     `absent` are the members whose directories were not given: their data may be newer. `needs_force` is true if another
-    controller has a leader or newer data. The last warning then names that controller. `member_losses` are pairs of a
-    running controller's id and what it discards when it hears of the new epoch.
+    controller has a leader or newer data. The last warning then names that controller. `member_losses` pairs the id of
+    each running controller with what it will discard when it learns of the new epoch.
     """
 
     candidates: tuple[Candidate, ...]
@@ -106,9 +106,9 @@ def inspect(path: Path) -> Candidate:
 
 
 def _inspect(path: Path) -> Candidate:
-    bare = node_dir.has_data(path) or (path / MARKER).is_file()
+    is_bare = node_dir.has_data(path) or (path / MARKER).is_file()
     store = Store(path)
-    data_dir = path if bare else store.data_dir
+    data_dir = path if is_bare else store.data_dir
     if not path.is_dir():
         return Candidate(path, data_dir, problem="it is not a directory")
     problem = ""
@@ -118,35 +118,35 @@ def _inspect(path: Path) -> Candidate:
     members = Members()
     try:
         # A directory under aside/ has a copy of identity.json, but no members.json and no journal.json.
-        # This is one assignment, so that no file counts if any of them is of a newer version.
+        # Use a single assignment, so that all three files are ignored if any of them is from a newer version.
         identity, journal, members = store.identity(), store.journal(), store.members()
     except NewerFile as error:
         problem = str(error)
     if journal is not None:
         notes.append(f"a {journal.operation} was interrupted here; this command first completes or undoes it")
     log = disk_log.read(data_dir, members.closed)
-    if log.index and (wrong := disk_log.metadata_damage(data_dir)):
-        log = dataclasses.replace(log, damage="; ".join(filter(None, (log.damage, wrong))))
+    if log.index and (metadata_damage := disk_log.metadata_damage(data_dir)):
+        log = dataclasses.replace(log, damage="; ".join(filter(None, (log.damage, metadata_damage))))
     # Verify checksums only in a bare data directory, such as one under aside/. Live data may have a stale SHA256SUMS.
-    changed = _changed_since(data_dir) if bare else ""
-    if changed and not log.damage:
-        log = dataclasses.replace(log, damage=changed, complete=False)
+    mismatch = _find_checksum_mismatch(data_dir) if is_bare else ""
+    if mismatch and not log.damage:
+        log = dataclasses.replace(log, damage=mismatch, complete=False)
     if not problem and not log.index and not log.damage:
         problem = "it contains no log entries" if node_dir.has_data(data_dir) else "it contains no data"
     if identity is not None and identity.state == "left":
         notes.append("its member left the cluster permanently, so any later writes may be missing")
-    return Candidate(path, data_dir, None if bare else path, identity, log, members, problem, tuple(notes))
+    return Candidate(path, data_dir, None if is_bare else path, identity, log, members, problem, tuple(notes))
 
 
-def _changed_since(data_dir: Path) -> str | None:
-    """Return which file has changed since this directory was put aside, None if none has."""
+def _find_checksum_mismatch(data_dir: Path) -> str | None:
+    """Describe the first file that has changed since this directory was put aside, or return None if none has."""
     try:
         recorded = node_dir.parse_sums((data_dir / SUMS).read_bytes())
     except FileNotFoundError:
         return None
-    found = node_dir.sums(data_dir)
-    wrong = sorted(n for n in recorded if found.get(n) != recorded[n])
-    return f"{wrong[0]} has changed since it was put aside" if wrong else None
+    actual = node_dir.sums(data_dir)
+    mismatched = sorted(n for n in recorded if actual.get(n) != recorded[n])
+    return f"{mismatched[0]} has changed since it was put aside" if mismatched else None
 
 
 def compare(candidates: Sequence[Candidate], use: Path | None = None, *, salvage: bool = False) -> Plan:
@@ -160,39 +160,39 @@ def compare(candidates: Sequence[Candidate], use: Path | None = None, *, salvage
     try:
         if use is not None and use not in [c.path for c in candidates]:
             raise Undecided(f"--use {use} does not match any of the given directories")
-        chosen = _newest(candidates) if use is None else next(c for c in candidates if c.path == use)
-        _check(chosen, salvage)
+        chosen = _choose_newest(candidates) if use is None else next(c for c in candidates if c.path == use)
+        _check_usable(chosen, salvage)
     except Undecided as reason:
         return dataclasses.replace(plan, refusal=str(reason))
-    given = {c.identity.name for c in candidates if c.identity is not None and not c.problem}
+    available = {c.identity.name for c in candidates if c.identity is not None and not c.problem}
     return dataclasses.replace(
         plan,
         chosen=chosen,
         losses=tuple(loss for c in candidates if (loss := _loss(chosen, c)) is not None),
-        absent=tuple(k for k in members_known(candidates) if k.name not in given),
+        absent=tuple(k for k in members_known(candidates) if k.name not in available),
         warnings=tuple(_warnings(chosen, candidates)),
     )
 
 
 def replacing(plan: Plan, target: Candidate) -> Plan:
-    """Return the plan with what `target` loses. Its data is replaced even if it is not among the candidates. Pure."""
+    """Add what `target` loses to the plan. Its data is replaced even if it is not among the candidates. Pure."""
     chosen = plan.chosen
     assert chosen is not None
     if target is chosen or any(loss.path == target.path for loss in plan.losses):
         return plan
     loss = _loss(chosen, target)
-    its = target.identity
-    if loss is None and target.has_entries and its and chosen.identity and its.epoch != chosen.identity.epoch:
-        loss = Loss(target.path, f"any writes that only this member received in epoch {its.epoch}")
-    named = {k.name for k in plan.absent} | {c.identity.name for c in (*plan.candidates, target) if c.identity}
+    theirs = target.identity
+    if loss is None and target.has_entries and theirs and chosen.identity and theirs.epoch != chosen.identity.epoch:
+        loss = Loss(target.path, f"any writes that only this member received in epoch {theirs.epoch}")
+    covered_names = {k.name for k in plan.absent} | {c.identity.name for c in (*plan.candidates, target) if c.identity}
     return dataclasses.replace(
         plan,
         losses=plan.losses if loss is None else (*plan.losses, loss),
-        absent=(*plan.absent, *(k for k in members_known([target]) if k.name not in named)),
+        absent=(*plan.absent, *(k for k in members_known([target]) if k.name not in covered_names)),
     )
 
 
-def _check(chosen: Candidate, salvage: bool) -> None:
+def _check_usable(chosen: Candidate, salvage: bool) -> None:
     if chosen.problem:
         raise Undecided(f"{chosen.path}: {chosen.problem}")
     damaged = f"{chosen.path} is damaged: {chosen.log.damage}"
@@ -208,86 +208,88 @@ def _check(chosen: Candidate, salvage: bool) -> None:
         )
 
 
-def _newest(candidates: tuple[Candidate, ...]) -> Candidate:
-    """Return the newest directory. Raises Undecided if an operator has to name one."""
+def _choose_newest(candidates: tuple[Candidate, ...]) -> Candidate:
+    """Return the newest directory. Raises Undecided if an operator has to choose."""
     usable = [c for c in candidates if not c.problem]
     if not usable:
         raise Undecided("none of these directories contains usable data")
-    known = [(c, c.identity) for c in usable if c.identity is not None]
-    if nameless := [c for c in usable if c.identity is None]:
+    identified = [(c, c.identity) for c in usable if c.identity is not None]
+    if unidentified := [c for c in usable if c.identity is None]:
         if len(candidates) == 1:
-            return nameless[0]
+            return unidentified[0]
         raise Undecided(
-            f"{nameless[0].path} has data but no identity.json, so its epoch is unknown: choose the directory to keep"
-            " with --use"
+            f"{unidentified[0].path} has data but no identity.json, so its epoch is unknown: choose the directory to"
+            " keep with --use"
         )
-    clusters = sorted({identity.cluster_uuid for _, identity in known})
+    clusters = sorted({identity.cluster_uuid for _, identity in identified})
     if len(clusters) > 1:
         raise Undecided(
             f"these directories belong to different clusters ({', '.join(clusters)}): choose the one to keep with --use"
         )
-    if not all(may_be_one_cluster(one, other) for _, one in known for _, other in known):
-        ids = ", ".join(sorted({identity.epoch.cluster_id for _, identity in known}))
+    if not all(may_be_one_cluster(one, other) for _, one in identified for _, other in identified):
+        ids = ", ".join(sorted({identity.epoch.cluster_id for _, identity in identified}))
         raise Undecided(
             f"these directories belong to different clusters with the same name ({ids}): choose the one to keep with"
             " --use"
         )
-    top = max((e for c in usable for e in c.epochs), key=lambda e: e.number)
-    tags = sorted({e.tag for c in usable for e in c.epochs if e.number == top.number})
-    at_top = [c for c, identity in known if identity.epoch.number == top.number]
-    if not at_top:
+    latest = max((e for c in usable for e in c.epochs), key=lambda e: e.number)
+    tags = sorted({e.tag for c in usable for e in c.epochs if e.number == latest.number})
+    in_latest_epoch = [c for c, identity in identified if identity.epoch.number == latest.number]
+    if not in_latest_epoch:
         raise Undecided(
-            f"epoch {top} exists, but none of these directories belongs to it: add a directory from that epoch, or"
+            f"epoch {latest} exists, but none of these directories belongs to it: add a directory from that epoch, or"
             " choose one of these with --use"
         )
     if len(tags) > 1:
         raise Undecided(
-            f"epoch number {top.number} was started {len(tags)} times, with the tags {', '.join(tags)}: these are now"
-            " separate clusters, so choose the directory to keep with --use"
+            f"epoch number {latest.number} was started {len(tags)} times, with the tags {', '.join(tags)}: these are"
+            " now separate clusters, so choose the directory to keep with --use"
         )
-    newest = max(at_top, key=lambda c: (c.reach, not c.log.damage))
-    if newest.withdrawal and any(top not in c.epochs for c in usable):
+    newest = max(in_latest_epoch, key=lambda c: (c.reach, not c.log.damage))
+    if newest.withdrawal and any(latest not in c.epochs for c in usable):
         raise Undecided(f"{newest.withdrawal}: choose the directory to keep with --use")
     return newest
 
 
 def may_be_one_cluster(one: Identity, other: Identity) -> bool:
-    """Return whether both have the same cluster name, and the same id as far as old versions let us know."""
+    """Return whether both have the same cluster name and id, allowing for old versions that changed the id."""
     earlier, later = sorted((one.epoch, other.epoch), key=lambda epoch: epoch.number)
     return one.cluster_uuid == other.cluster_uuid and (earlier.cluster_id == later.cluster_id or later.has_new_id)
 
 
 def of_one_cluster(candidates: Iterable[Candidate], identity: Identity | None) -> list[Candidate]:
-    """Return the candidates that are not known to belong to another cluster than `identity`."""
+    """Return the candidates, except those known to belong to a different cluster from `identity`."""
     return [c for c in candidates if identity is None or c.identity is None or may_be_one_cluster(identity, c.identity)]
 
 
 def _loss(chosen: Candidate, other: Candidate) -> Loss | None:
-    """Return what `chosen` lacks of the data in `other`, None if `chosen` certainly has all of it."""
-    mine = chosen.identity
-    its = other.identity
+    """Describe the data in `other` that `chosen` lacks, or return None if `chosen` definitely has all of it."""
+    ours = chosen.identity
+    theirs = other.identity
     if other is chosen:
         if chosen.log.complete:
             return None
         return Loss(other.path, f"all entries after index {chosen.log.index}: {chosen.log.damage}")
     if not other.has_entries:
         return Loss(other.path, f"any entries that it contained: {other.log.damage}") if other.log.damage else None
-    if its is None or mine is None:
+    if theirs is None or ours is None:
         return Loss(other.path, "its data cannot be compared because its epoch is unknown")
-    if (its.cluster_uuid, its.epoch) != (mine.cluster_uuid, mine.epoch):
-        if may_be_one_cluster(its, mine) and its.epoch.number < mine.epoch.number and not chosen.withdrawal:
+    if (theirs.cluster_uuid, theirs.epoch) != (ours.cluster_uuid, ours.epoch):
+        if may_be_one_cluster(theirs, ours) and theirs.epoch.number < ours.epoch.number and not chosen.withdrawal:
             return None  # `other` is of an earlier epoch. Any loss was reported when that epoch was superseded.
-        return Loss(other.path, f"everything written to it in epoch {its.epoch} of cluster {its.cluster_uuid}")
-    more = other.log.index - chosen.log.index
+        return Loss(other.path, f"everything written to it in epoch {theirs.epoch} of cluster {theirs.cluster_uuid}")
+    surplus = other.log.index - chosen.log.index
     if other.reach > chosen.reach:
-        what = f"{more} entries, {chosen.log.index + 1} to {other.log.index}" if more > 0 else "its last entries"
-        return Loss(other.path, f"{what}, and possibly earlier ones: its log is newer", max(more, 0))
-    if more > 0:
+        description = (
+            f"{surplus} entries, {chosen.log.index + 1} to {other.log.index}" if surplus > 0 else "its last entries"
+        )
+        return Loss(other.path, f"{description}, and possibly earlier ones: its log is newer", max(surplus, 0))
+    if surplus > 0:
         return Loss(
             other.path,
-            f"{more} entries after index {chosen.log.index}, from an older term: they were never acknowledged, unless"
-            " a disk was rolled back to an earlier state",
-            more,
+            f"{surplus} entries after index {chosen.log.index}, from an older term: they were never acknowledged,"
+            " unless a disk was rolled back to an earlier state",
+            surplus,
         )
     if not other.log.complete:
         return Loss(other.path, f"any entries after its index {other.log.index}: {other.log.damage}")
@@ -295,17 +297,17 @@ def _loss(chosen: Candidate, other: Candidate) -> Loss | None:
 
 
 def members_known(candidates: Iterable[Candidate]) -> tuple[Known, ...]:
-    """Return every member that any of these directories knows, sorted by raft name."""
-    found: tuple[Known, ...] = ()
+    """Return every member that is recorded in any of these directories, sorted by raft name."""
+    merged: tuple[Known, ...] = ()
     for candidate in candidates:
         identity = candidate.identity
         members = candidate.members
-        if identity is not None and not any(k.name == identity.name for k in found):
-            found = merge_known(found, [Known(identity.controller_id, identity.name)])
-        for known in (k for k in members.known if not k.dropped):
-            address = known.address or members.addresses.get(known.controller_id, "")
-            found = merge_known(found, [msgspec.structs.replace(known, address=address)])
-    return found
+        if identity is not None and not any(k.name == identity.name for k in merged):
+            merged = merge_known(merged, [Known(identity.controller_id, identity.name)])
+        for member in (k for k in members.known if not k.dropped):
+            address = member.address or members.addresses.get(member.controller_id, "")
+            merged = merge_known(merged, [msgspec.structs.replace(member, address=address)])
+    return merged
 
 
 def _warnings(chosen: Candidate, candidates: tuple[Candidate, ...]) -> Iterable[str]:
@@ -322,12 +324,12 @@ def _warnings(chosen: Candidate, candidates: tuple[Candidate, ...]) -> Iterable[
             " and their writes in that epoch will be lost"
         )
     voters = {k.name for k in members_known([chosen]) if k.role == "voter"}
-    given = {c.identity.name for c in candidates if c.identity is not None and not c.problem and c.log.complete}
-    missing = natural_order.sort(map(controller_of, voters - given))
-    if missing and len(voters & given) < quorum(len(voters)):
+    available = {c.identity.name for c in candidates if c.identity is not None and not c.problem and c.log.complete}
+    missing = natural_order.sort(map(controller_of, voters - available))
+    if missing and len(voters & available) < quorum(len(voters)):
         yield (
-            f"complete data was found for only {len(voters & given)} of {len(voters)} voters, which is not a majority:"
-            f" some acknowledged writes may exist only on member {', '.join(missing)}"
+            f"complete data was found for only {len(voters & available)} of {len(voters)} voters, which is not a"
+            f" majority: some acknowledged writes may exist only on member {', '.join(missing)}"
         )
     if chosen.members.known and identity.name not in voters:
         role = next((k.role for k in chosen.members.known if k.name == identity.name), "") or "member of unknown role"

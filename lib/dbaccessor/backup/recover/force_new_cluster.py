@@ -35,10 +35,11 @@ class CannotRecover(RuntimeError):
 
 @dataclass(frozen=True)
 class Target:
-    """The controller that gets the recovered data. `epoch_number` is the highest known epoch number.
+    """The controller that receives the recovered data. `epoch_number` is the highest known epoch number.
 
-    The new epoch supersedes the members of the cluster with the id `cluster_id`. With "", it begins a new cluster.
-    With `is_forced`, it supersedes them even if they serve. `answers` are those of the other controllers, once asked.
+    The new epoch supersedes the members of the cluster whose id is `cluster_id`, or starts a new cluster if that is "".
+    With `is_forced`, it supersedes them even if they are serving. `answers` are the other controllers' responses, once
+    they have been queried.
     """
 
     store: Store
@@ -69,7 +70,7 @@ def owning(directories: Sequence[Path]) -> Iterator[None]:
 
 
 def target(into: Path, chosen: Identity | None, *, cluster_uuid: str | None = None) -> Target:
-    """Return the controller and the cluster for which `into` will hold data. Raises CannotRecover if that is not clear.
+    """Determine the controller and cluster that `into` will hold data for. Raises CannotRecover if this is unclear.
 
     The controller's id comes from controller.conf, or else from the identity in `into`, or else from `chosen`, the
     identity of the data. The cluster is `cluster_uuid`, or else that of `chosen`, or else that in controller.conf.
@@ -77,27 +78,27 @@ def target(into: Path, chosen: Identity | None, *, cluster_uuid: str | None = No
     store = Store(into)
     configuration = configuration_of(into)
     try:
-        here = store.identity()
+        stored = store.identity()
         # Read these files only to fail early: the recovery needs some of them after its point of no return.
         store.members()
         store.journal()
     except NewerFile as error:
         raise CannotRecover(str(error)) from error
-    named = configuration.cluster_uuid if configuration is not None else ""
-    wanted = cluster_uuid or (chosen.cluster_uuid if chosen is not None else "") or named
-    if named and named != wanted:
+    configured_uuid = configuration.cluster_uuid if configuration is not None else ""
+    target_uuid = cluster_uuid or (chosen.cluster_uuid if chosen is not None else "") or configured_uuid
+    if configured_uuid and configured_uuid != target_uuid:
         raise CannotRecover(
-            f"the configuration in {into} is for cluster {named}, but the data belongs to {wanted}: this member would"
-            " put the data aside"
+            f"the configuration in {into} is for cluster {configured_uuid}, but the data belongs to {target_uuid}:"
+            " this member would put the data aside"
         )
-    controller_id = next((c.controller_id for c in (configuration, here, chosen) if c is not None), "")
-    if not controller_id or not wanted:
+    controller_id = next((c.controller_id for c in (configuration, stored, chosen) if c is not None), "")
+    if not controller_id or not target_uuid:
         raise CannotRecover(f"{into} has no controller.conf, and the data does not identify its member and cluster")
-    local = here if here is not None and here.cluster_uuid == wanted else None
-    # The directory's id may descend from that of the data, and then the other members have it too.
+    local = stored if stored is not None and stored.cluster_uuid == target_uuid else None
+    # The directory's cluster id may be a successor of the data's id, in which case the other members have it too.
     source = local if chosen is None or (local is not None and local.epoch.has_new_id) else chosen
     cluster_id = "" if source is None else source.epoch.cluster_id
-    return Target(store, controller_id, wanted, disk_changes.highest_epoch(into), cluster_id)
+    return Target(store, controller_id, target_uuid, disk_changes.highest_epoch(into), cluster_id)
 
 
 def configuration_of(into: Path) -> ControllerConf | None:
@@ -109,7 +110,7 @@ def configuration_of(into: Path) -> ControllerConf | None:
 
 
 def has_rule(into: Path, rule: Rule) -> bool:
-    """Return whether this rule holds in a state directory. One without controller.conf is not the charm's."""
+    """Return whether the rule applies to a state directory. Without controller.conf, it is not managed by the charm."""
     configuration = configuration_of(into) or ControllerConf(controller_id="", generation=0)
     return configuration.has_rule(rule)
 
@@ -124,11 +125,11 @@ def execute(plan: Plan, where: Target) -> Identity:
         if chosen.log.damage:
             disk_log.cut(staging, chosen.members.closed)
         node.recover(staging, identity.dqlite_id, identity.name)
-        known = comparison.members_known(comparison.of_one_cluster(plan.candidates, chosen.identity))
-        return tuple(k for k in known if k.controller_id != where.controller_id)
+        members = comparison.members_known(comparison.of_one_cluster(plan.candidates, chosen.identity))
+        return tuple(k for k in members if k.controller_id != where.controller_id)
 
-    taken = [disk_changes.highest_epoch(c.state_dir) for c in plan.candidates if c.state_dir is not None]
-    number = max([plan.epoch_number, *(n + 1 for n in taken)])
+    used_numbers = [disk_changes.highest_epoch(c.state_dir) for c in plan.candidates if c.state_dir is not None]
+    number = max([plan.epoch_number, *(n + 1 for n in used_numbers)])
     return begin_anew(where, "recover", number, build, f"{chosen.path} cannot be recovered", chosen.log.index)
 
 
@@ -141,7 +142,7 @@ def begin_anew(
     log_ended_at: int = 0,
     backup: str = "",
 ) -> Identity:
-    """Replace the target's data by what `build` writes. The target becomes the only member, in epoch `number` or later.
+    """Replace the target's data with what `build` writes, making it the only member in epoch `number` or later.
 
     Returns the new identity, which is also passed to `build`. See `disk_changes.replace_data`. Raises CannotRecover.
     """
@@ -167,14 +168,14 @@ def begin_anew(
 
 
 def _tentative(where: Target, backup: str) -> Tentative:
-    before = where.store.identity()
-    if where.is_forced or not backup or before is None or before.tentative is None or before.backup != backup:
+    previous = where.store.identity()
+    if where.is_forced or not backup or previous is None or previous.tentative is None or previous.backup != backup:
         return Tentative(is_forced=where.is_forced)
-    return Tentative(first_number=before.tentative.first_number or before.epoch.number)
+    return Tentative(first_number=previous.tentative.first_number or previous.epoch.number)
 
 
 def outcome_in(state_dir: Path) -> Callable[[], str]:
-    """Return a function that says whether `begin_anew` has replaced this directory's data since now."""
+    """Return a function that describes whether `begin_anew` has replaced this directory's data since this call."""
     highest = disk_changes.highest_epoch(state_dir)
 
     def outcome() -> str:
@@ -187,11 +188,12 @@ def outcome_in(state_dir: Path) -> Callable[[], str]:
 
 
 def supersede(others: Sequence[Candidate], winner: Identity) -> None:
-    """Mark the other state directories as superseded by the new epoch, so that no node starts on their present data.
+    """Mark the other state directories as superseded by the new epoch, so that no node starts on their old data.
 
     Write errors are ignored, because such a controller will learn of the new epoch from the cluster.
 
-    A marked member spreads the epoch. So nothing is marked while the remaining members could still make it withdraw.
+    A marked member propagates the epoch, so nothing is marked while the remaining members could still cause the epoch
+    to be withdrawn.
     """
     if winner.tentative is not None and not winner.tentative.is_forced and _may_leave_quorum(others, winner):
         return
@@ -203,10 +205,10 @@ def supersede(others: Sequence[Candidate], winner: Identity) -> None:
 
 
 def _may_leave_quorum(others: Sequence[Candidate], winner: Identity) -> bool:
-    """Return whether two members remain outside these directories. Any role counts, because votes may have moved."""
-    inside = {c.identity.controller_id for c in others if c.state_dir is not None and c.identity is not None}
-    known = {k.controller_id for c in others for k in c.members.known if not k.dropped}
-    return len(known - inside - {winner.controller_id}) > 1
+    """Return whether at least two members are outside these directories. Any role counts, as roles may have changed."""
+    covered_ids = {c.identity.controller_id for c in others if c.state_dir is not None and c.identity is not None}
+    member_ids = {k.controller_id for c in others for k in c.members.known if not k.dropped}
+    return len(member_ids - covered_ids - {winner.controller_id}) > 1
 
 
 def ask_other_controllers(
@@ -217,10 +219,10 @@ def ask_other_controllers(
     chosen: Candidate | None = None,
     force: bool,
 ) -> Target:
-    """Ask the other controllers for their epochs. Return the target with the highest epoch number that is known now.
+    """Query the other controllers' epochs, and return the target updated with the highest known epoch number.
 
-    Raises CannotRecover if any of them follows a leader, has a newer log than `chosen`, or can neither be asked nor
-    counts as absent (`dbaccessor.network.inquiry`). `force` skips these checks.
+    Raises CannotRecover if any of them follows a leader, has a newer log than `chosen`, or cannot be queried but does
+    not count as absent either (`dbaccessor.network.inquiry`). `force` skips these checks.
     """
     where = dataclasses.replace(where, is_forced=force)
     configuration = configuration_of(where.store.state_dir)
@@ -231,12 +233,12 @@ def ask_other_controllers(
     settings = configuration or ControllerConf(controller_id="", generation=0)
     addresses.update(settings.others)
     local_address = settings.local_address
-    asked = {i: a for i, a in addresses.items() if i != where.controller_id and a and a != local_address}
+    peers = {i: a for i, a in addresses.items() if i != where.controller_id and a and a != local_address}
     keyring = None
     certificates = where.store.state_dir / cert_files.DIRECTORY
     if certificates.is_dir() if configuration is None else configuration.tls != "off":
         keyring = tls_contexts.Keyring(certificates, where.controller_id)
-        if asked and (problem := keyring.problem()) is not None:
+        if peers and (problem := keyring.problem()) is not None:
             if force:
                 return where
             raise CannotRecover(
@@ -244,28 +246,28 @@ def ask_other_controllers(
             )
     book = dial.AddressBook(port=settings.dqlite_port)
     dialer = dial.Dialer(dial.Caller(), book, timing.for_latency(settings.network_latency_ms), keyring=keyring)
-    findings = asyncio.run(ask_briefly(dialer, asked) if force else inquiry.ask_until_settled(dialer, asked))
-    found = (answer for _, answer in findings.answers if answer.cluster_uuid == where.cluster_uuid)
-    answers = {answer.controller_id: answer for answer in sorted(found, key=lambda answer: answer.controller_id)}
+    findings = asyncio.run(ask_briefly(dialer, peers) if force else inquiry.ask_until_settled(dialer, peers))
+    responses = (answer for _, answer in findings.answers if answer.cluster_uuid == where.cluster_uuid)
+    answers = {answer.controller_id: answer for answer in sorted(responses, key=lambda answer: answer.controller_id)}
     leaders = {i: controller_of(answer.leader) for i, answer in answers.items() if answer.leader}
     if leaders and not force:
-        followed = (f"member {i} is in contact with the leader, member {leader}" for i, leader in leaders.items())
+        descriptions = (f"member {i} is in contact with the leader, member {leader}" for i, leader in leaders.items())
         raise CannotRecover(
-            f"{'; '.join(followed)}: that cluster is still running and would lose its data; start this member so that"
-            " it rejoins, stop the others first, or add --force"
+            f"{'; '.join(descriptions)}: that cluster is still running and would lose its data; start this member"
+            " so that it rejoins, stop the others first, or add --force"
         )
-    listed = asked if configuration is None else configuration.others
-    # The charm renews certificates by itself, so a unit with an outdated one must not block a recovery.
-    if doubt := findings.doubt(listed if settings.has_rule(Rule.REFUSAL_BLOCKS_RECOVERY) else ()):
+    configured_peers = peers if configuration is None else configuration.others
+    # The charm renews certificates automatically, so a unit with an outdated one must not block a recovery.
+    if doubt := findings.doubt(configured_peers if settings.has_rule(Rule.REFUSAL_BLOCKS_RECOVERY) else ()):
         raise CannotRecover(f"{doubt}: fix that and try again, or add --force if that member is shut down")
     if chosen is not None and not force:
         _refuse_newer(chosen, answers)
-    heard = [e.number for a in answers.values() for e in (a.epoch, a.superseded, a.tentative_epoch) if e is not None]
-    return dataclasses.replace(where, epoch_number=max([where.epoch_number, *heard]), answers=tuple(answers.values()))
+    numbers = [e.number for a in answers.values() for e in (a.epoch, a.superseded, a.tentative_epoch) if e is not None]
+    return dataclasses.replace(where, epoch_number=max([where.epoch_number, *numbers]), answers=tuple(answers.values()))
 
 
 def member_loss(chosen: Candidate, answer: Answer) -> str | None:
-    """Return what the answering controller discards if `chosen` begins a new epoch, None if nothing is known."""
+    """Describe what the responding controller discards if `chosen` starts a new epoch, or None if no loss is known."""
     if not answer.holds_data or answer.epoch is None or answer.superseded is not None:
         return None
     if chosen.identity is None or answer.epoch != chosen.identity.epoch:
@@ -278,7 +280,7 @@ def member_loss(chosen: Candidate, answer: Answer) -> str | None:
 
 
 def _refuse_newer(chosen: Candidate, answers: Mapping[str, Answer]) -> None:
-    """Raise CannotRecover if a controller of the same epoch answers that its log is newer than the chosen one."""
+    """Raise CannotRecover if a controller in the same epoch reports a newer log than the chosen one."""
     epoch = None if chosen.identity is None else chosen.identity.epoch
     for controller_id, answer in answers.items():
         last = disk_log.LastEntry(answer.last_term, answer.last_index)

@@ -1,4 +1,4 @@
-"""Streaming an archive: the reader gets every error that ends the stream early."""
+"""Streaming an archive: every error that ends the stream early is raised to the reader."""
 
 from __future__ import annotations
 
@@ -53,7 +53,7 @@ def test_leader_that_refuses_the_copy_raises_not_ready():
     asyncio.run(play())
 
 
-def test_a_mark_that_a_snapshot_has_overtaken_is_set_three_times_in_an_empty_folder(monkeypatch):
+def test_marker_replaced_by_a_snapshot_is_tried_three_times_in_an_empty_directory(monkeypatch):
     found = []
 
     async def take(_connector, _dialer, _local_data, folder, _progress):
@@ -61,7 +61,7 @@ def test_a_mark_that_a_snapshot_has_overtaken_is_set_three_times_in_an_empty_fol
         (folder / "0.sqlite").touch()
         return log_content.write_marked(folder, folder, 7)
 
-    monkeypatch.setattr(streaming, "_take", take)
+    monkeypatch.setattr(streaming, "_capture", take)
 
     with pytest.raises(errors.NotReady, match="try again"):
         asyncio.run(read(None, None))
