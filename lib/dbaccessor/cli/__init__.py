@@ -1,1 +1,1 @@
-"""The command `dbaccessor`: status, SQL, backups, import and export for a service that embeds a member."""
+"""The `dbaccessor` command: status, SQL, backups, import and export for a service that embeds a member."""

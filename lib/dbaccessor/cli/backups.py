@@ -1,4 +1,4 @@
-"""`dbaccessor backup` and `export`. Each prints what it did."""
+"""The `dbaccessor backup` and `dbaccessor export` commands. Each prints what it did."""
 
 from __future__ import annotations
 
@@ -49,31 +49,31 @@ from dbaccessor.support.sanitize import plain
 def back_up(directory: Path, file: Path) -> None:
     """Write a backup into a file or a stream."""
     with _writing(file) as path:
-        manifest = _make(directory, path)
-    _record(directory)
+        manifest = _create_backup(directory, path)
+    _record_backup_time(directory)
     _report(file, f"contains the databases {_names(manifest)} and has been verified")
 
 
 def back_up_into(directory: Path, folder: Path, keep: int) -> None:
-    """Add a backup to a folder. When it is checked and on the disk, delete the cluster's backups beyond `keep`."""
+    """Add a backup to a directory. Once it is verified and synced, delete all but the cluster's newest `keep`."""
     if folder.resolve().is_relative_to(directory.resolve()):
         raise errors.Refused(
             f"{folder} would be lost along with the member's data: choose a directory outside {directory}"
         )
-    began = datetime.datetime.now(datetime.UTC)
-    with _sigterm_as_interrupt(), work_folder.inside(folder) as work:
-        manifest = _make(directory, work / "backup.tar")
-        file = folder / retention.file_name(began, manifest)
+    start_time = datetime.datetime.now(datetime.UTC)
+    with _sigterm_as_interrupt(), work_folder.inside(folder) as work_dir:
+        manifest = _create_backup(directory, work_dir / "backup.tar")
+        file = folder / retention.file_name(start_time, manifest)
         interrupts.defer()
-        (work / "backup.tar").rename(file)
+        (work_dir / "backup.tar").rename(file)
         files.sync(folder)
-    _record(directory)
+    _record_backup_time(directory)
     _report(file, f"contains the databases {_names(manifest)} and has been verified")
     for old in retention.expired(file, manifest, keep):
         try:
             old.unlink(missing_ok=True)
         except OSError as error:
-            # A timer would retry a failed command, and each retry would push another day's backup out of the folder.
+            # Don't fail: a timer would retry the command, and each retry would expire another day's backup.
             print(f"dbaccessor: the backup succeeded, but {old} cannot be deleted: {error.strerror}", file=sys.stderr)
         else:
             print(f"deleted {old}")
@@ -94,17 +94,17 @@ def export(source: Path, file: Path, database: str) -> None:
     if file.exists() and not pipes.is_stream(file):
         # A program may have it open, or it may have a write-ahead log that would damage the new content.
         raise errors.Refused(f"{file} already exists: choose a new file name")
-    with _writing(file) as path, work_folder.inside(path.parent) as work:
+    with _writing(file) as path, work_folder.inside(path.parent) as work_dir:
         if source.is_dir():
-            _make(source, work / "backup.tar", database)
-            source = work / "backup.tar"
+            _create_backup(source, work_dir / "backup.tar", database)
+            source = work_dir / "backup.tar"
         with pipes.reading(source) as backup, progress.on_terminal(f"unpacking {database}"):
-            manifest = _unpack_plain(backup, database, work, path)
+            manifest = _unpack_plain(backup, database, work_dir, path)
     _report(file, f"is a plain SQLite file with the contents of {database} as of {plain(manifest.made)}")
 
 
-def _unpack_plain(backup: Path, database: str, work: Path, file: Path) -> Manifest:
-    manifest, databases = archive.unpack(backup, work, only=database, skims=True)
+def _unpack_plain(backup: Path, database: str, work_dir: Path, file: Path) -> Manifest:
+    manifest, databases = archive.unpack(backup, work_dir, only=database, skims=True)
     if (unpacked := databases.get(database)) is None:
         raise errors.NoDatabase(f"the backup has no database {database}: set --database to one of {_names(manifest)}")
     try:
@@ -119,7 +119,7 @@ def _unpack_plain(backup: Path, database: str, work: Path, file: Path) -> Manife
 
 @contextlib.contextmanager
 def _writing(file: Path) -> Iterator[Path]:
-    """Do `pipes.writing`, and let an interruption say what has become of the file."""
+    """Wrap `pipes.writing`, so that an interruption reports what happened to the file."""
     if pipes.is_stream(file):
         interrupts.describe(lambda: "the output may be incomplete, so do not use it")
     else:
@@ -131,24 +131,24 @@ def _writing(file: Path) -> Iterator[Path]:
 
 @contextlib.contextmanager
 def _sigterm_as_interrupt() -> Iterator[None]:
-    """Let SIGTERM act like Ctrl-C, so that a backup that its scheduler stops deletes its temporary files."""
+    """Treat SIGTERM like Ctrl-C, so that a backup stopped by its scheduler deletes its temporary files."""
     with contextlib.ExitStack() as stack:
         with contextlib.suppress(ValueError):  # Only the main thread handles signals.
-            before = signal.signal(signal.SIGTERM, signal.default_int_handler)
-            stack.callback(signal.signal, signal.SIGTERM, before)
+            previous_handler = signal.signal(signal.SIGTERM, signal.default_int_handler)
+            stack.callback(signal.signal, signal.SIGTERM, previous_handler)
         yield
 
 
-def _report(file: Path, fact: str) -> None:
-    """Print a fact about the output. A stream may be stdout, which must have nothing else."""
-    print(f"{pipes.output_name(file)} {fact}", file=sys.stderr if pipes.is_stream(file) else sys.stdout)
+def _report(file: Path, message: str) -> None:
+    """Print a message about the output. For a stream it goes to stderr, because the stream may be stdout."""
+    print(f"{pipes.output_name(file)} {message}", file=sys.stderr if pipes.is_stream(file) else sys.stdout)
 
 
 def _names(manifest: Manifest) -> str:
     return ", ".join(entry.name for entry in manifest.databases)
 
 
-def _record(directory: Path) -> None:
+def _record_backup_time(directory: Path) -> None:
     try:
         backup_times.record_backup(directory)
     except OSError as error:
@@ -158,10 +158,10 @@ def _record(directory: Path) -> None:
         )
 
 
-def _make(directory: Path, file: Path, only: str | None = None) -> Manifest:
+def _create_backup(directory: Path, file: Path, only: str | None = None) -> Manifest:
     try:
-        with progress.on_terminal("waiting for the leader") as shown:
-            return asyncio.run(_download(directory, file, only, shown))
+        with progress.on_terminal("waiting for the leader") as indicator:
+            return asyncio.run(_download(directory, file, only, indicator))
     except errors.NotReady as error:
         if directory_lock.is_owned(directory):
             raise
@@ -179,18 +179,18 @@ def _make(directory: Path, file: Path, only: str | None = None) -> Manifest:
 def _connector(directory: Path) -> OutsideConnector:
     """Return a connector that also works in another container, which shares only the member's volume."""
     connector = settings.parse(directory, None, ()).connector()
-    known = force_new_cluster.configuration_of(directory)
-    if known is None or not known.listen or not known.listen_address:
+    configuration = force_new_cluster.configuration_of(directory)
+    if configuration is None or not configuration.listen or not configuration.listen_address:
         return connector
-    # Beside the member, its address may not work because of NAT or DNS. In another container, only its address works.
-    near = settings.from_here(known.listen_address)
-    addresses = {near: near, **known.db_bind_addresses}
+    # On the member's host, its address may not work because of NAT or DNS. From another container, nothing else works.
+    local_address = settings.from_here(configuration.listen_address)
+    addresses = {local_address: local_address, **configuration.db_bind_addresses}
     return DirectoryConnector(
-        directory, lambda: addresses, known.dqlite_port, known.cluster_uuid, connector.dialer.keyring
+        directory, lambda: addresses, configuration.dqlite_port, configuration.cluster_uuid, connector.dialer.keyring
     )
 
 
-async def _download(directory: Path, file: Path, only: str | None, shown: Progress) -> Manifest:
+async def _download(directory: Path, file: Path, only: str | None, indicator: Progress) -> Manifest:
     connector = _connector(directory)
     local_conf = force_new_cluster.configuration_of(directory)
     assert local_conf is not None
@@ -198,25 +198,27 @@ async def _download(directory: Path, file: Path, only: str | None, shown: Progre
         contextlib.closing(AsyncLeaderCheck(connector)) as confirmer,
         contextlib.closing(Databases(connector, confirmer, defaultdict(Namespace))) as databases,
     ):
-        listed = await databases.names()
-    if only is not None and only not in listed:
-        raise errors.NoDatabase(f"there is no database {only}; available databases: {', '.join(listed)}")
+        names = await databases.names()
+    if only is not None and only not in names:
+        raise errors.NoDatabase(f"there is no database {only}; available databases: {', '.join(names)}")
     caller = connector.dialer.caller
     assert caller.epoch is not None
-    # Only a member may copy the leader's files. This process shows the certificate of the member in `directory`.
+    # Only a member may copy the leader's files, so this process presents the certificate of the member in `directory`.
     dialer = dataclasses.replace(
         connector.dialer, caller=dataclasses.replace(caller, controller_id=local_conf.controller_id)
     )
     manifest = new_manifest(local_conf.controller_id, caller.cluster_uuid, caller.epoch)
     manifest = msgspec.structs.replace(manifest, port=local_conf.dqlite_port)
-    parts = streaming.stream(connector, dialer, directory, listed if only is None else [only], listed, manifest, shown)
+    parts = streaming.stream(
+        connector, dialer, directory, names if only is None else [only], names, manifest, indicator
+    )
     async with contextlib.aclosing(cast("AsyncGenerator[bytes, None]", parts)):
         return await streaming.to_file(file, parts)
 
 
 def new_manifest(member: str, cluster: str, epoch: Epoch) -> Manifest:
-    made = datetime.datetime.now(datetime.UTC).isoformat(timespec="seconds")
+    now = datetime.datetime.now(datetime.UTC).isoformat(timespec="seconds")
     library = native.load().version
     return Manifest(
-        made=made, version=__version__, dqlite_version=library, controller_id=member, cluster_uuid=cluster, epoch=epoch
+        made=now, version=__version__, dqlite_version=library, controller_id=member, cluster_uuid=cluster, epoch=epoch
     )

@@ -1,4 +1,4 @@
-"""Adds to a member's status what its state directory shows. The command looks, so that an idle member need not."""
+"""Adds details from the state directory to a member's status. The command does this, to spare an idle member."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Carries out a command of `dbaccessor`, and turns errors into exit statuses."""
+"""Runs a `dbaccessor` subcommand and converts errors to exit statuses."""
 
 from __future__ import annotations
 
@@ -72,8 +72,8 @@ def _execute(options: argparse.Namespace) -> int:
         case command if command in members.COMMANDS:
             members.execute(options)
         case "recover":
-            compared = list(dict.fromkeys([directory, *map(paths.directory, options.more)]))
-            request = recovery.Request(compared, options.use, options.into, options.salvage, options.force)
+            directories = list(dict.fromkeys([directory, *map(paths.directory, options.more)]))
+            request = recovery.Request(directories, options.use, options.into, options.salvage, options.force)
             return 0 if restores.recover(request, apply=options.apply, as_json=options.format == "json") else _FAILED
         case "sql":
             shell = sql.Shell(directory, options.database, may_write=options.write, as_json=options.format == "json")

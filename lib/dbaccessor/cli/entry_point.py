@@ -1,4 +1,4 @@
-"""The entry point of the command `dbaccessor`."""
+"""The entry point of the `dbaccessor` command."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The commands and options of `dbaccessor`."""
+"""Defines the subcommands and options of `dbaccessor`."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ _OPTIONAL: Final = ("statement", "second")
 
 PREFIX: Final = "DBACCESSOR_"
 _LEVELS: Final = ("debug", "info", "warning", "error")
-# The options that `connect` has too, each with its type and its help.
+# The options that are shared with `connect`, each with its type and help text.
 SERVE_OPTIONS: Final[dict[str, tuple[type, str]]] = {
     "address": (str, "the HOST[:PORT] at which the other members reach this one (required)"),
     "members": (str, "all members as a comma-separated list of [ID=]HOST[:PORT]; default: only this one"),
@@ -50,8 +50,10 @@ def make_parser() -> argparse.ArgumentParser:
     parser.add_argument("--state-dir", help=argparse.SUPPRESS)
     commands = parser.add_subparsers(dest="command", required=True, metavar="COMMAND")
 
-    def add(name: str, what: str, file: str = "") -> argparse.ArgumentParser:
-        command = commands.add_parser(name, help=what.partition(". ")[0].removesuffix(".") + ".", description=what)
+    def add(name: str, summary: str, file: str = "") -> argparse.ArgumentParser:
+        command = commands.add_parser(
+            name, help=summary.partition(". ")[0].removesuffix(".") + ".", description=summary
+        )
         _add_directory(command, *(["--into"] if name in ("restore", "import") else []))
         if file:
             command.add_argument("file", metavar="FILE", help=file)
@@ -66,26 +68,26 @@ def make_parser() -> argparse.ArgumentParser:
     shell = add("sql", "Run SQL statements. If none are given, read them from the terminal or stdin.")
     shell.add_argument("statement", nargs="?", metavar="SQL", help="one or more statements")
     shell.add_argument("--write", action="store_true", help="allow writes; statements are read-only by default")
-    shell.add_argument("--yes", action="store_true", help=argparse.SUPPRESS)  # This shell never asks.
+    shell.add_argument("--yes", action="store_true", help=argparse.SUPPRESS)  # This shell never prompts.
     status.add_argument("--verbose", "-v", action="store_true", help="also show the cluster and node ids")
     status.add_argument(
         "--watch", "-w", action="store_true", help="refresh the status every second until you press Ctrl-C"
     )
     text = "the backup file, or a directory with --keep; - means stdout, or stdin with --check"
     backup = add("backup", "Back up all databases to a single verified file while the cluster keeps running.", text)
-    either = backup.add_mutually_exclusive_group()
-    either.add_argument(
+    exclusive = backup.add_mutually_exclusive_group()
+    exclusive.add_argument(
         "--check", action="store_true", help="verify an existing backup instead; DIRECTORY is not required"
     )
     text = "add the backup to a directory, and keep only this cluster's newest N backups there"
-    either.add_argument("--keep", type=_positive, metavar="N", help=text)
+    exclusive.add_argument("--keep", type=_positive, metavar="N", help=text)
     recover = _add_recover(add)
     restore = add("restore", "Replace all data with a backup. Stop every member first.", "the backup file; - for stdin")
     text = "Export one database as a plain SQLite file. To export from a backup, pass it in place of DIRECTORY."
     export = add("export", text, "the file to create; - for stdout")
-    load = add("import", "Replace all data with a SQLite file. Stop every member first.", "the SQLite file")
+    import_command = add("import", "Replace all data with a SQLite file. Stop every member first.", "the SQLite file")
     _add_member_commands(add)
-    load.add_argument("--cluster", help="for a new directory: the cluster's name, if it is not the default")
+    import_command.add_argument("--cluster", help="for a new directory: the cluster's name, if it is not the default")
     restore.add_argument(
         "--new-cluster",
         action="store_true",
@@ -95,7 +97,7 @@ def make_parser() -> argparse.ArgumentParser:
         command.add_argument(
             "--format", choices=("text", "json"), default="text", help="the output format; default: text"
         )
-    for command in (shell, export, load):
+    for command in (shell, export, import_command):
         command.add_argument(
             "--database",
             "--namespace",
@@ -103,7 +105,7 @@ def make_parser() -> argparse.ArgumentParser:
             default=DEFAULT_DATABASE,
             help="the database's name; default: %(default)s",
         )
-    for command in (restore, load):
+    for command in (restore, import_command):
         command.add_argument("--member", help="for a new directory: the id or address of its member")
         command.add_argument(
             "--put-aside", action="store_true", help="move any existing data to the aside/ subdirectory"
@@ -139,23 +141,23 @@ def _add_recover(add: Callable[[str, str], argparse.ArgumentParser]) -> argparse
 def _add_member_commands(add: Callable[[str, str], argparse.ArgumentParser]) -> None:
     """Add the commands that change the member list.
 
-    `add` makes a command that has the directory as its first argument.
+    `add` creates a subcommand whose first argument is the directory.
     """
-    new = "the new member's HOST[:PORT]; its id defaults to the address"
-    old = "the member's id or address"
+    new_member_help = "the new member's HOST[:PORT]; its id defaults to the address"
+    old_member_help = "the member's id or address"
     command = add(
         "add-member",
         "Add a member to the cluster. Start it with an empty directory, either before or after this command.",
     )
-    command.add_argument("first", metavar="[ID=]ADDRESS", help=new)
+    command.add_argument("first", metavar="[ID=]ADDRESS", help=new_member_help)
     command = add(
         "remove-member", "Remove a member permanently, provided that the others keep their quorum. Stop it afterwards."
     )
-    command.add_argument("first", metavar="MEMBER", help=old)
+    command.add_argument("first", metavar="MEMBER", help=old_member_help)
     command = add("replace-member", "Replace a failed member with a new one.")
-    command.add_argument("first", metavar="MEMBER", help=old)
+    command.add_argument("first", metavar="MEMBER", help=old_member_help)
     command.add_argument(
-        "second", nargs="?", metavar="[NEW_ID=]ADDRESS", help=f"{new}; default: the old id and address"
+        "second", nargs="?", metavar="[NEW_ID=]ADDRESS", help=f"{new_member_help}; default: the old id and address"
     )
     command = add(
         "rebuild",
@@ -166,40 +168,40 @@ def _add_member_commands(add: Callable[[str, str], argparse.ArgumentParser]) -> 
 
 
 def _add_serve_and_ready(commands: Any) -> None:
-    what = "Run a member in the foreground. On SIGTERM, it transfers leadership and exits with status 0."
+    summary = "Run a member in the foreground. On SIGTERM, it transfers leadership and exits with status 0."
     variables = (
         "Each argument can also be set with an environment variable, such as DBACCESSOR_DIRECTORY or"
         " DBACCESSOR_MEMBERS."
     )
-    serve = commands.add_parser("serve", help="Run a member in the foreground.", description=f"{what} {variables}")
-    what = (
+    serve = commands.add_parser("serve", help="Run a member in the foreground.", description=f"{summary} {variables}")
+    summary = (
         "Exit with status 0 if the member has a quorum and a working disk. Otherwise, print the reason and exit with"
         " status 1."
     )
-    ready = commands.add_parser("ready", help="Check whether the member is ready for requests.", description=what)
+    ready = commands.add_parser("ready", help="Check whether the member is ready for requests.", description=summary)
     for command in (serve, ready):
         text = "the member's state directory; default: $DBACCESSOR_DIRECTORY"
-        command.add_argument("directory", nargs="?", default=_variable("directory"), metavar="DIRECTORY", help=text)
+        command.add_argument("directory", nargs="?", default=_getenv("directory"), metavar="DIRECTORY", help=text)
     for name, (kind, text) in SERVE_OPTIONS.items():
         option = f"--{name.replace('_', '-')}"
         if name == "members":  # `serve_arguments` must see a repeated option, and an empty variable.
             serve.add_argument(option, action="append", help=text)
         else:
-            serve.add_argument(option, type=_number if kind is int else kind, default=_variable(name), help=text)
+            serve.add_argument(option, type=_number if kind is int else kind, default=_getenv(name), help=text)
     text = "the databases to create if they are missing, separated by commas; default: main"
-    serve.add_argument("--database", default=_variable("database") or DEFAULT_DATABASE, help=text)
+    serve.add_argument("--database", default=_getenv("database") or DEFAULT_DATABASE, help=text)
     text = "serve /metrics and /livez over HTTP at this address (default port 17667); default: off"
-    serve.add_argument("--metrics-listen", metavar="HOST[:PORT]", default=_variable("metrics_listen"), help=text)
+    serve.add_argument("--metrics-listen", metavar="HOST[:PORT]", default=_getenv("metrics_listen"), help=text)
     text = "the expected time between backups, used by the overdue backup alert; default: no alert"
-    hours = _variable("backup_interval_hours")
+    hours = _getenv("backup_interval_hours")
     serve.add_argument("--backup-interval-hours", type=_positive, metavar="N", default=hours, help=text)
     text = f"the level of logging to stderr: {', '.join(_LEVELS)}; default: warning"
-    serve.add_argument("--log-level", type=_level, default=_variable("log_level") or "warning", help=text)
+    serve.add_argument("--log-level", type=_level, default=_getenv("log_level") or "warning", help=text)
 
 
-def _variable(name: str) -> str | None:
+def _getenv(name: str) -> str | None:
     value = os.environ.get(PREFIX + name.upper(), "")
-    # Kubernetes sets DBACCESSOR_PORT to a URL if a Service has the name dbaccessor.
+    # Kubernetes sets DBACCESSOR_PORT to a URL if a Service is named dbaccessor.
     return None if not spelling.clean(value) or (name == "port" and value.startswith("tcp://")) else value
 
 
@@ -225,17 +227,17 @@ def _level(text: str) -> str:
 
 
 def _add_directory(command: argparse.ArgumentParser, *other_options: str) -> None:
-    """Add the directory as the first positional argument, and in hactl's spellings."""
+    """Add the directory as the first positional argument, and as the hidden options that hactl uses."""
     text = f"the state directory of a member on this machine; default: ${DIRECTORY_VARIABLE}"
     command.add_argument("directory", nargs="?", metavar="DIRECTORY", help=text)
     command.add_argument("--state-dir", *other_options, dest="named_directory", help=argparse.SUPPRESS)
 
 
 def place_positionals(options: argparse.Namespace, rest: list[str]) -> str | None:
-    """Put each positional word into its place in `options`. Return what is wrong with them, or None.
+    """Assign the positional arguments to their attributes in `options`. Return an error message, or None.
 
-    `rest` is what argparse has left over. That includes positional words which follow an option.
-    Raises Refused for a path that was probably mistyped.
+    `rest` contains the arguments that argparse did not consume, including positional ones that follow an option. Raises
+    Refused for a path that was probably mistyped.
     """
     if "" in (options.state_dir, getattr(options, "named_directory", None)):
         return "the state directory argument is empty: specify a path"
@@ -248,17 +250,17 @@ def place_positionals(options: argparse.Namespace, rest: list[str]) -> str | Non
     required = [name for name in _REQUIRED if name in options]
     optional = [name for name in _OPTIONAL if name in options]
     names = [*required, *optional]
-    given = (options.directory, *(getattr(options, name) for name in names), *getattr(options, "more", ()), *rest)
-    words = [word for word in given if word is not None]
-    named = options.named_directory or options.state_dir
-    default = named or _variable("directory") or ("." if getattr(options, "check", False) else None)
-    # Where the first word may be either, it is the directory if there is one of that name.
-    leads = len(words) > len(required) and (len(words) > len(names) or not default or _is_directory(words[0]))
-    if leads and "statement" in options and len(words) == 1 and _is_sql(words[0]):
-        leads = False
-    if leads and named and "more" not in options:
-        return f"two directories were given: {named} and {words[0]}"
-    if not (directory := words.pop(0) if leads else default):
+    values = (options.directory, *(getattr(options, name) for name in names), *getattr(options, "more", ()), *rest)
+    words = [word for word in values if word is not None]
+    option_directory = options.named_directory or options.state_dir
+    default = option_directory or _getenv("directory") or ("." if getattr(options, "check", False) else None)
+    # If the first argument is ambiguous, treat it as the directory if such a directory exists.
+    has_directory = len(words) > len(required) and (len(words) > len(names) or not default or _is_directory(words[0]))
+    if has_directory and "statement" in options and len(words) == 1 and _is_sql(words[0]):
+        has_directory = False
+    if has_directory and option_directory and "more" not in options:
+        return f"two directories were given: {option_directory} and {words[0]}"
+    if not (directory := words.pop(0) if has_directory else default):
         if required and _is_directory(words[0]) and not getattr(options, "keep", None):
             return f"{options.command} needs another argument after the directory {words[0]}: see --help"
         return f"specify the member's state directory first, or set {DIRECTORY_VARIABLE}"
@@ -267,25 +269,25 @@ def place_positionals(options: argparse.Namespace, rest: list[str]) -> str | Non
     vars(options).update(dict.fromkeys(names), **dict(zip(names, words, strict=False)))
     options.directory = paths.directory(directory, "the state directory")
     options.more = words
-    return _place_file(options) if "file" in options else None
+    return _resolve_file(options) if "file" in options else None
 
 
-def _place_file(options: argparse.Namespace) -> str | None:
-    """Make a path of `options.file`. Return what is wrong with it, or None."""
-    typed = options.file
-    # A Path drops the dot, and - is a stream.
-    options.file = Path(typed).absolute() if typed == "./-" else paths.file(typed, "the file")
+def _resolve_file(options: argparse.Namespace) -> str | None:
+    """Convert `options.file` to a Path. Return an error message, or None."""
+    argument = options.file
+    # Path would shorten "./-" to "-", which means a stream.
+    options.file = Path(argument).absolute() if argument == "./-" else paths.file(argument, "the file")
     if getattr(options, "keep", None):
         return (
             None
             if options.file.is_dir()
-            else f"--keep requires a directory, but {typed} is not one: create or mount it"
+            else f"--keep requires a directory, but {argument} is not one: create or mount it"
         )
     if options.file.is_dir() and options.directory.is_file():
         return f"{options.directory} is a file: specify the state directory first, then the file"
-    if options.file.is_dir() or typed.endswith("/"):
+    if options.file.is_dir() or argument.endswith("/"):
         can_keep = options.command == "backup" and not options.check
-        return f"{typed} is a directory: include a file name{', or add --keep N' if can_keep else ''}"
+        return f"{argument} is a directory: include a file name{', or add --keep N' if can_keep else ''}"
     return None
 
 

@@ -1,7 +1,7 @@
-"""Makes a command say after Ctrl-C whether its change was made. For hactl and `dbaccessor`, on the main thread.
+"""Makes hactl and `dbaccessor` report after Ctrl-C whether their change was made. Use it on the main thread.
 
-A command runs inside `reported`. Until it calls `defer` or `describe`, Ctrl-C ends it with "nothing was changed".
-Outside of `reported`, as in the charm, these two functions do nothing.
+A command runs inside `reported`. Until it calls `defer` or `describe`, Ctrl-C aborts it with "nothing was changed".
+Outside `reported`, as in the charm, these two functions do nothing.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ UNCHANGED: Final = "nothing was changed"
 
 
 class Interrupted(Exception):
-    """Ctrl-C has ended a command. The message says what the command has changed."""
+    """Ctrl-C aborted a command. The message says what the command changed."""
 
 
 @dataclass
@@ -42,7 +42,7 @@ _running: list[_Command] = []
 @contextlib.contextmanager
 def reported() -> Iterator[None]:
     """Turn Ctrl-C in the block into Interrupted."""
-    before = signal.getsignal(signal.SIGINT)
+    previous_handler = signal.getsignal(signal.SIGINT)
     _running.append(command := _Command())
     try:
         yield
@@ -51,11 +51,11 @@ def reported() -> Iterator[None]:
     finally:
         _running.pop()
         if signal.getsignal(signal.SIGINT) == command.on_signal:
-            signal.signal(signal.SIGINT, before)
+            signal.signal(signal.SIGINT, previous_handler)
 
 
 def defer() -> None:
-    """Call this just before a change that ends within seconds. The command then goes on after the first Ctrl-C."""
+    """Let the command continue after the first Ctrl-C. Call this just before a change that takes only seconds."""
     for command in _running:
         command.is_deferring = True
         command.outcome = lambda: "outcome unknown, check before you retry"
@@ -65,7 +65,7 @@ def defer() -> None:
 
 
 def describe(outcome: Callable[[], str]) -> None:
-    """From now on, let Ctrl-C end the command at once with this text. A Ctrl-C that was deferred does that now."""
+    """Make Ctrl-C abort the command immediately and report `outcome`. A deferred Ctrl-C takes effect now."""
     for command in _running:
         command.outcome = outcome
         command.is_deferring = False

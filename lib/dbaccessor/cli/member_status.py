@@ -1,4 +1,4 @@
-"""`dbaccessor status`."""
+"""The `dbaccessor status` command."""
 
 from __future__ import annotations
 

@@ -18,7 +18,7 @@ COMMANDS: Final = tuple(remedies.JUJU_COMMANDS)
 
 
 class NoMember(Exception):
-    """No member answers in the state directory."""
+    """No member is responding in the state directory."""
 
 
 def execute(options: argparse.Namespace) -> None:
@@ -27,7 +27,7 @@ def execute(options: argparse.Namespace) -> None:
     request = _request(options)
     interrupts.describe(lambda: "the member may still complete the command: see dbaccessor status")
     try:
-        _check_writer(directory, request.command)
+        _check_standalone(directory, request.command)
         text = command_socket.ask(directory, request)
     except OSError as error:
         raise NoMember(member_status.why_no_answer(directory, error)) from error
@@ -51,9 +51,9 @@ def _request(options: argparse.Namespace) -> Request:
     return Request(options.command, old, *member_names.entry(options.command, new))
 
 
-def _check_writer(directory: Path, command: str) -> None:
-    """Raise Refused if the member runs under the charm or in a program, which then decides about the members."""
+def _check_standalone(directory: Path, command: str) -> None:
+    """Raise Refused if the member runs under the charm or inside a program, which then manages the membership."""
     next(directory.iterdir(), None)  # Raises OSError for a wrong path or user.
-    written = force_new_cluster.configuration_of(directory)
-    if written is not None and (remedy := remedies.instead_of(command, written)):
+    configuration = force_new_cluster.configuration_of(directory)
+    if configuration is not None and (remedy := remedies.instead_of(command, configuration)):
         raise errors.Refused(f"{directory} is not managed by connect or serve (version 0.4.0 or later): {remedy}")

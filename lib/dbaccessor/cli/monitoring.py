@@ -1,4 +1,4 @@
-"""The metrics and the liveness probe of `dbaccessor serve`."""
+"""Serves the metrics and the liveness probe for `dbaccessor serve`."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ _MAX_INTERVAL_HOURS: Final = 366 * 24
 
 @dataclass(frozen=True)
 class Monitoring:
-    """Where the metrics are served, and how often the operator makes a backup. None for `host` means all addresses."""
+    """Where to serve the metrics, and the expected backup interval. If `host` is None, listen on all addresses."""
 
     host: str | None
     port: int
@@ -32,7 +32,7 @@ class Monitoring:
 
 
 def parse(listen: str | None, backup_interval_hours: int | None) -> Monitoring | None:
-    """Return what the two options ask for, None if the metrics are off. Raises Refused."""
+    """Parse the two monitoring options. Return None if metrics are disabled. Raises Refused."""
     interval = None
     if backup_interval_hours is not None:
         if not 1 <= backup_interval_hours <= _MAX_INTERVAL_HOURS:
@@ -46,14 +46,14 @@ def parse(listen: str | None, backup_interval_hours: int | None) -> Monitoring |
         return None
     is_only_port = listen.startswith(":") and listen[1:].isdigit()
     try:
-        place = host_port.parse(f"0.0.0.0{listen}" if is_only_port else listen)
+        endpoint = host_port.parse(f"0.0.0.0{listen}" if is_only_port else listen)
     except host_port.BadAddress as error:
         raise errors.Refused(f"--metrics-listen must be HOST[:PORT], such as 127.0.0.1:17667: {error}") from None
-    return Monitoring(None if is_only_port else place.host, place.port or _DEFAULT_PORT, interval)
+    return Monitoring(None if is_only_port else endpoint.host, endpoint.port or _DEFAULT_PORT, interval)
 
 
 async def serve(wanted: Monitoring, member: Member, directory: Path) -> None:
-    """Serve until cancelled, also while the member waits for its cluster. Raises Refused."""
+    """Serve until cancelled, even while the member is waiting for its cluster. Raises Refused."""
 
     async def page() -> tuple[str, bytes]:
         times = await asyncio.to_thread(expected_backups, directory, wanted.backup_interval)
@@ -72,7 +72,7 @@ async def serve(wanted: Monitoring, member: Member, directory: Path) -> None:
 def expected_backups(directory: Path, interval: datetime.timedelta | None) -> BackupTimes:
     """Return when the last backup was made here, and when the next is due.
 
-    The first backup is due one interval after the first call. That time is stored, so that no restart postpones it.
+    The first backup is due one interval after the first call. That time is stored, so that restarts do not postpone it.
     """
     times = backup_times.read(directory)
     if interval is None:
@@ -81,7 +81,7 @@ def expected_backups(directory: Path, interval: datetime.timedelta | None) -> Ba
         return BackupTimes(times.last, times.last + interval)
     calendar = f"every {interval}"
     latest = datetime.datetime.now(datetime.UTC) + interval
-    # A later time comes from a clock that was ahead. It would silence the alert for the whole cluster.
+    # A later due time was written by a clock that was ahead, and would silence the alert for the whole cluster.
     if times.calendar != calendar or times.due is None or times.due > latest:
         times = msgspec.structs.replace(times, due=latest, calendar=calendar)
         with contextlib.suppress(OSError):  # A member with a full disk needs its metrics most.

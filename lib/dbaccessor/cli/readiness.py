@@ -1,4 +1,4 @@
-"""`dbaccessor ready`. A health check runs it every few seconds, so it imports little."""
+"""The `dbaccessor ready` command. Health checks run it every few seconds, so it keeps its imports small."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from dbaccessor.support.sanitize import plain
 
 
 def check(directory: Path) -> int:
-    """Return the exit status."""
+    """Return the exit status: 0 if the member is ready, or else 1, after printing the reason."""
     state = member_client.ask(directory) or _state_from_status(directory)
     if not state.is_ready:
         print(plain(f"dbaccessor: not ready: {state.waits_for}"), file=sys.stderr)
@@ -24,7 +24,7 @@ def check(directory: Path) -> int:
 
 
 def _state_from_status(directory: Path) -> State:
-    """Ask a member that runs inside a program: by `DbAccessor`, or by `connect` of version 0.3.0."""
+    """Query a member that runs inside a program, through `DbAccessor` or version 0.3.0 of `connect`."""
     try:
         status = decoding.from_json(status_socket.ask(directory), Status)
     except PermissionError:

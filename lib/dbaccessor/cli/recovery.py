@@ -1,4 +1,4 @@
-"""What `hactl recover` and `dbaccessor recover` do and say: continue with the newest data, as a cluster of one."""
+"""The logic and output of `hactl recover` and `dbaccessor recover`, which make the newest data a one-member cluster."""
 
 from __future__ import annotations
 
@@ -43,31 +43,32 @@ class Result(NamedTuple):
 def plan(request: Request, *, strict: bool = False, inquiry: Inquiry | None = None) -> Result:
     """Return what would be done. Changes nothing. Raises CannotRecover and OSError.
 
-    The other controllers may object, for example because one follows a leader. That is a warning, unless `strict`.
+    The other controllers may object, for example because one follows a leader. An objection is only a warning, unless
+    `strict` is set.
     """
-    found = comparison.compare([comparison.inspect(p) for p in request.paths], request.use, salvage=request.salvage)
-    if found.chosen is None:
-        return Result(found)
-    place = request.into or found.chosen.state_dir
-    if place is None:
+    proposal = comparison.compare([comparison.inspect(p) for p in request.paths], request.use, salvage=request.salvage)
+    if proposal.chosen is None:
+        return Result(proposal)
+    destination = request.into or proposal.chosen.state_dir
+    if destination is None:
         raise force_new_cluster.CannotRecover(
-            f"{found.chosen.path} is not a member's own state directory: specify the destination with --into"
+            f"{proposal.chosen.path} is not a member's own state directory: specify the destination with --into"
         )
-    where = force_new_cluster.target(place, found.chosen.identity)
-    chosen = found.chosen
-    given = (c for c in found.candidates if c.path.resolve() == place.resolve())
-    found = comparison.replacing(found, next(given, None) or comparison.inspect(place))
-    ask = functools.partial(force_new_cluster.ask_other_controllers, where, inquiry or Inquiry(), found.candidates)
+    target = force_new_cluster.target(destination, proposal.chosen.identity)
+    chosen = proposal.chosen
+    matches = (c for c in proposal.candidates if c.path.resolve() == destination.resolve())
+    proposal = comparison.replacing(proposal, next(matches, None) or comparison.inspect(destination))
+    ask = functools.partial(force_new_cluster.ask_other_controllers, target, inquiry or Inquiry(), proposal.candidates)
     try:
-        where = ask(chosen=chosen, force=request.force)
-        answers = where.answers
+        target = ask(chosen=chosen, force=request.force)
+        answers = target.answers
     except force_new_cluster.CannotRecover as error:
         if strict:
             raise
-        found = dataclasses.replace(found, warnings=(*found.warnings, str(error)), needs_force=True)
+        proposal = dataclasses.replace(proposal, warnings=(*proposal.warnings, str(error)), needs_force=True)
         answers = ask(force=True).answers  # Show what `--force` would cost. Asking changes nothing.
     losses = tuple((a.controller_id, loss) for a in answers if (loss := force_new_cluster.member_loss(chosen, a)))
-    return Result(dataclasses.replace(found, member_losses=losses), where)
+    return Result(dataclasses.replace(proposal, member_losses=losses), target)
 
 
 def apply(
@@ -77,42 +78,45 @@ def apply(
 ) -> Result:
     """Recover, unless the plan has a refusal. Raises CannotRecover and OSError.
 
-    `stopped` gets the state directories that may change, and keeps their processes stopped. `record` gets the state
-    directory and the source of its new data, while the directory is still locked.
+    `stopped` is called with the state directories that may change, and keeps their processes stopped. `record` is
+    called with the state directory and the source of its new data, while the directory is still locked.
     """
     inquiry = Inquiry()
-    found, where, _ = plan(request, strict=True, inquiry=inquiry)  # A refused command stops nothing.
-    states = [c.state_dir for c in found.candidates if c.state_dir is not None]
-    changed = [*states, *([request.into] if request.into is not None else [])]
-    if where is not None:
-        interrupts.describe(force_new_cluster.outcome_in(where.store.state_dir))
-    with stopped(changed), force_new_cluster.owning(changed):
-        found, where, _ = plan(request, strict=True, inquiry=inquiry)
-        if where is None or found.chosen is None:
-            return Result(found)
-        done = force_new_cluster.execute(found, where)
-        record(where.store.state_dir, found.chosen.path)
-        related = comparison.of_one_cluster(found.candidates, found.chosen.identity)
-        force_new_cluster.supersede([c for c in related if c.path.resolve() != where.store.state_dir.resolve()], done)
-    return Result(found, where, done)
+    # Check first, so that a refused command stops nothing.
+    proposal, target, _ = plan(request, strict=True, inquiry=inquiry)
+    state_dirs = [c.state_dir for c in proposal.candidates if c.state_dir is not None]
+    affected_dirs = [*state_dirs, *([request.into] if request.into is not None else [])]
+    if target is not None:
+        interrupts.describe(force_new_cluster.outcome_in(target.store.state_dir))
+    with stopped(affected_dirs), force_new_cluster.owning(affected_dirs):
+        proposal, target, _ = plan(request, strict=True, inquiry=inquiry)
+        if target is None or proposal.chosen is None:
+            return Result(proposal)
+        identity = force_new_cluster.execute(proposal, target)
+        record(target.store.state_dir, proposal.chosen.path)
+        related = comparison.of_one_cluster(proposal.candidates, proposal.chosen.identity)
+        force_new_cluster.supersede(
+            [c for c in related if c.path.resolve() != target.store.state_dir.resolve()], identity
+        )
+    return Result(proposal, target, identity)
 
 
 def document(result: Result) -> dict[str, Any]:
     """Return the plan as JSON data, in the form that docs/reference/control-socket.md describes."""
-    plan, where, done = result
+    plan, target, identity = result
     return {
         "schema": 1,
         "directories": [_entry(c, c is plan.chosen) for c in plan.candidates],
         "refusal": plan.refusal,
-        "into": None if where is None else str(where.store.state_dir),
-        "controller-id": None if where is None else where.controller_id,
-        "cluster-uuid": None if where is None else where.cluster_uuid,
+        "into": None if target is None else str(target.store.state_dir),
+        "controller-id": None if target is None else target.controller_id,
+        "cluster-uuid": None if target is None else target.cluster_uuid,
         "losses": [{"directory": str(x.path), "what": x.sentence, "entries": x.entries} for x in plan.losses],
-        "member-losses": [{"controller-id": member, "what": what} for member, what in plan.member_losses],
+        "member-losses": [{"controller-id": member, "what": description} for member, description in plan.member_losses],
         "not-given": [{"controller-id": k.controller_id, "name": k.name, "role": k.role} for k in plan.absent],
         "warnings": list(plan.warnings),
         "needs-force": plan.needs_force,
-        "done": None if done is None else {"epoch": {"number": done.epoch.number, "tag": done.epoch.tag}},
+        "done": None if identity is None else {"epoch": {"number": identity.epoch.number, "tag": identity.epoch.tag}},
     }
 
 
@@ -136,48 +140,48 @@ def _entry(candidate: Candidate, chosen: bool) -> dict[str, Any]:
 
 
 def lines(result: Result, next_step: Callable[[], str], on_loss: str = "") -> Iterator[Line]:
-    """Yield the text for a person: what was found, what would be lost, and what to do next."""
-    plan, where, done = result
+    """Yield the human-readable report: what was found, what would be lost, and what to do next."""
+    plan, target, identity = result
     for candidate in plan.candidates:
-        yield from _found(candidate, candidate is plan.chosen)
+        yield from _describe_candidate(candidate, candidate is plan.chosen)
     yield Line()
-    if plan.chosen is None or where is None:
+    if plan.chosen is None or target is None:
         yield Line(f"cannot recover yet: {plan.refusal}", style="bold red")
         return
-    place = where.store.state_dir
-    verb = "recovered" if done is not None else "would recover"
-    source = "" if plan.chosen.state_dir == place else f" into {place}"
-    epoch = f"epoch {done.epoch}" if done is not None else f"an epoch numbered {plan.epoch_number} or above"
+    destination = target.store.state_dir
+    verb = "recovered" if identity is not None else "would recover"
+    source = "" if plan.chosen.state_dir == destination else f" into {destination}"
+    epoch = f"epoch {identity.epoch}" if identity is not None else f"an epoch numbered {plan.epoch_number} or above"
     yield Line(
-        f"{verb} {plan.chosen.path}{source}: member {where.controller_id} as the only member, in {epoch}", style="bold"
+        f"{verb} {plan.chosen.path}{source}: member {target.controller_id} as the only member, in {epoch}", style="bold"
     )
     yield Line("  lost:" if plan.losses or plan.member_losses else "  lost: nothing, as far as these directories show")
     for loss in plan.losses:
         yield Line(f"    {loss.path}: {loss.sentence}", style="yellow")
-    for member, what in plan.member_losses:
-        yield Line(f"    member {member}: {what}", style="yellow")
-    for known in plan.absent:
-        role = f", {known.role}" if known.role else ""
-        yield Line(f"  not given, may be newer: member {known.controller_id} ({known.name}{role})", style="yellow")
+    for member, description in plan.member_losses:
+        yield Line(f"    member {member}: {description}", style="yellow")
+    for absent in plan.absent:
+        role = f", {absent.role}" if absent.role else ""
+        yield Line(f"  not given, may be newer: member {absent.controller_id} ({absent.name}{role})", style="yellow")
     for warning in plan.warnings:
         yield Line(f"  warning: {warning}", style="bold yellow")
     if on_loss and (plan.losses or plan.member_losses or plan.absent):
         yield Line(f"  {on_loss}", style="yellow")
     yield Line()
-    if done is not None:
+    if identity is not None:
         yield Line(f"{next_step()}; the others will put their data aside and rejoin")
         return
-    refused = "--apply will be refused until the last warning is resolved"
-    yield Line(f"nothing was changed; {refused if plan.needs_force else 'add --apply to proceed'}")
+    refusal_notice = "--apply will be refused until the last warning is resolved"
+    yield Line(f"nothing was changed; {refusal_notice if plan.needs_force else 'add --apply to proceed'}")
 
 
-def _found(candidate: Candidate, chosen: bool) -> Iterator[Line]:
+def _describe_candidate(candidate: Candidate, chosen: bool) -> Iterator[Line]:
     identity = candidate.identity
     yield Line(f"{candidate.path}  <- this one", "bold green") if chosen else Line(f"{candidate.path}", "bold")
     if identity is not None:
-        past = f", superseded by epoch {identity.superseded}" if identity.superseded is not None else ""
+        suffix = f", superseded by epoch {identity.superseded}" if identity.superseded is not None else ""
         yield Line(
-            f"  {identity.name} of cluster {identity.cluster_uuid}, {identity.state}, epoch {identity.epoch}{past}"
+            f"  {identity.name} of cluster {identity.cluster_uuid}, {identity.state}, epoch {identity.epoch}{suffix}"
         )
     if candidate.problem:
         yield Line(f"  cannot be used: {candidate.problem}", style="red")

@@ -1,4 +1,4 @@
-"""`dbaccessor restore`, `import` and `recover`. Most functions return what they did, in words."""
+"""The `dbaccessor restore`, `import` and `recover` commands. Most functions return a summary of what they did."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ from dbaccessor.support.text import spelling
 class Target:
     """The options of a restore or an import.
 
-    `member` is the id or the address of the member that gets the data, if its directory does not say so.
+    `member` is the id or address of the member that receives the data, if its directory does not identify it.
     """
 
     member: str | None
@@ -38,28 +38,28 @@ class Target:
 
 
 def restore(directory: Path, file: Path, target: Target) -> str:
-    with pipes.reading(file) as backup, progress.on_terminal("contacting the other members") as shown:
+    with pipes.reading(file) as backup, progress.on_terminal("contacting the other members") as indicator:
         _prepare(directory)
         interrupts.describe(force_new_cluster.outcome_in(directory))
         with force_new_cluster.owning([directory]):
-            done = restoring.restore(
+            result = restoring.restore(
                 backup,
                 directory,
                 put_aside=target.put_aside,
                 new_cluster=target.new_cluster,
                 force=target.force,
                 progress=lambda _: None,
-                member=_owner(directory, target.member) or _new_owner(directory, backup, target),
+                member=_existing_member_id(directory, target.member) or _new_member_id(directory, backup, target),
                 keep_name=True,
-                shown=shown,
+                shown=indicator,
             )
     counts = [
-        f"{name}: {sum(count for named, count in tables.items() if named not in internal_tables.RESERVED)} rows"
-        for name, tables in done.rows.items()
+        f"{name}: {sum(count for key, count in tables.items() if key not in internal_tables.RESERVED)} rows"
+        for name, tables in result.rows.items()
         if name != namespaces.CONTROLLER
     ]
-    next_step = f"start member {done.identity.controller_id} in {directory}, then start the others once it is running"
-    return "\n".join(filter(None, [*counts, *done.warnings, done.removal.warning, next_step]))
+    next_step = f"start member {result.identity.controller_id} in {directory}, then start the others once it is running"
+    return "\n".join(filter(None, [*counts, *result.warnings, result.removal.warning, next_step]))
 
 
 def import_file(directory: Path, file: Path, database: str, cluster: str | None, target: Target) -> str:
@@ -72,13 +72,13 @@ def import_file(directory: Path, file: Path, database: str, cluster: str | None,
         raise errors.Refused(f"{file} cannot be imported: no such file")
     if problem := file_kinds.why_no_database(file):
         raise errors.Refused(f"{file} {problem}")
-    known = force_new_cluster.configuration_of(directory)
-    member = known.controller_id if known else target.member
+    configuration = force_new_cluster.configuration_of(directory)
+    member = configuration.controller_id if configuration else target.member
     if member is None:
         raise errors.Refused(
             f"no member has run in {directory}: add --member with the address of the member that will use it"
         )
-    cluster = cluster or (known.cluster_uuid if known else settings.DEFAULT_CLUSTER)
+    cluster = cluster or (configuration.cluster_uuid if configuration else settings.DEFAULT_CLUSTER)
     _prepare(directory)
     with tempfile.TemporaryDirectory(prefix=".import-", dir=directory) as folder:
         backup = sqlite_files.to_backup(
@@ -88,8 +88,8 @@ def import_file(directory: Path, file: Path, database: str, cluster: str | None,
 
 
 def recover(request: recovery.Request, *, apply: bool, as_json: bool) -> bool:
-    """Print what is done, or would be. Return False if no directory can be chosen."""
-    result = recovery.apply(request, _taken_over) if apply else recovery.plan(request)
+    """Run or preview a recovery, and print the report. Return False if no directory can be chosen."""
+    result = recovery.apply(request, _take_over) if apply else recovery.plan(request)
     if as_json:
         print(json.dumps(recovery.document(result), indent=2))
     else:
@@ -99,7 +99,7 @@ def recover(request: recovery.Request, *, apply: bool, as_json: bool) -> bool:
 
 
 @contextlib.contextmanager
-def _taken_over(directories: Sequence[Path]) -> Iterator[None]:
+def _take_over(directories: Sequence[Path]) -> Iterator[None]:
     for directory in directories:
         if not directory.is_dir():
             raise errors.Refused(f"there is no directory {directory}")
@@ -113,41 +113,42 @@ def _prepare(directory: Path) -> None:
     directory.mkdir(mode=0o700, parents=True, exist_ok=True)
 
 
-def _owner(directory: Path, named: str | None) -> str | None:
-    """Return the id of the member that has run in the directory, if any. Raises Refused if `named` is another one."""
-    if (known := force_new_cluster.configuration_of(directory)) is None:
+def _existing_member_id(directory: Path, requested: str | None) -> str | None:
+    """Return the id of the member that has run in the directory, if any. Raises Refused if `requested` differs."""
+    if (config := force_new_cluster.configuration_of(directory)) is None:
         return None
-    if named and _id_of(named, known.db_bind_addresses, known.dqlite_port) != known.controller_id:
-        raise errors.Refused(f"{directory} belongs to member {known.controller_id}, not to {named}")
-    return known.controller_id
+    if requested and _id_of(requested, config.db_bind_addresses, config.dqlite_port) != config.controller_id:
+        raise errors.Refused(f"{directory} belongs to member {config.controller_id}, not to {requested}")
+    return config.controller_id
 
 
-def _new_owner(directory: Path, backup: Path, target: Target) -> str | None:
+def _new_member_id(directory: Path, backup: Path, target: Target) -> str | None:
     """Return the id of the member that will run in a new directory, None to keep a stored id. Raises Refused."""
     if not target.member and (directory / reading.IDENTITY).exists():
         return None
     manifest, listed = restoring.read(backup, with_members=not target.new_cluster, skims=True)
-    members = {known.controller_id: known.address for known in listed if known.address}
+    members = {member.controller_id: member.address for member in listed if member.address}
     if target.member:
         return _id_of(target.member, members, manifest.port or settings.Settings.port)
     return target_member.choose(manifest.controller_id, members, asyncio.run(target_member.on_this_machine(members)))
 
 
-def _id_of(named: str, members: Mapping[str, str], port: int) -> str:
-    """Return the id for a member's id or address. An unknown word is the id of a new member."""
-    return member_names.find(named, members, port) or spelling.clean(named)
+def _id_of(id_or_address: str, members: Mapping[str, str], port: int) -> str:
+    """Resolve a member's id or address to its id. An unknown value is taken as the id of a new member."""
+    return member_names.find(id_or_address, members, port) or spelling.clean(id_or_address)
 
 
 def _check_user(directory: Path) -> None:
     """Raise Refused if the service probably runs as another user, and so could not read this process's files."""
-    written = directory / conf.FILE_NAME
-    deciding = next(path for path in (written, directory, *directory.absolute().parents) if path.exists())
-    owner = deciding.stat().st_uid
+    conf_path = directory / conf.FILE_NAME
+    reference_path = next(path for path in (conf_path, directory, *directory.absolute().parents) if path.exists())
+    owner = reference_path.stat().st_uid
     user = os.geteuid()
-    # A folder binds only root: a container's volume is root's, and the service writes there through its group.
-    if owner == user or (user != 0 and deciding != written):
+    # A directory's owner only restricts root: a container's volume belongs to root, and the service writes to it
+    # through its group.
+    if owner == user or (user != 0 and reference_path != conf_path):
         return
-    other_way = "" if directory.exists() else f"; or first create {directory} as the service's user"
+    alternative = "" if directory.exists() else f"; or first create {directory} as the service's user"
     raise errors.Refused(
-        f"run this command as the user that owns {deciding}, so that the service can read the files{other_way}"
+        f"run this command as the user that owns {reference_path}, so that the service can read the files{alternative}"
     )

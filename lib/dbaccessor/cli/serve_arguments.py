@@ -1,7 +1,8 @@
-"""Turns the options and variables of `dbaccessor serve` into settings.
+"""Converts the options and environment variables of `dbaccessor serve` to settings.
 
-A member that has lost its `members` on the way would bootstrap a separate cluster. So this module refuses the mistakes
-that cause that. Most checks apply only to a new directory: what has started a member once must start it again.
+A member whose `members` setting is accidentally dropped would bootstrap a separate cluster, so this module rejects the
+mistakes that cause that. Most checks apply only to a new directory, because a command line that has started a member
+once must keep working.
 """
 
 from __future__ import annotations
@@ -22,16 +23,16 @@ def parse(options: argparse.Namespace) -> Settings:
     """Return the member's settings. Raises Refused."""
     is_new = not paths.has_member(paths.directory(options.directory))
     _refuse_misspelt_variables(options, is_new=is_new)
-    given = {name: value for name in SERVE_OPTIONS if (value := getattr(options, name)) is not None}
-    if "address" not in given:
+    arguments = {name: value for name in SERVE_OPTIONS if (value := getattr(options, name)) is not None}
+    if "address" not in arguments:
         raise errors.Refused("specify this member's address with --address, or set DBACCESSOR_ADDRESS")
-    *overridden, members = given.pop("members", [os.environ.get(PREFIX + "MEMBERS")])
+    *overridden, members = arguments.pop("members", [os.environ.get(PREFIX + "MEMBERS")])
     if is_new:
         _refuse_stray_word(options.directory)
         _refuse_joined_variables()
         if overridden:
             raise errors.Refused("--members was given more than once: pass a single comma-separated list")
-    parsed = settings.parse(options.directory, given.pop("address"), members, **given)
+    parsed = settings.parse(options.directory, arguments.pop("address"), members, **arguments)
     settings.check_complete(parsed, members)
     return parsed
 
@@ -47,24 +48,24 @@ def _refuse_stray_word(directory: str) -> None:
 
 
 def _refuse_joined_variables() -> None:
-    """Raise Refused if one variable's value has the next variable, as after `Environment="A=1 B=2"` in a unit file."""
+    """Raise Refused if a variable's value contains another one, as after `Environment="A=1 B=2"` in a unit file."""
     for name, value in os.environ.items():
-        if name.startswith(PREFIX) and (hidden := re.search(rf"\b({PREFIX}\w+)=", value)):
-            raise errors.Refused(f"the value of {name} contains {hidden[1]}: set each variable on its own line")
+        if name.startswith(PREFIX) and (embedded := re.search(rf"\b({PREFIX}\w+)=", value)):
+            raise errors.Refused(f"the value of {name} contains {embedded[1]}: set each variable on its own line")
 
 
 def _refuse_misspelt_variables(options: argparse.Namespace, *, is_new: bool) -> None:
     """Raise Refused for a variable whose name is close to that of a setting.
 
-    Other unknown names pass, because Kubernetes sets DBACCESSOR_… variables too.
+    Other unknown names are allowed, because Kubernetes also sets DBACCESSOR_… variables.
     """
     only_for_serve = ("directory", "database", "log_level", "metrics_listen", "backup_interval_hours")
-    known = [name.upper() for name in (*SERVE_OPTIONS, *only_for_serve)]
+    setting_names = [name.upper() for name in (*SERVE_OPTIONS, *only_for_serve)]
     for name in os.environ:
         prefix, _, rest = spelling.trim(name).removeprefix("export ").upper().partition("_")
         if not difflib.get_close_matches(prefix, [PREFIX], 1, 0.85):
             continue
-        for meant in difflib.get_close_matches(rest, known, 1, 0.8):
-            is_missed = is_new and getattr(options, meant.lower()) is None
-            if PREFIX + meant not in os.environ and (name.startswith(PREFIX) or is_missed):
-                raise errors.Refused(f"{name!r} is not a setting: rename it to {PREFIX}{meant}, or unset it")
+        for intended in difflib.get_close_matches(rest, setting_names, 1, 0.8):
+            is_unset = is_new and getattr(options, intended.lower()) is None
+            if PREFIX + intended not in os.environ and (name.startswith(PREFIX) or is_unset):
+                raise errors.Refused(f"{name!r} is not a setting: rename it to {PREFIX}{intended}, or unset it")

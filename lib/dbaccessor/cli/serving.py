@@ -1,4 +1,4 @@
-"""`dbaccessor serve`."""
+"""The `dbaccessor serve` command."""
 
 from __future__ import annotations
 
@@ -43,12 +43,12 @@ _REPLACE_SECONDS: Final = 1.0
 
 def serve(options: argparse.Namespace) -> NoReturn:
     """Run a member in this process until it is told to stop. Raises Refused and OSError."""
-    parsed = serve_arguments.parse(options)
-    assert parsed.directory is not None
+    settings = serve_arguments.parse(options)
+    assert settings.directory is not None
     databases = [" ".join(words) for words in spelling.groups(options.database)] or [options.database]
     for name in databases:
         namespaces.check_name(name)
-    monitored = monitoring.parse(options.metrics_listen, options.backup_interval_hours)
+    monitoring_options = monitoring.parse(options.metrics_listen, options.backup_interval_hours)
     to_stderr = logging.StreamHandler()
     to_stderr.setLevel(options.log_level)
     to_stderr.setFormatter(MemberFormatter("%(asctime)s %(levelname)s %(name)s: %(message)s"))
@@ -56,25 +56,26 @@ def serve(options: argparse.Namespace) -> NoReturn:
     logging.getLogger("dbaccessor").setLevel(min(to_stderr.level, logging.INFO))
     for number in (signal.SIGTERM, signal.SIGINT):
         signal.signal(number, lambda *_: sys.exit(0))
-    owner.become(parsed.directory, [parsed.secret] if parsed.secret else [])
-    parsed.directory.mkdir(mode=0o700, parents=True, exist_ok=True)
+    owner.become(settings.directory, [settings.secret] if settings.secret else [])
+    settings.directory.mkdir(mode=0o700, parents=True, exist_ok=True)
     with contextlib.ExitStack() as locks:
-        _take_directory(parsed.directory, locks)
-        # Clients would take this file for this member's. If the disk fails, the member must still start, and say so.
+        _lock_directory(settings.directory, locks)
+        # Clients would attribute an old crash file to this member. If the disk is failing, the member must still start
+        # and report it.
         with contextlib.suppress(OSError):
-            (parsed.directory / launcher.CRASH_FILE).unlink()
-        asyncio.run(_run(parsed, parsed.directory, locks, databases, monitored))
+            (settings.directory / launcher.CRASH_FILE).unlink()
+        asyncio.run(_run(settings, settings.directory, locks, databases, monitoring_options))
 
 
-def _take_directory(directory: Path, locks: contextlib.ExitStack) -> None:
-    """Take both locks. Replace a member that a program has started, and wait for one that runs inside a program."""
+def _lock_directory(directory: Path, locks: contextlib.ExitStack) -> None:
+    """Acquire both locks. Replace a member that a program started, and wait for one that runs inside a program."""
     deadline = time.monotonic() + _REPLACE_SECONDS
-    while not _take(directory, sockets.SERVE_LOCK, locks):
+    while not _try_lock(directory, sockets.SERVE_LOCK, locks):
         if time.monotonic() > deadline:
             raise errors.Refused(f"another `dbaccessor serve` is already running in {directory}: stop it first")
         time.sleep(_PAUSE_SECONDS)
     warn_at: float | None = time.monotonic() + 10 * _REPLACE_SECONDS
-    while not _take(directory, sockets.LOCK, locks):
+    while not _try_lock(directory, sockets.LOCK, locks):
         for _ in member_client.tell(directory, Replace(), _REPLACE_SECONDS):
             pass
         if warn_at is not None and time.monotonic() > warn_at:
@@ -86,7 +87,7 @@ def _take_directory(directory: Path, locks: contextlib.ExitStack) -> None:
         time.sleep(_PAUSE_SECONDS)
 
 
-def _take(directory: Path, name: str, locks: contextlib.ExitStack) -> bool:
+def _try_lock(directory: Path, name: str, locks: contextlib.ExitStack) -> bool:
     try:
         locks.enter_context(directory_lock.sole_owner(directory, name))
     except directory_lock.Owned:
@@ -95,31 +96,31 @@ def _take(directory: Path, name: str, locks: contextlib.ExitStack) -> bool:
 
 
 async def _run(
-    parsed: Settings,
+    settings: Settings,
     directory: Path,
     locks: contextlib.ExitStack,
     databases: list[str],
-    monitored: monitoring.Monitoring | None,
+    monitoring_options: monitoring.Monitoring | None,
 ) -> NoReturn:
-    member = Member(parsed, directory, None)
+    member = Member(settings, directory, None)
     member.also_waits_for = "the databases have not been created yet"
     member.creates = tuple(databases)
 
     async def companion() -> None:
         async with asyncio.TaskGroup() as group:
-            group.create_task(_create(member, parsed, databases))
-            group.create_task(_tell_systemd(member))
-            if monitored is not None:
-                group.create_task(monitoring.serve(monitored, member, directory))
+            group.create_task(_create_databases(member, settings, databases))
+            group.create_task(_notify_systemd(member))
+            if monitoring_options is not None:
+                group.create_task(monitoring.serve(monitoring_options, member, directory))
 
     await member.run(locks, sockets.listen(directory, locks), udf_loader.FRAMEWORKS, companion)
 
 
-async def _create(member: Member, parsed: Settings, names: list[str]) -> None:
-    """Create the databases, because a client does not. Raises Refused."""
+async def _create_databases(member: Member, settings: Settings, names: list[str]) -> None:
+    """Create the databases, because clients do not. Raises Refused."""
     while not member.has_served:  # noqa: ASYNC110
         await asyncio.sleep(_PAUSE_SECONDS)
-    connector = parsed.connector()
+    connector = settings.connector()
     loop = asyncio.get_running_loop()
     with (
         contextlib.closing(AsyncLeaderCheck(connector)) as confirmer,
@@ -128,7 +129,7 @@ async def _create(member: Member, parsed: Settings, names: list[str]) -> None:
         while names:
             try:
                 deadline = loop.time() + creation.ATTEMPT_SECONDS
-                await creation.attempt(connector, databases, names[0], parsed.count_members(), deadline)
+                await creation.attempt(connector, databases, names[0], settings.count_members(), deadline)
                 names = names[1:]
                 member.creates = tuple(names)
             except errors.DbAccessorError as error:
@@ -137,26 +138,26 @@ async def _create(member: Member, parsed: Settings, names: list[str]) -> None:
     member.also_waits_for = ""
 
 
-async def _tell_systemd(member: Member) -> None:
+async def _notify_systemd(member: Member) -> None:
     """Send the member's state to NOTIFY_SOCKET, as sd_notify(3) does."""
     if not (path := os.environ.get("NOTIFY_SOCKET")):
         return
-    told = ""
+    last_message = ""
     with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as stream:
         stream.setblocking(False)
         while True:
             state = member.state()
-            stops = member.clients.must_stop.is_set()
-            news = ""
-            if stops:
-                news = "STOPPING=1\n"
+            is_stopping = member.clients.must_stop.is_set()
+            message = ""
+            if is_stopping:
+                message = "STOPPING=1\n"
             elif state.is_ready:
-                news = "READY=1\n"
-            news += f"STATUS={' '.join(state.waits_for.split()) or 'serving'}"
+                message = "READY=1\n"
+            message += f"STATUS={' '.join(state.waits_for.split()) or 'serving'}"
             with contextlib.suppress(OSError):
-                if news != told:
-                    stream.sendto(news.encode(errors="replace"), "\0" + path[1:] if path[0] == "@" else path)
-                    told = news
-            if stops:
+                if message != last_message:
+                    stream.sendto(message.encode(errors="replace"), "\0" + path[1:] if path[0] == "@" else path)
+                    last_message = message
+            if is_stopping:
                 return
             await ticks.next_tick(_READY_SECONDS if state.is_ready else _PAUSE_SECONDS, member.clients.must_stop)

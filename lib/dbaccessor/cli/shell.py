@@ -1,4 +1,4 @@
-"""The loop of `dbaccessor sql` and `hactl sql`: reads statements and dot-commands, and gives them to a back end."""
+"""The read loop shared by `dbaccessor sql` and `hactl sql`. It passes statements and dot-commands to a back end."""
 
 from __future__ import annotations
 
@@ -14,11 +14,11 @@ from dbaccessor.support.text import reader
 
 @dataclass(frozen=True)
 class Rules:
-    """The points in which the two shells differ."""
+    """The behaviour that differs between the two shells."""
 
     max_statement_characters: int
     errors: tuple[type[Exception], ...]
-    """What a failed statement raises. It ends a script, but not a session on a terminal."""
+    """The exceptions that a failed statement raises. They abort a script, but not an interactive session."""
     error_names_script_line: bool
     error_skips_rest_of_typed_line: bool
     survives_ctrl_c: bool
@@ -40,7 +40,7 @@ class Backend(Protocol):
 
 
 class Quit(Exception):
-    """The input has `.quit` or `.exit`. Each `run_…` function raises this."""
+    """Raised by the `run_…` functions when the input contains `.quit` or `.exit`."""
 
 
 def split_command(text: str) -> tuple[str, str]:
@@ -51,7 +51,7 @@ def split_command(text: str) -> tuple[str, str]:
 
 def run_one(backend: Backend, text: str) -> None:
     """Run one statement or dot-command."""
-    # A statement may have hundreds of megabytes, so only a dot-command is split.
+    # A statement may be hundreds of megabytes long, so only split dot-commands.
     word = split_command(text)[0] if text.lstrip().startswith(".") else None
     if word in (".quit", ".exit"):
         raise Quit

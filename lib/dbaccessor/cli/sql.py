@@ -1,4 +1,4 @@
-"""`dbaccessor sql`: the back end of `shell` that runs statements through the DB-API."""
+"""The `dbaccessor sql` command: a `shell` back end that runs statements through the DB-API."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ _HELP = (
 class Shell:
     """One run of `dbaccessor sql`, with its connection.
 
-    Each write is committed at once, unless it follows BEGIN. With `as_json`, each result is one line.
+    Each write is committed immediately, unless it follows BEGIN. With `as_json`, each result is printed as one line.
     """
 
     rules: ClassVar[shell.Rules] = shell.Rules(
@@ -57,10 +57,10 @@ class Shell:
         self._database = database
         self._may_write = may_write
         self._as_json = as_json
-        self._done = 0
+        self._executed_count = 0
 
     def run(self, script: str | None) -> None:
-        """Run `script`, or else what comes from stdin. Only on a terminal does the shell go on after an error."""
+        """Run `script`, or else read from stdin. The shell only continues after an error if it is interactive."""
         with contextlib.closing(self._connection):
             with contextlib.suppress(shell.Quit):
                 if script is not None or not sys.stdin.isatty():
@@ -94,17 +94,17 @@ class Shell:
             interrupts.defer()
         cursor = self._connection.execute(text, values)
         self._show([name for name, *_ in cursor.description or ()], cursor.fetchall(), cursor.rowcount)
-        self._done += 1
+        self._executed_count += 1
         if self._may_write:
-            undone = ", but the open transaction was rolled back" if self._connection.in_transaction else ""
-            outcome = f"statements 1 to {self._done} were executed{undone}"
+            rollback_note = ", but the open transaction was rolled back" if self._connection.in_transaction else ""
+            outcome = f"statements 1 to {self._executed_count} were executed{rollback_note}"
             interrupts.describe(lambda: outcome)
 
     def _run_command(self, word: str, pattern: str) -> None:
         if _HACTL_COMMANDS.get(word, word) not in _COMMANDS:
             raise errors.Refused(f"unknown command {word}: use {', '.join(_COMMANDS)}, .help or .quit")
-        found = self._connection.execute(_OBJECTS, (spelling.trim(pattern) or "%",))
-        objects = [(kind, name, sql) for kind, name, sql in found if not _is_internal(str(name), str(sql))]
+        rows = self._connection.execute(_OBJECTS, (spelling.trim(pattern) or "%",))
+        objects = [(kind, name, sql) for kind, name, sql in rows if not _is_internal(str(name), str(sql))]
         if pattern and not objects:
             raise errors.Refused(f"no table or view matches {pattern}: use .tables to list them")
         if word == ".tables":

@@ -1,4 +1,4 @@
-"""The text and the exit status of `hactl status` and `dbaccessor status`, made from the status document. Pure."""
+"""Derives the output and exit status of `hactl status` and `dbaccessor status` from the status document. Pure."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ _STYLES: dict[str, str] = {"healthy": "green", "degraded": "yellow", "no-quorum"
 
 
 class Words(NamedTuple):
-    """What a command calls a member, and the product."""
+    """The terms that a command uses for a member and for the product."""
 
     noun: str
     product: str
@@ -44,16 +44,17 @@ def exit_code(status: Status) -> int:
 
 
 def lines(status: Status, now: datetime.datetime, verbose: bool = False, words: Words = CONTROLLER) -> Iterator[Line]:
-    """Yield the text for a person: the cluster's health, what to do, the members, and this controller.
+    """Yield the human-readable status: the cluster's health, what to do, the members, and this controller.
 
-    Only `verbose` text has Dqlite ids and the cluster's uuid and epoch. No line depends on the terminal's width.
+    Dqlite ids and the cluster's UUID and epoch are only included with `verbose`. No line depends on the terminal's
+    width.
     """
     for line in _lines(status, now, verbose, words):
         yield line if verbose else Line(without_node_ids(line.plain, words.noun), line.style)
 
 
 def _lines(status: Status, now: datetime.datetime, verbose: bool, words: Words) -> Iterator[Line]:
-    yield _answer(status, f"{words.noun} {status.controller_id}")
+    yield _headline(status, f"{words.noun} {status.controller_id}")
     for problem, remedy in _problems(status, now):
         if problem:
             yield Line(f"  {problem}", style="yellow")
@@ -66,7 +67,7 @@ def _lines(status: Status, now: datetime.datetime, verbose: bool, words: Words) 
     yield from _details(status, now, verbose, words)
 
 
-def _answer(status: Status, local_name: str) -> Line:
+def _headline(status: Status, local_name: str) -> Line:
     cluster = status.cluster
     is_out = status.controller_id in status.conf.departed or any(w.for_ in ("removed", "left") for w in status.waits)
     if is_out and (cluster is None or cluster.leader is None):
@@ -82,36 +83,36 @@ def _answer(status: Status, local_name: str) -> Line:
     if cluster.health == "down" or not cluster.members:
         return Line(f"{text}, as {local_name} sees it", style)
     if cluster.health == "healthy" and status.state != "serving":
-        return Line(f"{text}{_margin(cluster)}, but {local_name} is {status.state}", "bold yellow")
-    return Line(f"{text}{_margin(cluster)}", style)
+        return Line(f"{text}{_fault_tolerance(cluster)}, but {local_name} is {status.state}", "bold yellow")
+    return Line(f"{text}{_fault_tolerance(cluster)}", style)
 
 
-def _margin(cluster: Cluster) -> str:
+def _fault_tolerance(cluster: Cluster) -> str:
     if cluster.leader is None:
         return ": writes are waiting for a leader"
     voters = sum(member.role == "voter" for member in cluster.members)
-    of = f"{voters} voter{'' if voters == 1 else 's'}"
+    voter_count = f"{voters} voter{'' if voters == 1 else 's'}"
     if cluster.ha:
-        return f", HA: may lose {cluster.may_lose} of {of}"
-    return f", not HA: may lose 0 of {of} (losing one stops writes)"
+        return f", HA: may lose {cluster.may_lose} of {voter_count}"
+    return f", not HA: may lose 0 of {voter_count} (losing one stops writes)"
 
 
 def _problems(status: Status, now: datetime.datetime) -> Iterator[tuple[str, str]]:
     """Yield pairs of a problem and its remedy, the most important first. Either text may be ""."""
     cluster = status.cluster
     conf = status.conf
-    shown = {""}
+    reported = {""}
     if cluster is not None:
         advice = cluster.advice.removeprefix(f"{NOT_HA}; ")
-        # If a cluster is not healthy, but names no problem, its advice says what is wrong. So show it as the problem.
+        # If an unhealthy cluster reports no problem, its advice describes what is wrong, so show that as the problem.
         yield (cluster.problem, advice) if cluster.problem or cluster.health == "healthy" else (advice, "")
-        shown.add(cluster.problem)
+        reported.add(cluster.problem)
     for wait in status.waits:
-        if wait.reason not in shown:
+        if wait.reason not in reported:
             yield f"{wait.reason} (for {age(wait.since, now)})", wait.remedy
-            shown.add(wait.reason)
-    serves = status.state == "serving" and cluster is not None and cluster.leader is not None
-    if status.reason not in shown and not serves:  # While serving, `reason` names the leader, not a problem.
+            reported.add(wait.reason)
+    is_serving = status.state == "serving" and cluster is not None and cluster.leader is not None
+    if status.reason not in reported and not is_serving:  # While serving, `reason` names the leader, not a problem.
         yield status.reason, ""
     workers = status.workers
     if workers.problem and not (cluster is not None and workers.problem in cluster.problem):
@@ -121,13 +122,13 @@ def _problems(status: Status, now: datetime.datetime) -> Iterator[tuple[str, str
     yield workers.note or "", ""
     if conf.problem:
         yield f"a newer controller.conf was rejected: {conf.problem}", ""
-    # An epoch that is not announced has dropped no member.
+    # An epoch that has not been announced yet has not dropped any members.
     is_tentative = any(wait.for_ == tentative_epoch.TOPIC for wait in status.waits)
     dropped = cluster.dropped if cluster is not None and not is_tentative else ()
-    if listed := ", ".join(i for i in dropped if i in conf.db_bind_addresses):
-        yield f"dropped {listed}: each rejoins when it starts; do not start one that cannot reach this machine", ""
-    if gone := ", ".join(i for i in dropped if i not in conf.db_bind_addresses):
-        yield f"dropped {gone}: keep their machines off until this message disappears", ""
+    if rejoining := ", ".join(i for i in dropped if i in conf.db_bind_addresses):
+        yield f"dropped {rejoining}: each rejoins when it starts; do not start one that cannot reach this machine", ""
+    if unlisted := ", ".join(i for i in dropped if i not in conf.db_bind_addresses):
+        yield f"dropped {unlisted}: keep their machines off until this message disappears", ""
     if conf.db_unresolved:
         yield f"no address yet for controller {', '.join(natural_order.sort(conf.db_unresolved))}", ""
     for note in status.address_notes:
@@ -163,7 +164,7 @@ def _members(members: Iterable[Member], verbose: bool, words: Words) -> Iterator
 
 
 def _member_state(member: Member) -> str:
-    # A problem is known only if the member's process answers.
+    # A problem is only reported if the member's process responds.
     absent = _ABSENT.get(member.absence, "node stopped" if member.problem else "does not answer")
     words = ["answers" if member.answers else absent]
     words += ["leader"] if member.leader else []

@@ -1,4 +1,4 @@
-"""Lays out and prints lines and columns. Control characters are escaped, so that no value can command the terminal."""
+"""Formats and prints lines and tables. Control characters are escaped to prevent terminal injection."""
 
 from __future__ import annotations
 
@@ -12,14 +12,14 @@ _MAX_PADDING = 200
 
 
 class Line(NamedTuple):
-    """A line of output. `style` is a style of Rich, which only hactl applies."""
+    """A line of output. `style` is a Rich style, which only hactl applies."""
 
     plain: str = ""
     style: str = ""
 
 
 def columns(head: Sequence[str], rows: Iterable[Sequence[str]], *, underlined: bool = False) -> Iterator[str]:
-    """Yield one line for the head and one for each row. In the rows, non-printable characters are escaped."""
+    """Yield a header line and one line per row. Non-printable characters in the rows are escaped."""
     table = [tuple(head), *(tuple(plain(cell, None) for cell in row) for row in rows)]
     widths = [min(max(len(row[i]) for row in table), _MAX_PADDING) for i in range(len(head))]
     if underlined:
